@@ -12,7 +12,7 @@ import { measureSpread } from "./spread.ts";
 import { type Context, EXTENTS, type Result, runWorkload } from "./suite.ts";
 
 const USAGE = `usage: npm run bench -- [--quick | --tiny] [--only NAME,NAME] [--clients N,N] [--bytes N,N]
-                         [--output FOLDER] [--no-peers]
+                         [--keys N] [--output FOLDER] [--no-peers]
        npm run bench -- --against FOLDER [--three] [--quick] [--clients N,N] [--bytes N]
        npm run bench -- --list | --install-peers`;
 
@@ -56,6 +56,7 @@ async function main(): Promise<void> {
       only: { type: "string" },
       clients: { type: "string" },
       bytes: { type: "string" },
+      keys: { type: "string" },
       output: { type: "string", default: join(BENCH, "report") },
       against: { type: "string" },
       three: { type: "boolean", default: false },
@@ -82,6 +83,7 @@ async function main(): Promise<void> {
     ...usual,
     clients: options.clients === undefined ? usual.clients : numbersOf(options.clients),
     bytes: options.bytes === undefined ? usual.bytes : numbersOf(options.bytes),
+    manyKeys: options.keys === undefined ? usual.manyKeys : Math.max(...numbersOf(options.keys)),
   };
   const peers = options["no-peers"] ? NO_PEERS : findPeers(folder);
   const isWhole = options.isolated === undefined && options.against === undefined;

@@ -8,6 +8,7 @@ import { createNode, SplitMergePolicy } from "raft-kv";
 import { buildIn } from "./against.ts";
 import { registers } from "./contenders/raft-kv.ts";
 import { counter, groupNames, inTurns } from "./idle-groups.ts";
+import { type LargeStep, takeStep } from "./large-node.ts";
 import { type Callers, runCallers } from "./spread.ts";
 
 /** What a member can be asked. */
@@ -22,6 +23,8 @@ export interface MemberRequest {
   readonly groups?: number;
   /** Who is to set keys here. */
   readonly callers?: Callers;
+  /** What is to be done with much data. */
+  readonly large?: LargeStep;
 }
 
 const POLL_MS = 50;
@@ -44,13 +47,14 @@ async function addGroups(names: readonly string[]): Promise<void> {
 }
 
 async function answer(request: MemberRequest): Promise<string> {
-  const { call, keyspaces = [], groups = 0, callers } = request;
+  const { call, keyspaces = [], groups = 0, callers, large } = request;
   const names = groupNames(groups);
   if (call === "memory") return String(process.memoryUsage().rss);
   if (call === "bindGroups") for (const name of names) node.fleet.bindGroupModule(name, counter);
   if (call === "addGroups") await addGroups(names);
   if (call === "useGroups") await inTurns(names, (name) => node.fleet.command(name, 1));
   if (callers !== undefined) return JSON.stringify(await runCallers(node, callers));
+  if (large !== undefined) return JSON.stringify(await takeStep(node, large));
   if (call === "cpu") {
     const { user, system } = process.cpuUsage();
     return String(user + system);

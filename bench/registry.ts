@@ -5,6 +5,7 @@ import { cluster, failover } from "./workloads/cluster.ts";
 import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
 import { idle } from "./workloads/idle.ts";
+import { large } from "./workloads/large.ts";
 import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { queue } from "./workloads/queue.ts";
@@ -18,7 +19,8 @@ import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, structured, expiry, alarms, watching],
-  ...[shards, filling, manyKeys, split, splits, sessions, limits, queue, cluster, failover, idle],
+  ...[shards, filling, manyKeys, large, split, splits],
+  ...[sessions, limits, queue, cluster, failover, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

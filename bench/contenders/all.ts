@@ -5,20 +5,31 @@ import { mapCeiling } from "./ceilings.ts";
 import type { Contender } from "./contender.ts";
 import { lmdb, sqlite } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
+import type { Peers } from "./peers.ts";
 import { raftKv } from "./raft-kv.ts";
 import { redis } from "./redis.ts";
 
-/** Opens one node of raft-kv, the Map, and each peer that was found and starts. */
-export async function openAll({ directory, peers, say }: Context): Promise<Contender[]> {
+/** Opens a peer, on one process. */
+export function openPeer(
+  name: Peers["found"][number],
+  peers: Peers,
+  directory: string,
+): Promise<Contender> {
   const open = {
     lmdb: () => lmdb(peers, directory),
     "better-sqlite3": () => sqlite(peers, directory),
     redis: () => redis(peers, directory),
     etcd: () => etcd(peers, directory, 1),
   };
+  return open[name]();
+}
+
+/** Opens one node of raft-kv, the Map, and each peer that was found and starts. */
+export async function openAll({ directory, peers, say }: Context): Promise<Contender[]> {
   const own = await raftKv(join(directory, "store"));
   const map = await mapCeiling();
-  return [own, map, ...(await openPeers(peers.found, (name) => open[name](), say))];
+  const others = await openPeers(peers.found, (name) => openPeer(name, peers, directory), say);
+  return [own, map, ...others];
 }
 
 /** Opens peers side by side, and says of those that do not start that they are left out. */

@@ -1,57 +1,32 @@
-/** Filling a store from nothing: how long that takes, and what the disk writes for it. */
-import { execFileSync } from "node:child_process";
-import { mkdirSync, readFileSync, statSync } from "node:fs";
+/** Filling a store from nothing: how long that takes, what the disk writes for it, and how it serves then. */
+import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { type Contender, valuesOf, withContenders } from "../contenders/contender.ts";
-import { lmdb } from "../contenders/embedded.ts";
+import { openPeer, openPeers } from "../contenders/all.ts";
+import { type Contender, withContenders } from "../contenders/contender.ts";
 import { raftKv } from "../contenders/raft-kv.ts";
-import type { Measure, Workload } from "../suite.ts";
-
-const CLIENTS = 1024;
-const VALUE_BYTES = 100;
-const SECTOR_BYTES = 512;
-/** Which of a disk's counts it is. */
-const SECTORS_WRITTEN = 6;
+import { writtenBytes } from "../disk.ts";
+import { CLIENTS, fillKeys, VALUE_BYTES, zipfMix } from "../many.ts";
+import { type Case, type Context, type Measure, runCase, type Workload } from "../suite.ts";
 
 /** Which key comes when, of so many. */
-const ORDERS: Readonly<Record<string, (turn: number, keys: number) => number>> = {
-  "at random": (turn, keys) => (turn * 7919) % keys,
-  "in their order": (turn) => turn,
+const ORDERS = {
+  "at random": (turn: number, keys: number) => (turn * 7919) % keys,
+  "in their order": (turn: number) => turn,
 };
 
-/**
- * Bytes that the disk of a folder has written, `null` where the system does not tell. What Linux counts for
- * a process is up to twenty times as much.
- */
-function writtenBytes(folder: string): number | null {
-  const { dev } = statSync(folder);
-  const device = `${(dev >> 8) & 0xfff}:${(dev & 0xff) | ((dev >> 12) & 0xfff00)}`;
-  try {
-    execFileSync("sync");
-    const counts = readFileSync(`/sys/dev/block/${device}/stat`, "utf8").trim().split(/\s+/);
-    return Number(counts[SECTORS_WRITTEN]) * SECTOR_BYTES;
-  } catch {
-    return null;
-  }
-}
+type Order = keyof typeof ORDERS;
 
 async function fillWith(
-  { name, set }: Contender,
+  store: Contender,
   keys: number,
-  order: string,
-  folder: string,
+  order: Order,
+  { directory, say }: Context,
 ): Promise<Measure[]> {
-  const value = valuesOf(VALUE_BYTES);
-  const before = writtenBytes(folder);
-  const start = performance.now();
-  let next = 0;
-  const client = async () => {
-    while (next < keys) await set(`key-${ORDERS[order]?.(next++, keys)}`, value());
-  };
-  await Promise.all(Array.from({ length: CLIENTS }, client));
-  const seconds = (performance.now() - start) / 1000;
-  const after = writtenBytes(folder);
-  const what = `${name}: ${keys} keys ${order}`;
+  const what = `${store.name}: ${keys} keys ${order}`;
+  say(`  ${what}`);
+  const before = writtenBytes(directory);
+  const seconds = await fillKeys(store, keys, (turn) => ORDERS[order](turn, keys));
+  const after = writtenBytes(directory);
   const measures: Measure[] = [{ what, unit: "s", values: [seconds] }];
   if (before !== null && after !== null) {
     const times = (after - before) / (keys * VALUE_BYTES);
@@ -63,21 +38,26 @@ async function fillWith(
 export const filling: Workload = {
   name: "filling",
   title: `filling with values of ${VALUE_BYTES} bytes, ${CLIENTS} clients`,
-  run: async ({ directory, extent, peers, say }) => {
+  run: async (context) => {
+    const { directory, extent, peers, say } = context;
+    const keys = 2 * extent.manyKeys;
     const measures: Measure[] = [];
-    const openLmdb = (folder: string) => lmdb(peers, folder);
-    const stores = peers.found.includes("lmdb") ? [raftKv, openLmdb] : [raftKv];
-    for (const order of Object.keys(ORDERS)) {
-      for (const open of stores) {
-        const folder = join(directory, `${measures.length}`);
-        mkdirSync(folder);
-        await withContenders([await open(folder)], async ([contender]) => {
-          if (contender === undefined) return;
-          say(`  ${contender.name}, ${order}`);
-          measures.push(...(await fillWith(contender, extent.manyKeys, order, folder)));
-        });
-      }
+    const cases: Case[] = [];
+    // etcd is too slow for so many.
+    const names = peers.found.filter((name) => name !== "etcd");
+    for (const [at, order] of (Object.keys(ORDERS) as Order[]).entries()) {
+      const folder = join(directory, `${at}`);
+      mkdirSync(folder);
+      const own = await raftKv(join(folder, "store"));
+      const others = await openPeers(names, (name) => openPeer(name, peers, folder), say);
+      await withContenders([own, ...others], async (stores) => {
+        for (const store of stores) measures.push(...(await fillWith(store, keys, order, context)));
+        if (at > 0) return;
+        const runners = stores.map((store) => ({ ...store, operation: zipfMix(store, keys) }));
+        const what = { what: "Zipf mix", clients: CLIENTS, bytes: VALUE_BYTES };
+        cases.push(await runCase(context, what, runners));
+      });
     }
-    return { cases: [], measures };
+    return { cases, measures };
   },
 };

@@ -7,6 +7,7 @@ import { buildIn, compareWith, measureRound, middleOf } from "../../bench/agains
 import { KEYS, valuesOf } from "../../bench/contenders/contender.ts";
 import { NO_PEERS } from "../../bench/contenders/peers.ts";
 import { RATIO_GOALS, reached } from "../../bench/goals.ts";
+import { zipf } from "../../bench/many.ts";
 import { escapeText } from "../../bench/output/plot.ts";
 import { writeReport } from "../../bench/output/write.ts";
 import { WORKLOADS, workloadsOf } from "../../bench/registry.ts";
@@ -47,6 +48,11 @@ test("a key never gets the value that the pass before gave it", () => {
   const [first, second] = [pass(), pass()];
   expect(first.filter((text, at) => text === second[at])).toEqual([]);
   expect(new Set(first.map((text) => text.length))).toEqual(new Set([5]));
+});
+
+test("by Zipf's law the first thousandth of a million keys has half of all calls", () => {
+  expect([zipf(1e6, 0), zipf(1e6, 1 - 1e-12)]).toEqual([0, 999_999]);
+  expect(Math.round(Math.log10(zipf(1e6, 0.5)))).toBe(3);
 });
 
 test("a build is compared with another one in turns", async () => {

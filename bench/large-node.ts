@@ -1,0 +1,54 @@
+/** What a node with more data than memory does in its own process. */
+import type { RaftKVNode } from "raft-kv";
+import { operationsOf, registers } from "./contenders/raft-kv.ts";
+import { runClients } from "./loop.ts";
+import { CLIENTS, fillKeys, zipfMix } from "./many.ts";
+import type { Figures } from "./statistics.ts";
+
+const POLICY = { maxShards: 1024, maxKeysPerShard: 100_000 };
+const HEAP_LOOK_MS = 100;
+
+/** Fills keys in up to a number, or uses so many for some time. */
+export type LargeStep =
+  | { readonly what: "fill"; readonly from: number; readonly keys: number }
+  | { readonly what: "first get" }
+  | { readonly what: "get" | "mix"; readonly keys: number; readonly seconds: number };
+
+/** What filling came to. */
+export interface Filled {
+  readonly seconds: number;
+  readonly shards: number;
+  /** The most bytes that the process ever had, and that V8's heap had meanwhile. */
+  readonly resident: number;
+  readonly heap: number;
+}
+
+/** Takes a step. */
+export async function takeStep(
+  { kv }: RaftKVNode,
+  step: LargeStep,
+): Promise<Filled | Figures | null> {
+  const store = operationsOf(await kv.openKeyspace("large", registers, null, POLICY));
+  const get = async (number: number) => {
+    if ((await store.get(`key-${number}`)) === undefined) throw new Error(`key ${number} is lost`);
+    return null;
+  };
+  switch (step.what) {
+    case "first get":
+      return get(0);
+    case "get":
+      return runClients(1, step.seconds, () => get(Math.floor(Math.random() * step.keys)));
+    case "mix":
+      return runClients(CLIENTS, step.seconds, zipfMix(store, step.keys));
+    case "fill": {
+      let heap = 0;
+      const looks = setInterval(() => {
+        heap = Math.max(heap, process.memoryUsage().heapTotal);
+      }, HEAP_LOOK_MS);
+      const seconds = await fillKeys(store, step.keys - step.from, (turn) => step.from + turn);
+      clearInterval(looks);
+      const resident = process.resourceUsage().maxRSS * 1024;
+      return { seconds, shards: (await kv.shards("large")).length, resident, heap };
+    }
+  }
+}
