@@ -21,7 +21,7 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { GROUP_WAIT_MS_MAX, KEYS_PAGE } from "../limits.ts";
+import { KEYS_PAGE } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
@@ -37,6 +37,7 @@ import { StatisticsReporter } from "../workflow/reporter.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
 import { ShardOptions } from "./shard-options.ts";
+import { divided, served } from "./shard-waits.ts";
 import { NodePorts } from "./workflow-ports.ts";
 
 /** Replicas of a shard, unless the program says otherwise. */
@@ -103,7 +104,7 @@ export class KeyspaceService {
     this.keyspaces.onShardApplied = undefined;
   }
 
-  /** Registers a keyspace; resolves when its first shard serves here. */
+  /** Registers a keyspace; resolves when its first shards serve. */
   async register(
     name: string,
     policy: SplitMergePolicyFields,
@@ -124,7 +125,8 @@ export class KeyspaceService {
       token: randomUUID(),
       ...this.ownership(),
     });
-    await this.served(name);
+    await served(this.core, () => this.known(name));
+    await divided(this.core, () => this.known(name));
   }
 
   /** Registers a keyspace unless it is; resolves when all its shards serve. */
@@ -140,7 +142,7 @@ export class KeyspaceService {
         if (!(error instanceof RaftKVError) || error.code !== "ALREADY_REGISTERED") throw error;
       }
     }
-    await this.served(name);
+    await served(this.core, () => this.known(name));
   }
 
   /** Removes a keyspace: it is gone at once, its groups are removed in the background. */
@@ -429,41 +431,6 @@ export class KeyspaceService {
       throw new RaftKVError(reply.code, reply.message, { keyspace: name, outcome: "not applied" });
     }
     return reply as Success<C["type"]>;
-  }
-
-  /**
-   * Waits until a leader answers for every shard of a keyspace. The shards without one have
-   * `GROUP_WAIT_MS_MAX` from the last entry that was applied here: a long log takes its time.
-   */
-  private async served(name: string): Promise<void> {
-    const { reads, host } = this.core;
-    const request = encodeValue(shardRead.status());
-    const target = { keyspace: name };
-    let end = performance.now() + GROUP_WAIT_MS_MAX;
-    let appliedBefore = 0;
-    const serving = new Set<number>();
-    for (;;) {
-      const entry = this.entry(name);
-      if (entry === undefined) throw this.missing(name);
-      const asked = entry.shards.filter(({ group }) => !serving.has(group));
-      const attempts = asked.map(async ({ group }) => {
-        const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target);
-        if (typeof answer === "object") serving.add(group);
-      });
-      await Promise.all(attempts);
-      const silent = asked.filter(({ group }) => !serving.has(group));
-      if (entry.shards.length > 0 && silent.length === 0) return;
-      this.core.checkOpen();
-      const applied = silent.reduce(
-        (sum, { group }) => sum + (host.replica(group)?.applied ?? 0),
-        0,
-      );
-      if (applied !== appliedBefore) end = performance.now() + GROUP_WAIT_MS_MAX;
-      appliedBefore = applied;
-      if (performance.now() > end) throw callError("NO_LEADER", "not applied", { keyspace: name });
-      // To ask many takes time that their opening needs.
-      await pause(SHARD_POLL_MS * silent.length);
-    }
   }
 
   private tell(event: WorkflowEvent): void {

@@ -129,7 +129,9 @@ export class WorkflowExecutor {
         ? ({ type: "split", shard: divided.name } as const)
         : ({ type: "plan", ineligiblePeriod, keepsShards } as const);
     try {
-      await this.ports.command({ ...what, ...this.ownership() });
+      const reply = await this.ports.command({ ...what, ...this.ownership() });
+      // Whoever registers the keyspace waits for these.
+      if (divided !== null && reply.ok !== false) this.lastPlanAt = Number.NEGATIVE_INFINITY;
     } catch {
       // Without a leader or a majority nothing can be planned; the next tick tries again.
     }

@@ -8,7 +8,7 @@ it("folds over shard names in ascending order, and lists each key in exactly one
   const node = await openNode(QUICK);
   const policy = { maxShards: 8, minShards: 8, maxKeysPerShard: 10 };
   const keyspace = await node.kv.registerKeyspace("list", mapModule, null, policy);
-  expect(await shardNames(node, "list")).toEqual(["list_0"]);
+  expect(await shardNames(node, "list")).toHaveLength(8);
   expect(await node.kv.listKeysInShard("list_0")).toEqual([]);
 
   const keys = Array.from({ length: 2_500 }, (_, at) => at);

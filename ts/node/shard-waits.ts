@@ -1,0 +1,60 @@
+/** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
+import { callError, DEFAULT_CALL } from "../client/call.ts";
+import { pause } from "../client/pause.ts";
+import { encodeValue } from "../codec/value.ts";
+import type { Core } from "../core/core.ts";
+import type { KeyspaceEntry } from "../directory/state.ts";
+import { GROUP_WAIT_MS_MAX } from "../limits.ts";
+import { shardRead } from "../shard/requests.ts";
+
+/** Milliseconds between two looks at a shard. */
+const POLL_MS = 2;
+/** How long a new keyspace waits for each further one of its `minShards`, in milliseconds. */
+const NEXT_SHARD_WAIT_MS = 5_000;
+
+/**
+ * Waits until a leader answers for every shard of a keyspace. The shards without one have
+ * `GROUP_WAIT_MS_MAX` from the last entry that was applied here: a long log takes its time.
+ */
+export async function served(core: Core, known: () => KeyspaceEntry): Promise<void> {
+  const { reads, host } = core;
+  const request = encodeValue(shardRead.status());
+  const target = { keyspace: known().name };
+  let end = performance.now() + GROUP_WAIT_MS_MAX;
+  let appliedBefore = 0;
+  const serving = new Set<number>();
+  for (;;) {
+    const entry = known();
+    const asked = entry.shards.filter(({ group }) => !serving.has(group));
+    const attempts = asked.map(async ({ group }) => {
+      const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target);
+      if (typeof answer === "object") serving.add(group);
+    });
+    await Promise.all(attempts);
+    const silent = asked.filter(({ group }) => !serving.has(group));
+    if (entry.shards.length > 0 && silent.length === 0) return;
+    core.checkOpen();
+    const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
+    if (applied !== appliedBefore) end = performance.now() + GROUP_WAIT_MS_MAX;
+    appliedBefore = applied;
+    if (performance.now() > end) throw callError("NO_LEADER", "not applied", target);
+    // To ask many takes time that their opening needs.
+    await pause(POLL_MS * silent.length);
+  }
+}
+
+/** Waits until a new keyspace has its `minShards`, as long as they keep coming: it serves with fewer as well. */
+export async function divided(core: Core, known: () => KeyspaceEntry): Promise<void> {
+  let count = 0;
+  for (
+    let end = performance.now() + NEXT_SHARD_WAIT_MS;
+    performance.now() < end;
+    await pause(POLL_MS)
+  ) {
+    core.checkOpen();
+    const { shards, policy } = known();
+    if (shards.length >= policy.minShards) return;
+    if (shards.length > count) end = performance.now() + NEXT_SHARD_WAIT_MS;
+    count = shards.length;
+  }
+}
