@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (cab4c7ebd9884f0f) by `npm run build`. Private.
+// Generated from crates/addon/src (e5ec1cf2ebf0bf56) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -45,11 +45,6 @@ export declare class NativeEngine {
   setRoutes(keyspace: number, name: string, starts: Uint32Array, groups: Uint32Array): void
   /** Forgets a keyspace. */
   removeRoutes(keyspace: number): void
-  /**
-   * Writes the hash and the fingerprint of an encoded key into `result`, and the group that owns it, or 0;
-   * false when there is no such keyspace.
-   */
-  hashKey(keyspace: number, key: Uint8Array, result: Uint32Array): boolean
   /** The group that owns a hash, or null. */
   findGroup(keyspace: number, hash: number): number | null
   /** Answers the event "leader ready"; `time` is that of the last entry that was applied. */
@@ -132,6 +127,16 @@ export declare class NativeEngine {
   setMembersElsewhere(group: number, members: Array<NativeMember>): Promise<void>
   /** Answers the event "results wanted"; whether somebody still waits. */
   giveResults(ticket: number, results: Uint8Array): boolean
+  /**
+   * Gives the hash and the fingerprint of a key, and the group that owns it, or 0, as 4 little-endian bytes each;
+   * false when there is no such keyspace.
+   */
+  keyHasher(): (keyspace: number, bytes: Uint8Array, keyLength: number) => boolean
+  /**
+   * Gives what `findRecord` does, and returns its length: 0 for null, -1 where it would have to wait for the disk, or for an
+   * entry that is applied; a query does that for a moment. A value that is large, or in pieces, gets a buffer of its own.
+   */
+  recordFinder(isQuery: boolean): (group: number, bytes: Uint8Array, keyLength: number) => number | Buffer
   /** Listens for other nodes, and resolves to the address at which they reach this one. */
   listen(options: NativeListenOptions): Promise<string>
   /** This node belongs to this cluster from now on. */
@@ -167,13 +172,13 @@ export declare class NativeEngine {
    * encoded value.
    */
   findRecord(group: number, key: Uint8Array): Buffer | null
-  /** The same, or false where it would have to wait for an entry that is applied, or for the disk. */
-  findRecordNow(group: number, key: Uint8Array): Buffer | null | false
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
    * records; the length 0 stands for null.
    */
   findRecords(group: number, keys: Uint8Array): Promise<Buffer>
+  /** Resolves once `findRecord` is not likely to wait for the disk. */
+  fetchRecord(group: number, key: Uint8Array): Promise<void>
   /** The time that commands of a group see which its leader runs now, in milliseconds since 1970, or 0. */
   groupTime(group: number): number
   /** One piece of the value that a shard has under an encoded key on this node, or null. */

@@ -67,6 +67,32 @@ test("reads of one tick to one node share a call, each with its own answer", asy
   expect(answers[2]).toMatchObject({ state: { value: "new" } });
 });
 
+test("a read that waited for the disk is answered by who leads by then", async () => {
+  const { one, two, three } = cluster();
+  const fetches: (() => void)[] = [];
+  three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise((done) => fetches.push(done));
+  const afterFetching = async (meanwhile?: () => void) => {
+    const reads = [read(one), read(three)];
+    await expect.poll(() => fetches.length, { interval: 1 }).toBe(2);
+    meanwhile?.();
+    for (const fetched of fetches.splice(0)) fetched();
+    return Promise.all(reads);
+  };
+  expect(await afterFetching()).toEqual(["new", "new"]);
+  const answers = await afterFetching(() => {
+    three.follow(GROUP, 2);
+    two.apply(GROUP, { argument: "newer" });
+    two.lead(GROUP);
+  });
+  expect(answers).toEqual(["newer", "newer"]);
+});
+
+test("a disk that does not answer ends a read in time", async () => {
+  const { three } = cluster();
+  three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise(() => undefined);
+  await expect(read(three, "value", SHORT)).rejects.toMatchObject({ code: "TIMEOUT" });
+});
+
 test("a leader without a lease answers only after it was confirmed", async () => {
   const { one, three } = cluster();
   three.lease(GROUP, false);

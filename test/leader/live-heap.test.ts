@@ -71,6 +71,18 @@ it("keeps the first keys, forgets later ones that come once, and keeps those tha
   expect([keys.find("soon"), keys.find("late")]).toEqual([soon, late]);
 });
 
+it("forgets keys that were asked for once", () => {
+  const heap = new LiveHeap(2 ** 40);
+  const { index, add } = keysOf(1, heap);
+  for (let at = 0; at < 60_000; at++) {
+    const key = add(`${at}`);
+    heap.asked(key);
+    heap.trim();
+    key.isInUse = true;
+  }
+  expect(index.size).toBeLessThan(35_000);
+});
+
 it("counts long values by their length", () => {
   const heap = new LiveHeap(MEMORY);
   const { keys, index, add } = keysOf(1, heap);

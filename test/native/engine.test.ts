@@ -205,6 +205,8 @@ test("arguments of every wrong kind are errors, never a crash", async () => {
     setRoutes: [1, "kv", new Uint32Array([0]), new Uint32Array([1])],
     removeRoutes: [1],
     hashKey: [1, ok],
+    findRecordNow: [1, ok],
+    fetchRecord: [1, ok],
     findGroup: [1, 0],
     hostReady: [1, 1, 0],
     goOnFrom: [1, 0],

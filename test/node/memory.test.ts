@@ -158,7 +158,7 @@ it("is there at once when a node is opened, and comes into memory while that ser
   await add(node, all, 1);
   // Until a snapshot was written just now that lacks next to nothing.
   const others = all.slice(0, 200).map((key) => KEYS + key);
-  for (const seen = new Set(indexes()); seen.size < 3; seen.add(indexes()[0] ?? "")) {
+  for (let seen = new Set(indexes()); seen.size < 2; seen = new Set([...seen, ...indexes()])) {
     await add(node, others, 1);
     await setTimeout(10);
     // It would lack what is called meanwhile.

@@ -111,9 +111,13 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.world.time.chance(IS_CHANGING) ? false : this.findRecord(group, key);
   }
 
-  async findRecords(group: number, keys: Uint8Array): Promise<Buffer> {
+  async fetchRecord(): Promise<void> {
     const { time } = this.world;
     await time.pause(this.owner, time.between(0, LOOKUP_MS_MAX));
+  }
+
+  async findRecords(group: number, keys: Uint8Array): Promise<Buffer> {
+    await this.fetchRecord();
     const found: Uint8Array[] = [];
     const sought = Buffer.from(keys);
     for (let at = 0; at < sought.length; ) {

@@ -165,18 +165,19 @@ export class Queries {
       writer.bytes.subarray(0, writer.length),
     );
     if (found === null) return this.findOnceRouted(key, argument, call);
-    const { group } = found;
-    const shard = this.shardHere(group, found.hash, call);
+    const { group, hash, fingerprint } = found;
+    const shard = this.shardHere(group, hash, call);
     if (shard !== undefined && this.keyspace.absence() === undefined) {
       const encoded = writer.bytes.subarray(0, writer.length);
       const identity = keyIdentity(key as Key);
-      const entry = shard.lookUp({ key: key as Key, identity, encoded, ...found });
-      if (entry !== undefined) return this.answer(entry, argument, call);
-      if (!isPrimitive(argument)) copyValue(argument);
-      shard.answerMissing();
-      return Promise.resolve(undefined);
+      const entry = shard.lookUp({ key: key as Key, identity, encoded, hash, fingerprint }, false);
+      if (entry === undefined) {
+        if (!isPrimitive(argument)) copyValue(argument);
+        return Promise.resolve(shard.answerMissing());
+      }
+      if (entry !== null) return this.answer(entry, argument, call);
     }
-    return this.seek(found.hash, requestOf(key, found, argument), call, group);
+    return this.seek(hash, requestOf(key, found, argument), call, group);
   }
 
   /** The keyspace is being registered: its first shard is about to be there. */

@@ -156,25 +156,43 @@ function isRead(read: unknown): read is WireRead {
   return Array.isArray(read) && Number.isInteger(read[0]) && read[2] instanceof Uint8Array;
 }
 
+/**
+ * What a replica answers. A promise: the key is fetched from the disk while others go on; then the read begins anew,
+ * for this node may not be the one to answer it any more.
+ */
+export function queried(
+  { machine }: Replica,
+  request: Uint8Array,
+  isFetched: boolean,
+): Result | Promise<void> {
+  return isFetched || machine.queryAtHand === undefined
+    ? machine.query(request)
+    : machine.queryAtHand(request);
+}
+
 function answerRead(
   host: Host,
-  [group, kind, request]: WireRead,
+  read: WireRead,
+  isFetched = false,
 ): WireAnswer | Promise<WireAnswer> {
+  const [group, kind, request] = read;
   const replica = host.replica(group);
   if (replica === undefined) return [1, 0];
   if (kind === READ_KIND.leader) return [1, replica.leader];
-  if (kind === READ_KIND.stale) {
-    return isServing(replica)
-      ? [0, packAnswer(replica.machine.query(request))]
-      : elsewhere(replica);
-  }
-  if (replica.canRead()) return [0, packAnswer(replica.machine.query(request))];
+  const answer = (): WireAnswer | Promise<WireAnswer> => {
+    const result = queried(replica, request, isFetched);
+    if (!(result instanceof Promise)) return [0, packAnswer(result)];
+    const again = () => answerRead(host, read, true);
+    return result.then(again, again);
+  };
+  if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);
+  if (replica.canRead()) return answer();
   if (!replica.leading) return elsewhere(replica);
   return replica.readable().then(
     () => {
       // It may have been taken away, or begun to install a snapshot, since it was confirmed.
       if (host.replica(group) !== replica || !replica.whole) return [1, 0];
-      return [0, packAnswer(replica.machine.query(request))];
+      return answer();
     },
     () => elsewhere(replica),
   );

@@ -17,6 +17,7 @@ import {
   answerReads,
   isServing,
   type NodeCalls,
+  queried,
   READ_CALL,
   READ_KIND,
   type ReadAnswer,
@@ -144,19 +145,26 @@ export class Reads {
     call: CallSettings,
     until: number,
     target: CallTarget,
+    isFetched = false,
   ): Promise<Attempt> {
     const { signal, consistency } = call;
     const isStale = consistency === "stale";
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
     const replica = this.host.replica(group);
-    if (replica?.canRead() || (isStale && replica !== undefined && isServing(replica))) {
-      return { result: replica.machine.query(request) };
-    }
-    if (!isStale && replica?.leading) {
+    let isHere = replica?.canRead() || (isStale && replica !== undefined && isServing(replica));
+    if (!isHere && !isStale && replica?.leading) {
       const time = Math.min(call.timeout, until - performance.now());
-      if (await this.isConfirmed(replica, time, signal)) {
-        return { result: replica.machine.query(request) };
-      }
+      isHere = await this.isConfirmed(replica, time, signal);
+    }
+    if (isHere && replica !== undefined) {
+      // With very many that wait, further ones hold their callers up.
+      const result = queried(replica, request, isFetched || this.waiting > REMOTE_READS_MAX);
+      if (!(result instanceof Promise)) return { result };
+      const fetched = await within(result, Math.max(1, until - performance.now()), signal);
+      this.checkOpen();
+      return fetched === ENDED
+        ? "no answer"
+        : this.attempt(group, request, call, until, target, true);
     }
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);

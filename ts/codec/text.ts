@@ -11,7 +11,7 @@ import { type Writer, writeByte, writeVarint } from "./writer.ts";
 const ABOVE_LATIN1 = /[\u0100-\uffff]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** From this length on the native copy is faster than a loop. */
-const NATIVE_FROM = 48;
+export const NATIVE_FROM = 48;
 const { fromCharCode } = String;
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 

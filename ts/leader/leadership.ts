@@ -466,6 +466,7 @@ export class Leadership {
 
   private settled(call: Call, result: Result): void {
     const { ticket } = call;
+    this.context.heap.calls++;
     if (ticket === null) {
       this.context.callers.settled(call.request, result);
       if (result instanceof Refusal) result.thrown = undefined;

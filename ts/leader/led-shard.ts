@@ -31,7 +31,7 @@ import type { ShardObserver } from "../shard/observer.ts";
 import { movedTo, outsideRefusal } from "../shard/ownership.ts";
 import type { ShardRead, ShardReply, StatisticsReply } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
-import { type CommittedKey, readCommitted } from "./committed.ts";
+import { type CommittedKey, committedOf, readCommitted } from "./committed.ts";
 import { Copying } from "./copying.ts";
 import { Leadership, noLeader } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
@@ -324,19 +324,33 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   query(request: Uint8Array): Result {
+    return this.read(request, true) as Result;
+  }
+
+  queryAtHand(request: Uint8Array): Result | Promise<void> {
+    return this.read(request, false);
+  }
+
+  private read(request: Uint8Array, waits: boolean): Result | Promise<void> {
     try {
-      const reply = answerRead(this, this.engine, decodeValue(request) as ShardRead);
-      if (reply instanceof Refusal) return reply;
+      const reply = answerRead(this, this.engine, decodeValue(request) as ShardRead, waits);
+      if (reply instanceof Refusal || reply instanceof Promise) return reply;
       return isPrimitive(reply) ? (reply as Result) : new EncodedResult(encodeValue(reply));
     } catch (thrown) {
       return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
     }
   }
 
-  lookUp({ key, identity, hash, fingerprint, encoded }: SoughtKey): ShardEntry | undefined {
+  lookUp(sought: SoughtKey, waits: boolean): ShardEntry | undefined | null {
+    const { key, identity, hash, fingerprint, encoded } = sought;
     const known = this.keys.find(identity);
     if (known !== undefined) return known;
-    const committed = readCommitted(this.engine, this.group, encoded);
+    const { engine, group } = this;
+    const record = waits
+      ? engine.findRecord(group, encoded)
+      : engine.findRecordNow(group, encoded, true);
+    if (record === false) return null;
+    const committed = committedOf(engine, group, sought, record);
     if (committed.value === undefined) return undefined;
     const kept = isPrimitive(key) ? key : readKey(new Reader(encoded));
     const found = new LiveKey(this, kept, identity, hash, fingerprint | 0, 0);
@@ -345,6 +359,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (this.known !== null) {
       this.keys.add(found);
       found.isInUse = true;
+      this.heap.asked(found);
       this.keys.weigh(found, committed.bytes);
       // Queries alone may never let the event loop have its turn.
       this.heap.trim();
@@ -361,6 +376,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   answer(entry: ShardEntry, argument: unknown): unknown {
     const key = entry as LiveKey;
     key.isInUse = true;
+    this.heap.calls++;
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
     const { keyspace, module, observer, queryContext, expiry } = this;

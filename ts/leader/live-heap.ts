@@ -17,8 +17,10 @@ const SHARE: number = 1 / 8;
 const ENDED_LOOKED_AT = 4_000;
 /** So many are kept at once, where that is at most half of the room: to make them anew would cost their next use. */
 const KEPT_KEYS = 32_768;
-/** Of further ones so many wait for another use: few enough to die young for V8, and at most twice as many. */
-const NEW_KEYS = 4_096;
+/** Of further ones so many wait for another use: few enough to die young for V8. */
+const NEW_KEYS = 1_024;
+/** There are so many places for them; up to half of these they wait for their commands as well. */
+const NEW_PLACES: number = 2 ** 14;
 /** Where there is no room for that, a tenth of the others. */
 const NEW_SHARE_DIVISOR = 10;
 /** Of so many that had none it is known for a while that they were here, so that their next use counts as another. */
@@ -26,12 +28,19 @@ const LEFT_KEYS: number = 2 ** 20;
 
 /** See the head of this file. */
 export class LiveHeap {
+  /** How many commands and queries leaders had on keys, and for how many a key had to be taken into use. */
+  calls = 0;
+  misses = 0;
   private readonly bytesMax: number;
   private readonly keptMax: number;
   // An iterator of a Set would keep all keys that have been in it since it was last moved.
   private readonly keys: LiveKey[] = [];
   private hand = 0;
-  private readonly newKeys = new Set<LiveKey>();
+  /** A ring, from `firstNew` on. Their places are below 0: the complements of those here. */
+  private readonly newKeys = new Array<LiveKey | null>(NEW_PLACES).fill(null);
+  private firstNew = 0;
+  private newCount = 0;
+  private lastAsked: LiveKey | null = null;
   /** The fingerprints of keys that were forgotten without another use. */
   private readonly left = new Int32Array(LEFT_KEYS);
   private valueBytes = 0;
@@ -42,24 +51,37 @@ export class LiveHeap {
     this.keptMax = Math.min(KEPT_KEYS, this.bytesMax / KEY_BYTES / 2);
   }
 
+  /** The share of calls whose key was in use; `null` before the first. */
+  get hits(): number | null {
+    return this.calls === 0 ? null : Math.max(0, 1 - this.misses / this.calls);
+  }
+
+  /** A key was added for a query, which is about to be answered: that is not its next use. */
+  asked(key: LiveKey): void {
+    if (this.lastAsked !== null) this.lastAsked.isInUse = false;
+    this.lastAsked = key;
+  }
+
   /** Counts a key that is in use from now on. */
   add(key: LiveKey): void {
     const { fingerprint } = key;
+    this.misses++;
     if (
+      this.newCount === NEW_PLACES ||
       this.keys.length < this.keptMax ||
       this.left[fingerprint & (LEFT_KEYS - 1)] === fingerprint
     ) {
       this.keep(key);
       return;
     }
-    key.place = -1;
-    this.newKeys.add(key);
+    key.place = ~((this.firstNew + this.newCount++) % NEW_PLACES);
+    this.newKeys[~key.place] = key;
   }
 
   /** The same for one that is not any more. */
   delete(key: LiveKey): void {
     if (key.place < 0) {
-      this.newKeys.delete(key);
+      this.newKeys[~key.place] = null;
       return;
     }
     const { keys } = this;
@@ -76,16 +98,15 @@ export class LiveHeap {
 
   /** Has keys forgotten until the rest take no more than they may. */
   trim(): void {
-    const { keys, newKeys } = this;
-    if (newKeys.size > 2 * NEW_KEYS) this.judgeNew(() => newKeys.size === NEW_KEYS);
-    if (!this.isFull) return;
-    this.judgeNew(() => !this.isFull || newKeys.size * NEW_SHARE_DIVISOR <= keys.length);
+    const { keys } = this;
+    while (this.newCount > NEW_KEYS && !this.waits()) this.judgeNew();
+    while (this.isFull && this.newCount * NEW_SHARE_DIVISOR > keys.length) this.judgeNew();
     for (let left = 2 * keys.length; left > 0 && this.isFull; left--) {
       const key = this.next();
       if (key.isIdle && !key.isInUse) key.holder?.drop(key);
       else key.isInUse = false;
     }
-    this.judgeNew(() => !this.isFull);
+    while (this.isFull && this.newCount > 0) this.judgeNew();
   }
 
   /** Has some forgotten whose life has ended: each time it looks at others. */
@@ -96,19 +117,25 @@ export class LiveHeap {
     }
   }
 
-  /** Forgets new keys that had no other use, the first ones first, until that is enough. */
-  private judgeNew(isEnough: () => boolean): void {
-    const { newKeys, left } = this;
-    for (const key of newKeys) {
-      if (isEnough()) break;
-      newKeys.delete(key);
-      if (key.isInUse || !key.isIdle) {
-        this.keep(key);
-        continue;
-      }
-      left[key.fingerprint & (LEFT_KEYS - 1)] = key.fingerprint;
-      key.holder?.drop(key);
+  /** May a command on the first of the new keys be under way, and is there room to wait for it? */
+  private waits(): boolean {
+    const key = this.newKeys[this.firstNew] as LiveKey | null;
+    return key !== null && (!key.isIdle || key.lastSent >= 0) && this.newCount < NEW_PLACES / 2;
+  }
+
+  /** Forgets the first of the new keys, unless it had another use. */
+  private judgeNew(): void {
+    const key = this.newKeys[this.firstNew] as LiveKey | null;
+    this.newKeys[this.firstNew] = null;
+    this.firstNew = (this.firstNew + 1) % NEW_PLACES;
+    this.newCount--;
+    if (key === null) return;
+    if (key.isInUse || !key.isIdle) {
+      this.keep(key);
+      return;
     }
+    this.left[key.fingerprint & (LEFT_KEYS - 1)] = key.fingerprint;
+    key.holder?.drop(key);
   }
 
   private keep(key: LiveKey): void {
@@ -117,7 +144,7 @@ export class LiveHeap {
   }
 
   private get isFull(): boolean {
-    const count = this.keys.length + this.newKeys.size;
+    const count = this.keys.length + this.newCount;
     return count * KEY_BYTES + this.valueBytes * VALUE_FACTOR > this.bytesMax;
   }
 

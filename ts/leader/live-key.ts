@@ -55,8 +55,9 @@ export class LiveKey extends ParticularKey {
   endsAfter = 0;
   /** Whose key in use it is; `null`: it is none. */
   holder: KeyHolder | null = null;
-  /** Its place among those of the node. */
+  /** Its place among those of the node, and among those of its holder. */
   place = 0;
+  slot = 0;
   /** Callers of this node may have sent commands on it another way whose numbers are lower. */
   openFrom = 0;
   /** The last request that they have sent another way since. */

@@ -18,7 +18,8 @@ export class LiveKeys implements KeyHolder {
   private readonly index: KeyIndex;
   private readonly callers: Pick<Callers, "openFrom" | "forgot">;
   private readonly recent = new RecentEntries();
-  private readonly keys = new Set<LiveKey>();
+  // A Set would take a twentieth of the time of a command on a new key.
+  private readonly keys: LiveKey[] = [];
   private readonly heap: LiveHeap;
 
   /** `callers` and `heap` are those of this node. */
@@ -66,7 +67,9 @@ export class LiveKeys implements KeyHolder {
       return recent;
     }
     const found = this.read(new Reader(bytes, start), hash, fingerprint);
-    this.recent.add(found, this.keys.size);
+    // A key may have been taken into use for this very command, before that was sent.
+    if (found.version !== 0 || !found.isIdle) found.isInUse = true;
+    this.recent.add(found, this.keys.length);
     return found;
   }
 
@@ -109,10 +112,7 @@ export class LiveKeys implements KeyHolder {
     const key = readKey(reader);
     const identity = keyIdentity(key);
     const known = this.find(identity);
-    if (known !== undefined) {
-      known.isInUse = true;
-      return known;
-    }
+    if (known !== undefined) return known;
     const added = new LiveKey(this.shard, key, identity, hash, fingerprint, 0);
     this.add(added);
     return added;
@@ -123,7 +123,7 @@ export class LiveKeys implements KeyHolder {
     key.openFrom = this.callers.openFrom;
     key.holder = this;
     link(this.index, key);
-    this.keys.add(key);
+    key.slot = this.keys.push(key) - 1;
     this.heap.add(key);
   }
 
@@ -157,24 +157,27 @@ export class LiveKeys implements KeyHolder {
   }
 
   private leave(key: LiveKey): void {
+    if (key.holder === null) return;
     this.weigh(key, 0);
     key.holder = null;
     this.callers.forgot(key.lastSent);
-    this.keys.delete(key);
+    const last = this.keys.pop() as LiveKey;
+    if (last !== key) this.keys[key.slot] = last;
+    last.slot = key.slot;
     this.heap.delete(key);
     unlink(this.index, key);
   }
 
   /** Forgets those that the shard does not own any more, and on which nothing runs or waits. */
   dropMoved(): void {
-    for (const key of this.keys) {
+    for (const key of [...this.keys]) {
       if (key.isIdle && !this.shard.owns(key.hash)) this.drop(key);
     }
   }
 
   /** Forgets all. */
   clear(): void {
-    for (const key of this.keys) {
+    for (const key of [...this.keys]) {
       this.leave(key);
       key.end();
     }

@@ -35,11 +35,15 @@ export interface ReadShard extends HostedShard {
   living(entry: ShardEntry): CommittedKey | Refusal | undefined;
 }
 
-/** Answers a read; what comes back is a refusal, a reply, or the result of a query on one key. */
+/**
+ * Answers a read; what comes back is a refusal, a reply, or the result of a query on one key. Unless it `waits`, it may
+ * be the promise of a key that is fetched from the disk.
+ */
 export function answerRead(
   shard: ReadShard,
-  engine: Pick<NativeEngine, "shardKeys" | "changes" | "presentKeys">,
+  engine: Pick<NativeEngine, "shardKeys" | "changes" | "presentKeys" | "fetchRecord">,
   read: ShardRead,
+  waits: boolean,
 ): unknown {
   switch (read.type) {
     case "status":
@@ -48,20 +52,9 @@ export function answerRead(
       return shard.statistics();
     case "keys":
       return shard.outside(read.from) ?? readKeys(shard, engine, read.from, read.limit, shard.now);
-    case "answer": {
-      const refusal = shard.outside(read.hash);
-      if (refusal !== null) return refusal;
-      const entry = find(shard, read);
-      if (entry !== undefined) return shard.answer(entry, read.argument);
-      return shard.isClosed ? beingMoved() : shard.answerMissing();
-    }
-    case "value": {
-      const refusal = shard.outside(read.hash);
-      if (refusal !== null) return refusal;
-      const entry = find(shard, read);
-      if (entry === undefined) return shard.isClosed ? beingMoved() : readValue(undefined);
-      return readValue(shard.living(entry));
-    }
+    case "answer":
+    case "value":
+      return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
     case "feed":
       return feed(engine.changes(shard.group, read.after, FEED_BATCH_BYTES));
     case "present":
@@ -87,11 +80,22 @@ export function beingEnded(): Refusal {
   return new Refusal("NOT_YET", "the life of the value has ended just now");
 }
 
-function find(shard: HostedShard, { key, hash, fingerprint }: AnswerRead | ValueRead) {
+function readOne(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "fetchRecord">,
+  read: AnswerRead | ValueRead,
+  waits: boolean,
+): unknown {
+  const { key, hash, fingerprint } = read;
   const writer = new Writer(256);
   writeKey(writer, key);
   const identity = keyIdentity(key as Key);
-  return shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded: writer.copy() });
+  const encoded = writer.copy();
+  const entry = shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded }, waits);
+  if (entry === null) return engine.fetchRecord(shard.group, encoded);
+  if (entry === undefined && shard.isClosed) return beingMoved();
+  if (read.type === "value") return readValue(entry && shard.living(entry));
+  return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
 }
 
 function readStatus(shard: ReadShard): StatusReply {

@@ -5,6 +5,7 @@
  */
 import type { KeyIdentity } from "../codec/key.ts";
 import { SHORT_TEXT, TAG, TINY_INTEGER_MAX } from "../codec/tags.ts";
+import { NATIVE_FROM } from "../codec/text.ts";
 import type { Writer } from "../codec/writer.ts";
 import type { Result } from "../machine/machine.ts";
 import { endPart } from "../shard/parts.ts";
@@ -53,6 +54,7 @@ export function writeShortLine(
   const [loadNumber, sizeNumber] = [AMOUNTS[load], AMOUNTS[size]];
   if (loadNumber === undefined || sizeNumber === undefined || typeof identity !== "string")
     return false;
+  if (isSet && typeof value === "string" && value.length >= NATIVE_FROM) return false;
   // What begins like this is no text.
   if (identity.charCodeAt(0) === 0) return false;
   w.reserve(ROOM);

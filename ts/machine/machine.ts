@@ -189,6 +189,8 @@ export interface StateMachine {
   apply(command: Command, context: EntryContext): Result | typeof PARKED;
   /** Answers a read-only request that came encoded, without changing anything. */
   query(request: Uint8Array): Result;
+  /** The same, unless that would wait for a disk: then it resolves once `query` is not likely to. */
+  queryAtHand?(request: Uint8Array): Result | Promise<void>;
   /** Starts a snapshot of the present state; others may be under way. */
   snapshot(): SnapshotWriter;
   /** Starts a checksum of the present state, which is equal on equal replicas. */

@@ -265,8 +265,13 @@ export interface NativeShards {
    * in one piece; of each of them its number, a double, and its length, 4 bytes; and then the encoded value.
    */
   findRecord(group: number, key: Uint8Array): Buffer | null;
-  /** The same; `false` where it would have to wait for an entry that is applied, or for the disk. */
-  findRecordNow(group: number, key: Uint8Array): Buffer | null | false;
+  /**
+   * The same, to be read before the engine is asked for another key; `false` where it would have to wait for the
+   * disk, or for an entry: a query does for a moment.
+   */
+  findRecordNow(group: number, key: Uint8Array, isQuery?: boolean): Uint8Array | null | false;
+  /** Resolves once `findRecord` is not likely to wait for the disk. */
+  fetchRecord(group: number, key: Uint8Array): Promise<void>;
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
    * records; the length 0 stands for null.

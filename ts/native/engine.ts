@@ -14,7 +14,6 @@ import type {
   KeptShardReading,
   KeptShardStanding,
   KeptShardState,
-  KeyHash,
   ListenOptions,
   MemberAddress,
   NativeEngine,
@@ -23,13 +22,12 @@ import type {
   TestableEngine,
 } from "./engine-types.ts";
 import { typed, typedAsync, typedError } from "./failures.ts";
+import { KeyCalls } from "./key-calls.ts";
 
 export type * from "./engine-types.ts";
 
 /** The lease slots are the process's: one buffer over them serves every engine. */
 let leaseSlots: ArrayBuffer | undefined;
-/** What the addon writes a hash into. */
-const hashWords = new Uint32Array(3);
 
 /** How an engine is opened; a simulation puts another in this one's place. */
 export type EngineOpener = (options: EngineOptions, onEvents: OnEvents) => Promise<NativeEngine>;
@@ -69,7 +67,7 @@ interface Taker {
   pulling: boolean;
 }
 
-class OpenEngine implements TestableEngine {
+class OpenEngine extends KeyCalls implements TestableEngine {
   readonly #native: Binding.NativeEngine;
   readonly #taker: Taker;
   #closing: Promise<void> | undefined;
@@ -77,6 +75,7 @@ class OpenEngine implements TestableEngine {
   readonly leaseClock: () => number = loadBinding().leaseClock;
 
   constructor(native: Binding.NativeEngine, taker: Taker) {
+    super(native);
     this.#native = native;
     this.#taker = taker;
   }
@@ -193,8 +192,8 @@ class OpenEngine implements TestableEngine {
     return typed(() => this.#native.findRecord(group, key));
   }
 
-  findRecordNow(group: number, key: Uint8Array): Buffer | null | false {
-    return typed(() => this.#native.findRecordNow(group, key) as Buffer | null | false);
+  fetchRecord(group: number, key: Uint8Array): Promise<void> {
+    return typedAsync(() => this.#native.fetchRecord(group, key));
   }
 
   findRecords(group: number, keys: Uint8Array): Promise<Buffer> {
@@ -346,21 +345,6 @@ class OpenEngine implements TestableEngine {
 
   removeRoutes(keyspace: number): void {
     typed(() => this.#native.removeRoutes(keyspace));
-  }
-
-  hashKey(keyspace: number, key: Uint8Array): KeyHash | null {
-    const words = hashWords;
-    try {
-      if (!this.#native.hashKey(keyspace, key, words)) return null;
-    } catch (error) {
-      throw typedError(error);
-    }
-    // By index: taking them apart would make an iterator for each key.
-    return {
-      hash: words[0] as number,
-      fingerprint: words[1] as number,
-      group: words[2] || null,
-    };
   }
 
   findGroup(keyspace: number, hash: number): number | null {

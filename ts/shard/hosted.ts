@@ -41,8 +41,8 @@ export interface HostedShard extends StateMachine, Shard {
   set check(check: CommandCheck | null);
   /** Runs other code from the next command and query on. Not to be called by either. */
   replaceModule(module: ValuePerKey): void;
-  /** The entry of a key that the shard owns, if it has a value. */
-  lookUp(key: SoughtKey): ShardEntry | undefined;
+  /** The entry of a key that the shard owns, if it has a value; `null`: only who `waits` for the disk is told. */
+  lookUp(key: SoughtKey, waits: boolean): ShardEntry | undefined | null;
   /** Counts a query to an owned key that does not exist. */
   answerMissing(): undefined;
   /** The group that a hash was handed over to, as far as the shard still knows; else `null`. */

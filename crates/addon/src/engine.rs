@@ -12,7 +12,7 @@ use std::{
 
 use napi::{
     Env,
-    bindgen_prelude::{ArrayBuffer, Object, Uint32ArraySlice},
+    bindgen_prelude::{ArrayBuffer, Object},
     noop_finalize,
 };
 use napi_derive::napi;
@@ -195,36 +195,6 @@ impl NativeEngine {
             engine.remove_routes(keyspace);
             Ok(())
         })
-    }
-
-    /// Writes the hash and the fingerprint of an encoded key into `result`, and the group that owns it, or 0;
-    /// false when there is no such keyspace.
-    #[napi(catch_unwind)]
-    #[allow(
-        unsafe_code,
-        reason = "N-API's only way to write into the caller's array"
-    )]
-    pub fn hash_key(
-        &self,
-        keyspace: f64,
-        key: &[u8],
-        mut result: Uint32ArraySlice<'_>,
-    ) -> Result<bool> {
-        let keyspace = id("keyspace", keyspace)?;
-        if result.len() < 3 {
-            return Err(invalid("result must have room for three numbers"));
-        }
-        let found = self
-            .delivery
-            .with_engine(|engine| Ok(engine.find_key(keyspace, key)))?;
-        let Some((found, group)) = found else {
-            return Ok(false);
-        };
-        // SAFETY: JavaScript waits for this call, and `key`, which may overlap, is not read again.
-        let words = unsafe { result.as_mut() };
-        (words[0], words[1]) = (found.hash, found.fingerprint);
-        words[2] = group.unwrap_or(0);
-        Ok(true)
     }
 
     /// The group that owns a hash, or null.

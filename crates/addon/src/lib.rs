@@ -17,6 +17,7 @@ mod errors;
 mod feeds;
 mod groups;
 mod kept_shard;
+mod key_calls;
 mod limits;
 mod links;
 mod members;

@@ -164,7 +164,7 @@ impl From<EngineStatistics> for NativeStatistics {
             event_bytes: statistics.event_bytes as f64,
             journal_rounds: journal.rounds as f64,
             journal_flushes: journal.flushes as f64,
-            journal_disk_bytes: journal.disk_bytes as f64,
+            journal_disk_bytes: (journal.disk_bytes + journal.snapshot_bytes) as f64,
             journal_last_flush_nanoseconds: journal.last_flush_nanoseconds as f64,
             journal_cached_bytes: journal.cached_bytes as f64,
             shard_bytes: statistics.shard_bytes as f64,

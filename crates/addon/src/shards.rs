@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use napi::Env;
-use napi::bindgen_prelude::{Buffer, Either, Object};
+use napi::bindgen_prelude::{Buffer, Object};
 use napi_derive::napi;
 use raft_kv_engine::{
     EngineError, Origin, OwnedRecords, Ran, Record, ShardStanding, Snapshot, Walk,
@@ -64,19 +64,6 @@ impl NativeEngine {
         Ok(record.map(|record| record_bytes(&record)))
     }
 
-    /// The same, or false where it would have to wait for an entry that is applied, or for the disk.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null | false")]
-    pub fn find_record_now(&self, group: f64, key: &[u8]) -> Result<Option<Either<Buffer, bool>>> {
-        let group = id("group", group)?;
-        let record = self
-            .delivery
-            .with_engine(|engine| Ok(engine.find_record_now(group, key)))?;
-        Ok(match record {
-            Some(record) => record.as_ref().map(record_bytes).map(Either::A),
-            None => Some(Either::B(false)),
-        })
-    }
-
     /// The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
     /// records; the length 0 stands for null.
     #[napi(catch_unwind, ts_return_type = "Promise<Buffer>")]
@@ -98,6 +85,24 @@ impl NativeEngine {
             }
             Ok(Buffer::from(bytes))
         })
+    }
+
+    /// Resolves once `findRecord` is not likely to wait for the disk.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn fetch_record<'env>(
+        &self,
+        env: &'env Env,
+        group: f64,
+        key: &[u8],
+    ) -> Result<Object<'env>> {
+        let engine = self.delivery.engine()?;
+        let (group, key) = (id("group", group)?, key.to_vec());
+        let asked = engine.clone();
+        promise(
+            env,
+            &engine,
+            async move { asked.fetch_record(group, key).await },
+        )
     }
 
     /// The time that commands of a group see which its leader runs now, in milliseconds since 1970, or 0.

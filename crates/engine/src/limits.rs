@@ -60,14 +60,19 @@ pub const SNAPSHOT_LOG_MULTIPLE: u64 = 2;
 /// Bytes that all groups may have applied since their snapshots. Beyond that the longest logs give way once they are a
 /// part of their snapshots: applying them again takes a second for each 50 MB.
 pub const LOGS_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// See [`LOGS_BYTES_MAX`]: the snapshot has this many times as many bytes at most.
+/// See [`LOGS_BYTES_MAX`]: the snapshot has this many times as many bytes at most, for each time that it is written
+/// whole. A leader keeps as much of its log for members that are behind.
 pub const SNAPSHOT_LOG_PART: u64 = 4;
 
-/// Bytes from which on a shard's snapshot has an index beside it. A shorter one is as quickly read whole.
-pub const SNAPSHOT_INDEXED_BYTES_MIN: u64 = 1024 * 1024;
+/// A shard's snapshot has an index, and gets layers, from this part of [`SNAPSHOT_LOG_BYTES_MIN`] on. A shorter one is
+/// as quickly read and written whole.
+pub const SNAPSHOT_LARGE_PART: u64 = 8;
+
+/// Layers of a snapshot: each is an open file, and a place to look for a key that is not there.
+pub const SNAPSHOT_LAYERS_MAX: u64 = 16;
 
 /// A group is opened by the index of its snapshot if that has at least this many times the bytes of the log behind it.
-pub const FOUND_LOG_PART: u64 = 16;
+pub const FOUND_LOG_PART: u64 = 4;
 
 /// How long after that its keys come into memory: by then most groups are open.
 pub const WAKE_AFTER: Duration = Duration::from_secs(5);
@@ -116,8 +121,14 @@ pub const CLOSE_WAIT: Duration = Duration::from_secs(5);
 /// How long closing waits for a group's tasks to end.
 pub const STOP_WAIT: Duration = Duration::from_secs(5);
 
-/// Threads of the process that read logs and write snapshots.
-pub const BLOCKING_THREADS_MAX: usize = 8;
+/// Keys that one engine fetches from the disk at the same time for queries.
+pub const FETCHES_AT_ONCE_MAX: usize = 8;
+
+/// How long a query waits for an entry that is being applied before it lets others go first.
+pub const QUERY_WAIT: Duration = Duration::from_millis(1);
+
+/// Threads of the process that wait for the disk: beside snapshots and queries some are left for entries.
+pub const BLOCKING_THREADS_MAX: usize = SNAPSHOTS_AT_ONCE_MAX + FETCHES_AT_ONCE_MAX + 4;
 
 /// For how long the disk may hold up the thread of the runtime before another one stands in.
 pub const STAND_IN_AFTER: Duration = Duration::from_millis(5);

@@ -19,7 +19,9 @@ use crate::running::Running;
 #[cfg(any(test, feature = "testing"))]
 use crate::simulated::SimulatedDisk;
 use crate::statistics::{Counters, JournalStatistics};
-use crate::store::{DirectoryLock, MemoryStore, Notes, RoundStore, SnapshotHome, open_directory};
+use crate::store::{
+    DirectoryLock, MemoryStore, Notes, RoundStore, SnapshotHome, WITH_CHUNKS, open_directory,
+};
 use crate::writing::Shared;
 
 /// The journal of a node. Clones are the same journal; it closes when it is told to, or with the
@@ -159,8 +161,7 @@ impl Journal {
     /// Has programs that know only earlier formats refuse the directory from now on: what is written next
     /// means nothing to them.
     pub fn raise_format(&self) -> Result<(), JournalError> {
-        let lock = self.0.shared.lock.lock();
-        lock.as_ref().map_or(Ok(()), DirectoryLock::raise_format)
+        self.0.shared.raise_format(WITH_CHUNKS)
     }
 
     /// The groups that have a descriptor and were not removed, in order.
@@ -260,6 +261,7 @@ impl Journal {
             (book.rounds.ledger.live_bytes(), book.cached_bytes)
         };
         let counters = &shared.counters;
+        let snapshots = shared.book.lock().snapshots();
         JournalStatistics {
             rounds: counters.rounds.load(Ordering::Relaxed),
             flushes: counters.flushes.load(Ordering::Relaxed),
@@ -270,6 +272,7 @@ impl Journal {
                 .read()
                 .as_deref()
                 .map_or(0, RoundStore::disk_bytes),
+            snapshot_bytes: snapshots.iter().map(|(_, bytes)| bytes).sum(),
             last_flush_nanoseconds: counters.last_flush_nanoseconds.load(Ordering::Relaxed),
             cached_bytes,
         }

@@ -56,7 +56,7 @@ pub use options::{Durability, JournalOptions, Location};
 #[cfg(any(test, feature = "testing"))]
 pub use simulated::{SimulatedDisk, WriterStep};
 pub use statistics::JournalStatistics;
-pub use store::{SnapshotFileReader, SnapshotPieces};
+pub use store::{OpenSnapshot, SnapshotFileReader, SnapshotPieces};
 
 #[cfg(test)]
 mod tests;

@@ -6,8 +6,9 @@ use std::time::Duration;
 pub const FORMAT_VERSION: u32 = 1;
 
 /// The latest format of the directory as a whole. Format 1 has no front file. Format 2 has one, format 3 also
-/// groups that programs before it would take for empty ones, and format 4 also chunks in files.
-pub const DIRECTORY_FORMAT_VERSION: u32 = 4;
+/// groups that programs before it would take for empty ones, format 4 also chunks in files, and format 5 also snapshots
+/// in layers.
+pub const DIRECTORY_FORMAT_VERSION: u32 = 5;
 
 /// Format of the front file.
 pub const FRONT_FORMAT_VERSION: u32 = 1;

@@ -368,20 +368,13 @@ impl Recovery {
                     place,
                 });
             }
-            RecordKind::Snapshot => {
-                let Some((bytes, meta)) = record.content.split_first_chunk::<8>() else {
+            RecordKind::Snapshot | RecordKind::Layer => {
+                let Some(value) = SnapshotInfo::decode(record) else {
                     let at = format!("round {round}, offset {}", record.offset);
                     return Err(JournalError::corrupted(
                         "a snapshot's mark is too short",
                         at,
                     ));
-                };
-                let bytes = u64::from_le_bytes(*bytes);
-                let meta = Bytes::copy_from_slice(meta);
-                let value = SnapshotInfo {
-                    number: record.number,
-                    meta,
-                    bytes,
                 };
                 group.marks.snapshot = Some(Mark { value, place });
             }

@@ -15,6 +15,8 @@ pub struct JournalStatistics {
     pub live_bytes: u64,
     /// Bytes that the rounds take on disk.
     pub disk_bytes: u64,
+    /// Bytes of the snapshots that count.
+    pub snapshot_bytes: u64,
     /// How long the last round took to be written and made durable.
     pub last_flush_nanoseconds: u64,
     /// Bytes of entries kept in memory.

@@ -35,7 +35,7 @@ fn everything_of_a_group_comes_back_from_a_directory() {
             assert_eq!(entries, expected.collect::<Vec<_>>());
             let snapshot = state.snapshot.unwrap();
             assert_eq!(snapshot.meta, format!("meta {}", opening - 1));
-            let mut reader = log.read_snapshot().unwrap().unwrap();
+            let mut reader = log.read_snapshot().unwrap().unwrap().layers.remove(0);
             assert_eq!(reader.next().unwrap().unwrap(), "one piece");
             assert_eq!(reader.next().unwrap().unwrap(), "");
             assert_eq!(reader.next().unwrap(), None);

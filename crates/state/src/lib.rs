@@ -21,6 +21,7 @@
 //!   changed nothing, and stops the replica.
 //! - **A state that cannot read what rests in a file is of no use any more**, and says so: it applies nothing
 //!   further, and no snapshot of it counts.
+//! - **A snapshot in layers holds what one in one piece would.**
 //! - **Equal states are equal bytes** in snapshots, whatever led to them, and so have one checksum.
 //!
 //! `guards.rs` names what keeps each of these; the tests take every guard away and find that out.
@@ -63,5 +64,5 @@ pub use shard::{
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};
-pub use table::{ALARM, Damage, Record, Sought, Value, Walk};
+pub use table::{ALARM, Damage, Disk, Record, Sought, Value, Walk};
 pub use tally::Tally;

@@ -10,8 +10,21 @@ pub const SESSIONS_MAX: usize = 1024;
 /// Records that a leaf of the table holds before it becomes a branch.
 pub(crate) const LEAF_RECORDS_MAX: usize = 32;
 
-/// The same where they rest: more would take longer to read for the sake of one, and fewer take more memory.
-pub(crate) const RESTING_RECORDS_MAX: usize = 64;
+/// The same where they rest: fewer would take more memory.
+pub(crate) const RESTING_RECORDS_MAX: u64 = 512;
+
+/// The same where lives end among them: all are read for each that does.
+pub(crate) const RESTING_MORTALS_MAX: u64 = 64;
+
+/// Bytes of memory that they take once they are read, unless it is one.
+pub(crate) const RESTING_BYTES_MAX: u64 = 256 * 1024;
+
+/// What a record takes beside itself: its share of the trie, spare room in its leaf, and what the allocator adds.
+pub(crate) const RECORD_SPARE_BYTES: usize = 80;
+
+/// Records, and their bytes, that are read from a file for the sake of one.
+pub(crate) const BLOCK_RECORDS: usize = 32;
+pub(crate) const BLOCK_BYTES: u64 = 4096;
 
 /// Pieces of a value that are kept together: what is copied when one of them changes while a frozen state
 /// has them as well.

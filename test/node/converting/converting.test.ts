@@ -11,7 +11,7 @@ import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { makeEarlierShards } from "../support/earlier-shards.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
 import { eventually, shardNames, sleep } from "../support/waiting.ts";
-import { COUNT, contents, LARGE, sum, values } from "./program.mjs";
+import { COUNT, contents, LARGE, LAYERED, sum, values } from "./program.mjs";
 
 afterEach(() => makeEarlierShards(false));
 
@@ -77,12 +77,20 @@ it("opens whole, changes over by itself, and keeps its values whatever functions
   expect(await again.kv.query("counts", 0, null)).toBeUndefined();
 });
 
-it.each([3, 4])("opens whole what has changed over, in format %i", async (format) => {
+it.each([3, 4, 5])("opens whole what has changed over, in format %i", async (format) => {
   const node = await open(storedDirectory(format));
   await checkContents(node);
-  expect(await node.kv.query("counts", "large", null)).toBe(format === 4 ? LARGE : undefined);
+  expect(await node.kv.query("counts", "large", null)).toBe(format >= 4 ? LARGE : undefined);
   await checkSums(node);
   expect(await node.kv.command("counts", 0, { add: 1 })).toBe(COUNT + 1);
+});
+
+it("opens a snapshot in layers, in format 5", async () => {
+  const { kv } = await open(storedDirectory(5));
+  const layers = await kv.bindKeyspace("layers", values);
+  for (let key = 0; key < LAYERED; key++) {
+    expect(await layers.query(key, null)).toBe(key === 0 ? undefined : LARGE);
+  }
 });
 
 it("changes over on three nodes that are killed while clients count", async () => {

@@ -43,3 +43,6 @@ export const COUNT = 100;
 
 /** What the key "large" of that keyspace has, from format 4 on. */
 export const LARGE = "large ".repeat(20_000);
+
+/** From format 5 on the keyspace "layers" had that under so many keys, until a layer of its snapshot said that the first is gone. */
+export const LAYERED = 10;

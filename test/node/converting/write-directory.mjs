@@ -1,6 +1,7 @@
 /**
  * Wrote `format-2.json.gz`, as raft-kv had data directories when every replica ran the program's functions,
- * `format-3.json.gz`, and `format-4.json.gz`, which has a large value in `chunks/`: each that of a node that was killed. `node write-directory.mjs dist/index.mjs`
+ * `format-3.json.gz`, `format-4.json.gz`, which has a large value in `chunks/`, and `format-5.json.gz`, which has a
+ * snapshot in layers: each that of a node that was killed. `node write-directory.mjs dist/index.mjs`
  * writes the one of a release.
  */
 import { spawnSync } from "node:child_process";
@@ -9,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { gzipSync } from "node:zlib";
-import { COUNT, contents, LARGE, sum, values } from "./program.mjs";
+import { COUNT, contents, LARGE, LAYERED, sum, values } from "./program.mjs";
 
 const [release = "", directory] = process.argv.slice(2);
 
@@ -27,6 +28,13 @@ async function fill(dataDir) {
   const calls = Array.from({ length: 3 * COUNT }, (_, at) => counts.command(at % 3, { add: 1 }));
   await Promise.all(calls);
   await counts.command("large", { set: LARGE });
+  const layers = await node.kv.openKeyspace("layers", values, null, { maxShards: 1 });
+  for (let key = 0; key < LAYERED; key++) await layers.command(key, { set: LARGE });
+  const files = () => readdirSync(join(dataDir, "snapshots")).filter((it) => it.endsWith("shot"));
+  for (const count of [1, 2]) {
+    for (let at = 0; files().length < count; at++) await layers.command(-1, { set: LARGE + at });
+    await layers.command(0, { set: undefined });
+  }
   await node.fleet.addConsensusGroup("sum", 3, { module: sum });
   for (const by of [1, 2, 3]) await node.fleet.command("sum", by);
   for (;;) {

@@ -64,8 +64,13 @@ impl Engine {
 
     /// The same, unless that would have to wait: then `None`.
     #[must_use]
-    pub fn find_record_now(&self, group: u32, key: &[u8]) -> Option<Option<Record>> {
-        let found = self.shard(group, |shard| shard.find_now(key));
+    pub fn find_record_now(
+        &self,
+        group: u32,
+        key: &[u8],
+        is_query: bool,
+    ) -> Option<Option<Record>> {
+        let found = self.shard(group, |shard| shard.find_now(key, is_query));
         found.unwrap_or(Some(None))
     }
 
@@ -83,6 +88,14 @@ impl Engine {
         let found = found.await.ok().flatten();
         let malformed = || EngineError::InvalidArgument("these are no keys".into());
         found.ok_or_else(malformed)?.map_err(|_| unreadable(group))
+    }
+
+    /// Has the system bring a key from the disk into its memory: the next look for it does not wait.
+    pub async fn fetch_record(&self, group: u32, key: Vec<u8>) -> Result<(), EngineError> {
+        let _turn = self.0.memory.fetching.acquire().await;
+        let engine = self.clone();
+        let found = world::blocking(move || engine.find_record(group, &key).map(drop));
+        found.await.unwrap_or(Ok(()))
     }
 
     /// How a shard stands that is kept here.

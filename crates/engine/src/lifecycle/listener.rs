@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Weak};
 
-use crate::commands::Proposer;
+use openraft::async_runtime::WatchReceiver;
+
 use crate::groups::{Group, Timer};
 use crate::node::Shared;
 use crate::raft::ReplicaListener;
@@ -13,18 +14,18 @@ pub(crate) struct GroupListener {
     id: u32,
     group: Weak<Group>,
     timer: Arc<Timer>,
-    /// Weakly: groups that it has listed would keep it otherwise, and it them.
-    proposer: Weak<Proposer>,
+    /// Weakly: its groups would keep it otherwise, and it them.
+    shared: Weak<Shared>,
 }
 
 impl GroupListener {
     /// For a group that opens.
-    pub(crate) fn new(shared: &Shared, group: &Arc<Group>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, group: &Arc<Group>) -> Self {
         Self {
             id: group.id,
             group: Arc::downgrade(group),
             timer: shared.timer.clone(),
-            proposer: Arc::downgrade(&shared.proposer),
+            shared: Arc::downgrade(shared),
         }
     }
 }
@@ -37,9 +38,32 @@ impl ReplicaListener for GroupListener {
     }
 
     fn snapshot_due(&self) {
-        if let (Some(group), Some(proposer)) = (self.group.upgrade(), self.proposer.upgrade()) {
-            proposer.request_snapshot(&group);
+        if let (Some(group), Some(shared)) = (self.group.upgrade(), self.shared.upgrade()) {
+            shared.proposer.request_snapshot(&group);
         }
+    }
+
+    /// Shards ask for snapshots as they apply entries: one that has none to apply has to be asked.
+    fn memory_short(&self) {
+        let Some(shared) = self.shared.upgrade() else {
+            return;
+        };
+        let wanted = |group: &Arc<Group>| {
+            let is_paused = group.replica.snapshots.pauses.pausing_until().is_some();
+            let shard = group.replica.shard.as_ref().filter(|it| it.is_here())?;
+            (shard.wants_snapshot() && !is_paused).then(|| shard.bytes())
+        };
+        let largest = shared.all().into_iter().max_by_key(wanted);
+        if let Some(group) = largest.filter(|group| wanted(group).is_some()) {
+            shared.proposer.request_snapshot(&group);
+        }
+    }
+
+    fn least_replicated(&self) -> Option<u64> {
+        let metrics = self.group.upgrade()?.raft()?.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.replication.as_ref()?.values();
+        members.map(|last| last.map_or(0, |it| it.index)).min()
     }
 
     fn snapshot_failed(&self) {

@@ -11,6 +11,12 @@ pub(crate) trait ReplicaListener: Send + Sync {
     /// Its log has outgrown its snapshot.
     fn snapshot_due(&self);
 
+    /// Memory is short, and others take more of it.
+    fn memory_short(&self);
+
+    /// The index up to which all members have its log, if it leads.
+    fn least_replicated(&self) -> Option<u64>;
+
     /// No snapshot could be stored, and nobody tries again yet.
     fn snapshot_failed(&self);
 

@@ -18,6 +18,7 @@ pub(crate) mod requests;
 mod resting;
 mod runtime;
 mod sending;
+mod shard_snapshot;
 mod sleep_state;
 mod snapshot;
 mod snapshot_desk;
@@ -29,6 +30,7 @@ pub(crate) mod snapshot_wire;
 mod snapshots;
 mod state_machine;
 mod types;
+mod whole_snapshot;
 mod wire;
 
 #[cfg(test)]

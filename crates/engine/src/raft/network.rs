@@ -262,7 +262,7 @@ impl RaftNetworkV2<TypeConfig> for Way {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let sending = sending::send(&self.links, &self.member, self.replica.id, &vote, snapshot);
+        let sending = sending::send(&self.links, &self.member, &self.replica, &vote, snapshot);
         match select(std::pin::pin!(sending), std::pin::pin!(cancel)).await {
             Either::Left((Ok(vote), _)) => Ok(SnapshotResponse::new(vote_in(vote))),
             Either::Left((Err(error), _)) => {

@@ -1,18 +1,21 @@
-//! Sending a snapshot to a member: piece by piece as the journal keeps it, from where an earlier
-//! attempt ended.
+//! Sending a snapshot to a member: piece by piece, from where an earlier attempt ended.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use raft_kv_journal::SnapshotFileReader;
+use futures::{StreamExt, TryStreamExt};
 
 use crate::network::{self, Links, Member};
 use crate::raft::ids::vote_out;
-use crate::raft::snapshot::{StoredSnapshot, blocking, open};
+use crate::raft::replica::Replica;
+use crate::raft::shard_snapshot::is_damage;
+use crate::raft::snapshot::StoredSnapshot;
 use crate::raft::snapshot_wire::{Header, Outcome, PIECE_HEADER_BYTES, frame};
 use crate::raft::types::{TypeConfig, Vote};
+use crate::raft::whole_snapshot::{WholeSnapshot, open};
+use crate::world;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnapshot>;
 
@@ -20,20 +23,28 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnaps
 pub(crate) async fn send(
     links: &Links,
     to: &Member,
-    group: u32,
+    replica: &Arc<Replica>,
     vote: &Vote,
     snapshot: Snapshot,
 ) -> io::Result<network::Vote> {
-    let log = snapshot.snapshot.0;
-    let reader = blocking(move || open(&log)).await?;
+    let (log, keeper) = (snapshot.snapshot.0, replica.clone());
+    let opened = world::blocking(move || {
+        let stored = open(&log)?;
+        Ok((stored.info.clone(), WholeSnapshot::of(&keeper, stored)?))
+    });
+    let (info, whole) = opened
+        .await?
+        .inspect_err(|error| not_read(replica, error))?;
     // A newer one may count since openraft looked: what is sent says itself what it is.
     let header = Header {
-        group,
+        group: replica.id,
         vote: vote_out(vote),
-        number: reader.info().number,
-        meta: reader.info().meta.clone(),
+        number: info.number,
+        meta: info.meta,
     };
-    let from = Box::new(move |offset| pieces(reader, offset));
+    let keeper = replica.clone();
+    let failed = move |error: &io::Error| not_read(&keeper, error);
+    let from = Box::new(move |offset| pieces(whole, offset).inspect_err(failed).boxed());
     let answer = links.snapshot(to, header.encode(), from).await;
     match Outcome::decode(answer.map_err(io::Error::other)?)? {
         Outcome::Installed(vote) => Ok(vote),
@@ -41,13 +52,24 @@ pub(crate) async fn send(
     }
 }
 
+/// Has a damaged snapshot written anew: further layers would leave it as it is.
+fn not_read(replica: &Replica, error: &io::Error) {
+    if let Some(shard) = replica.shard.as_ref().filter(|_| is_damage(error)) {
+        shard.save_anew();
+        if replica.snapshots.pauses.pausing_until().is_none() {
+            replica.tell(|listener| listener.snapshot_due());
+        }
+    }
+}
+
 /// The pieces from an offset on, at which one begins.
-fn pieces(reader: SnapshotFileReader, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
+fn pieces(reader: WholeSnapshot, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
     stream::try_unfold((reader, offset), |(mut reader, mut before)| async move {
         loop {
-            let (piece, back) = blocking(move || Ok((reader.next()?, reader))).await?;
-            reader = back;
-            let Some(piece) = piece else { return Ok(None) };
+            let Some((piece, rest)) = reader.next().await? else {
+                return Ok(None);
+            };
+            reader = rest;
             if before == 0 {
                 return Ok(Some((frame(&piece), (reader, 0))));
             }

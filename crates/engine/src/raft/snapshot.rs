@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::{RaftSnapshotBuilder, Snapshot};
-use raft_kv_journal::{GroupLog, JournalError, SnapshotFileReader, SnapshotFileWriter};
-use raft_kv_state::SnapshotError;
+use raft_kv_journal::{GroupLog, JournalError, SnapshotFileWriter, SnapshotInfo};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::io_error;
 use crate::host::Event;
-use crate::limits::{FOUND_LOG_PART, SNAPSHOT_INDEXED_BYTES_MIN};
+use crate::limits::{ENTRIES_KEPT_BELOW_SNAPSHOT, FOUND_LOG_PART, SNAPSHOT_LOG_PART};
 use crate::raft::codec::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::replica::Replica;
-use crate::raft::resting::{Keys, read_state, rest, wake};
+use crate::raft::resting::{rest, wake};
+use crate::raft::shard_snapshot::{Keys, is_damage, read_state, write_state};
 use crate::raft::snapshot_desk::{Delivery, Part};
-use crate::raft::snapshot_failures::journal_error;
 use crate::raft::types::{SnapshotMeta, TypeConfig};
+use crate::raft::whole_snapshot::{WholeSnapshot, open};
 use crate::shards::KeptShard;
 use crate::world;
 
@@ -40,8 +40,9 @@ pub(crate) struct SnapshotBuilder {
 enum Source {
     /// The host hands it in.
     Host(Delivery),
-    /// A shard that is kept here; `None` while it is ahead of what this log has applied.
-    Kept(Option<Box<raft_kv_state::Snapshot>>),
+    /// A shard that is kept here; `None` while it is ahead of what this log has applied. And what it may be a
+    /// layer above.
+    Kept(Option<Box<raft_kv_state::Snapshot>>, Option<SnapshotInfo>),
 }
 
 impl SnapshotBuilder {
@@ -56,7 +57,10 @@ impl SnapshotBuilder {
             Some(shard) => {
                 shard.is_written.store(true, Ordering::Relaxed);
                 let last = meta.last_log_id.map_or(0, |log_id| log_id.index);
-                Source::Kept(shard.snapshot_behind(last).map(Box::new))
+                let stored = replica.log.state().snapshot;
+                let below = stored.filter(|stored| replica.snapshots.bears_layer(stored));
+                let snapshot = shard.snapshot_behind(last, below.as_ref().map(|it| it.number));
+                Source::Kept(snapshot.map(Box::new), below)
             }
             None => {
                 let delivery = replica.snapshots.desk.open(number);
@@ -76,36 +80,41 @@ impl SnapshotBuilder {
 
     /// Stores the state; `false` when the host gave up.
     async fn store(&mut self) -> io::Result<bool> {
-        let log = self.replica.log.clone();
         let writer = match &mut self.source {
             Source::Host(_) => self.write().await?,
-            Source::Kept(None) => None,
-            Source::Kept(Some(snapshot)) => {
-                let mut snapshot = snapshot.clone().indexed();
-                let written = blocking(move || {
-                    let mut writer = log.begin_snapshot()?;
-                    while let Some(piece) = snapshot.next_piece() {
-                        writer.write(&piece)?;
-                    }
-                    if snapshot.state().damage().is_there() {
-                        let what = "keys that rest in the last snapshot cannot be read".into();
-                        return Err(JournalError::Failed { what });
-                    }
-                    if writer.bytes() >= SNAPSHOT_INDEXED_BYTES_MIN
-                        && let Some(index) = snapshot.index()
-                    {
-                        writer.write_index(&index);
-                    }
-                    Ok(writer)
-                });
-                Some(written.await?)
+            Source::Kept(snapshot, below) => {
+                let (replica, snapshot, below) =
+                    (self.replica.clone(), snapshot.take(), below.take());
+                let write = move || {
+                    snapshot
+                        .map(|it| write_state(&replica, *it, below))
+                        .transpose()
+                };
+                blocking(write).await?
             }
         };
         let Some(writer) = writer else {
             return Ok(false);
         };
+        let number = writer.number();
         finish(&self.replica, writer, &self.meta).await?;
+        if let Some(shard) = &self.replica.shard {
+            shard.saved(number);
+        }
         Ok(true)
+    }
+
+    /// Whether the log is to stay for a member that lacks some of it, and would need the whole snapshot.
+    fn keeps_log(&self) -> bool {
+        let Replica { log, shard, .. } = &*self.replica;
+        let last = self.meta.last_log_id.map_or(0, |log_id| log_id.index);
+        let mut least = None;
+        self.replica
+            .tell(|listener| least = listener.least_replicated());
+        let stored = log.state().snapshot.map_or(0, |info| info.all_bytes());
+        shard.is_some()
+            && least.is_some_and(|least| least + ENTRIES_KEPT_BELOW_SNAPSHOT < last)
+            && log.log_bytes() < stored / SNAPSHOT_LOG_PART
     }
 
     /// Writes pieces until the host is done; `Ok(None)` when it gave up.
@@ -157,25 +166,19 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             self.replica.snapshot_failed(&error);
             false
         });
-        let is_short = self
-            .replica
-            .shard
-            .as_ref()
-            .is_some_and(|shard| shard.memory.is_short());
-        if stored
-            && is_short
-            && let Err(error) = rest(&self.replica, &self.meta).await
-        {
-            tracing::warn!(group = self.replica.id, %error, "the keys stay in memory");
-        }
         let meta = if stored {
+            rest(&self.replica).await;
             note_snapshot(&self.replica, "wrote a snapshot");
             self.replica.snapshot_stored();
             self.replica
                 .counters
                 .snapshots
                 .fetch_add(1, Ordering::Relaxed);
-            self.meta.clone()
+            // openraft cuts the log for each snapshot that it hears of.
+            match self.keeps_log() {
+                true => SnapshotMeta::default(),
+                false => self.meta.clone(),
+            }
         } else {
             // An error would stop the group for good. The snapshot that is there already is an
             // answer that changes nothing, unless it came just now and is yet to be installed.
@@ -190,9 +193,10 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-fn note_snapshot(replica: &Replica, what: &'static str) {
+/// Says in the log what happened to the snapshot that counts.
+pub(super) fn note_snapshot(replica: &Replica, what: &'static str) {
     let stored = replica.log.state().snapshot;
-    let bytes = stored.map_or(0, |info| info.bytes);
+    let bytes = stored.map_or(0, |info| info.all_bytes());
     tracing::info!(group = replica.id, bytes, "{what}");
 }
 
@@ -262,17 +266,16 @@ async fn take_over(
     snapshot: &StoredSnapshot,
 ) -> io::Result<()> {
     if stored_meta(&replica.log)?.as_ref() != Some(meta) {
-        let log = replica.log.clone();
-        let source = snapshot.0.clone();
-        let writer = blocking(move || {
-            let mut writer = log.begin_snapshot()?;
-            let mut reader = open(&source)?;
-            while let Some(piece) = reader.next()? {
-                writer.write(&piece)?;
+        let (keeper, source) = (replica.clone(), snapshot.0.clone());
+        let writer = world::blocking(move || {
+            let mut writer = keeper.log.begin_snapshot().map_err(io_error)?;
+            let mut whole = WholeSnapshot::of(&keeper, open(&source)?)?;
+            while let Some(piece) = whole.read()? {
+                writer.write(&piece).map_err(io_error)?;
             }
-            Ok(writer)
+            io::Result::Ok(writer)
         })
-        .await?;
+        .await??;
         finish(replica, writer, meta).await?;
     }
     if replica.shard.is_some() {
@@ -285,12 +288,11 @@ async fn take_over(
         .push_bounded(event, true, &replica.stop)
         .await
         .map_err(stopped)?;
-    let log = replica.log.clone();
-    let mut reader = blocking(move || open(&log)).await?;
-    loop {
-        let (piece, back) = blocking(move || Ok((reader.next()?, reader))).await?;
-        reader = back;
-        let Some(chunk) = piece else { break };
+    let keeper = replica.clone();
+    let mut whole =
+        world::blocking(move || WholeSnapshot::of(&keeper, open(&keeper.log)?)).await??;
+    while let Some((chunk, rest)) = whole.next().await? {
+        whole = rest;
         let event = Event::SnapshotChunk {
             group: replica.id,
             chunk,
@@ -316,17 +318,17 @@ async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()
     let mut voters = meta.last_membership.membership().voter_ids();
     let has_others = voters.any(|node| node != replica.node);
     let read = world::blocking(move || {
-        let (Some(shard), Some(pieces)) =
-            (&keeper.shard, keeper.log.read_snapshot().map_err(io_error)?)
-        else {
-            return Err(io::Error::other("the snapshot is gone"));
+        let Some(shard) = &keeper.shard else {
+            return Ok(());
         };
+        let stored = open(&keeper.log)?;
+        let (number, bytes) = (stored.info.number, stored.info.all_bytes());
         // What has an index is there at once, and may come into memory later. But much that is to be applied
         // to it takes longer where keys rest.
-        let is_late = keeper.log.bytes_behind(index) > pieces.info().bytes / FOUND_LOG_PART;
+        let is_late = keeper.log.bytes_behind(index) > bytes / FOUND_LOG_PART;
         let keys = if is_late { Keys::Awake } else { Keys::Found };
-        let read = read_state(shard, pieces, keys);
-        match read.and_then(|(read, _room)| shard.restore(index, read).map_err(io::Error::other)) {
+        let read = read_state(&keeper, shard, stored, keys);
+        match read.map(|(state, _room)| shard.restore(index, number, state)) {
             Err(error) if has_others && is_damage(&error) => {
                 tracing::error!(group, %error, "the state is to come from the leader");
                 shard.lose(index);
@@ -339,25 +341,7 @@ async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()
     read.await??;
     note_snapshot(replica, "took over a snapshot");
     if replica.shard.as_ref().is_some_and(KeptShard::rests) {
-        world::spawn(wake(Arc::downgrade(replica), meta.clone()));
+        world::spawn(wake(Arc::downgrade(replica)));
     }
     Ok(())
-}
-
-fn is_damage(error: &io::Error) -> bool {
-    let source = error.get_ref();
-    let is_malformed = source.is_some_and(|source| {
-        matches!(
-            source.downcast_ref(),
-            Some(SnapshotError::Damaged | SnapshotError::Malformed(_))
-        )
-    });
-    is_malformed || matches!(journal_error(error), Some(JournalError::Corrupted { .. }))
-}
-
-/// Opens the snapshot that counts.
-pub(crate) fn open(log: &GroupLog) -> Result<SnapshotFileReader, JournalError> {
-    log.read_snapshot()?.ok_or_else(|| JournalError::Failed {
-        what: "the snapshot is gone".into(),
-    })
 }

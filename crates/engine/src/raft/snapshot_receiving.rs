@@ -13,7 +13,7 @@ use crate::raft::codec::decode_snapshot_meta;
 use crate::raft::handle::Raft;
 use crate::raft::ids::{vote_in, vote_out};
 use crate::raft::replica::Replica;
-use crate::raft::snapshot::{StoredSnapshot, blocking, finish, stored_meta};
+use crate::raft::snapshot::{StoredSnapshot, blocking, finish, note_snapshot, stored_meta};
 use crate::raft::snapshot_failures::journal_error;
 use crate::raft::snapshot_wire::{Header, Joiner, PIECE_HEADER_BYTES};
 use crate::raft::snapshots::Receiving;
@@ -127,6 +127,7 @@ async fn end(replica: Arc<Replica>, raft: Raft, attempt: u64, vote: Vote) -> io:
         Some(stored) => stored,
         None => {
             finish(&replica, known.writer, &sent).await?;
+            note_snapshot(&replica, "was sent a snapshot");
             replica.snapshot_stored();
             sent
         }

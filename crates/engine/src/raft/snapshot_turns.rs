@@ -63,6 +63,11 @@ impl SnapshotTurns {
         all > LOGS_BYTES_MAX && log_bytes.saturating_mul(groups) >= all
     }
 
+    /// Whether none is being written.
+    pub(super) fn is_idle(&self) -> bool {
+        self.permits.available_permits() == SNAPSHOTS_AT_ONCE_MAX
+    }
+
     /// Leave to write a snapshot, unless enough are being written.
     pub(crate) fn permit(&self) -> Option<OwnedSemaphorePermit> {
         self.permits.clone().try_acquire_owned().ok()

@@ -4,12 +4,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use raft_kv_journal::{GroupLog, SnapshotFileWriter};
+use raft_kv_journal::{GroupLog, SnapshotFileWriter, SnapshotInfo};
 
-use crate::limits::{SNAPSHOT_LOG_MULTIPLE, SNAPSHOT_LOG_PART};
+use crate::limits::{
+    SNAPSHOT_LARGE_PART, SNAPSHOT_LAYERS_MAX, SNAPSHOT_LOG_MULTIPLE, SNAPSHOT_LOG_PART,
+};
 use crate::raft::snapshot_desk::SnapshotDesk;
 use crate::raft::snapshot_pauses::SnapshotPauses;
 use crate::raft::snapshot_turns::SnapshotTurns;
+use crate::shards::KeptShard;
 
 /// A snapshot that another node sends, as far as it has come: kept when the connection ends, and
 /// gone on with when the same sender sends the same snapshot again.
@@ -63,18 +66,38 @@ impl Snapshots {
     }
 
     /// Whether the log has outgrown its snapshot, or another one is wanted all the same, and may be tried.
-    pub(super) fn is_due(&self, log: &GroupLog, is_wanted: bool, turns: &SnapshotTurns) -> bool {
+    pub(super) fn is_due(
+        &self,
+        log: &GroupLog,
+        shard: Option<&KeptShard>,
+        turns: &SnapshotTurns,
+    ) -> bool {
         if self.pauses.pausing_until().is_some() {
             return false;
         }
+        let is_wanted = shard.is_some_and(KeptShard::wants_snapshot);
         let grown = self.log_bytes.load(Ordering::Relaxed);
-        let asks = turns.asks(grown);
+        let asks = turns.asks(grown) && !shard.is_some_and(KeptShard::puts_snapshots_off);
         if is_wanted || (grown <= self.log_bytes_min && !asks) {
             return is_wanted;
         }
-        let snapshot = log.state().snapshot.map_or(0, |info| info.bytes);
+        let snapshot = log.state().snapshot.map_or(0, |info| info.all_bytes());
         let is_outgrown = grown > snapshot.saturating_mul(SNAPSHOT_LOG_MULTIPLE);
-        is_outgrown || (asks && grown > snapshot / SNAPSHOT_LOG_PART)
+        let is_layered = self.is_large(snapshot) && shard.is_some();
+        let layers = if is_layered { SNAPSHOT_LAYERS_MAX } else { 1 };
+        is_outgrown || (asks && grown > snapshot / SNAPSHOT_LOG_PART / layers)
+    }
+
+    /// Whether a shard's snapshot of so many bytes is worth an index, and layers.
+    pub(super) fn is_large(&self, bytes: u64) -> bool {
+        bytes >= self.log_bytes_min / SNAPSHOT_LARGE_PART
+    }
+
+    /// Whether the next snapshot may be a layer above this one: its layers have less than what they lie on.
+    pub(super) fn bears_layer(&self, stored: &SnapshotInfo) -> bool {
+        let lowest = stored.layers().next().map_or(0, |(_, bytes)| bytes);
+        let has_room = (stored.layers().count() as u64) < SNAPSHOT_LAYERS_MAX;
+        self.is_large(lowest) && has_room && stored.all_bytes() < 2 * lowest
     }
 
     /// None is taken any more: the group closes.

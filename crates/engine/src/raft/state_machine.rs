@@ -247,10 +247,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.replica.log.release(applied.index);
         }
         let shard = self.replica.shard.as_ref();
-        let is_wanted = shard.is_some_and(KeptShard::wants_snapshot);
         let Replica { snapshots, log, .. } = &*self.replica;
-        if snapshots.is_due(log, is_wanted, &self.turns) {
+        if snapshots.is_due(log, shard, &self.turns) {
             self.replica.tell(|listener| listener.snapshot_due());
+        } else if shard.is_some_and(|it| it.memory.is_short()) && self.turns.is_idle() {
+            self.replica.tell(|listener| listener.memory_short());
         }
         Ok(())
     }

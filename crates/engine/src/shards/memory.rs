@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::{FEED_BYTES_MAX, FEED_BYTES_MIN};
+use crate::limits::{FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX};
 
 /// See the module.
 #[derive(Debug)]
@@ -13,6 +13,8 @@ pub(crate) struct Memory {
     shards: AtomicU64,
     /// One shard at a time takes some for keys that rest.
     pub(crate) waking: tokio::sync::Mutex<()>,
+    /// So many at a time bring a key from the disk into the system's.
+    pub(crate) fetching: tokio::sync::Semaphore,
 }
 
 /// Room that is kept for a state while it is read.
@@ -33,6 +35,7 @@ impl Memory {
             used: AtomicU64::new(0),
             shards: AtomicU64::new(0),
             waking: tokio::sync::Mutex::default(),
+            fetching: tokio::sync::Semaphore::new(FETCHES_AT_ONCE_MAX),
         }
     }
 
@@ -44,7 +47,7 @@ impl Memory {
     /// Takes room for a state that takes so many bytes on disk, if there is any, until that state is counted.
     /// What changes next finds some as well: else keys would have to rest again at once.
     pub(crate) fn room_for(self: &Arc<Self>, stored: u64) -> Option<Room> {
-        let bytes = stored.saturating_mul(2);
+        let bytes = stored.saturating_mul(9) / 4;
         let with_it = |used: u64| {
             let all = used.saturating_add(bytes);
             (all < self.limit / 8 * 3).then_some(all)

@@ -8,23 +8,27 @@ pub(crate) mod descriptor;
 mod feed;
 mod memory;
 mod rebuild;
+mod standing;
 #[cfg(test)]
 mod tests;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_kv_state::{
     Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Origin, Outcome, Record,
-    Restoring, Shard, Snapshot, SnapshotError, Sought, Transfer, Walk,
+    Restoring, Shard, Snapshot, Sought, Walk,
 };
+
+use crate::limits::QUERY_WAIT;
 
 use checks::Checks;
 pub use feed::{Feed, feed_page};
 use rebuild::Rebuild;
+pub use standing::ShardStanding;
 
 pub(crate) use memory::{Memory, Room};
 
@@ -42,13 +46,15 @@ pub(crate) struct KeptShard {
     checks: Checks,
     feed: Feed,
     pub(crate) memory: Arc<Memory>,
+    /// Bytes of it that are counted for the state.
+    bytes: AtomicU64,
     /// A snapshot is being written.
     pub(crate) is_written: AtomicBool,
     /// Applying an entry may wait for the disk.
     rests: AtomicBool,
     /// The state is there: not before the snapshot was read that it begins with, nor where that is damaged.
     is_here: AtomicBool,
-    /// The state came from the leader, and no snapshot has it yet.
+    /// No snapshot has the state: it came from the leader, or the last one is damaged.
     is_unsaved: AtomicBool,
 }
 
@@ -59,10 +65,17 @@ struct State {
     applied: u64,
     /// While the leader's state is waited for.
     rebuild: Option<Rebuild>,
-    /// Counts the states that have taken the place of others.
-    epoch: u64,
-    /// Bytes of memory that are counted for it.
-    counted: u64,
+    saved: Saved,
+}
+
+/// Which snapshot a state goes on from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Saved {
+    Nowhere,
+    /// The one that was begun last, should that be stored.
+    Begun,
+    /// The one of this number.
+    In(u64),
 }
 
 /// Keys that rest on disk cannot be read any more.
@@ -77,33 +90,6 @@ pub(crate) struct Taken {
     pub(crate) since: u64,
     /// What else came of it, as [`Applied::told`](raft_kv_state::Applied::told) has it.
     pub(crate) told: Vec<u8>,
-}
-
-/// How a shard stands that is kept here.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ShardStanding {
-    /// The first owned hash.
-    pub start: u32,
-    /// The hash behind the last owned one; that of the start where none is owned.
-    pub end: u32,
-    /// What it is in.
-    pub status: &'static str,
-    /// The transfer that runs here.
-    pub transfer: Option<Transfer>,
-    /// The group of the other shard, also of one that has everything.
-    pub peer: Option<u32>,
-    /// How often keys had changed when the transfer began, if it moves keys away.
-    pub since: u64,
-    /// How often keys have changed.
-    pub changes: u64,
-    /// Index of the last entry that it has.
-    pub applied: u64,
-    /// The latest time that an entry had, in milliseconds since 1970.
-    pub now_ms: u64,
-    /// Keys of the owned range.
-    pub keys: u64,
-    /// The sum of their sizes, in the user's unit.
-    pub size: f64,
 }
 
 /// Records of a shard from a hash on, in the order of their hashes, as they were at one moment.
@@ -128,13 +114,13 @@ impl KeptShard {
             shard: Shard::new(keyspace, range),
             applied: 0,
             rebuild: None,
-            epoch: 0,
-            counted: 0,
+            saved: Saved::Nowhere,
         };
         memory.opened();
         Some(Self {
             feed: Feed::new(state.shard.range()),
             memory: memory.clone(),
+            bytes: AtomicU64::new(0),
             is_written: AtomicBool::new(false),
             rests: AtomicBool::new(false),
             is_here: AtomicBool::new(is_new),
@@ -180,8 +166,8 @@ impl KeptShard {
     /// The state is another: what others are to know of it.
     fn note(&self, state: &mut State) {
         let bytes = state.shard.bytes();
-        self.memory.changed(state.counted, bytes);
-        state.counted = bytes;
+        let before = self.bytes.swap(bytes, Ordering::Relaxed);
+        self.memory.changed(before, bytes);
         self.rests.store(state.shard.rests(), Ordering::Relaxed);
         *self.standing.lock() = state.standing();
     }
@@ -192,10 +178,18 @@ impl KeptShard {
         Ok(self.find_all(&[key])?.pop().flatten())
     }
 
-    /// The same, unless it would have to wait for an entry or for the disk: then `None`.
-    pub(crate) fn find_now(&self, key: &[u8]) -> Option<Option<Record>> {
-        let sought = self.state.try_lock()?.shard.seek(key);
-        (!sought.waits()).then(|| sought.record())
+    /// The same, unless it would have to wait for an entry or for the disk: then `None`. A query waits a little for
+    /// an entry.
+    pub(crate) fn find_now(&self, key: &[u8], is_query: bool) -> Option<Option<Record>> {
+        let state = match is_query {
+            true => self.state.try_lock_for(QUERY_WAIT),
+            false => self.state.try_lock(),
+        };
+        let sought = state
+            .filter(|it| !it.shard.damage().is_there())?
+            .shard
+            .seek(key);
+        sought.record_at_hand()
     }
 
     /// The records of some keys, as they are at one moment.
@@ -220,13 +214,39 @@ impl KeptShard {
     /// memory is short and the keys can rest in it.
     pub(crate) fn wants_snapshot(&self) -> bool {
         !self.is_written.load(Ordering::Relaxed)
-            && (self.is_unsaved.load(Ordering::Relaxed)
-                || self.memory.is_short() && self.memory.asks(self.state.lock().counted))
+            && (self.is_unsaved.load(Ordering::Relaxed) || self.memory.asks(self.bytes()))
     }
 
-    /// Which state this is, as [`KeptShard::replace`] wants to know it.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.state.lock().epoch
+    /// About how many bytes of memory it takes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether its log is to grow for now: keys that come from another shard would be written again and again, and
+    /// those that come into memory need the log behind their snapshot. Does not wait to know.
+    pub(crate) fn puts_snapshots_off(&self) -> bool {
+        let state = self.state.try_lock();
+        state.is_none_or(|state| state.shard.takes_keys_in())
+            || (self.rests() && self.memory.waking.try_lock().is_err())
+    }
+
+    /// The snapshot that was begun last is stored, and has this number.
+    pub(crate) fn saved(&self, number: u64) {
+        let mut state = self.state.lock();
+        if state.saved == Saved::Begun {
+            state.saved = Saved::In(number);
+        }
+    }
+
+    /// Whether the state is what the log has made of the snapshot with this number, and no other one was begun.
+    pub(crate) fn is_saved_in(&self, number: u64) -> bool {
+        self.state.lock().saved == Saved::In(number)
+    }
+
+    /// The stored snapshot is of no use: another one is wanted, which has all keys.
+    pub(crate) fn save_anew(&self) {
+        self.state.lock().saved = Saved::Nowhere;
+        self.is_unsaved.store(true, Ordering::Relaxed);
     }
 
     /// Index of the last entry that the state has.
@@ -234,16 +254,16 @@ impl KeptShard {
         self.state.lock().applied
     }
 
-    /// Puts an equal state in place of the present one, unless that is another by now. `follow` has it take
-    /// in what it lacks up to an index.
+    /// Puts the state of a snapshot in place of the present one, if that [is saved in it](Self::is_saved_in). `follow` has it
+    /// take in what it lacks up to an index.
     pub(crate) fn replace(
         &self,
-        epoch: u64,
+        number: u64,
         mut equal: Shard,
         follow: impl FnOnce(&mut Shard, u64) -> io::Result<()>,
     ) -> io::Result<bool> {
         let mut state = self.state.lock();
-        if state.epoch != epoch {
+        if state.saved != Saved::In(number) {
             return Ok(false);
         }
         follow(&mut equal, state.applied)?;
@@ -351,14 +371,20 @@ impl KeptShard {
     }
 
     /// The same behind the entry that the log applied last. `None` while the state is ahead of that, as
-    /// one from a leader may be: what stands between would be applied to it once more.
-    pub(crate) fn snapshot_behind(&self, last: u64) -> Option<Snapshot> {
-        let (applied, snapshot) = self.snapshot();
-        let is_of_then = self.is_here() && applied <= last;
-        is_of_then.then(|| {
-            self.is_unsaved.store(false, Ordering::Relaxed);
-            snapshot
-        })
+    /// one from a leader may be: what stands between would be applied to it once more. If it can be, it is a
+    /// layer above the snapshot with the number `below`.
+    pub(crate) fn snapshot_behind(&self, last: u64, below: Option<u64>) -> Option<Snapshot> {
+        let state = &mut *self.state.lock();
+        if !self.is_here() || state.applied > last {
+            return None;
+        }
+        let goes_on = below.map(Saved::In) == Some(state.saved);
+        let layer = goes_on.then(|| Snapshot::layer_of(&state.shard)).flatten();
+        let snapshot = layer.unwrap_or_else(|| Snapshot::of(&state.shard));
+        state.shard.mark_saved();
+        state.saved = Saved::Begun;
+        self.is_unsaved.store(false, Ordering::Relaxed);
+        Some(snapshot)
     }
 
     /// The checksum of the state behind an entry that asks for it; see [`Checks::at`].
@@ -371,27 +397,25 @@ impl KeptShard {
         Restoring::new(&self.keyspace)
     }
 
-    /// Takes over a snapshot of which all pieces were read, and which has everything up to `index`.
-    pub(crate) fn restore(&self, index: u64, read: Restoring) -> Result<(), SnapshotError> {
-        let restored = read.finish()?;
+    /// Takes over the state of the snapshot with this number, which has everything up to `index`.
+    pub(crate) fn restore(&self, index: u64, number: u64, restored: Shard) {
         let mut state = self.state.lock();
         let former = std::mem::replace(&mut state.shard, restored);
         state.applied = index;
         self.feed.reset(index, state.shard.range());
         state.rebuild = None;
-        state.epoch += 1;
+        state.saved = Saved::In(number);
         self.note(&mut state);
         self.is_here.store(true, Ordering::Relaxed);
         drop(state);
         drop(former);
-        Ok(())
     }
 
     /// The snapshot that has everything up to `index` is damaged: there is no state until the leader's has come.
     pub(crate) fn lose(&self, index: u64) {
         let mut state = self.state.lock();
         state.applied = index;
-        state.epoch += 1;
+        state.saved = Saved::Nowhere;
         state.rebuild = Some(Rebuild::since(index));
         self.is_here.store(false, Ordering::Relaxed);
     }
@@ -426,7 +450,7 @@ impl KeptShard {
         let former = std::mem::replace(&mut state.shard, shard);
         state.applied = state.applied.max(index);
         self.feed.reset(state.applied, state.shard.range());
-        state.epoch += 1;
+        state.saved = Saved::Nowhere;
         self.note(&mut state);
         self.is_here.store(true, Ordering::Relaxed);
         self.is_unsaved.store(true, Ordering::Relaxed);
@@ -438,7 +462,7 @@ impl KeptShard {
 
 impl Drop for KeptShard {
     fn drop(&mut self) {
-        self.memory.closed(self.state.get_mut().counted);
+        self.memory.closed(self.bytes());
     }
 }
 
@@ -453,26 +477,5 @@ impl State {
 
     fn standing(&self) -> ShardStanding {
         ShardStanding::of(&self.shard, self.applied)
-    }
-}
-
-impl ShardStanding {
-    /// How a shard stands that has everything up to the entry `applied`.
-    #[must_use]
-    pub fn of(shard: &Shard, applied: u64) -> Self {
-        let (range, status, tally) = (shard.range(), shard.status(), shard.tally());
-        Self {
-            start: range.map_or(0, |range| range.start()),
-            end: range.map_or(0, |range| range.end()),
-            status: status.name(),
-            transfer: status.transfer(),
-            peer: status.peer(),
-            since: status.since(),
-            changes: shard.changes(),
-            applied,
-            now_ms: shard.now_ms(),
-            keys: tally.keys,
-            size: tally.size().get(),
-        }
     }
 }

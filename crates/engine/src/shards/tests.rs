@@ -138,14 +138,14 @@ fn a_member_whose_snapshot_is_damaged_is_not_read_until_it_has_the_leaders_state
     member.lose(5);
     apply(&leader, 1..=7);
     apply(&member, 6..=9);
-    assert!(!member.is_here() && member.snapshot_behind(9).is_none());
+    assert!(!member.is_here() && member.snapshot_behind(9, None).is_none());
     let (index, copied) = leader.snapshot();
     assert!(member.rebuild(index, &pieces(copied)).unwrap());
     apply(&leader, 8..=9);
     assert!(member.is_here() && state(&member) == state(&leader));
     // The damaged one is to be replaced.
     assert!(member.wants_snapshot());
-    assert!(member.snapshot_behind(9).is_some() && !member.wants_snapshot());
+    assert!(member.snapshot_behind(9, None).is_some() && !member.wants_snapshot());
 }
 
 #[test]
@@ -156,9 +156,9 @@ fn a_state_that_is_ahead_of_its_log_is_not_written_as_what_the_log_has() {
     member.begin_rebuild();
     let (index, copied) = leader.snapshot();
     assert!(member.rebuild(index, &pieces(copied)).unwrap());
-    assert!(member.snapshot_behind(8).is_none());
+    assert!(member.snapshot_behind(8, None).is_none());
     apply(&member, 9..=12);
-    let written = member.snapshot_behind(12).unwrap();
+    let written = member.snapshot_behind(12, None).unwrap();
     assert!(pieces(written) == state(&leader));
 }
 
@@ -185,4 +185,40 @@ fn who_follows_changes_hears_of_a_range_that_was_given_away_once_all_before_is_r
         assert!(next > after && owns_any == (next < 7), "{after} to {next}");
         after = next;
     }
+}
+
+#[test]
+fn a_snapshot_is_a_layer_only_above_the_one_that_the_state_goes_on_from() {
+    let shard = shard();
+    apply(&shard, 1..=3);
+    let is_layer_above = |number| shard.snapshot_behind(3, Some(number)).unwrap().is_layer();
+    assert!(!is_layer_above(0));
+    shard.saved(1);
+    assert!(is_layer_above(1));
+    // That one was not stored, and what it had is known no more.
+    assert!(!is_layer_above(1));
+    shard.saved(3);
+    // Another has come from the leader.
+    assert!(!is_layer_above(4));
+    shard.saved(5);
+    shard.save_anew();
+    assert!(shard.wants_snapshot() && !is_layer_above(5));
+}
+
+#[test]
+fn a_state_that_was_rebuilt_owes_nothing_to_a_snapshot_that_was_begun_before() {
+    let (leader, member) = (shard(), shard());
+    apply(&leader, 1..=3);
+    apply(&member, [1, 3]);
+    let begun = member.snapshot_behind(3, None).unwrap();
+    member.begin_rebuild();
+    assert!(member.rebuild(3, &state(&leader)).unwrap());
+    member.saved(1);
+    assert!(
+        !member
+            .replace(1, begun.state().clone(), |_, _| Ok(()))
+            .unwrap()
+    );
+    assert_eq!(state(&member), state(&leader));
+    assert!(!member.snapshot_behind(3, Some(1)).unwrap().is_layer());
 }

@@ -265,10 +265,7 @@ impl Book {
         }
         self.cached_bytes -= known.entries.cached_bytes();
         if let Some(snapshot) = known.snapshot {
-            self.rounds.delete_with(SnapshotName {
-                group,
-                number: snapshot.value.number,
-            });
+            self.rounds.delete_with(group, &snapshot.value);
         }
     }
 
@@ -280,19 +277,12 @@ impl Book {
         self.save_vote(group, vote)
     }
 
-    /// The snapshots that count.
-    pub(crate) fn snapshots(&self) -> Vec<(SnapshotName, SnapshotInfo)> {
-        let counting = self.groups.iter().filter_map(|(&group, known)| {
-            let info = known.snapshot.as_ref()?.value.clone();
-            Some((
-                SnapshotName {
-                    group,
-                    number: info.number,
-                },
-                info,
-            ))
-        });
-        counting.collect()
+    /// The files of the snapshots that count, and the bytes of each.
+    pub(crate) fn snapshots(&self) -> Vec<(SnapshotName, u64)> {
+        let groups = self.groups.iter();
+        let files =
+            groups.filter_map(|(&group, it)| Some(it.snapshot.as_ref()?.value.files(group)));
+        files.flatten().collect()
     }
 
     /// The number of a new snapshot of the group.
@@ -308,7 +298,7 @@ impl Book {
         }
     }
 
-    /// From now on this snapshot counts, whichever was begun first.
+    /// From now on this snapshot counts, whichever was begun first; a layer only above the one that counts.
     pub(crate) fn save_snapshot(
         &mut self,
         group: u32,
@@ -317,22 +307,21 @@ impl Book {
         check_length(snapshot.meta.len())?;
         let number = snapshot.number;
         let known = self.groups.entry(group).or_default();
-        let size = snapshot.bytes.to_le_bytes();
-        let place = self.rounds.push(
-            RecordKind::Snapshot,
-            group,
-            number,
-            &[&size, &snapshot.meta],
-        );
+        let counting = || known.snapshot.iter().flat_map(|mark| mark.value.layers());
+        let is_layer = !snapshot.below.is_empty();
+        if is_layer && !counting().eq(snapshot.below.iter().copied()) {
+            return Err(JournalError::failed("the snapshot below a layer is gone"));
+        }
+        let (kind, content) = snapshot.encode();
+        let place = self.rounds.push(kind, group, number, &[&content]);
         if let Some(old) = known.snapshot.replace(Mark {
             value: snapshot,
             place,
         }) {
             self.rounds.ledger.release(old.place);
-            self.rounds.delete_with(SnapshotName {
-                group,
-                number: old.value.number,
-            });
+            if !is_layer {
+                self.rounds.delete_with(group, &old.value);
+            }
         }
         Ok(())
     }
@@ -411,7 +400,7 @@ impl Book {
             RecordKind::Vote => renew_mark(&mut known.vote, new),
             RecordKind::Descriptor => renew_mark(&mut known.descriptor, new),
             RecordKind::Purge => renew_mark(&mut known.purged, new),
-            RecordKind::Snapshot => renew_mark(&mut known.snapshot, new),
+            RecordKind::Snapshot | RecordKind::Layer => renew_mark(&mut known.snapshot, new),
             RecordKind::Entry
             | RecordKind::Truncate
             | RecordKind::Removed
@@ -449,7 +438,9 @@ impl Book {
             RecordKind::Vote => known.vote.as_ref().map(|mark| mark.place),
             RecordKind::Descriptor => known.descriptor.as_ref().map(|mark| mark.place),
             RecordKind::Purge => known.purged.as_ref().map(|mark| mark.place),
-            RecordKind::Snapshot => known.snapshot.as_ref().map(|mark| mark.place),
+            RecordKind::Snapshot | RecordKind::Layer => {
+                known.snapshot.as_ref().map(|mark| mark.place)
+            }
             RecordKind::Committed => self.rounds.committed.place(record.group),
             RecordKind::Truncate | RecordKind::Removed | RecordKind::Identity => None,
         }

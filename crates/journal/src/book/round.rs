@@ -10,7 +10,9 @@ use super::committed::CommittedMarks;
 use super::ledger::Ledger;
 use super::waiting::Waiting;
 use crate::error::Completion;
-use crate::format::{Place, RECORD_HEADER_BYTES, RecordKind, SnapshotName, encode_record};
+use crate::format::{
+    Place, RECORD_HEADER_BYTES, RecordKind, SnapshotInfo, SnapshotName, encode_record,
+};
 use crate::limits::{
     HELPED_ROUND_BYTES_MAX, ROUND_BYTES_MAX, ROUND_RECORDS_MAX, SPARE_BUFFER_BYTES_MAX,
     SPARE_BUFFERS_MAX,
@@ -146,9 +148,10 @@ impl Rounds {
         self.filling.completions.push(done);
     }
 
-    /// Has the snapshot's file deleted once all that was pushed so far is durable.
-    pub(crate) fn delete_with(&mut self, snapshot: SnapshotName) {
-        self.filling.obsolete.push(snapshot);
+    /// Has the snapshot's files deleted once all that was pushed so far is durable.
+    pub(crate) fn delete_with(&mut self, group: u32, snapshot: &SnapshotInfo) {
+        let names = snapshot.files(group).map(|(name, _)| name);
+        self.filling.obsolete.extend(names);
     }
 
     /// Writes an entry again. It has moved once the round is written.

@@ -30,6 +30,8 @@ pub(crate) enum RecordKind {
     Removed = 8,
     /// bytes = the node's identity; group is 0.
     Identity = 9,
+    /// A snapshot above others. Between size and meta stand how many these are, and number and size of each (all u64).
+    Layer = 10,
 }
 
 impl RecordKind {
@@ -39,6 +41,7 @@ impl RecordKind {
             RecordKind::Vote
             | RecordKind::Descriptor
             | RecordKind::Snapshot
+            | RecordKind::Layer
             | RecordKind::Removed
             | RecordKind::Identity => true,
             RecordKind::Entry
@@ -59,6 +62,7 @@ impl RecordKind {
             7 => RecordKind::Snapshot,
             8 => RecordKind::Removed,
             9 => RecordKind::Identity,
+            10 => RecordKind::Layer,
             _ => return None,
         })
     }

@@ -4,8 +4,9 @@
 //! of these (4). Then pieces: length (4), CRC-32 of piece number and bytes (4), bytes. At the end
 //! length 2^32 - 1, CRC-32 of the rest (4), number of pieces (8), bytes of all pieces (8).
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
+use super::record::{Record, RecordKind};
 use crate::limits::FORMAT_VERSION;
 
 const MAGIC: &[u8; 8] = b"rkv-snap";
@@ -51,6 +52,61 @@ pub struct SnapshotInfo {
     pub meta: Bytes,
     /// Bytes of its pieces.
     pub bytes: u64,
+    /// Of a layer: number and bytes of those below it, from the lowest one up.
+    pub below: Vec<(u64, u64)>,
+}
+
+impl SnapshotInfo {
+    /// Number and bytes of all its layers, from the lowest one up.
+    pub fn layers(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+        self.below
+            .iter()
+            .copied()
+            .chain([(self.number, self.bytes)])
+    }
+
+    /// Bytes of the pieces of all of them.
+    #[must_use]
+    pub fn all_bytes(&self) -> u64 {
+        self.layers().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Their files, and the bytes of each.
+    pub(crate) fn files(&self, group: u32) -> impl Iterator<Item = (SnapshotName, u64)> + '_ {
+        self.layers()
+            .map(move |(number, bytes)| (SnapshotName { group, number }, bytes))
+    }
+
+    /// Kind and content of the record that has it count.
+    pub(crate) fn encode(&self) -> (RecordKind, Vec<u8>) {
+        let (mut kind, mut numbers) = (RecordKind::Snapshot, vec![self.bytes]);
+        if !self.below.is_empty() {
+            kind = RecordKind::Layer;
+            numbers.push(self.below.len() as u64);
+            numbers.extend(self.below.iter().flat_map(|it| [it.0, it.1]));
+        }
+        let numbers = numbers.into_iter().flat_map(u64::to_le_bytes);
+        (kind, numbers.chain(self.meta.iter().copied()).collect())
+    }
+
+    /// What such a record says; `None`: it is too short.
+    pub(crate) fn decode(record: &Record<'_>) -> Option<Self> {
+        let mut rest = record.content;
+        let mut next = || rest.try_get_u64_le().ok();
+        let bytes = next()?;
+        let count = match record.kind {
+            RecordKind::Layer => next()?,
+            _ => 0,
+        };
+        Some(Self {
+            number: record.number,
+            bytes,
+            below: (0..count)
+                .map(|_| next().zip(next()))
+                .collect::<Option<_>>()?,
+            meta: Bytes::copy_from_slice(rest),
+        })
+    }
 }
 
 /// The checksum of piece `number`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::book::{Book, GroupState};
 use crate::error::{Completion, JournalError};
+use crate::format::SnapshotName;
 use crate::running::Running;
 use crate::writing::Shared;
 
@@ -50,6 +51,16 @@ impl Life {
             book.remove(self.group);
             Ok(())
         });
+    }
+
+    /// Puts an index beside the snapshot of this number. Where that fails it has none.
+    pub(super) fn write_index(&self, number: u64, index: &[u8]) {
+        let (shared, group) = (self.shared(), self.group);
+        let name = SnapshotName { group, number };
+        // The journal that is opened next may have another snapshot of that name.
+        if let Ok(Err(error)) = shared.while_open(|| shared.snapshots.write_index(name, index)) {
+            tracing::warn!(%error, "a snapshot has no index");
+        }
     }
 
     /// Whether a change would be taken, and why not.

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use crate::book::{GroupState, Parked};
 use crate::error::{Completion, JournalError};
-use crate::format::{Place, SnapshotName};
+use crate::format::{Place, SnapshotInfo};
 use crate::limits::READ_ATTEMPTS_MAX;
 use crate::running::Running;
-use crate::store::{RecordReader, SnapshotFileReader};
+use crate::store::{OpenSnapshot, RecordReader};
 
 use life::Life;
 pub use snapshot_writer::SnapshotFileWriter;
@@ -296,17 +296,22 @@ impl GroupLog {
         SnapshotFileWriter::begin(self.life.clone(), name)
     }
 
+    /// Puts an index beside the highest layer of a snapshot that has none.
+    pub fn write_index(&self, snapshot: &SnapshotInfo, index: &[u8]) {
+        self.life.write_index(snapshot.number, index);
+    }
+
     /// Forgets the index of the snapshot that counts: whoever opens the group next reads all of that.
     pub fn forget_index(&self) {
         if let Some(info) = self.state().snapshot {
-            let (group, number) = (self.life.group, info.number);
-            let name = SnapshotName { group, number };
-            self.life.shared().snapshots.forget_index(name);
+            for (name, _) in info.files(self.life.group) {
+                self.life.shared().snapshots.forget_index(name);
+            }
         }
     }
 
     /// Opens the snapshot that counts.
-    pub fn read_snapshot(&self) -> Result<Option<SnapshotFileReader>, JournalError> {
+    pub fn read_snapshot(&self) -> Result<Option<OpenSnapshot>, JournalError> {
         let mut counting = self.state().snapshot;
         loop {
             let Some(info) = counting else {

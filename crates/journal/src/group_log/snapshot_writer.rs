@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::life::Life;
 use crate::error::{Completion, JournalError};
 use crate::format::{SnapshotInfo, SnapshotName};
-use crate::store::UnfinishedSnapshot;
+use crate::store::{UnfinishedSnapshot, WITH_LAYERS};
 
 /// Writes a snapshot, piece by piece. Dropped unfinished, it leaves nothing behind; if the journal
 /// was closed before, the next opening deletes the file.
@@ -14,6 +14,7 @@ use crate::store::UnfinishedSnapshot;
 pub struct SnapshotFileWriter {
     life: Life,
     snapshot: UnfinishedSnapshot,
+    below: Vec<(u64, u64)>,
     failure: Option<JournalError>,
     finished: bool,
 }
@@ -28,6 +29,7 @@ impl SnapshotFileWriter {
         Ok(SnapshotFileWriter {
             life,
             snapshot,
+            below: Vec::new(),
             failure: None,
             finished: false,
         })
@@ -52,11 +54,14 @@ impl SnapshotFileWriter {
     /// Puts an index beside the snapshot, which a reader gets if it is still there. Where that fails the
     /// snapshot has none.
     pub fn write_index(&self, index: &[u8]) {
-        let shared = self.life.shared();
-        // Of a closed journal no snapshot comes to count.
-        if let Ok(Err(error)) = shared.while_open(|| self.snapshot.add_index(index)) {
-            tracing::warn!(%error, "a snapshot has no index");
-        }
+        self.life.write_index(self.number(), index);
+    }
+
+    /// Makes it a layer above a snapshot, whose files then stay. That has to count when this one is finished.
+    pub fn lay_above(&mut self, below: &SnapshotInfo) -> Result<(), JournalError> {
+        self.life.shared().raise_format(WITH_LAYERS)?;
+        self.below = below.layers().collect();
+        Ok(())
     }
 
     /// Bytes of the pieces so far.
@@ -82,6 +87,7 @@ impl SnapshotFileWriter {
             number: name.number,
             meta,
             bytes: self.snapshot.bytes(),
+            below: std::mem::take(&mut self.below),
         };
         let accepted = self
             .life

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use crate::error::JournalError;
 use crate::limits::{CHUNK_FILE_BYTES, FILED_CHUNK_BYTES_MIN};
 
-use super::directory_format::{self, AT_FIRST};
+use super::directory_format::{self, AT_FIRST, WITH_CHUNKS};
 use super::files::{make_folder, read_at, sync_directory};
 use super::private;
 
@@ -159,7 +159,7 @@ impl ChunkFiles {
         if directory_format::read(&self.directory)? <= Some(AT_FIRST) {
             return Ok(false);
         }
-        directory_format::raise(&self.directory)?;
+        directory_format::raise(&self.directory, WITH_CHUNKS)?;
         make_folder(&self.folder)?;
         self.is_prepared.store(true, Ordering::Relaxed);
         Ok(true)

@@ -64,9 +64,9 @@ impl DirectoryLock {
         })
     }
 
-    /// Gives the directory the latest format, which earlier programs refuse.
-    pub(crate) fn raise_format(&self) -> Result<(), JournalError> {
-        directory_format::raise(&self.directory)
+    /// Gives the directory a format that earlier programs refuse.
+    pub(crate) fn raise_format(&self, format: u32) -> Result<(), JournalError> {
+        directory_format::raise(&self.directory, format)
     }
 }
 

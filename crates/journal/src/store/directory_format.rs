@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
+use parking_lot::Mutex;
+
 use crate::error::JournalError;
 use crate::limits::DIRECTORY_FORMAT_VERSION;
 
@@ -15,6 +17,12 @@ pub(super) const WITHOUT_FRONT: u32 = 1;
 
 /// What new directories have: earlier programs can open them.
 pub(super) const AT_FIRST: u32 = 2;
+
+/// Has groups whose state the engine keeps, and chunks in files.
+pub(crate) const WITH_CHUNKS: u32 = 4;
+
+/// Has snapshots in layers.
+pub(crate) const WITH_LAYERS: u32 = 5;
 
 /// The format of a directory; `None` if it was not laid out.
 pub(super) fn read(directory: &Path) -> Result<Option<u32>, JournalError> {
@@ -51,10 +59,12 @@ pub(super) fn write(directory: &Path, format: u32) -> Result<(), JournalError> {
     sync_directory(directory)
 }
 
-/// Gives a directory the latest format: programs that know only earlier ones refuse it from now on.
-pub(super) fn raise(directory: &Path) -> Result<(), JournalError> {
-    if read(directory)? == Some(DIRECTORY_FORMAT_VERSION) {
+/// Gives a directory a format, unless it has a later one: programs that know only earlier ones refuse it from now on.
+pub(super) fn raise(directory: &Path, format: u32) -> Result<(), JournalError> {
+    static RAISING: Mutex<()> = Mutex::new(());
+    let _one_at_a_time = RAISING.lock();
+    if read(directory)? >= Some(format) {
         return Ok(());
     }
-    write(directory, DIRECTORY_FORMAT_VERSION)
+    write(directory, format)
 }

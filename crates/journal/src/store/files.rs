@@ -74,3 +74,21 @@ pub(crate) fn read_at(file: &File, mut position: u64, mut into: &mut [u8]) -> io
     }
     Ok(())
 }
+
+/// The same as [`read_at`] if the system has all of that in memory.
+#[cfg(target_os = "linux")]
+pub(crate) fn read_cached(file: &File, position: u64, into: &mut [u8]) -> io::Result<()> {
+    use rustix::io::{ReadWriteFlags, preadv2};
+    let length = into.len();
+    let into = &mut [io::IoSliceMut::new(into)];
+    match preadv2(file, into, position, ReadWriteFlags::NOWAIT) {
+        Ok(read) if read == length => Ok(()),
+        _ => Err(io::ErrorKind::WouldBlock.into()),
+    }
+}
+
+/// Other systems do not tell.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<()> {
+    Err(io::ErrorKind::WouldBlock.into())
+}

@@ -20,13 +20,14 @@ use crate::error::JournalError;
 use crate::format::Retired;
 
 pub(crate) use directory::{DirectoryLock, open_directory};
+pub(crate) use directory_format::{WITH_CHUNKS, WITH_LAYERS};
 pub(crate) use front::FrontSize;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use front::{BLOCK_BYTES, FrontFile, FrontedStore};
 pub(crate) use memory::MemoryStore;
 pub(crate) use notes::Notes;
 pub(crate) use reading::RecordReader;
-pub use snapshot_reader::{SnapshotFileReader, SnapshotPieces};
+pub use snapshot_reader::{OpenSnapshot, SnapshotFileReader, SnapshotPieces};
 pub(crate) use snapshots::SnapshotHome;
 pub(crate) use unfinished_snapshot::UnfinishedSnapshot;
 

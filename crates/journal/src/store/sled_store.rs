@@ -380,7 +380,7 @@ mod tests {
     fn create(directory: &Path) -> SledStore {
         fs::create_dir(directory).unwrap();
         let mark = MarkFile::create(&directory.join("acknowledged")).unwrap();
-        directory_format::raise(directory).unwrap();
+        directory_format::raise(directory, directory_format::WITH_CHUNKS).unwrap();
         SledStore::open(directory, mark).unwrap()
     }
 

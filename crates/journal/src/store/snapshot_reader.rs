@@ -12,7 +12,7 @@ use crate::format::{
     snapshot_end,
 };
 
-use super::files::read_at;
+use super::files::{read_at, read_cached};
 
 /// Length and checksum.
 const PIECE_HEADER_BYTES: usize = 8;
@@ -47,10 +47,18 @@ enum Source {
     File(BufReader<File>, PathBuf),
 }
 
-/// Reads a snapshot, piece by piece, each of them checked. It stays whole while it is read, also
+/// The snapshot that counts, to be read.
+pub struct OpenSnapshot {
+    /// Which one it is.
+    pub info: SnapshotInfo,
+    /// Its layers, from the lowest one up: one or more.
+    pub layers: Vec<SnapshotFileReader>,
+}
+
+/// Reads a layer of a snapshot, piece by piece, each of them checked. It stays whole while it is read, also
 /// when a newer one counts meanwhile.
 pub struct SnapshotFileReader {
-    info: SnapshotInfo,
+    bytes_all: u64,
     source: Source,
     pieces: u64,
     bytes: u64,
@@ -67,8 +75,9 @@ pub enum SnapshotPieces {
 }
 
 impl SnapshotPieces {
-    /// Fills `into` with the bytes of a piece from a position on. They are not checked.
-    pub fn read(&self, piece: u64, from: usize, into: &mut [u8]) -> io::Result<()> {
+    /// Fills `into` with the bytes of a piece from a position on. They are not checked. Unless it `waits`, it
+    /// fails where the system does not have them in memory.
+    pub fn read(&self, piece: u64, from: usize, into: &mut [u8], waits: bool) -> io::Result<()> {
         match self {
             SnapshotPieces::Memory(pieces) => {
                 let piece = pieces.get(piece as usize);
@@ -79,7 +88,8 @@ impl SnapshotPieces {
             SnapshotPieces::File(file, length) => {
                 let before = piece * (PIECE_HEADER_BYTES + length) as u64;
                 let start = (SNAPSHOT_HEADER_BYTES + PIECE_HEADER_BYTES + from) as u64;
-                read_at(file, start + before, into)
+                let read = if waits { read_at } else { read_cached };
+                read(file, start + before, into)
             }
         }
     }
@@ -96,16 +106,16 @@ impl SnapshotFileReader {
 
     /// One that is in memory.
     pub(super) fn of_pieces(
-        info: SnapshotInfo,
+        bytes_all: u64,
         pieces: Vec<Bytes>,
         index: Option<Bytes>,
     ) -> SnapshotFileReader {
-        SnapshotFileReader::new(info, Source::Memory(pieces.into_iter(), index))
+        SnapshotFileReader::new(bytes_all, Source::Memory(pieces.into_iter(), index))
     }
 
     /// Opens a file, and checks how it begins.
     pub(super) fn open(
-        info: SnapshotInfo,
+        bytes_all: u64,
         name: SnapshotName,
         path: PathBuf,
     ) -> Result<SnapshotFileReader, JournalError> {
@@ -117,24 +127,18 @@ impl SnapshotFileReader {
             let place = path.to_string_lossy();
             return Err(damaged("does not begin as it should", &place));
         }
-        let source = Source::File(BufReader::with_capacity(256 * 1024, file), path);
-        Ok(SnapshotFileReader::new(info, source))
+        let source = Source::File(BufReader::new(file), path);
+        Ok(SnapshotFileReader::new(bytes_all, source))
     }
 
-    fn new(info: SnapshotInfo, source: Source) -> SnapshotFileReader {
+    fn new(bytes_all: u64, source: Source) -> SnapshotFileReader {
         SnapshotFileReader {
-            info,
+            bytes_all,
             source,
             pieces: 0,
             bytes: 0,
             ended: false,
         }
-    }
-
-    /// Which snapshot this is.
-    #[must_use]
-    pub fn info(&self) -> &SnapshotInfo {
-        &self.info
     }
 
     /// The index that was written beside the snapshot, if it is there. Whoever reads it checks it.
@@ -159,7 +163,7 @@ impl SnapshotFileReader {
         let piece = match &mut self.source {
             Source::Memory(pieces, _) => pieces.next(),
             Source::File(reader, path) => {
-                read_piece(reader, path, self.pieces, self.bytes, self.info.bytes)?
+                read_piece(reader, path, self.pieces, self.bytes, self.bytes_all)?
             }
         };
         match &piece {

@@ -1,10 +1,13 @@
-//! Snapshots: a file of checksummed pieces for each, beside the rounds. The journal says which one
+//! Snapshots: a file of checksummed pieces for each of their layers, beside the rounds. The journal says which one
 //! counts; all others are left-overs and deleted at opening.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use bytes::Bytes;
+use rustc_hash::FxHashSet;
 
 use crate::error::JournalError;
 use crate::format::{
@@ -13,8 +16,10 @@ use crate::format::{
 
 use super::files::make_folder;
 use super::memory::{Kept, MemorySnapshots};
-use super::snapshot_reader::{SnapshotFileReader, damaged, index_of, open_error, read_error};
-use super::unfinished_snapshot::UnfinishedSnapshot;
+use super::snapshot_reader::{
+    OpenSnapshot, SnapshotFileReader, damaged, index_of, open_error, read_error,
+};
+use super::unfinished_snapshot::{UnfinishedSnapshot, leave_room};
 
 /// Where snapshots are kept.
 #[derive(Clone, Debug)]
@@ -69,6 +74,22 @@ impl SnapshotHome {
         self.forget_index(name);
     }
 
+    /// Puts an index beside a snapshot. It need not be durable: without it the snapshot is read whole.
+    pub(crate) fn write_index(&self, name: SnapshotName, index: &[u8]) -> Result<(), JournalError> {
+        match self {
+            SnapshotHome::Memory(kept) => {
+                let index = Bytes::copy_from_slice(index);
+                kept.lock().indexes.insert(name, index);
+                Ok(())
+            }
+            SnapshotHome::Directory(folder) => {
+                leave_room(folder, index.len())?;
+                let written = fs::write(index_of(&folder.join(name.file())), index);
+                written.map_err(|error| JournalError::io("writing an index", &error))
+            }
+        }
+    }
+
     /// Deletes the index of a snapshot, if it has one.
     pub(crate) fn forget_index(&self, name: SnapshotName) {
         match self {
@@ -82,10 +103,7 @@ impl SnapshotHome {
     }
 
     /// Checks that the snapshots that count are whole, and deletes all others.
-    pub(crate) fn check(
-        &self,
-        counting: Vec<(SnapshotName, SnapshotInfo)>,
-    ) -> Result<(), JournalError> {
+    pub(crate) fn check(&self, counting: Vec<(SnapshotName, u64)>) -> Result<(), JournalError> {
         match self {
             SnapshotHome::Memory(snapshots) => {
                 let names = counting.iter().map(|(name, _)| *name).collect::<Vec<_>>();
@@ -100,14 +118,14 @@ impl SnapshotHome {
                 }
             }
             SnapshotHome::Directory(folder) => {
-                for (name, info) in &counting {
-                    check_end(&folder.join(name.file()), info)?;
+                for (name, bytes) in &counting {
+                    check_end(&folder.join(name.file()), *bytes)?;
                 }
                 let keep = counting
                     .iter()
                     .map(|(name, _)| folder.join(name.file()))
                     .flat_map(|path| [index_of(&path), path])
-                    .collect::<Vec<_>>();
+                    .collect::<FxHashSet<_>>();
                 let list = |error: io::Error| JournalError::io("listing the snapshots", &error);
                 for file in fs::read_dir(folder).map_err(list)? {
                     let file = file.map_err(list)?;
@@ -126,28 +144,36 @@ impl SnapshotHome {
         &self,
         group: u32,
         info: SnapshotInfo,
+    ) -> Result<OpenSnapshot, JournalError> {
+        let files = info
+            .files(group)
+            .map(|(name, bytes)| self.read_file(name, bytes));
+        let layers = files.collect::<Result<_, _>>()?;
+        Ok(OpenSnapshot { info, layers })
+    }
+
+    fn read_file(
+        &self,
+        name: SnapshotName,
+        bytes: u64,
     ) -> Result<SnapshotFileReader, JournalError> {
-        let name = SnapshotName {
-            group,
-            number: info.number,
-        };
         match self {
             SnapshotHome::Memory(snapshots) => {
                 let kept = snapshots.lock();
                 let pieces = kept.snapshots.get(&name).cloned();
                 let pieces = pieces.ok_or_else(|| damaged("is missing", &name.file()))?;
                 let index = kept.indexes.get(&name).cloned();
-                Ok(SnapshotFileReader::of_pieces(info, pieces, index))
+                Ok(SnapshotFileReader::of_pieces(bytes, pieces, index))
             }
             SnapshotHome::Directory(folder) => {
-                SnapshotFileReader::open(info, name, folder.join(name.file()))
+                SnapshotFileReader::open(bytes, name, folder.join(name.file()))
             }
         }
     }
 }
 
 /// Checks the end of a file: whether all of it is there, at little cost.
-fn check_end(path: &Path, info: &SnapshotInfo) -> Result<(), JournalError> {
+fn check_end(path: &Path, bytes: u64) -> Result<(), JournalError> {
     let mut file = File::open(path).map_err(|error| open_error(&error, path))?;
     let around = (SNAPSHOT_HEADER_BYTES + SNAPSHOT_END_BYTES) as u64;
     let mut end = [0; SNAPSHOT_END_BYTES];
@@ -155,15 +181,15 @@ fn check_end(path: &Path, info: &SnapshotInfo) -> Result<(), JournalError> {
         .metadata()
         .map_err(|error| read_error(&error, path))?
         .len();
-    if length < around + info.bytes {
+    if length < around + bytes {
         return Err(damaged("is cut off", &path.to_string_lossy()));
     }
     file.seek(SeekFrom::Start(length - SNAPSHOT_END_BYTES as u64))
         .map_err(|error| read_error(&error, path))?;
     file.read_exact(&mut end)
         .map_err(|error| read_error(&error, path))?;
-    let pieces = (length - around - info.bytes) / 8;
-    if end != snapshot_end(pieces, info.bytes) {
+    let pieces = (length - around - bytes) / 8;
+    if end != snapshot_end(pieces, bytes) {
         return Err(damaged(
             "does not end as it should",
             &path.to_string_lossy(),

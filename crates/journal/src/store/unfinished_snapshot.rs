@@ -18,7 +18,7 @@ use super::memory::MemorySnapshots;
 use super::snapshot_reader::index_of;
 
 /// Refuses to take the last room on the disk. Where it cannot be told, writing says whether it is full.
-fn leave_room(folder: &Path, bytes: usize) -> Result<(), JournalError> {
+pub(super) fn leave_room(folder: &Path, bytes: usize) -> Result<(), JournalError> {
     match fs4::available_space(folder) {
         Ok(available) if available < LOG_ROOM_BYTES + bytes as u64 => Err(JournalError::Full {
             what: format!("a snapshot leaves the last {LOG_ROOM_BYTES} bytes to the log"),
@@ -105,21 +105,6 @@ impl UnfinishedSnapshot {
         self.pieces += 1;
         self.bytes += piece.len() as u64;
         Ok(())
-    }
-
-    /// Puts an index beside the snapshot. It need not be durable: without it the snapshot is read whole.
-    pub(crate) fn add_index(&self, index: &[u8]) -> Result<(), JournalError> {
-        match &self.sink {
-            Sink::Memory(kept, _) => {
-                let index = Bytes::copy_from_slice(index);
-                kept.lock().indexes.insert(self.name, index);
-                Ok(())
-            }
-            Sink::File(_, path, finished) => {
-                leave_room(path, index.len())?;
-                fs::write(index_of(finished), index).map_err(|error| write_error(&error))
-            }
-        }
     }
 
     /// Ends the file, and makes it durable.

@@ -44,12 +44,12 @@ fn a_closed_directory_is_free_at_once_again_and_again() {
 fn another_format_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     drop(Journal::open(in_folder(&folder)).unwrap());
-    for found in [0, 5] {
+    for found in [0, 6] {
         std::fs::write(folder.path().join("data/format"), format!("{found}\n")).unwrap();
         let refused = Journal::open(in_folder(&folder)).map(drop);
         let Err(JournalError::FormatVersion {
             found: told,
-            supported: 4,
+            supported: 5,
         }) = refused
         else {
             panic!("{refused:?}");

@@ -126,7 +126,7 @@ fn read_group(journal: &Journal, group: u32) -> ModelGroup {
     );
     let first = if entries.is_empty() { 0 } else { first_index };
     let snapshot = snapshot.map(|info| {
-        let mut reader = log.read_snapshot().unwrap().unwrap();
+        let mut reader = log.read_snapshot().unwrap().unwrap().layers.remove(0);
         let mut pieces = Vec::new();
         while let Some(piece) = reader.next().unwrap() {
             pieces.push(piece);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::{durable, in_folder, on};
-use crate::{Durability, GroupLog, Journal, JournalError, SimulatedDisk};
+use crate::{Durability, GroupLog, Journal, JournalError, SimulatedDisk, SnapshotInfo};
 
 fn write(log: &GroupLog, pieces: &[&[u8]], meta: &'static str) -> Result<(), JournalError> {
     let mut writer = log.begin_snapshot()?;
@@ -14,10 +14,11 @@ fn write(log: &GroupLog, pieces: &[&[u8]], meta: &'static str) -> Result<(), Jou
 }
 
 fn read(log: &GroupLog) -> Result<Vec<Bytes>, JournalError> {
-    let mut reader = log.read_snapshot()?.expect("a snapshot counts");
     let mut pieces = Vec::new();
-    while let Some(piece) = reader.next()? {
-        pieces.push(piece);
+    for mut reader in log.read_snapshot()?.expect("a snapshot counts").layers {
+        while let Some(piece) = reader.next()? {
+            pieces.push(piece);
+        }
     }
     Ok(pieces)
 }
@@ -34,7 +35,7 @@ fn only_the_snapshot_that_counts_stays() {
     let log = journal.group(1);
     assert!(log.read_snapshot().unwrap().is_none());
     write(&log, &[b"a", b"", b"bc"], "first").unwrap();
-    let mut of_first = log.read_snapshot().unwrap().unwrap();
+    let mut of_first = log.read_snapshot().unwrap().unwrap().layers.remove(0);
     assert_eq!(of_first.next().unwrap().unwrap(), "a");
     let mut unfinished = log.begin_snapshot().unwrap();
     unfinished.write(b"never").unwrap();
@@ -160,7 +161,13 @@ fn writers_that_outlive_their_journal_leave_the_snapshots_of_the_next_one_alone(
         assert_eq!(read(&log).unwrap(), ["second"]);
         write(&log, &[b"third"], "third").unwrap();
         finished.write_index(b"late");
-        let index = log.read_snapshot().unwrap().unwrap().index();
+        let index = log
+            .read_snapshot()
+            .unwrap()
+            .unwrap()
+            .layers
+            .remove(0)
+            .index();
         assert_eq!(index, None, "of another snapshot");
         let late = durable(|done| finished.finish(Bytes::from("late"), done));
         assert!(matches!(late, Err(JournalError::Closed)), "{late:?}");
@@ -168,4 +175,60 @@ fn writers_that_outlive_their_journal_leave_the_snapshots_of_the_next_one_alone(
         let journal = Journal::open(options).unwrap();
         assert_eq!(read(&journal.group(1)).unwrap(), ["third"]);
     }
+}
+
+fn lay(log: &GroupLog, below: &SnapshotInfo, piece: &'static str) -> Result<(), JournalError> {
+    let mut writer = log.begin_snapshot()?;
+    writer.lay_above(below)?;
+    writer.write(piece.as_bytes())?;
+    durable(|done| writer.finish(Bytes::from(piece), done))
+}
+
+/// Gives a group a snapshot of three layers.
+fn layered(log: &GroupLog) {
+    write(log, &[b"a"], "a").unwrap();
+    for piece in ["b", "c"] {
+        lay(log, &log.state().snapshot.unwrap(), piece).unwrap();
+    }
+}
+
+#[test]
+fn layers_stay_until_a_whole_snapshot_counts_or_their_group_goes() {
+    let folder = tempfile::tempdir().unwrap();
+    let journal = Journal::open(in_folder(&folder)).unwrap();
+    [1, 2].iter().for_each(|id| layered(&journal.group(*id)));
+    let counting = journal.group(1).state().snapshot.unwrap();
+    assert_eq!(journal.statistics().snapshot_bytes, 6);
+    // What needs less does not take the format back.
+    journal.raise_format().unwrap();
+    journal.close().unwrap();
+    let format = std::fs::read_to_string(folder.path().join("data/format"));
+    assert_eq!(format.unwrap(), "5\n");
+
+    let journal = Journal::open(in_folder(&folder)).unwrap();
+    let log = journal.group(1);
+    assert_eq!(log.state().snapshot.unwrap(), counting);
+    assert_eq!(read(&log).unwrap(), ["a", "b", "c"]);
+    write(&log, &[b"d"], "whole").unwrap();
+    assert!(lay(&log, &counting, "late").is_err());
+    assert_eq!(read(&log).unwrap(), ["d"]);
+    durable(|done| journal.group(2).remove(done)).unwrap();
+    journal.close().unwrap();
+    assert_eq!(files(&folder).len(), 1, "{:?}", files(&folder));
+}
+
+#[test]
+fn a_snapshot_is_damaged_without_any_one_of_its_layers() {
+    let folder = tempfile::tempdir().unwrap();
+    let journal = Journal::open(in_folder(&folder)).unwrap();
+    layered(&journal.group(1));
+    journal.close().unwrap();
+    let aside = folder.path().join("aside");
+    assert_eq!(files(&folder).len(), 3);
+    for file in files(&folder) {
+        std::fs::rename(&file, &aside).unwrap();
+        assert!(found_damaged(&folder), "{file:?}");
+        std::fs::rename(&aside, &file).unwrap();
+    }
+    assert!(!found_damaged(&folder));
 }

@@ -52,6 +52,12 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Gives the directory, if there is one, a format that earlier programs refuse.
+    pub(crate) fn raise_format(&self, format: u32) -> Result<(), JournalError> {
+        let lock = self.lock.lock();
+        lock.as_ref().map_or(Ok(()), |it| it.raise_format(format))
+    }
+
     /// Makes a change and has `done` called once it is durable. Returns whether it was accepted.
     pub(crate) fn submit(
         &self,

@@ -1,41 +1,37 @@
 //! The ways in which a key of the owned range changes, and what is said of hashes beside it.
 
-use raft_kv_routing::{HashRange, KeyHash};
+use raft_kv_routing::KeyHash;
 
-use crate::amount::Amount;
 use crate::guards::{Guard, stands};
 use crate::limits::REMOVED_KEYS_MAX;
-use crate::table::{Record, Value};
+use crate::table::Record;
 
 use super::{Answer, Shard, Status};
 
 impl Shard {
     /// Gives an owned key a value. The record becomes the one that it had; `false`: it had none.
-    pub(super) fn set(&mut self, record: &mut Record) -> bool {
+    pub(crate) fn set(&mut self, record: &mut Record) -> bool {
         if self.is_copied(record.hash) {
             self.removed.remove(record.hash, &record.key);
+        }
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.gone.remove(record.hash, &record.key);
         }
         self.table.exchange(record)
     }
 
     /// Removes an owned key, and returns the record that it had, if any. While its range is copied the receiver
     /// has to hear of it.
-    pub(super) fn delete(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+    pub(crate) fn delete(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         let record = self.table.remove(hash, key)?;
         self.changes += 1;
+        self.note_gone(&record);
         if !self.is_copied(hash) {
             return Some(record);
         }
-        let (version, value) = (self.changes, Value::from([].as_slice()));
-        self.removed.put(Record {
-            version,
-            value,
-            size: Amount::ZERO,
-            ends_ms: 0,
-            ..record.clone()
-        });
+        self.removed.put(record.removed(self.changes));
         // Keys that come and go faster than they are copied must not fill memory.
-        if self.removed.tally(Some(HashRange::FULL)).keys > REMOVED_KEYS_MAX {
+        if self.removed.keys() > REMOVED_KEYS_MAX {
             self.abort_sending();
         }
         Some(record)

@@ -10,6 +10,7 @@ mod receiving;
 mod sending;
 mod status;
 mod steps;
+mod unsaved;
 
 use std::sync::Arc;
 
@@ -29,6 +30,7 @@ pub use parking::Parked;
 pub(crate) use parking::Parking;
 pub use sending::Copied;
 pub use status::{Ending, Status};
+pub(crate) use unsaved::Unsaved;
 
 /// The state of a shard. All replicas that applied the same entries have the same one, but for the
 /// load, which each counts for itself.
@@ -53,6 +55,8 @@ pub struct Shard {
     pub(crate) now_ms: u64,
     pub(crate) load: f64,
     pub(crate) damage: Damage,
+    /// `None`: the next snapshot has to have all keys.
+    pub(crate) unsaved: Option<Unsaved>,
 }
 
 impl Shard {
@@ -78,6 +82,7 @@ impl Shard {
             now_ms: 0,
             load: 0.0,
             damage: Damage::default(),
+            unsaved: None,
         }
     }
 
@@ -202,7 +207,7 @@ impl Shard {
     /// About how many bytes of memory the keys take that do not rest in a file.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.table.bytes()
+        self.table.bytes() + self.unsaved.as_ref().map_or(0, |it| it.gone.bytes())
     }
 
     /// Whether keys may rest in a file, so that applying an entry can wait for that.

@@ -28,6 +28,7 @@ impl Shard {
             (Status::Serving, _) => return Reply::Rejected(Rejection::Range),
             _ => return self.unfit(),
         }
+        self.unsaved = None;
         Reply::Done
     }
 

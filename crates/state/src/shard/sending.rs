@@ -4,7 +4,6 @@
 //! copied everything is served as before; the hand-over only shrinks the owned range, so its cost does
 //! not depend on how much moves.
 
-use std::iter::Peekable;
 use std::mem;
 use std::sync::Arc;
 
@@ -13,7 +12,6 @@ use raft_kv_routing::HashRange;
 use crate::coding::put_number;
 use crate::entry::{Certificate, Transfer};
 use crate::limits::KEYS_TOGETHER;
-use crate::table::{Record, Walk};
 
 use super::{Applied, Ending, Rejection, Reply, Shard, Status};
 
@@ -44,8 +42,8 @@ impl Shard {
             _ => return None,
         };
         let range = HashRange::new(from.max(range.start()), range.end()).ok();
-        let mut present = self.table.changed(range, after).peekable();
-        let mut removed = self.removed.changed(range, after).peekable();
+        let present = self.table.changed(range, after);
+        let removed = self.removed.changed(range, after);
         let mut copied = Copied {
             keys: Vec::new(),
             count: 0,
@@ -53,7 +51,7 @@ impl Shard {
             changes: self.changes,
         };
         let mut latest = None;
-        while let Some((record, is_removed)) = next_of(&mut present, &mut removed) {
+        for (record, is_removed) in present.beside(removed) {
             let hash = record.hash.hash;
             let is_full = copied.keys.len() >= bytes || copied.count >= KEYS_TOGETHER;
             if is_full && latest.is_some_and(|latest| latest != hash) {
@@ -157,6 +155,7 @@ impl Shard {
 
     /// Drops the keys of a range that was given up, here or by its sender.
     pub(super) fn drop_range(&mut self, range: HashRange, applied: &mut Applied) {
+        self.unsaved = None;
         applied
             .dropped
             .push(self.table.cut(range).walk(Some(range)));
@@ -164,18 +163,4 @@ impl Shard {
             .dropped
             .push(mem::take(&mut self.removed).walk(Some(range)));
     }
-}
-
-/// The next of two walks by hash, and whether it is of the second.
-fn next_of(present: &mut Peekable<Walk>, removed: &mut Peekable<Walk>) -> Option<(Record, bool)> {
-    let is_removed = match (present.peek(), removed.peek()) {
-        (Some(present), Some(removed)) => removed.place() < present.place(),
-        (present, _) => present.is_none(),
-    };
-    let next = if is_removed {
-        removed.next()
-    } else {
-        present.next()
-    };
-    next.map(|record| (record, is_removed))
 }

@@ -3,8 +3,10 @@
 //! A snapshot is one stream of units, cut into pieces wherever one is full. Each piece begins with its
 //! checksum, which goes on from that of the piece before: so none can be missing, and the last one is
 //! the checksum of the whole state. `docs/internals/state.md` has the units.
+//!
+//! A *layer* is such a stream that has of the keys only what changed since the snapshot below it.
 
-mod index;
+mod blocks;
 mod restoring;
 mod shelf;
 
@@ -14,16 +16,21 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::coding::{put_bytes, put_number};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
-use crate::shard::Shard;
-use crate::table::{Record, Walk};
+use crate::shard::{Shard, Unsaved};
+use crate::table::{Table, Walk, Walks};
 
-use index::Index;
+use blocks::Blocks;
 
 pub use restoring::{Restoring, SnapshotError};
 pub use shelf::SnapshotFile;
 
 /// How the units are written.
 const FORMAT: u64 = 1;
+
+/// Stands in its place where keys that did not change are left out.
+const LAYER_FORMAT: u64 = 2;
+
+const ALL: Option<HashRange> = Some(HashRange::FULL);
 
 /// Bytes of the checksum before each piece.
 const CHECKSUM_BYTES: usize = 8;
@@ -40,8 +47,11 @@ mod unit {
     pub(super) const REMOVED: u64 = 5;
     pub(super) const END: u64 = 6;
     pub(super) const HOOK: u64 = 7;
+    /// Only in a layer.
+    pub(super) const GONE: u64 = 9;
     /// Only in an index.
-    pub(super) const RUN: u64 = 8;
+    pub(super) const BLOCKS: u64 = 10;
+    pub(super) const RUNS: u64 = 11;
 }
 
 /// What comes next in the stream.
@@ -54,7 +64,7 @@ enum Next {
     Parked(usize),
     /// What the hook is to be told, from the part at this position on.
     Hook(usize),
-    Record(Walk),
+    Record(Box<Walks>),
     Removed(Walk),
     Nothing,
 }
@@ -65,9 +75,16 @@ pub struct Snapshot {
     shard: Shard,
     next: Next,
     records: u64,
-    /// The latest one, if an index is made.
-    record: Option<Record>,
-    index: Option<Index>,
+    /// Of a layer: how often keys had changed in the snapshot below it.
+    since: Option<u64>,
+    /// The keys, until it is their turn.
+    keys: Option<Box<Walks>>,
+    /// Where they stand, if an index is made.
+    blocks: Option<Blocks>,
+    /// Room for the content of a unit.
+    content: Vec<u8>,
+    /// How many bytes came before `stream`.
+    position: u64,
     stream: Vec<u8>,
     /// How much of the stream was given.
     given: usize,
@@ -78,24 +95,46 @@ impl Snapshot {
     /// Begins a snapshot of the state as it is now. Takes hardly any time.
     #[must_use]
     pub fn of(shard: &Shard) -> Self {
-        let (shard, stream) = (shard.clone(), Vec::new());
+        let all = shard.table.walk(ALL);
+        Self::with(shard, None, Some(all.beside(Table::default().walk(None))))
+    }
+
+    /// The same as a layer above the snapshot that it was [last saved](Shard::mark_saved) in, or read from, if it
+    /// can be one.
+    #[must_use]
+    pub fn layer_of(shard: &Shard) -> Option<Self> {
+        let Unsaved { since, gone } = shard.unsaved.as_ref()?;
+        let keys = shard.table.changed(ALL, *since).beside(gone.walk(ALL));
+        Some(Self::with(shard, Some(*since), Some(keys)))
+    }
+
+    fn with(shard: &Shard, since: Option<u64>, keys: Option<Walks>) -> Self {
         Self {
-            shard,
+            shard: shard.clone(),
             next: Next::Head,
             records: 0,
-            record: None,
-            index: None,
-            stream,
+            since,
+            keys: keys.map(Box::new),
+            blocks: None,
+            content: Vec::new(),
+            position: 0,
+            stream: Vec::new(),
             given: 0,
             checksum: 0,
         }
+    }
+
+    /// Whether it is a layer.
+    #[must_use]
+    pub fn is_layer(&self) -> bool {
+        self.since.is_some()
     }
 
     /// Has an index made beside the pieces.
     #[must_use]
     pub fn indexed(self) -> Self {
         Self {
-            index: Some(Index::default()),
+            blocks: Some(Blocks::default()),
             ..self
         }
     }
@@ -103,14 +142,15 @@ impl Snapshot {
     /// The index, once all pieces were given: what takes their place where keys are to
     /// [rest](Restoring::resting) in the snapshot.
     #[must_use]
-    pub fn index(self) -> Option<Vec<u8>> {
-        self.index.map(Index::finish)
+    pub fn index(&self) -> Option<Vec<u8>> {
+        Some(index(&self.shard, self.since, self.blocks.as_ref()?))
     }
 
     /// The next piece; `None` after the last.
     pub fn next_piece(&mut self) -> Option<Vec<u8>> {
         if self.stream.len() - self.given < PIECE_BYTES {
             self.stream.drain(..self.given);
+            self.position += self.given as u64;
             self.given = 0;
             while self.stream.len() < PIECE_BYTES && self.write_unit() {}
         }
@@ -139,37 +179,49 @@ impl Snapshot {
 
     /// Appends the next unit to the stream, if there is one.
     fn write_unit(&mut self) -> bool {
-        let mut content = Vec::new();
-        let kind = loop {
-            match self.write_next(&mut content) {
-                Some(kind) => break kind,
+        let (kind, record) = loop {
+            if let Next::Record(keys) = &mut self.next
+                && let Some((record, is_gone)) = keys.next()
+            {
+                record.put(&mut self.content);
+                self.records += 1;
+                let kind = if is_gone { unit::GONE } else { unit::RECORD };
+                break (kind, Some(record));
+            }
+            match self.write_next() {
+                Some(kind) => break (kind, None),
                 None if matches!(self.next, Next::Nothing) => return false,
                 None => {}
             }
         };
         let start = self.stream.len();
-        put_number(&mut self.stream, kind);
-        put_bytes(&mut self.stream, &content);
-        if let Some(index) = &mut self.index {
-            index.add(&self.stream[start..], kind, self.record.take());
+        self.append(kind);
+        if let (Some(blocks), Some(record)) = (&mut self.blocks, record) {
+            blocks.add(self.position + start as u64, &self.stream[start..], &record);
         }
         true
     }
 
-    /// Writes the content of the next unit, and gives its kind; `None` when there is no more of them.
-    fn write_next(&mut self, content: &mut Vec<u8>) -> Option<u64> {
+    /// Appends a unit with the content that was written.
+    fn append(&mut self, kind: u64) {
+        put_number(&mut self.stream, kind);
+        put_bytes(&mut self.stream, &self.content);
+        self.content.clear();
+    }
+
+    /// Writes the content of the next unit that is no key, and gives its kind; `None` when there is no more of them.
+    fn write_next(&mut self) -> Option<u64> {
         let Shard {
             sessions,
             parking,
             hooks,
-            table,
             removed,
             ..
         } = &self.shard;
-        let all = Some(HashRange::FULL);
+        let content = &mut self.content;
         match &mut self.next {
             Next::Head => {
-                self.write_head(content);
+                self.write_head();
                 self.next = Next::Result(0, 0);
                 return Some(unit::HEAD);
             }
@@ -195,17 +247,12 @@ impl Snapshot {
                     *at += 1;
                     return Some(unit::HOOK);
                 }
-                self.next = Next::Record(table.walk(all));
+                self.next = match self.keys.take() {
+                    Some(keys) => Next::Record(keys),
+                    None => Next::Removed(removed.walk(ALL)),
+                };
             }
-            Next::Record(walk) => {
-                if let Some(record) = walk.next() {
-                    record.put(content);
-                    self.records += 1;
-                    self.record = self.index.is_some().then_some(record);
-                    return Some(unit::RECORD);
-                }
-                self.next = Next::Removed(removed.walk(all));
-            }
+            Next::Record(_) => self.next = Next::Removed(removed.walk(ALL)),
             Next::Removed(walk) => {
                 if let Some(record) = walk.next() {
                     record.put(content);
@@ -221,7 +268,7 @@ impl Snapshot {
         None
     }
 
-    fn write_head(&self, out: &mut Vec<u8>) {
+    fn write_head(&mut self) {
         let Shard {
             range,
             status,
@@ -232,7 +279,12 @@ impl Snapshot {
             now_ms,
             ..
         } = &self.shard;
-        put_number(out, FORMAT);
+        let out = &mut self.content;
+        put_number(out, self.since.map_or(FORMAT, |_| LAYER_FORMAT));
+        if let Some(since) = self.since {
+            put_number(out, since);
+            self.shard.table.tally(ALL).put(out);
+        }
         put_range(out, *range);
         status.put(out);
         let (transfer, ending) =
@@ -244,6 +296,21 @@ impl Snapshot {
         put_number(out, *now_ms);
         sessions.put(out);
     }
+}
+
+/// A snapshot or layer without its keys, as one piece: behind its head is where they stand, and what all keys of the
+/// state come to.
+fn index(shard: &Shard, since: Option<u64>, blocks: &Blocks) -> Vec<u8> {
+    let mut index = Snapshot::with(shard, since, None);
+    index.write_unit();
+    blocks.put(&mut index.content);
+    index.append(unit::BLOCKS);
+    for run in shard.table.runs() {
+        run.put(&mut index.content);
+    }
+    index.append(unit::RUNS);
+    while index.write_unit() {}
+    seal(0, &index.stream)
 }
 
 /// The checksum of a piece that comes after one with the checksum `before`.

@@ -1,8 +1,8 @@
-//! Reads a snapshot back, piece by piece. Its keys come into memory, or stay where they are.
+//! Reads a snapshot back, layer by layer and piece by piece. Its keys come into memory, or stay where they are.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use raft_kv_routing::{HashRange, KeyHash, KeyspaceHasher};
+use raft_kv_routing::{HashRange, KeyHash};
 
 use crate::coding::{ENDS_EARLY, Malformed, Reader};
 use crate::entry::read_range;
@@ -10,10 +10,12 @@ use crate::limits::NUMBER_MAX;
 use crate::sessions::{Kept, Sessions};
 use crate::shard::{Ending, Parked, Shard, Status};
 use crate::small_bytes::SmallBytes;
-use crate::table::{Damage, Gathering, Record, Run, Shelf, Table};
+use crate::table::{Record, Run, Shelf, Table};
+use crate::tally::Tally;
 
-use super::shelf::{SnapshotFile, SnapshotShelf};
-use super::{CHECKSUM_BYTES, FORMAT, checksum, unit};
+use super::blocks::Blocks;
+use super::shelf::{Layer, SnapshotFile, SnapshotShelf};
+use super::{ALL, CHECKSUM_BYTES, FORMAT, LAYER_FORMAT, checksum, index, unit};
 
 /// Why a snapshot cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,7 +24,7 @@ pub enum SnapshotError {
     #[error("a piece of the snapshot is damaged, or is not the next one")]
     Damaged,
     /// The snapshot is written in a way that this release does not know.
-    #[error("the snapshot has format {found}; this release reads format {FORMAT}")]
+    #[error("the snapshot has format {found}; this release reads up to {LAYER_FORMAT}")]
     Format {
         /// Its format.
         found: u64,
@@ -33,17 +35,25 @@ pub enum SnapshotError {
 }
 
 /// A state that is being read, see the head of this file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Restoring {
     keyspace: String,
+    /// The state of the layers below, until the head was read.
+    below: Option<Shard>,
+    /// Of a layer: how often keys had changed below it, and what all come to with it.
+    layer: Option<(u64, Tally)>,
     /// Once the head was read.
     shard: Option<Shard>,
-    /// The latest key, and the kind of its unit.
-    latest: Option<(u64, KeyHash, SmallBytes)>,
+    /// The latest key, and whether it is a removed one of a transfer.
+    latest: Option<(bool, KeyHash, SmallBytes)>,
     records: u64,
     is_whole: bool,
-    /// Where the keys are to stay, and what is known of them.
-    shelf: Option<(Arc<SnapshotShelf>, Gathering)>,
+    /// Where the keys are to stay, and those of the layers below.
+    file: Option<Arc<dyn SnapshotFile>>,
+    layers: Vec<Layer>,
+    blocks: Blocks,
+    /// What an index says that all keys come to.
+    runs: Option<Vec<u8>>,
     /// The beginning of a unit whose end has not come yet.
     stream: Vec<u8>,
     /// How many bytes came before that.
@@ -57,29 +67,26 @@ impl Restoring {
     pub fn new(keyspace: &str) -> Self {
         Self {
             keyspace: keyspace.to_owned(),
-            shard: None,
-            latest: None,
-            records: 0,
-            is_whole: false,
-            shelf: None,
-            stream: Vec::new(),
-            position: 0,
-            checksum: 0,
+            ..Self::default()
         }
     }
 
     /// Has the keys rest in the file of a snapshot: its pieces are to be read, or its [index](super::Snapshot::index)
-    /// as if that was the only one.
+    /// as if that was the only one. Either those of all layers rest, or none.
     #[must_use]
     pub fn resting(mut self, file: Box<dyn SnapshotFile>) -> Self {
-        let shelf = SnapshotShelf {
-            file,
-            hasher: KeyspaceHasher::new(&self.keyspace),
-            damage: Damage::default(),
-            last: Mutex::default(),
-        };
-        self.shelf = Some((Arc::new(shelf), Gathering::default()));
+        self.file = Some(file.into());
         self
+    }
+
+    /// Goes on with the next layer, once all pieces of one were taken.
+    pub fn above(mut self) -> Result<Self, SnapshotError> {
+        Ok(Self {
+            below: Some(self.end_layer()?.0),
+            keyspace: self.keyspace,
+            layers: self.layers,
+            ..Self::default()
+        })
     }
 
     /// Takes the next piece in. After an error the snapshot is of no use.
@@ -116,17 +123,67 @@ impl Restoring {
 
     /// The state, once all pieces were taken.
     pub fn finish(self) -> Result<Shard, SnapshotError> {
-        match self.shard {
-            Some(mut shard) if self.is_whole && self.stream.is_empty() => {
-                if let Some((shelf, gathering)) = self.shelf {
-                    shard.damage = shelf.damage.clone();
-                    let shelf: Arc<dyn Shelf> = shelf;
-                    shard.table = Table::resting(&gathering.finish(), &shelf);
-                }
-                Ok(shard)
-            }
-            _ => Err(ENDS_EARLY.into()),
+        Ok(self.end()?.0)
+    }
+
+    /// The same, and the index of the highest layer.
+    pub fn finish_indexed(self) -> Result<(Shard, Vec<u8>), SnapshotError> {
+        let since = self.layer.map(|(since, _)| since);
+        let (shard, blocks) = self.end()?;
+        let index = index(&shard, since, &blocks);
+        Ok((shard, index))
+    }
+
+    fn end_layer(&mut self) -> Result<(Shard, Arc<Blocks>), Malformed> {
+        let is_whole = self.is_whole && self.stream.is_empty();
+        let shard = self.shard.take().filter(|_| is_whole).ok_or(ENDS_EARLY)?;
+        self.blocks.finish();
+        let blocks = Arc::new(std::mem::take(&mut self.blocks));
+        if let Some(file) = self.file.take() {
+            let blocks = blocks.clone();
+            self.layers.push(Layer { file, blocks });
         }
+        Ok((shard, blocks))
+    }
+
+    fn end(mut self) -> Result<(Shard, Arc<Blocks>), SnapshotError> {
+        let (mut shard, blocks) = self.end_layer()?;
+        if !self.layers.is_empty() {
+            let shelf: Arc<dyn Shelf> = Arc::new(SnapshotShelf {
+                layers: self.layers,
+                hasher: shard.hasher,
+                damage: shard.damage.clone(),
+            });
+            let runs = self.runs.as_deref().map(runs_in).transpose()?;
+            shard.table = Table::resting(runs, &shelf);
+        }
+        if shard.damage.is_there() {
+            return Err(SnapshotError::Damaged);
+        }
+        if self
+            .layer
+            .is_some_and(|(_, all)| all != shard.table.tally(ALL))
+        {
+            return Err(Malformed("its layers do not come to what they should").into());
+        }
+        shard.mark_saved();
+        Ok((shard, blocks))
+    }
+
+    fn take_head(&mut self, reader: &mut Reader<'_>) -> Result<(), SnapshotError> {
+        self.layer = match reader.number()? {
+            FORMAT => None,
+            LAYER_FORMAT => Some((reader.number()?, Tally::read(reader)?)),
+            found => return Err(SnapshotError::Format { found }),
+        };
+        let table = match (self.layer, self.below.take()) {
+            (None, None) => Table::default(),
+            (Some((since, _)), Some(below)) if since == below.changes => below.table,
+            _ => return Err(Malformed("a layer does not go on from what is below it").into()),
+        };
+        let shard = head(&self.keyspace, reader)?;
+        self.shard = Some(Shard { table, ..shard });
+        Ok(())
     }
 
     /// `start`: where the unit stands in the stream that is left.
@@ -144,7 +201,7 @@ impl Restoring {
             if kind != unit::HEAD {
                 return Err(Malformed("it does not begin with its head").into());
             }
-            self.shard = Some(head(&self.keyspace, &mut reader)?);
+            self.take_head(&mut reader)?;
             return all_read(reader);
         };
         match kind {
@@ -154,39 +211,32 @@ impl Restoring {
             }
             unit::PARKED => shard.parking.add(Parked::read(&mut reader)?),
             unit::HOOK => shard.hooks.read(&mut reader, None)?,
-            unit::RECORD | unit::REMOVED => {
-                let rests = kind == unit::RECORD && self.shelf.is_some();
+            unit::RECORD | unit::GONE | unit::REMOVED => {
+                let is_removed = kind == unit::REMOVED;
+                let rests = !is_removed && self.file.is_some();
                 let read = if rests { Record::skim } else { Record::read };
                 let record = read(&mut reader, shard.hasher)?;
-                let latest = self.latest.as_ref().filter(|latest| latest.0 == kind);
+                let latest = self.latest.as_ref().filter(|latest| latest.0 == is_removed);
                 let is_next = latest.is_none_or(|(_, hash, key)| {
                     (hash.hash, hash.fingerprint, &key[..]) < record.place()
                 });
                 if !is_next || !has_room(shard, record.hash.hash, record.version) {
                     return Err(Malformed("a key is not where it can be").into());
                 }
-                self.latest = Some((kind, record.hash, record.key.clone()));
+                self.latest = Some((is_removed, record.hash, record.key.clone()));
                 self.records += 1;
-                if kind == unit::REMOVED {
-                    shard.removed.put(record);
-                } else if let Some((_, gathering)) = &mut self.shelf {
-                    gathering.add(self.position + start as u64, unit, &record);
-                } else {
-                    shard.table.put(record);
+                if !is_removed {
+                    self.blocks.add(self.position + start as u64, unit, &record);
                 }
-            }
-            unit::RUN => {
-                let run = Run::read(&mut reader)?;
-                let (first, last) = run.hashes;
-                let is_there = |hash| has_room(shard, hash, run.newest);
-                let shelf = self.shelf.as_mut();
-                let Some((_, gathering)) = shelf.filter(|_| is_there(first) && is_there(last))
-                else {
-                    return Err(Malformed("keys are not where they can be").into());
+                match kind {
+                    _ if rests => None,
+                    unit::REMOVED => shard.removed.put(record),
+                    unit::GONE => shard.table.remove(record.hash, &record.key),
+                    _ => shard.table.put(record),
                 };
-                self.records += run.tally.keys;
-                gathering.add_run(run);
             }
+            unit::BLOCKS if self.file.is_some() => self.blocks = Blocks::read(&mut reader)?,
+            unit::RUNS if self.file.is_some() => self.runs = Some(reader.rest().to_vec()),
             unit::END => {
                 shard.hooks.settle()?;
                 if reader.number()? != self.records {
@@ -204,11 +254,12 @@ fn unit_of<'a>(reader: &mut Reader<'a>) -> Result<(u64, Reader<'a>), Malformed> 
     Ok((reader.number()?, Reader::new(reader.bytes()?)))
 }
 
+fn runs_in(bytes: &[u8]) -> Result<Vec<Run>, Malformed> {
+    let mut reader = Reader::new(bytes);
+    std::iter::from_fn(|| (!reader.is_empty()).then(|| Run::read(&mut reader))).collect()
+}
+
 fn head(keyspace: &str, reader: &mut Reader<'_>) -> Result<Shard, SnapshotError> {
-    let found = reader.number()?;
-    if found != FORMAT {
-        return Err(SnapshotError::Format { found });
-    }
     let range = read_range(reader)?;
     let status = Status::read(reader)?;
     let ended = match (reader.number()?, reader.number()?) {

@@ -22,7 +22,7 @@ use raft_kv_routing::{HashRange, KeyHash, KeyspaceHasher};
 use crate::amount::Amount;
 use crate::coding::{Malformed, Reader, put_bytes, put_number};
 use crate::entry::check_key;
-use crate::limits::NUMBER_MAX;
+use crate::limits::{NUMBER_MAX, RECORD_SPARE_BYTES};
 use crate::machine_tally::MachineTally;
 use crate::small_bytes::SmallBytes;
 use crate::tally::Tally;
@@ -33,11 +33,12 @@ use span::Span;
 use total::Total;
 use walk::Only;
 
-pub use resting::Damage;
-pub(crate) use resting::Shelf;
-pub(crate) use runs::{Gathering, Place, Run};
+pub use resting::{Damage, Disk};
+pub(crate) use resting::{Shelf, overlaid};
+pub(crate) use runs::Run;
 pub use value::Value;
 pub use walk::Walk;
+pub(crate) use walk::Walks;
 
 /// A key with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,10 +98,24 @@ impl Record {
 
     /// What it comes to, and what memory it takes.
     fn total(&self) -> Total {
+        let elsewhere = self.key.bytes_elsewhere() + self.value.bytes_elsewhere();
+        let bytes = (size_of::<Self>() + RECORD_SPARE_BYTES + elsewhere) as u64;
         Total {
             tally: self.tally(),
-            bytes: (size_of::<Self>() + self.key.bytes_elsewhere() + self.value.bytes_elsewhere())
-                as u64,
+            bytes,
+            weight: bytes,
+        }
+    }
+
+    /// What stands for the key once a change of this version has removed it.
+    pub(crate) fn removed(&self, version: u64) -> Self {
+        Self {
+            hash: self.hash,
+            key: self.key.clone(),
+            version,
+            value: Value::from([].as_slice()),
+            size: Amount::ZERO,
+            ends_ms: 0,
         }
     }
 
@@ -151,7 +166,7 @@ pub(crate) struct Table {
     root: Node,
     /// Whether any records may rest.
     rests: bool,
-    /// The record of a key that rests, as it was last asked for.
+    /// The record of a key that rests, as it was last asked for, until anything changes: mostly that key.
     read: Option<Record>,
 }
 
@@ -165,16 +180,18 @@ pub struct Sought<'a> {
 }
 
 impl Sought<'_> {
-    /// Whether that has to wait for a file.
+    /// The record of the key; `None` where that would have to wait for a disk.
     #[must_use]
-    pub fn waits(&self) -> bool {
-        matches!(&self.leaf, Node::Resting(resting) if resting.waits_for(self.hash, self.key))
+    pub fn record_at_hand(&self) -> Option<Option<Record>> {
+        self.leaf
+            .find(self.span, self.hash, self.key, Disk::NotWaitedFor)
     }
 
     /// The record of the key. Where it rests that waits for a file.
     #[must_use]
     pub fn record(&self) -> Option<Record> {
-        self.leaf.find(self.span, self.hash, self.key)
+        self.leaf
+            .find(self.span, self.hash, self.key, Disk::WaitedFor)?
     }
 }
 
@@ -185,7 +202,7 @@ impl Table {
         match leaf {
             Node::Leaf(records) => search(records, span, hash, key).ok().map(|at| &records[at]),
             _ => {
-                self.read = leaf.find(span, hash, key);
+                self.read = leaf.find(span, hash, key, Disk::WaitedFor)?;
                 self.read.as_ref()
             }
         }
@@ -201,6 +218,11 @@ impl Table {
             hash,
             key,
         }
+    }
+
+    /// How many records there are.
+    pub(crate) fn keys(&self) -> u64 {
+        self.root.total().tally.keys
     }
 
     /// About how many bytes of memory the records take that do not rest.
@@ -220,11 +242,13 @@ impl Table {
 
     /// The same: the record becomes the former one, if it returns that there was one.
     pub(crate) fn exchange(&mut self, record: &mut Record) -> bool {
-        self.root.exchange(Span::ALL, record, &mut Total::default())
+        let (difference, read) = (&mut Total::default(), &mut self.read.take());
+        self.root.exchange(Span::ALL, record, difference, read)
     }
 
     /// Removes the record of a key.
     pub(crate) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+        self.read = None;
         self.root.remove(Span::ALL, hash, key)
     }
 
@@ -248,6 +272,7 @@ impl Table {
 
     /// Cuts the records with a hash in the range out. Takes a few steps, whatever their number.
     pub(crate) fn cut(&mut self, range: HashRange) -> Self {
+        self.read = None;
         Self {
             root: self.root.cut(Span::ALL, range),
             rests: self.rests,

@@ -14,7 +14,7 @@ use crate::tally::Tally;
 
 use super::Record;
 use super::ends::{Ends, NEVER};
-use super::resting::{Overlap, Resting};
+use super::resting::{Disk, Overlap, Resting, insert};
 use super::span::{FANOUT, Span};
 use super::total::Total;
 
@@ -54,19 +54,26 @@ impl Node {
         (node, span)
     }
 
-    /// The record of a key, where this is no branch but the node of a span.
-    pub(super) fn find(&self, span: Span, hash: KeyHash, key: &[u8]) -> Option<Record> {
+    /// The record of a key, where this is no branch but the node of a span; `None`: the look was given up.
+    pub(super) fn find(
+        &self,
+        span: Span,
+        hash: KeyHash,
+        key: &[u8],
+        disk: Disk,
+    ) -> Option<Option<Record>> {
         match self {
-            Self::Empty | Self::Branch(_) => None,
-            Self::Leaf(records) => search(records, span, hash, key)
-                .ok()
-                .map(|at| records[at].clone()),
-            Self::Resting(resting) => resting.find(hash, key),
+            Self::Empty | Self::Branch(_) => Some(None),
+            Self::Leaf(records) => {
+                let at = search(records, span, hash, key).ok();
+                Some(at.map(|at| records[at].clone()))
+            }
+            Self::Resting(resting) => resting.find(hash, key, disk),
         }
     }
 
     /// The same node with its records in memory, if it is no branch.
-    pub(super) fn awake(&self) -> Self {
+    fn awake(&self) -> Self {
         match self {
             Self::Resting(resting) => Self::few(resting.records()),
             _ => self.clone(),
@@ -74,19 +81,20 @@ impl Node {
     }
 
     /// Puts a record in place of the one that its key had, which takes its own place; `false`: there was none.
-    /// `difference` becomes what the total grew by.
+    /// `difference` becomes what the total grew by. `read`: a present record that need not be read again.
     pub(super) fn exchange(
         &mut self,
         span: Span,
         record: &mut Record,
         difference: &mut Total,
+        read: &mut Option<Record>,
     ) -> bool {
         match self {
             Self::Resting(resting) => {
                 *difference = Total::default();
                 *difference -= resting.total;
                 let resting = Arc::make_mut(resting);
-                let former = resting.put(record.clone());
+                let former = resting.put(record.clone(), read.take());
                 if resting.is_worn() {
                     *self = Self::of(resting.records(), span);
                 }
@@ -108,7 +116,7 @@ impl Node {
                         true
                     }
                     Err(at) => {
-                        records.insert(at, record.clone());
+                        insert(records, at, record.clone());
                         if records.len() > LEAF_RECORDS_MAX && !span.is_lowest() {
                             *self = Self::branch(mem::take(records), span);
                         }
@@ -122,7 +130,7 @@ impl Node {
                 branch.newest = branch.newest.max(record.version);
                 let end = record.end();
                 let child = &mut branch.children[slot];
-                let was_there = child.exchange(span.child(slot), record, difference);
+                let was_there = child.exchange(span.child(slot), record, difference, read);
                 branch.total += *difference;
                 let former = if was_there { record.end() } else { NEVER };
                 branch.ends.changed(slot, former, end, || child.first_end());
@@ -286,7 +294,8 @@ impl Node {
             let slot = span.slot_of(record.hash.hash);
             let mut difference = Total::default();
             branch.newest = branch.newest.max(record.version);
-            branch.children[slot].exchange(span.child(slot), &mut record, &mut difference);
+            let child = &mut branch.children[slot];
+            child.exchange(span.child(slot), &mut record, &mut difference, &mut None);
             branch.total += difference;
         }
         branch.ends = branch.children.each_ref().map(Self::first_end).into();
@@ -303,7 +312,7 @@ impl Node {
     }
 
     /// Records for a leaf, if there are any.
-    fn few(records: Vec<Record>) -> Self {
+    pub(super) fn few(records: Vec<Record>) -> Self {
         if records.is_empty() {
             Self::Empty
         } else {
@@ -343,7 +352,7 @@ impl Node {
     }
 
     /// No record has a higher version, and one may have it.
-    fn newest(&self) -> u64 {
+    pub(super) fn newest(&self) -> u64 {
         match self {
             Self::Empty => 0,
             Self::Leaf(records) => records

@@ -1,4 +1,4 @@
-//! Records that are not in memory but on a *shelf*, a file that holds them in their order; beside it those
+//! Records that are not in memory but on a *shelf*, in files that hold them in their order; beside it those
 //! that have changed since.
 
 use std::fmt::Debug;
@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_kv_routing::{HashRange, KeyHash};
 
-use crate::limits::LEAF_RECORDS_MAX;
-use crate::small_bytes::SmallBytes;
+use crate::limits::{LEAF_RECORDS_MAX, RESTING_RECORDS_MAX};
 
+use super::Record;
 use super::ends::NEVER;
-use super::runs::{Place, Run, mark_of};
+use super::runs::Run;
 use super::total::Total;
-use super::{Record, Value};
 
 /// Whether a state is of no use any more, because keys that rest cannot be read. Its clones share it.
 #[derive(Clone, Debug, Default)]
@@ -32,19 +31,64 @@ impl Damage {
     }
 }
 
+/// What is done where a record is on a disk, and nowhere in the system's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disk {
+    /// It is read.
+    WaitedFor,
+    /// The look for it is given up.
+    NotWaitedFor,
+}
+
 /// Gives records back that stand on it. One that cannot gives none, and says so by its [`Damage`].
 pub(crate) trait Shelf: Debug + Send + Sync {
-    /// The records at a place.
-    fn take(&self, place: Place) -> Arc<Vec<Record>>;
+    /// The record of a key, if there is one; `None`: the look was given up.
+    fn find(&self, hash: KeyHash, key: &[u8], disk: Disk) -> Option<Option<Record>>;
+
+    /// The records from the first hash up to the second, in order. Those up to the version `after` may be missing.
+    fn within(&self, hashes: (u32, u32), after: u64) -> Vec<Record>;
+
+    /// Whether that would be more than is to be in memory at once.
+    fn has_much(&self, hashes: (u32, u32)) -> bool;
+}
+
+/// Records in order, as changes in that order leave them: each is a record, and whether its key is gone.
+pub(crate) fn overlaid(
+    former: Vec<Record>,
+    changes: impl ExactSizeIterator<Item = (Record, bool)>,
+) -> Vec<Record> {
+    if changes.len() == 0 {
+        return former;
+    }
+    let mut records = Vec::with_capacity(former.len() + changes.len());
+    let mut former = former.into_iter();
+    for (record, is_gone) in changes {
+        let lower = former.as_slice().iter();
+        let lower = lower.take_while(|it| it.place() < record.place()).count();
+        records.extend(former.by_ref().take(lower));
+        if former.as_slice().first().map(Record::place) == Some(record.place()) {
+            former.next();
+        }
+        if !is_gone {
+            records.push(record);
+        }
+    }
+    records.extend(former);
+    records
+}
+
+/// Inserts without doubling the room: what is spare is memory that nobody counts.
+pub(super) fn insert<T>(items: &mut Vec<T>, at: usize, item: T) {
+    if items.len() == items.capacity() {
+        items.reserve_exact(2 + items.len() / 4);
+    }
+    items.insert(at, item);
 }
 
 /// A few records, see the module.
 #[derive(Clone, Debug)]
 pub(crate) struct Resting {
     shelf: Arc<dyn Shelf>,
-    place: Place,
-    /// Those of the run.
-    marks: Box<[u16]>,
     /// In the order of their keys.
     changes: Vec<Change>,
     /// What all come to; memory is taken by the changes alone.
@@ -54,7 +98,7 @@ pub(crate) struct Resting {
     /// When the first life ends.
     pub(super) first_end: u64,
     /// No hash is lower than the first, or higher than the second.
-    hashes: (u32, u32),
+    pub(super) hashes: (u32, u32),
 }
 
 /// A record that took the place of the one on the shelf.
@@ -78,11 +122,10 @@ impl Resting {
         let total = Total {
             tally: run.tally,
             bytes: 0,
+            weight: run.weight,
         };
         Self {
             shelf,
-            place: run.place,
-            marks: run.marks,
             changes: Vec::new(),
             total,
             newest: run.newest,
@@ -102,78 +145,60 @@ impl Resting {
         }
     }
 
-    /// Whether the shelf has to be asked for a key.
-    pub(super) fn waits_for(&self, hash: KeyHash, key: &[u8]) -> bool {
-        self.marks.contains(&mark_of(hash)) && self.search(hash, key).is_err()
-    }
-
-    /// The record of a key.
-    pub(super) fn find(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+    /// The record of a key; see [`Shelf::find`].
+    pub(super) fn find(&self, hash: KeyHash, key: &[u8], disk: Disk) -> Option<Option<Record>> {
         match self.search(hash, key) {
             Ok(at) => {
                 let Change { record, is_removed } = &self.changes[at];
-                (!is_removed).then(|| record.clone())
+                Some((!is_removed).then(|| record.clone()))
             }
-            Err(_) if !self.marks.contains(&mark_of(hash)) => None,
-            Err(_) => {
-                let records = self.shelf.take(self.place);
-                let is_sought = |record: &&Record| record.hash == hash && *record.key == *key;
-                records.iter().find(is_sought).cloned()
-            }
+            Err(_) => self.shelf.find(hash, key, disk),
         }
     }
 
     /// All records in order.
     pub(super) fn records(&self) -> Vec<Record> {
-        let stored = self.shelf.take(self.place);
-        let mut records = Vec::with_capacity(stored.len() + self.changes.len());
-        let mut stored = stored.iter().peekable();
-        for Change { record, is_removed } in &self.changes {
-            while let Some(before) = stored.next_if(|stored| stored.place() < record.place()) {
-                records.push(before.clone());
-            }
-            stored.next_if(|stored| stored.place() == record.place());
-            if !is_removed {
-                records.push(record.clone());
-            }
-        }
-        records.extend(stored.cloned());
-        records
+        self.changed(0)
+    }
+
+    /// The same, but those up to a version may be missing.
+    pub(super) fn changed(&self, after: u64) -> Vec<Record> {
+        let changes = self.changes.iter();
+        let changes = changes.map(|change| (change.record.clone(), change.is_removed));
+        overlaid(self.shelf.within(self.hashes, after), changes)
     }
 
     /// Whether so much has changed that the records are as well in memory.
     pub(super) fn is_worn(&self) -> bool {
-        self.changes.len() > LEAF_RECORDS_MAX
+        let most = self.total.tally.keys.min(RESTING_RECORDS_MAX) / 4 * 3;
+        self.changes.len() > LEAF_RECORDS_MAX.max(most as usize)
     }
 
-    /// Puts a record in place of the one that its key had.
-    pub(super) fn put(&mut self, record: Record) -> Option<Record> {
+    /// Puts a record in place of the one that its key had. `read`: the present record of any key.
+    pub(super) fn put(&mut self, record: Record, read: Option<Record>) -> Option<Record> {
+        let former = self.present(record.hash, &record.key, read);
         self.newest = self.newest.max(record.version);
         let hash = record.hash.hash;
         self.hashes = (self.hashes.0.min(hash), self.hashes.1.max(hash));
-        self.total.tally += record.tally();
-        self.change(Change {
-            record,
-            is_removed: false,
-        })
+        self.total += record.total().at_rest();
+        let is_removed = false;
+        self.change(Change { record, is_removed }, former)
     }
 
     /// Removes the record of a key.
     pub(super) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        let record = self.find(hash, key)?;
-        self.change(Change {
-            record: Record {
-                key: SmallBytes::from(key),
-                value: Value::from([].as_slice()),
-                ..record
-            },
-            is_removed: true,
-        })
+        let former = self.present(hash, key, None)?;
+        let (record, is_removed) = (former.removed(former.version), true);
+        self.change(Change { record, is_removed }, Some(former))
     }
 
-    fn change(&mut self, change: Change) -> Option<Record> {
+    fn present(&self, hash: KeyHash, key: &[u8], read: Option<Record>) -> Option<Record> {
+        let read = read.filter(|read| *read.key == *key);
+        read.or_else(|| self.find(hash, key, Disk::WaitedFor)?)
+    }
+
+    fn change(&mut self, change: Change, former: Option<Record>) -> Option<Record> {
         let Change { record, .. } = &change;
-        let former = self.find(record.hash, &record.key);
         let former_end = former.as_ref().map_or(NEVER, Record::end);
         let end = if change.is_removed {
             NEVER
@@ -181,7 +206,7 @@ impl Resting {
             record.end()
         };
         if let Some(former) = &former {
-            self.total.tally -= former.tally();
+            self.total -= former.total().at_rest();
         }
         self.total.bytes += record.total().bytes;
         match self.search(record.hash, &record.key) {
@@ -189,7 +214,7 @@ impl Resting {
                 self.total.bytes -= self.changes[at].record.total().bytes;
                 self.changes[at] = change;
             }
-            Err(at) => self.changes.insert(at, change),
+            Err(at) => insert(&mut self.changes, at, change),
         }
         if end <= self.first_end {
             self.first_end = end;

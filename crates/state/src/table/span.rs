@@ -56,17 +56,12 @@ impl Span {
         self.bits == 0
     }
 
-    /// Which of the spans so many levels below is there for a hash.
-    pub(super) fn position_at(self, levels: u32, hash: u32) -> usize {
-        (hash >> (self.bits - levels * BITS_PER_LEVEL)) as usize
-    }
-
-    /// One of the spans so many levels below.
-    pub(super) fn at_level(self, levels: u32, position: usize) -> Self {
-        let bits = self.bits - levels * BITS_PER_LEVEL;
-        Self {
-            base: self.base + ((position as u32) << bits),
-            bits,
-        }
+    /// All children, each with its part of what is in the order of its hashes.
+    pub(super) fn deal<T>(self, mut rest: &[T], hash_of: fn(&T) -> u32) -> [(Self, &[T]); FANOUT] {
+        self.children().map(|child| {
+            let own;
+            (own, rest) = rest.split_at(rest.partition_point(|it| hash_of(it) < child.end()));
+            (child, own)
+        })
     }
 }

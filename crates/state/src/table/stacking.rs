@@ -1,42 +1,104 @@
-//! Makes the table of runs that stand on a shelf. None of their records comes into memory.
+//! From a table to its runs, and from these to a table whose records stay on a shelf.
 
 use std::sync::Arc;
-
-use crate::limits::RESTING_RECORDS_MAX;
 
 use super::Table;
 use super::node::Node;
 use super::resting::{Resting, Shelf};
-use super::runs::Run;
+use super::runs::{Run, part};
 use super::span::Span;
 
 impl Table {
-    /// The table of all runs of a shelf, in their order.
-    pub(crate) fn resting(runs: &[Run], shelf: &Arc<dyn Shelf>) -> Self {
+    /// The table of all that a shelf has. Where its runs are not known, all of that is read.
+    pub(crate) fn resting(runs: Option<Vec<Run>>, shelf: &Arc<dyn Shelf>) -> Self {
+        let runs = runs.unwrap_or_else(|| {
+            let mut runs = Vec::new();
+            runs_on(&**shelf, Span::ALL, &mut runs);
+            runs
+        });
         Self {
-            root: node_of(runs, Span::ALL, shelf),
+            root: node_of(&runs, Span::ALL, shelf),
             rests: true,
             read: None,
         }
     }
+
+    /// All records as short runs, in their order. Few of them are looked at.
+    pub(crate) fn runs(&self) -> Vec<Run> {
+        let mut runs = Vec::new();
+        runs_below(&self.root, Span::ALL, &mut runs);
+        runs
+    }
 }
 
-/// The node of runs that lie in a span: one run again where they have few records.
-fn node_of(runs: &[Run], span: Span, shelf: &Arc<dyn Shelf>) -> Node {
-    let mut keys = runs.iter().scan(0, |keys, run| {
-        *keys += run.tally.keys;
-        Some(*keys)
-    });
-    if runs.len() <= 1 || keys.all(|keys| keys <= RESTING_RECORDS_MAX as u64) {
-        let whole = runs.iter().cloned().reduce(|run, behind| run.with(&behind));
-        let resting = whole.map(|run| Resting::of(shelf.clone(), run));
-        return resting.map_or(Node::Empty, |resting| Node::Resting(Arc::new(resting)));
+fn runs_on(shelf: &dyn Shelf, span: Span, runs: &mut Vec<Run>) {
+    let hashes = (span.base, span.end() - 1);
+    if span.is_lowest() || !shelf.has_much(hashes) {
+        return part(&shelf.within(hashes, 0), span, runs);
     }
-    let mut rest = runs;
-    Node::above(span.children().map(|child| {
-        let length = rest.partition_point(|run| run.hashes.0 < child.end());
-        let (runs, behind) = rest.split_at(length);
-        rest = behind;
-        node_of(runs, child, shelf)
-    }))
+    for child in span.children() {
+        runs_on(shelf, child, runs);
+    }
+}
+
+fn runs_below(node: &Node, span: Span, runs: &mut Vec<Run>) {
+    let Some(hashes) = lowest(node).zip(highest(node)) else {
+        return;
+    };
+    let total = node.total();
+    let run = Run {
+        tally: total.tally,
+        weight: total.weight,
+        newest: node.newest(),
+        first_end: node.first_end(),
+        hashes,
+    };
+    match node {
+        Node::Empty => {}
+        _ if run.is_short() => runs.push(run),
+        Node::Leaf(records) => part(records, span, runs),
+        Node::Resting(resting) => part(&resting.records(), span, runs),
+        Node::Branch(branch) => {
+            for (child, span) in branch.children.iter().zip(span.children()) {
+                runs_below(child, span, runs);
+            }
+        }
+    }
+}
+
+/// No record has a lower hash; `None`: there is none.
+fn lowest(node: &Node) -> Option<u32> {
+    match node {
+        Node::Empty => None,
+        Node::Leaf(records) => records.first().map(|record| record.hash.hash),
+        Node::Resting(resting) => Some(resting.hashes.0),
+        Node::Branch(branch) => branch.children.iter().find_map(lowest),
+    }
+}
+
+/// No record has a higher one.
+fn highest(node: &Node) -> Option<u32> {
+    match node {
+        Node::Empty => None,
+        Node::Leaf(records) => records.last().map(|record| record.hash.hash),
+        Node::Resting(resting) => Some(resting.hashes.1),
+        Node::Branch(branch) => branch.children.iter().rev().find_map(highest),
+    }
+}
+
+/// The node of runs that lie in a span: one run again where that is short.
+fn node_of(runs: &[Run], span: Span, shelf: &Arc<dyn Shelf>) -> Node {
+    let Some((first, rest)) = runs.split_first() else {
+        return Node::Empty;
+    };
+    let whole = rest.iter().try_fold(*first, |run, behind| {
+        Some(run.with(*behind)).filter(|run| run.is_short() || span.is_lowest())
+    });
+    match whole {
+        Some(run) => Node::Resting(Arc::new(Resting::of(shelf.clone(), run))),
+        None => {
+            let dealt = span.deal(runs, |run| run.hashes.0);
+            Node::above(dealt.map(|(child, runs)| node_of(runs, child, shelf)))
+        }
+    }
 }

@@ -12,12 +12,22 @@ pub(super) struct Total {
     pub(super) tally: Tally,
     /// About how many bytes of this node's memory they take.
     pub(super) bytes: u64,
+    /// The same if none of them rested.
+    pub(super) weight: u64,
+}
+
+impl Total {
+    /// The same for records that are not in memory.
+    pub(super) fn at_rest(self) -> Self {
+        Self { bytes: 0, ..self }
+    }
 }
 
 impl AddAssign for Total {
     fn add_assign(&mut self, other: Self) {
         self.tally += other.tally;
         self.bytes = self.bytes.wrapping_add(other.bytes);
+        self.weight = self.weight.wrapping_add(other.weight);
     }
 }
 
@@ -25,6 +35,7 @@ impl SubAssign for Total {
     fn sub_assign(&mut self, other: Self) {
         self.tally -= other.tally;
         self.bytes = self.bytes.wrapping_sub(other.bytes);
+        self.weight = self.weight.wrapping_sub(other.weight);
     }
 }
 

@@ -1,5 +1,7 @@
 //! The records of a table in the order of their hash, as they were when the walk began.
 
+use std::iter::Peekable;
+
 use raft_kv_routing::HashRange;
 
 use super::Record;
@@ -55,7 +57,29 @@ struct Level {
     next: usize,
 }
 
+/// Gives the records of two walks in one order, and of each whether it is of the second.
+#[derive(Clone, Debug)]
+pub(crate) struct Walks(Peekable<Walk>, Peekable<Walk>);
+
+impl Iterator for Walks {
+    type Item = (Record, bool);
+
+    fn next(&mut self) -> Option<(Record, bool)> {
+        let is_second = match (self.0.peek(), self.1.peek()) {
+            (Some(first), Some(second)) => second.place() < first.place(),
+            (first, _) => first.is_none(),
+        };
+        let walk = if is_second { &mut self.1 } else { &mut self.0 };
+        walk.next().map(|record| (record, is_second))
+    }
+}
+
 impl Walk {
+    /// This walk and a second one together.
+    pub(crate) fn beside(self, second: Self) -> Walks {
+        Walks(self.peekable(), second.peekable())
+    }
+
     pub(super) fn new(root: &Node, range: Option<HashRange>, only: Only) -> Self {
         let root = Level {
             node: root.clone(),
@@ -76,8 +100,11 @@ impl Iterator for Walk {
     fn next(&mut self) -> Option<Record> {
         let range = self.range?;
         while let Some(level) = self.levels.last_mut() {
-            if let Node::Resting(_) = level.node {
-                level.node = level.node.awake();
+            if let Node::Resting(resting) = &level.node {
+                level.node = Node::few(match self.only {
+                    Only::Changed { after } => resting.changed(after),
+                    _ => resting.records(),
+                });
             }
             let at = level.next;
             level.next += 1;

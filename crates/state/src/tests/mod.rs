@@ -5,6 +5,7 @@ mod entries;
 mod histories;
 mod hooks;
 mod ids;
+mod layers;
 mod machines;
 mod model;
 mod program;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use parking::Kept;
+pub(super) use parking::Kept;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raft_kv_routing::{HASH_SPACE, HashRange};
@@ -16,14 +16,17 @@ use super::snapshots::snapshot;
 
 mod parking {
     use super::*;
-    use crate::SnapshotFile;
+    use crate::{Disk, SnapshotFile};
 
-    /// A snapshot's pieces in memory, which can be damaged.
+    /// A snapshot's pieces in memory, which can be damaged. They stand for what is on a disk.
     #[derive(Clone, Debug)]
-    pub(super) struct Kept(pub(super) Arc<Vec<Vec<u8>>>);
+    pub(crate) struct Kept(pub(crate) Arc<Vec<Vec<u8>>>);
 
     impl SnapshotFile for Kept {
-        fn read(&self, piece: u64, from: usize, into: &mut [u8]) -> io::Result<()> {
+        fn read(&self, piece: u64, from: usize, into: &mut [u8], disk: Disk) -> io::Result<()> {
+            if disk == Disk::NotWaitedFor {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
             let piece = self.0.get(piece as usize);
             let part = piece.and_then(|piece| piece.get(from..from + into.len()));
             into.copy_from_slice(part.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -49,10 +52,10 @@ pub(super) fn by_index(shard: &Shard) -> Shard {
     rested(&[index], Kept(Arc::new(pieces)))
 }
 
-fn set(shard: &mut Shard, key: u16, length: usize) {
+pub(super) fn set(shard: &mut Shard, key: u16, length: usize) {
     let key = key.to_le_bytes();
     shard.changes += 1;
-    shard.table.put(Record {
+    shard.set(&mut Record {
         hash: shard.hasher.hash(&key),
         key: SmallBytes::from(&key[..]),
         version: shard.changes,
@@ -62,13 +65,12 @@ fn set(shard: &mut Shard, key: u16, length: usize) {
     });
 }
 
-fn delete(shard: &mut Shard, key: u16) {
+pub(super) fn delete(shard: &mut Shard, key: u16) {
     let key = key.to_le_bytes();
-    let removed = shard.table.remove(shard.hasher.hash(&key), &key);
-    shard.changes += u64::from(removed.is_some());
+    shard.delete(shard.hasher.hash(&key), &key);
 }
 
-fn filled(keys: u16) -> Shard {
+pub(super) fn filled(keys: u16) -> Shard {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
     (0..keys).for_each(|key| set(&mut shard, key, 100));
     shard
@@ -160,10 +162,10 @@ fn make_room_for_many_more() {
 #[test]
 fn that_cannot_be_read_make_a_state_useless_which_says_so() {
     let shard = filled(1_000);
-    let pieces = snapshot(&shard);
-    let mut damaged = pieces.clone();
+    let mut writing = Snapshot::of(&shard).indexed();
+    let mut damaged: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
     damaged[1][30_000] ^= 1;
-    let mut resting = rested(&pieces, Kept(Arc::new(damaged)));
+    let mut resting = rested(&[writing.index().unwrap()], Kept(Arc::new(damaged)));
     let entry = Entry {
         leader: 7,
         now_ms: 5,
@@ -200,4 +202,29 @@ fn are_found_by_an_index_that_is_short_and_whole() {
     assert_eq!(read(&damaged).unwrap_err(), SnapshotError::Damaged);
     // By itself it is no snapshot.
     assert!(Restoring::new(KEYSPACE).read(&index).is_err());
+}
+
+#[test]
+fn are_not_waited_for_by_who_cannot_wait() {
+    let mut shard = by_index(&filled(100));
+    set(&mut shard, 1, 5);
+    let at_hand = |key: u16| shard.seek(&key.to_le_bytes()).record_at_hand();
+    let found = [0, 1, 100].map(|key| at_hand(key).map(|record| record.is_some()));
+    assert_eq!(found, [None, Some(true), Some(false)]);
+    assert!(!shard.damage().is_there());
+}
+
+#[test]
+fn that_are_large_are_read_one_by_one() {
+    let mut shard = filled(0);
+    (0..8).for_each(|key| set(&mut shard, key, 210_000));
+    let mut writing = Snapshot::of(&shard).indexed();
+    let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+    // The file ends within the second value.
+    let file = Kept(Arc::new(pieces[..4].to_vec()));
+    let resting = rested(&[writing.index().unwrap()], file);
+    let first = shard.records(0, 0).next().unwrap();
+    assert!(resting.records(0, 0).next().as_ref() == Some(&first));
+    assert!(resting.find(&first.key) == Some(first));
+    assert!(!resting.damage().is_there());
 }

@@ -14,9 +14,8 @@ use crate::{
     Outcome, Reply, Section, SessionMark, Shard, Step, Transfer,
 };
 
+use super::layers::Layers;
 use super::program::KEYSPACE;
-use super::resting::by_index;
-use super::snapshots::{restore, snapshot};
 use super::unguarded::unnoticed;
 
 const SENDER: usize = 0;
@@ -70,6 +69,8 @@ enum Phase {
 
 struct Move {
     shards: [Shard; 2],
+    /// Their snapshots.
+    saved: [Layers; 2],
     /// Does the sender make the sums of those that keep their state in JavaScript?
     is_of_machine: bool,
     transfer: Transfer,
@@ -132,6 +133,7 @@ impl Move {
                 peer: 9,
             },
             phase: Phase::Idle,
+            saved: Default::default(),
             certificate: Arc::default(),
             pass: (0, 0),
             next_pass: None,
@@ -175,11 +177,9 @@ impl Move {
                 self.phase = Phase::Idle;
             }
             Event::Restore { shard } => {
-                let state = &self.shards[shard];
-                self.shards[shard] = match self.transfer.number % 2 {
-                    0 => restore(&snapshot(state)).unwrap(),
-                    _ => by_index(state),
-                };
+                self.saved[shard].save(&mut self.shards[shard]);
+                let indexes = (self.transfer.number % 2 == 1).then_some(u64::MAX);
+                self.shards[shard] = self.saved[shard].read(indexes).unwrap();
             }
             _ => {}
         }

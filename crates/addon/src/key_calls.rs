@@ -1,0 +1,84 @@
+//! `NativeEngine`: what is called for each key that is not in use.
+//!
+//! These are plain functions: a method would take longer to find its engine than to do its work. For the same reason each
+//! has one buffer, which begins with the encoded key and gets the answer in its place.
+
+use napi::Env;
+use napi::bindgen_prelude::{Buffer, Either, Function, FunctionCallContext, ToNapiValue};
+use napi_derive::napi;
+use raft_kv_engine::Engine;
+
+use crate::arguments::{id, integer};
+use crate::engine::NativeEngine;
+use crate::errors::{Result, from_napi, invalid, rejection};
+use crate::shard_bytes::record_content;
+
+#[napi]
+impl NativeEngine {
+    /// Gives the hash and the fingerprint of a key, and the group that owns it, or 0, as 4 little-endian bytes each;
+    /// false when there is no such keyspace.
+    #[napi(
+        catch_unwind,
+        ts_return_type = "(keyspace: number, bytes: Uint8Array, keyLength: number) => boolean"
+    )]
+    pub fn key_hasher<'env>(&self, env: &'env Env) -> Result<Function<'env, (), bool>> {
+        self.key_call(env, |engine, keyspace, bytes, length| {
+            let Some((found, group)) = engine.find_key(keyspace, &bytes[..length]) else {
+                return Ok(false);
+            };
+            let words = [found.hash, found.fingerprint, group.unwrap_or(0)].map(u32::to_le_bytes);
+            let room = bytes.get_mut(..size_of_val(&words));
+            let room = room.ok_or_else(|| invalid("bytes must have room for three numbers"))?;
+            room.copy_from_slice(words.as_flattened());
+            Ok(true)
+        })
+    }
+
+    /// Gives what `findRecord` does, and returns its length: 0 for null, -1 where it would have to wait for the disk, or for an
+    /// entry that is applied; a query does that for a moment. A value that is large, or in pieces, gets a buffer of its own.
+    #[napi(
+        catch_unwind,
+        ts_return_type = "(group: number, bytes: Uint8Array, keyLength: number) => number | Buffer"
+    )]
+    pub fn record_finder<'env>(
+        &self,
+        env: &'env Env,
+        is_query: bool,
+    ) -> Result<Function<'env, (), Either<i32, Buffer>>> {
+        self.key_call(env, move |engine, group, bytes, length| {
+            let record = match engine.find_record_now(group, &bytes[..length], is_query) {
+                Some(Some(record)) => record,
+                Some(None) => return Ok(Either::A(0)),
+                None => return Ok(Either::A(-1)),
+            };
+            let content = record_content(&record);
+            Ok(match bytes.get_mut(..content.len()) {
+                Some(room) if record.value.whole().is_some() => {
+                    room.copy_from_slice(&content);
+                    Either::A(content.len() as i32)
+                }
+                _ => Either::B(content.into()),
+            })
+        })
+    }
+
+    /// A function of a number, a buffer, and the length of the key in it.
+    fn key_call<'env, T: ToNapiValue>(
+        &self,
+        env: &'env Env,
+        answer: impl Fn(&Engine, u32, &mut [u8], usize) -> Result<T> + 'static,
+    ) -> Result<Function<'env, (), T>> {
+        let delivery = self.delivery.clone();
+        let call = move |given: FunctionCallContext<'_>| {
+            let (number, length) = (given.get(0)?, given.get(2)?);
+            let bytes: &mut [u8] = given.get(1)?;
+            let answered = delivery.with_engine(|engine| {
+                let length = integer("keyLength", length, bytes.len() as u64)? as usize;
+                answer(engine, id("keyspace or group", number)?, bytes, length)
+            });
+            answered.map_err(|failure| rejection(*given.env, failure))
+        };
+        env.create_function_from_closure("keyCall", call)
+            .map_err(from_napi)
+    }
+}

@@ -1,0 +1,127 @@
+//! The snapshot of a shard that is kept here, between its state and the journal's files.
+
+use std::io;
+
+use raft_kv_journal::{
+    JournalError, OpenSnapshot, SnapshotFileReader, SnapshotFileWriter, SnapshotInfo,
+};
+use raft_kv_state::{Disk, PIECE_LENGTH, Restoring, Shard, Snapshot, SnapshotError, SnapshotFile};
+
+use crate::error::io_error;
+use crate::raft::replica::Replica;
+use crate::raft::snapshot_failures::journal_error;
+use crate::shards::{KeptShard, Room};
+
+/// The pieces of a layer as the state crate reads them.
+#[derive(Debug)]
+struct Pieces(raft_kv_journal::SnapshotPieces);
+
+impl SnapshotFile for Pieces {
+    fn read(&self, piece: u64, from: usize, into: &mut [u8], disk: Disk) -> io::Result<()> {
+        self.0.read(piece, from, into, disk == Disk::WaitedFor)
+    }
+}
+
+/// Where the keys of a state are to be that is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Keys {
+    /// In memory, unless that has no room for them.
+    Awake,
+    /// In the snapshot.
+    Resting,
+    /// Where they are found soonest.
+    Found,
+}
+
+/// Writes a state, or the layer of it that lies above a snapshot.
+pub(super) fn write_state(
+    replica: &Replica,
+    snapshot: Snapshot,
+    below: Option<SnapshotInfo>,
+) -> Result<SnapshotFileWriter, JournalError> {
+    let mut snapshot = snapshot.indexed();
+    let mut writer = replica.log.begin_snapshot()?;
+    if let Some(below) = below.filter(|_| snapshot.is_layer()) {
+        writer.lay_above(&below)?;
+    }
+    while let Some(piece) = snapshot.next_piece() {
+        writer.write(&piece)?;
+    }
+    if (snapshot.is_layer() || replica.snapshots.is_large(writer.bytes()))
+        && let Some(index) = snapshot.index()
+    {
+        writer.write_index(&index);
+    }
+    if snapshot.state().damage().is_there() {
+        let what = "keys that rest in the last snapshot cannot be read".into();
+        return Err(JournalError::Failed { what });
+    }
+    Ok(writer)
+}
+
+/// Reads a state from its snapshot, with the room that is kept for it until it is in its place.
+pub(super) fn read_state(
+    replica: &Replica,
+    shard: &KeptShard,
+    OpenSnapshot { info, mut layers }: OpenSnapshot,
+    keys: Keys,
+) -> io::Result<(Shard, Option<Room>)> {
+    let mut room = (keys != Keys::Resting)
+        .then(|| shard.memory.room_for(info.all_bytes()))
+        .flatten();
+    let (mut reading, mut is_indexed) = (shard.restoring(), false);
+    for (at, layer) in layers.iter_mut().enumerate() {
+        if at > 0 {
+            reading = reading.above().map_err(io::Error::other)?;
+        }
+        // The lowest layer decides whether the keys rest.
+        if (room.is_none() || (at == 0 && keys == Keys::Found))
+            && let Some(read) = by_index(&reading, layer)?
+        {
+            (reading, room, is_indexed) = (read, None, true);
+            continue;
+        }
+        if room.is_none() {
+            reading = resting(reading, layer)?;
+        }
+        while let Some(piece) = layer.next().map_err(io_error)? {
+            reading.read(&piece).map_err(io::Error::other)?;
+        }
+        is_indexed = false;
+    }
+    if is_indexed || !replica.snapshots.is_large(info.all_bytes()) {
+        return Ok((reading.finish().map_err(io::Error::other)?, room));
+    }
+    let (state, index) = reading.finish_indexed().map_err(io::Error::other)?;
+    replica.log.write_index(&info, &index);
+    Ok((state, room))
+}
+
+fn resting(reading: Restoring, layer: &SnapshotFileReader) -> io::Result<Restoring> {
+    Ok(reading.resting(Box::new(Pieces(layer.pieces(PIECE_LENGTH)?))))
+}
+
+/// Takes a layer in by its index, if it has one that is of use.
+fn by_index(reading: &Restoring, layer: &SnapshotFileReader) -> io::Result<Option<Restoring>> {
+    let Some(index) = layer.index() else {
+        return Ok(None);
+    };
+    let mut reading = resting(reading.clone(), layer)?;
+    if let Err(error) = reading.read(&index) {
+        tracing::info!(%error, "the index of a snapshot is of no use");
+        return Ok(None);
+    }
+    Ok(Some(reading))
+}
+
+/// Whether reading failed for what stands in the files.
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    let source = error.get_ref();
+    let is_malformed = source.is_some_and(|source| {
+        matches!(
+            source.downcast_ref(),
+            Some(SnapshotError::Damaged | SnapshotError::Malformed(_))
+        )
+    });
+    is_malformed || matches!(journal_error(error), Some(JournalError::Corrupted { .. }))
+}

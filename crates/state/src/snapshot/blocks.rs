@@ -1,0 +1,155 @@
+//! Where the keys of one layer stand, a few of them together: enough to find one with one read, and to know of
+//! nearly all others that they are not there.
+
+use std::ops::Range;
+
+use raft_kv_routing::KeyHash;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::coding::{Malformed, Reader, put_bytes, put_number};
+use crate::limits::{BLOCK_BYTES, BLOCK_RECORDS};
+use crate::table::Record;
+
+/// See the module. Keys of one hash are in one block.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Blocks {
+    /// Where the first one begins in the layer's stream. Each other one begins where that before it ends.
+    start: u64,
+    /// The last hash of each. By themselves they stay in the processor's caches.
+    lasts: Vec<u32>,
+    blocks: Vec<Block>,
+    /// A part of the fingerprint of each key.
+    marks: Vec<u16>,
+    /// No key has a higher version.
+    pub(super) newest: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Block {
+    end: u64,
+    /// The sum of the checksums of its units.
+    checksum: u64,
+    /// Its first hash.
+    first: u32,
+    marks_end: u32,
+}
+
+/// Adds the checksum of a unit to a sum of them.
+pub(super) fn summed(sum: u64, unit: &[u8]) -> u64 {
+    sum.wrapping_add(xxh3_64(unit))
+}
+
+impl Blocks {
+    /// Adds the key that comes next. `unit`: what stands for it in the stream, from this place on.
+    pub(super) fn add(&mut self, start: u64, unit: &[u8], record: &Record) {
+        let (hash, end) = (record.hash.hash, start + unit.len() as u64);
+        if self.blocks.is_empty() {
+            self.start = start;
+        }
+        let has_room =
+            |at| end - self.start_of(at) <= BLOCK_BYTES && self.marks_of(at).len() < BLOCK_RECORDS;
+        let last = self.blocks.len().checked_sub(1);
+        if !last.is_some_and(|at| self.lasts[at] == hash || has_room(at)) {
+            self.lasts.push(hash);
+            self.blocks.push(Block {
+                first: hash,
+                ..Block::default()
+            });
+        }
+        self.marks.push(mark_of(record.hash));
+        self.newest = self.newest.max(record.version);
+        let at = self.blocks.len() - 1;
+        self.lasts[at] = hash;
+        let block = &mut self.blocks[at];
+        block.end = end;
+        block.checksum = summed(block.checksum, unit);
+        block.marks_end = self.marks.len() as u32;
+    }
+
+    /// No further key comes.
+    pub(super) fn finish(&mut self) {
+        self.lasts.shrink_to_fit();
+        self.blocks.shrink_to_fit();
+        self.marks.shrink_to_fit();
+    }
+
+    /// The block that may have a key.
+    pub(super) fn of_key(&self, hash: KeyHash) -> Option<Range<usize>> {
+        let at = self.lasts.partition_point(|last| *last < hash.hash);
+        let is_within = self.blocks.get(at)?.first <= hash.hash;
+        (is_within && self.marks_of(at).contains(&mark_of(hash))).then_some(at..at + 1)
+    }
+
+    /// Those that may have keys from the first hash up to the second.
+    pub(super) fn within(&self, (lowest, highest): (u32, u32)) -> Range<usize> {
+        let from = self.lasts.partition_point(|last| *last < lowest);
+        from..from + self.blocks[from..].partition_point(|block| block.first <= highest)
+    }
+
+    /// Where some blocks stand in the stream.
+    pub(super) fn place(&self, blocks: &Range<usize>) -> Range<u64> {
+        self.start_of(blocks.start)..self.start_of(blocks.end)
+    }
+
+    /// The sum of the checksums of their units.
+    pub(super) fn checksum(&self, blocks: Range<usize>) -> u64 {
+        let checksums = self.blocks[blocks].iter().map(|block| block.checksum);
+        checksums.fold(0, u64::wrapping_add)
+    }
+
+    /// Appends all.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_number(out, self.start);
+        put_number(out, self.newest);
+        let marks: Vec<u8> = self.marks.iter().flat_map(|it| it.to_le_bytes()).collect();
+        put_bytes(out, &marks);
+        for (at, block) in self.blocks.iter().enumerate() {
+            put_number(out, block.end - self.start_of(at));
+            put_number(out, self.marks_of(at).len() as u64);
+            put_number(out, block.checksum);
+            put_number(out, block.first.into());
+            put_number(out, self.lasts[at].into());
+        }
+    }
+
+    /// Reads what `put` wrote.
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (start, newest) = (reader.number()?, reader.number()?);
+        let (marks, _) = reader.bytes()?.as_chunks();
+        let mut read = Self {
+            start,
+            newest,
+            marks: marks.iter().map(|mark| u16::from_le_bytes(*mark)).collect(),
+            ..Self::default()
+        };
+        let (mut end, mut marks_end) = (start, 0_u32);
+        while !reader.is_empty() {
+            end = end.saturating_add(reader.number()?);
+            marks_end = marks_end.saturating_add(reader.short_number()?);
+            read.blocks.push(Block {
+                end,
+                marks_end,
+                checksum: reader.number()?,
+                first: reader.short_number()?,
+            });
+            read.lasts.push(reader.short_number()?);
+        }
+        match marks_end as usize == marks.len() {
+            true => Ok(read),
+            false => Err(Malformed("blocks have other keys than their marks")),
+        }
+    }
+
+    fn start_of(&self, at: usize) -> u64 {
+        self.blocks[..at].last().map_or(self.start, |it| it.end)
+    }
+
+    fn marks_of(&self, at: usize) -> &[u16] {
+        let start = self.blocks[..at].last().map_or(0, |it| it.marks_end);
+        &self.marks[start as usize..self.blocks[at].marks_end as usize]
+    }
+}
+
+fn mark_of(hash: KeyHash) -> u16 {
+    hash.fingerprint as u16
+}

@@ -1,0 +1,136 @@
+//! Snapshots in layers hold what one in one piece would, however they are read.
+
+use std::sync::Arc;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use raft_kv_routing::HashRange;
+
+use crate::{Restoring, Shard, Snapshot, SnapshotError};
+
+use super::program::KEYSPACE;
+use super::resting::{Kept, delete, filled, set};
+use super::snapshots::snapshot;
+
+/// The snapshot of a shard: pieces and index of each layer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Layers(Vec<(Kept, Vec<u8>)>);
+
+impl Layers {
+    /// Has it hold a state, by a further layer if that can be.
+    pub(super) fn save(&mut self, shard: &mut Shard) {
+        let mut writing = Snapshot::layer_of(shard)
+            .unwrap_or_else(|| Snapshot::of(shard))
+            .indexed();
+        shard.mark_saved();
+        if !writing.is_layer() {
+            self.0.clear();
+        }
+        let pieces = std::iter::from_fn(|| writing.next_piece()).collect();
+        self.0
+            .push((Kept(Arc::new(pieces)), writing.index().unwrap()));
+    }
+
+    /// The state: in memory, or resting, and then with a bit for each layer that is read by its index.
+    pub(super) fn read(&self, indexes: Option<u64>) -> Result<Shard, SnapshotError> {
+        self.reading(indexes)?.finish()
+    }
+
+    fn reading(&self, indexes: Option<u64>) -> Result<Restoring, SnapshotError> {
+        let mut reading = Restoring::new(KEYSPACE);
+        for (at, (file, index)) in self.0.iter().enumerate() {
+            if at > 0 {
+                reading = reading.above()?;
+            }
+            if indexes.is_some() {
+                reading = reading.resting(Box::new(file.clone()));
+            }
+            match indexes.is_some_and(|bits| bits.rotate_right(at as u32) & 1 == 1) {
+                true => reading.read(index)?,
+                false => file.0.iter().try_for_each(|piece| reading.read(piece))?,
+            }
+        }
+        Ok(reading)
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(20))]
+
+    #[test]
+    fn hold_what_one_snapshot_would(
+        keys in 1..1_500_u16,
+        // Lengths that seven divides are those of values without an end.
+        factor in prop::sample::select(vec![1, 7]),
+        turns in vec((
+            vec((any::<u16>(), prop::option::weighted(0.7, 0..100_usize)), 0..400),
+            any::<Option<u64>>(),
+            any::<bool>(),
+        ), 1..7),
+    ) {
+        let mut model = filled(0);
+        (0..keys).for_each(|key| set(&mut model, key, 10 * factor));
+        let (mut shard, mut layers) = (model.clone(), Layers::default());
+        for (steps, indexes, is_taken_over) in turns {
+            let before = model.changes;
+            for (key, length) in steps {
+                for shard in [&mut shard, &mut model] {
+                    match length {
+                        Some(length) => set(shard, key % (2 * keys), length * factor),
+                        None => delete(shard, key % (2 * keys)),
+                    }
+                }
+            }
+            layers.save(&mut shard);
+            let (read, index) = layers.reading(indexes).unwrap().finish_indexed().unwrap();
+            prop_assert!(snapshot(&read) == snapshot(&model));
+            prop_assert_eq!(read.tally(), model.tally());
+            prop_assert_eq!(read.ended(20_000, true), model.ended(20_000, true));
+            let changed = |shard: &Shard| shard.table.changed(Some(HashRange::FULL), before);
+            prop_assert!(changed(&read).eq(changed(&model)));
+            for key in (0..2 * keys).step_by(5).map(u16::to_le_bytes) {
+                prop_assert_eq!(read.find(&key), model.find(&key));
+            }
+            // The index that a reader makes does as well as the writer's.
+            layers.0.last_mut().unwrap().1 = index;
+            prop_assert!(snapshot(&layers.read(Some(u64::MAX)).unwrap()) == snapshot(&model));
+            if is_taken_over {
+                shard = read;
+            }
+        }
+    }
+}
+
+fn three_layers() -> (Shard, Layers) {
+    let (mut shard, mut layers) = (filled(1_000), Layers::default());
+    for key in 0..3 {
+        set(&mut shard, key, 50);
+        delete(&mut shard, 10 + key);
+        layers.save(&mut shard);
+    }
+    (shard, layers)
+}
+
+#[test]
+fn have_only_what_changed_unless_much_is_gone() {
+    let (mut shard, mut layers) = three_layers();
+    let is_short = layers.0.iter().map(|(file, _)| file.0.concat().len() < 200);
+    assert_eq!(is_short.collect::<Vec<_>>(), [false, true, true]);
+    (0..400).for_each(|key| delete(&mut shard, key));
+    layers.save(&mut shard);
+    assert_eq!(layers.0.len(), 1);
+}
+
+#[test]
+fn are_refused_without_one_that_was_below_them() {
+    for missing in [0, 1] {
+        let (_, mut layers) = three_layers();
+        layers.0.remove(missing);
+        for indexes in [None, Some(0), Some(u64::MAX)] {
+            assert!(matches!(
+                layers.read(indexes),
+                Err(SnapshotError::Malformed(_))
+            ));
+        }
+    }
+}

@@ -1,0 +1,55 @@
+/** What the engine is asked for each key that is not in use; `crates/addon/src/key_calls.rs` says how, and why so. */
+import { RaftKVError } from "../errors.ts";
+import { KEY_BYTES_MAX } from "../limits.ts";
+import type { Binding } from "./binding.ts";
+import type { KeyHash } from "./engine-types.ts";
+import { typedError } from "./failures.ts";
+
+/** Has the key, and then the answer. */
+const memory = new ArrayBuffer(KEY_BYTES_MAX);
+const bytes = new Uint8Array(memory);
+const view = new DataView(memory);
+
+type KeyCall<Answer> = (number: number, bytes: Uint8Array, keyLength: number) => Answer;
+
+function ask<Answer>(call: KeyCall<Answer>, number: number, key: Uint8Array): Answer {
+  // Not `instanceof`: a Buffer may be of another realm.
+  if (key?.BYTES_PER_ELEMENT !== 1 || key.length > KEY_BYTES_MAX) {
+    throw new RaftKVError("INVALID_ARGUMENT", `a key is up to ${KEY_BYTES_MAX} bytes`);
+  }
+  bytes.set(key);
+  try {
+    return call(number, bytes, key.length);
+  } catch (error) {
+    throw typedError(error);
+  }
+}
+
+/** See the head of this file, and the functions of these names that an engine has. */
+export class KeyCalls {
+  readonly #hash: KeyCall<boolean>;
+  readonly #findForCommand: KeyCall<number | Buffer>;
+  readonly #findForQuery: KeyCall<number | Buffer>;
+
+  constructor(native: Binding.NativeEngine) {
+    this.#hash = native.keyHasher();
+    this.#findForCommand = native.recordFinder(false);
+    this.#findForQuery = native.recordFinder(true);
+  }
+
+  hashKey(keyspace: number, key: Uint8Array): KeyHash | null {
+    if (!ask(this.#hash, keyspace, key)) return null;
+    return {
+      hash: view.getUint32(0, true),
+      fingerprint: view.getUint32(4, true),
+      group: view.getUint32(8, true) || null,
+    };
+  }
+
+  findRecordNow(group: number, key: Uint8Array, isQuery = false): Uint8Array | null | false {
+    const found = ask(isQuery ? this.#findForQuery : this.#findForCommand, group, key);
+    if (typeof found !== "number") return found;
+    if (found < 0) return false;
+    return found === 0 ? null : new Uint8Array(memory, 0, found);
+  }
+}
