@@ -66,10 +66,19 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     shards: sum("shards"),
     keys: sum("keys"),
     load: sum("load"),
+    storage: storageOf(nodes),
     transfers: ports.hasDirectory ? transferViews(ports.directory()) : [],
     schedules,
     hookCallsWaiting: hookCallsIn(found.reports),
   };
+}
+
+function storageOf(nodes: readonly NodeView[]): NonNullable<StatusView["storage"]> {
+  const sum = (of: "memoryBytes" | "diskBytes") =>
+    nodes.reduce((total, node) => total + (node[of] ?? 0), 0);
+  const hits = nodes.flatMap(({ cacheHits }) => cacheHits ?? []);
+  const cacheHits = hits.length === 0 ? null : Math.min(...hits);
+  return { memoryBytes: sum("memoryBytes"), diskBytes: sum("diskBytes"), cacheHits };
 }
 
 function hookCallsIn(reports: Reports): Record<string, number> {
@@ -171,6 +180,7 @@ function nodeViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Sur
       memoryBytes: report?.memoryBytes ?? null,
       keysBytes: report?.keysBytes ?? null,
       keysBytesMax: report?.keysBytesMax ?? null,
+      cacheHits: report?.cacheHits ?? null,
       diskBytes: report?.diskBytes ?? null,
       requestsInFlight: report?.requestsInFlight ?? null,
     };

@@ -30,6 +30,7 @@ export interface NodeReport {
   /** What keys and values take, and may take; older nodes do not say. */
   readonly keysBytes?: number;
   readonly keysBytesMax?: number;
+  readonly cacheHits?: number | null;
   readonly diskBytes: number;
   readonly requestsInFlight: number;
   /** What is wrong there although it serves, a sentence each; older nodes do not say. */
@@ -72,6 +73,7 @@ export interface ReportsContext {
   storedGroups(): Iterable<number>;
   requestsInFlight(): number;
   hookCallsWaiting(): ReadonlyMap<string, number>;
+  cacheHits(): number | null;
   /** How much memory keys and values may take. */
   readonly keysBytesMax: number;
   /** Everything that is known here and helps to find out what is wrong; no secrets. */
@@ -204,6 +206,7 @@ export class NodeReports {
       memoryBytes: process.memoryUsage.rss(),
       keysBytes: shardBytes,
       keysBytesMax,
+      cacheHits: this.context.cacheHits(),
       diskBytes: journalDiskBytes,
       requestsInFlight: this.context.requestsInFlight(),
       problems: host.problems(),

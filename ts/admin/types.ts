@@ -51,6 +51,12 @@ export interface StatusView {
   readonly keys: number;
   /** Load of all keyspaces in the last statistics interval. */
   readonly load: number;
+  /** Of the nodes that answer: bytes of memory and of disk in all, and the fewest cache hits. Older nodes do not say. */
+  readonly storage?: {
+    readonly memoryBytes: number;
+    readonly diskBytes: number;
+    readonly cacheHits: number | null;
+  };
   readonly transfers: readonly TransferView[];
   /** `healthy` does not count what is wrong with them: it is the programs' work that fails. */
   readonly schedules: SchedulesView;
@@ -131,6 +137,9 @@ export interface NodeView {
   readonly keysBytes: number | null;
   /** How much that may be, by the option `memory`: beyond half of it keys rest on disk. */
   readonly keysBytesMax: number | null;
+  /** The share, from 0 to 1, of calls on shards that it led whose key was in use; `null` also before the first. */
+  readonly cacheHits?: number | null;
+  /** Log and snapshots. */
   readonly diskBytes: number | null;
   /** Calls of its program that have no answer yet. */
   readonly requestsInFlight: number | null;

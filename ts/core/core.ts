@@ -184,6 +184,7 @@ export class Core implements CoreView, HostListener {
       storedGroups: () => [FLEET_GROUP, ...this.groups.storedGroups()],
       requestsInFlight: () => this.client.inFlight,
       hookCallsWaiting: () => this.keyspaces?.hookCallsWaiting() ?? new Map(),
+      cacheHits: () => this.keyspaces?.cacheHits() ?? null,
       keysBytesMax: settings.memory,
       details: async () => nodeDetails(this),
     });

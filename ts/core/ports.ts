@@ -18,6 +18,8 @@ export interface KeyspacesOfNode {
   leaderChanged(replica: Replica): void;
   /** Of each keyspace and group whose hook is called until that succeeds, how many calls wait here. */
   hookCallsWaiting(): ReadonlyMap<string, number>;
+  /** The share of calls on shards led here whose key was in use. */
+  cacheHits(): number | null;
 }
 
 /** Finds out where groups are, for a node that has no place in the fleet; `ClusterView` does. */

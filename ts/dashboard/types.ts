@@ -119,6 +119,12 @@ export interface NodeState {
   /** What works and should not stay so, a sentence each; older nodes do not say it. */
   readonly warnings?: readonly string[];
   readonly nodes: readonly NodeOfView[];
+  /** Bytes of memory and disk that the serving node takes, and its share of cache hits; older nodes do not say it. */
+  readonly storage?: {
+    readonly memory: number;
+    readonly disk: number;
+    readonly hits: number | null;
+  };
   /** How many groups there are; `groups` may list fewer, those in trouble first. */
   readonly groupCount: number;
   readonly groups: readonly GroupOfView[];

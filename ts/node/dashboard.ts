@@ -66,10 +66,15 @@ class ShownNode implements DashboardNode {
     const { reports, fleet } = core;
     // The engine may be closed by the time that others have answered.
     const readiness = readinessOf(core);
+    const storage = {
+      memory: process.memoryUsage.rss(),
+      disk: core.engine.statistics().journalDiskBytes,
+      hits: this.active.keyspaces.cacheHits(),
+    };
     const groups = fleet.groups.values();
     const memberships = await membershipsOf(reports, groups, reachedNodes(core));
     const state = stateOf(this.active, groups, memberships, this.elsewhere);
-    return { ...readiness, ...state, ...this.schedules };
+    return { ...readiness, ...state, storage, ...this.schedules };
   }
 
   sampled(): Sampled[] {

@@ -29,7 +29,7 @@ import { type HostedShard, isShard } from "../shard/hosted.ts";
 import { ShardMachine } from "../shard/machine.ts";
 import type { CommandContext } from "../shard/module.ts";
 import { HookObserver } from "./hook-observer.ts";
-import { placeOfLeader } from "./leader-place.ts";
+import { heapOf, placeOfLeader } from "./leader-place.ts";
 import { LedGroup } from "./led-group.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 
@@ -196,6 +196,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
       }
     }
     return waiting;
+  }
+
+  cacheHits(): number | null {
+    return heapOf(this.core).hits;
   }
 
   /** All shards that this node hosts. */

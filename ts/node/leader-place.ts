@@ -28,7 +28,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
 const heaps = new WeakMap<Core, LiveHeap>();
 
 /** The keys in use of all groups that a node leads. */
-function heapOf(core: Core): LiveHeap {
+export function heapOf(core: Core): LiveHeap {
   const heap = heaps.get(core) ?? new LiveHeap(core.settings.memory);
   heaps.set(core, heap);
   return heap;

@@ -2,7 +2,7 @@
 import type { StatusView } from "../../admin/types.ts";
 import { printSchedules, schedulesFigure } from "../schedules-part.ts";
 import type { Line } from "../screen.ts";
-import { count, of, short } from "../units.ts";
+import { bytes, count, of, short } from "../units.ts";
 import { EXIT, type Verb } from "../verb.ts";
 
 export const status: Verb = {
@@ -33,6 +33,7 @@ export const status: Verb = {
       ["keys", `${count(view.keys)}, load ${short(view.load)}`],
       ["asked", `${view.node}, raft-kv ${view.version}`],
     ];
+    if (view.storage !== undefined) figures.push(["storage", storageFigure(view.storage)]);
     const schedules = schedulesFigure(view.schedules);
     if (schedules !== null) {
       const { text, isTroubled } = schedules;
@@ -54,3 +55,12 @@ export const status: Verb = {
     return code;
   },
 };
+
+function storageFigure({
+  memoryBytes,
+  diskBytes,
+  cacheHits,
+}: NonNullable<StatusView["storage"]>): string {
+  const hits = cacheHits === null ? "" : `, cache hits ${Math.floor(100 * cacheHits)} %`;
+  return `memory ${bytes(memoryBytes)}, disk ${bytes(diskBytes)}${hits}`;
+}

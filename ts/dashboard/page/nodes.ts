@@ -1,7 +1,7 @@
 /** The nodes by zone, and what is wrong with the cluster. */
 import type { NodeOfView, View } from "../types.ts";
 import { Keyed, make, part, say } from "./dom.ts";
-import { brief, count, of } from "./format.ts";
+import { brief, count, of, percent, short } from "./format.ts";
 import { problemsOf, warningsOf } from "./health.ts";
 import { fillState } from "./table.ts";
 
@@ -62,7 +62,7 @@ class ZonePart {
     this.nodes.update(
       nodes,
       ({ name }) => name,
-      (one, node) => one.update(node, node.name === view.node),
+      (one, node) => one.update(node, view),
     );
   }
 }
@@ -74,6 +74,7 @@ class NodePart {
   private readonly health = make("span", { class: "health" });
   private readonly where = make("span", { class: "where mono" });
   private readonly groups = make("span", { class: "share" });
+  private readonly storage = make("span", { class: "storage" });
 
   constructor() {
     this.element = make("li", { class: "node" }, [
@@ -81,14 +82,24 @@ class NodePart {
       this.health,
       this.where,
       this.groups,
+      this.storage,
     ]);
   }
 
-  update({ name, address, health, voters, leads }: NodeOfView, isOwn: boolean): void {
+  update({ name, address, health, voters, leads }: NodeOfView, view: View): void {
+    const isOwn = name === view.node;
     say(this.name, brief(name));
     this.own.hidden = !isOwn;
     fillState(this.health, health === "unreachable" ? "out of reach" : health, LEVELS[health]);
     say(this.where, address ?? "listens to no peers");
     say(this.groups, `${of(voters, "group")}, leads ${count(leads)}`);
+    this.storage.hidden = !isOwn;
+    if (isOwn) say(this.storage, storageOf(view));
   }
+}
+
+function storageOf({ storage }: View): string {
+  if (storage === undefined) return "";
+  const hits = storage.hits === null ? "" : `, cache hits ${percent(storage.hits)}`;
+  return `memory ${short(storage.memory)}B, disk ${short(storage.disk)}B${hits}`;
 }

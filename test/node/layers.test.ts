@@ -1,0 +1,117 @@
+/** Large snapshots get layers, and keys rest in all of them. */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { expect, it, vi } from "vitest";
+import { evict } from "../../bench/disk.ts";
+import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import { coreOf } from "./support/checksums.ts";
+import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
+import { openNode, scratchDirectory } from "./support/nodes.ts";
+import { eventually } from "./support/waiting.ts";
+
+const MIB = 2 ** 20;
+const MEMORY = 16 * MIB;
+const KEYS_PER_MIB = 32;
+
+/** A key is given a letter, very often, or `null` and goes. */
+const letters: ValuePerKey<string, number, string | null, null, null, string> = {
+  command: (_text, _size, _key, letter) => [null, 1, letter?.repeat(MIB / KEYS_PER_MIB), 1],
+  query: (text) => [text.slice(-1), 1],
+};
+
+async function open(dataDir: string, more: NodeOptions = {}): Promise<RaftKVNode> {
+  const node = await openNode({ dataDir, memory: MEMORY, durability: "buffered", ...more });
+  await node.kv.openKeyspace("kv", letters, null, { maxShards: 1 });
+  return node;
+}
+
+/** Gives the keys from one MiB up to another a letter. */
+async function write(
+  { kv }: RaftKVNode,
+  [from, to]: [number, number],
+  letter: string | null,
+  keyspace = "kv",
+) {
+  for (let key = from * KEYS_PER_MIB; key < to * KEYS_PER_MIB; key += 8) {
+    const keys = Array.from({ length: 8 }, (_, at) => key + at);
+    await Promise.all(keys.map((key) => kv.command(keyspace, key, letter, { retry: 20 })));
+  }
+}
+
+/** A letter of each of the first MiB. */
+async function read({ kv }: RaftKVNode, length: number): Promise<string> {
+  const asked = Array.from({ length }, (_, at) => kv.query("kv", at * KEYS_PER_MIB, null));
+  return (await Promise.all(asked)).map((letter) => letter ?? "-").join("");
+}
+
+function layersIn(dataDir: string): string[] {
+  return readdirSync(join(dataDir, "snapshots")).filter((name) => name.endsWith(".snapshot"));
+}
+
+it("has what was last set or removed, and fetches it from the disk without holding others up", async () => {
+  const dataDir = scratchDirectory();
+  const former = await open(dataDir);
+  await write(former, [0, 30], "a");
+  await write(former, [1, 3], null);
+  await write(former, [2, 4], "b");
+  let end = 30;
+  while (end < 40 || layersIn(dataDir).length < 3) await write(former, [end, ++end], "c");
+  await former.close();
+
+  const node = await open(dataDir);
+  expect((await node.fleet.admin.status()).storage?.diskBytes).toBeGreaterThan(30 * MIB);
+  evict(join(dataDir, "snapshots"));
+  const waited = vi.spyOn(coreOf(node).engine, "findRecord");
+  const reading = read(node, 31);
+  expect(waited).not.toHaveBeenCalled();
+  expect(await reading).toBe(`a-bb${"a".repeat(26)}c`);
+});
+
+it("has the keys of shards rest that nobody calls any more", async () => {
+  const node = await open(scratchDirectory());
+  // None of them ever takes as much as those before it.
+  for (const size of [7, 6, 5, 4]) {
+    await node.kv.openKeyspace(`of${size}`, letters, null, { maxShards: 1 });
+    await write(node, [0, size], "a", `of${size}`);
+  }
+  await eventually("room", () => coreOf(node).engine.statistics().shardBytes <= MEMORY / 2);
+});
+
+it("gives a node that was away the log, and one that was away for long the layers as one", async () => {
+  const seeds = await freeAddresses(3);
+  const directories = seeds.map(() => scratchDirectory());
+  const openOne = (at: number, more: NodeOptions = {}) =>
+    open(directories[at] as string, { ...QUICK_CLUSTER, seeds, listen: seeds[at], ...more });
+  let [first, , away] = await Promise.all([openOne(0), openOne(1), openOne(2)]);
+  const agree = () =>
+    eventually("equal replicas", async () => (await first.fleet.admin.verify("kv_0")).verified);
+  const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+  /** How many snapshots the node is sent once it is back. */
+  const comeBack = async () => {
+    logger.info.mockClear();
+    away = await openOne(2, { logger, logLevel: "info" });
+    await agree();
+    return logger.info.mock.calls.filter(([line]) => /was sent a snapshot/.test(line)).length;
+  };
+  const areLayered = () => directories.slice(0, 2).every((it) => layersIn(it).length > 1);
+  let end = 128;
+  await write(first, [0, end], "a");
+  await agree();
+  await away.close();
+  await write(first, [0, 15], "b");
+  expect(await comeBack()).toBe(0);
+
+  await away.close();
+  await write(first, [0, 1], null);
+  while (end < 190 || !areLayered()) await write(first, [end, ++end], "c");
+  expect(await comeBack()).toBeGreaterThan(0);
+  expect(await read(away, 16)).toBe(`-${"b".repeat(14)}a`);
+}, 120_000);
+
+it("tells how many calls found their key in use", async () => {
+  const node = await open(scratchDirectory());
+  await node.kv.command("kv", 0, "a");
+  for (let left = 3; left > 0; left--) await read(node, 1);
+  expect((await node.fleet.admin.status()).storage?.cacheHits).toBe(0.75);
+  expect(await node.fleet.metrics()).toContain("\nraftkv_cache_misses_total 1\n");
+});
