@@ -59,7 +59,7 @@ pub const SNAPSHOT_LOG_MULTIPLE: u64 = 2;
 
 /// Bytes that all groups may have applied since their snapshots. Beyond that the longest logs give way once they are a
 /// part of their snapshots: applying them again takes a second for each 50 MB.
-pub const LOGS_BYTES_MAX: u64 = 64 * 1024 * 1024;
+pub const LOGS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// See [`LOGS_BYTES_MAX`]: the snapshot has this many times as many bytes at most, for each time that it is written
 /// whole. A leader keeps as much of its log for members that are behind.
 pub const SNAPSHOT_LOG_PART: u64 = 4;

@@ -196,8 +196,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 /// Says in the log what happened to the snapshot that counts.
 pub(super) fn note_snapshot(replica: &Replica, what: &'static str) {
     let stored = replica.log.state().snapshot;
-    let bytes = stored.map_or(0, |info| info.all_bytes());
-    tracing::info!(group = replica.id, bytes, "{what}");
+    let (bytes, layers) = stored.map_or((0, 0), |it| (it.all_bytes(), it.layers().count()));
+    tracing::info!(group = replica.id, bytes, layers, "{what}");
 }
 
 /// What the journal's snapshot of a group stands for.
