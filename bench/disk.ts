@@ -1,6 +1,7 @@
 /** What a folder costs its disk. */
-import { execFileSync } from "node:child_process";
-import { readdirSync, readFileSync, statSync } from "node:fs";
+import { execFileSync, spawnSync } from "node:child_process";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 
 const SECTOR_BYTES = 512;
@@ -32,14 +33,14 @@ export function usedBytes(folder: string): number {
   return filesIn(folder).reduce((sum, file) => sum + statSync(file).size, 0);
 }
 
+/** Has the system bring the files of a folder into its memory; some may be deleted meanwhile. */
+export async function warm(folder: string): Promise<void> {
+  for (const file of filesIn(folder)) await readFile(file).catch(() => undefined);
+}
+
 /** Has the system forget what it has in memory of the files in a folder; `false`: only GNU's `dd` can. */
 export function evict(folder: string): boolean {
-  try {
-    for (const file of filesIn(folder)) {
-      execFileSync("dd", [`if=${file}`, "iflag=nocache", "count=0"], { stdio: "ignore" });
-    }
-    return true;
-  } catch {
-    return false;
-  }
+  const dropped = (file: string) =>
+    spawnSync("dd", [`if=${file}`, "iflag=nocache", "count=0"]).status === 0;
+  return filesIn(folder).every((file) => dropped(file) || !existsSync(file));
 }

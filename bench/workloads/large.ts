@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { Member } from "../contenders/cluster.ts";
 import { KEYS } from "../contenders/contender.ts";
-import { evict, usedBytes, writtenBytes } from "../disk.ts";
+import { evict, usedBytes, warm, writtenBytes } from "../disk.ts";
 import type { Filled, LargeStep } from "../large-node.ts";
 import { VALUE_BYTES } from "../many.ts";
 import type { Figures } from "../statistics.ts";
@@ -68,6 +68,8 @@ async function use(node: Member, { directory, extent }: Context): Promise<Measur
   };
   const mix = async (keys: number) =>
     (await take<Figures>(node, { what: "mix", keys, seconds })).perSecond;
+  const snapshots = join(directory, "snapshots");
+  await warm(snapshots);
   const cached = await gets("in the system's cache");
   const rates: number[] = [];
   const times: number[] = [];
@@ -78,7 +80,7 @@ async function use(node: Member, { directory, extent }: Context): Promise<Measur
   }
   return [
     ...cached,
-    ...(evict(join(directory, "snapshots")) ? await gets("on disk only") : []),
+    ...(evict(snapshots) ? await gets("on disk only") : []),
     { what: "Zipf mix", unit: "/s", values: rates },
     { what: "Zipf mix, time to that on keys in use", unit: "x", values: times, goal: 1.67 },
   ];

@@ -270,7 +270,7 @@ export interface NativeShards {
    * disk, or for an entry: a query does for a moment.
    */
   findRecordNow(group: number, key: Uint8Array, isQuery?: boolean): Uint8Array | null | false;
-  /** Resolves once `findRecord` is not likely to wait for the disk. */
+  /** Resolves once `findRecord` is not likely to wait for the disk. The key has to stay as it is. */
   fetchRecord(group: number, key: Uint8Array): Promise<void>;
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the

@@ -192,10 +192,6 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.findRecord(group, key));
   }
 
-  fetchRecord(group: number, key: Uint8Array): Promise<void> {
-    return typedAsync(() => this.#native.fetchRecord(group, key));
-  }
-
   findRecords(group: number, keys: Uint8Array): Promise<Buffer> {
     return typedAsync(() => this.#native.findRecords(group, keys));
   }
