@@ -8,12 +8,12 @@
  * `RAFT_KV_TEST_KILLS=500 RAFT_KV_TEST_SEED=1 npx vitest run test/process/kill.test.ts` repeats
  * seed 1 with 500 kills for each kind of load.
  */
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { seeded } from "../node/support/random.ts";
 import { type CountingLoad, Ledger, startCounter } from "./support/counting.ts";
-import { scratchDirectory } from "./support/programs.ts";
+import { scratchDirectory, start } from "./support/programs.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 3);
 const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
@@ -72,4 +72,23 @@ describe(`seed ${SEED}, ${KILLS} kills for each load`, () => {
       KILLS * 20_000 + 60_000,
     );
   }
+});
+
+it(`keys that rest in layers, seed ${SEED}`, { timeout: KILLS * 20_000 + 60_000 }, async () => {
+  console.log(`repeat with: ${REPEAT} -t layers`);
+  const random = seeded(SEED);
+  const directory = scratchDirectory();
+  let done = 0;
+  // Each looks at what the one before has left.
+  for (let kill = 0; kill <= KILLS; kill++) {
+    const child = start("changes-much.mjs", [directory, `${done}`]);
+    const until = kill === KILLS ? done : done + 20 + random() * 30;
+    await child.line((line) => Number(line) > until);
+    await new Promise((resolve) => setTimeout(resolve, random() * 30));
+    child.process.kill("SIGKILL");
+    const end = await child.ended;
+    expect([end.signal, end.errors]).toEqual(["SIGKILL", ""]);
+    done = Number(end.output.trim().split("\n").at(-1));
+  }
+  expect(readFileSync(join(directory, "format"), "utf8")).toBe("5\n");
 });
