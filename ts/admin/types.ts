@@ -137,7 +137,7 @@ export interface NodeView {
   readonly keysBytes: number | null;
   /** How much that may be, by the option `memory`: beyond half of it keys rest on disk. */
   readonly keysBytesMax: number | null;
-  /** The share, from 0 to 1, of calls on shards that it led whose key was in use; `null` also before the first. */
+  /** The share, from 0 to 1, of calls that it ran whose key was in use; `null` also before the first. */
   readonly cacheHits?: number | null;
   /** Log and snapshots. */
   readonly diskBytes: number | null;

@@ -55,6 +55,8 @@ export interface KeyspaceReplica {
 export class Queries {
   /** How many queries were made. */
   asked = 0;
+  /** How many were not answered at once. */
+  sought = 0;
   /** How long some of them took. */
   readonly durations = new Histogram(QUERY_BUCKETS);
   private readonly host: Host;
@@ -131,7 +133,7 @@ export class Queries {
     }
     const { hash, fingerprint, group } = found;
     const request = encodeValue(shardRead.value(key, hash, fingerprint));
-    const reply = await this.seek(hash, request, call, group);
+    const reply = await this.reads.counted(this.follow(hash, request, call, group));
     return { hash, reply };
   }
 
@@ -203,6 +205,7 @@ export class Queries {
     call: CallSettings,
     first: number | null,
   ): Promise<unknown> {
+    this.sought++;
     return this.reads.counted(this.follow(hash, request, call, first));
   }
 

@@ -18,7 +18,7 @@ export interface KeyspacesOfNode {
   leaderChanged(replica: Replica): void;
   /** Of each keyspace and group whose hook is called until that succeeds, how many calls wait here. */
   hookCallsWaiting(): ReadonlyMap<string, number>;
-  /** The share of calls on shards led here whose key was in use. */
+  /** The share of calls that ran here whose key was in use. */
   cacheHits(): number | null;
 }
 

@@ -333,8 +333,10 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   private read(request: Uint8Array, waits: boolean): Result | Promise<void> {
     try {
-      const reply = answerRead(this, this.engine, decodeValue(request) as ShardRead, waits);
+      const read = decodeValue(request) as ShardRead;
+      const reply = answerRead(this, this.engine, read, waits);
       if (reply instanceof Refusal || reply instanceof Promise) return reply;
+      if (read.type === "answer") this.heap.calls++;
       return isPrimitive(reply) ? (reply as Result) : new EncodedResult(encodeValue(reply));
     } catch (thrown) {
       return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
@@ -351,6 +353,8 @@ export class LedShard extends KeptMachine implements HostedShard {
       : engine.findRecordNow(group, encoded, true);
     if (record === false) return null;
     const committed = committedOf(engine, group, sought, record);
+    // Others are counted as they are taken into use.
+    if (committed.value === undefined || this.known === null) this.heap.misses++;
     if (committed.value === undefined) return undefined;
     const kept = isPrimitive(key) ? key : readKey(new Reader(encoded));
     const found = new LiveKey(this, kept, identity, hash, fingerprint | 0, 0);
@@ -376,7 +380,6 @@ export class LedShard extends KeptMachine implements HostedShard {
   answer(entry: ShardEntry, argument: unknown): unknown {
     const key = entry as LiveKey;
     key.isInUse = true;
-    this.heap.calls++;
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
     const { keyspace, module, observer, queryContext, expiry } = this;

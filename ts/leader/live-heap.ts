@@ -28,8 +28,9 @@ const LEFT_KEYS: number = 2 ** 20;
 
 /** See the head of this file. */
 export class LiveHeap {
-  /** How many commands and queries leaders had on keys, and for how many a key had to be taken into use. */
+  /** Calls on keys here, but for queries that were answered at once: `Queries` knows these without counting each. */
   calls = 0;
+  /** How often a key was needed that was not in use. */
   misses = 0;
   private readonly bytesMax: number;
   private readonly keptMax: number;
@@ -49,11 +50,6 @@ export class LiveHeap {
   constructor(memory: number) {
     this.bytesMax = SHARE * Math.min(getHeapStatistics().heap_size_limit, memory);
     this.keptMax = Math.min(KEPT_KEYS, this.bytesMax / KEY_BYTES / 2);
-  }
-
-  /** The share of calls whose key was in use; `null` before the first. */
-  get hits(): number | null {
-    return this.calls === 0 ? null : Math.max(0, 1 - this.misses / this.calls);
   }
 
   /** A key was added for a query, which is about to be answered: that is not its next use. */

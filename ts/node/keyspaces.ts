@@ -199,7 +199,15 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   }
 
   cacheHits(): number | null {
-    return heapOf(this.core).hits;
+    const { calls, misses } = this.cache();
+    return calls === 0 ? null : Math.max(0, 1 - misses / calls);
+  }
+
+  /** How many calls this node ran on keys, and how many of these were not in use. */
+  cache(): { calls: number; misses: number } {
+    let { calls, misses } = heapOf(this.core);
+    for (const { queries } of this.byName.values()) calls += queries.asked - queries.sought;
+    return { calls, misses };
   }
 
   /** All shards that this node hosts. */

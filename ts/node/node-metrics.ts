@@ -8,7 +8,6 @@ import { Exposition, type Sample } from "../metrics/exposition.ts";
 import { takeLoopDelay } from "../metrics/loop-delay.ts";
 import { VERSION } from "../version.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
-import { heapOf } from "./leader-place.ts";
 
 /** What metrics are given. */
 export interface MetricsOptions {
@@ -30,7 +29,7 @@ export function nodeMetrics(
   ]);
   calls(out, core, keyspaces);
   engine(out, core);
-  cache(out, core);
+  cache(out, keyspaces);
   groups(out, core);
   cluster(out, core);
   if (keyspaces.directory !== undefined) directory(out, keyspaces.directory, shards);
@@ -140,14 +139,10 @@ function engine(out: Exposition, core: Core): void {
   out.gauge("store_disk_bytes", "Bytes that the node's data takes on disk.", of.journalDiskBytes);
 }
 
-function cache(out: Exposition, core: Core): void {
-  const heap = heapOf(core);
-  out.counter("cache_calls_total", "Commands and queries that this node ran on keys.", heap.calls);
-  out.counter(
-    "cache_misses_total",
-    "Keys that were not in use when they were needed.",
-    heap.misses,
-  );
+function cache(out: Exposition, keyspaces: LocalKeyspaces): void {
+  const { calls, misses } = keyspaces.cache();
+  out.counter("cache_calls_total", "Commands and queries that this node ran on keys.", calls);
+  out.counter("cache_misses_total", "Keys that were not in use when they were needed.", misses);
 }
 
 function groups(out: Exposition, core: Core): void {
