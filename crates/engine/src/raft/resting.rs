@@ -16,7 +16,6 @@ use crate::raft::codec::{decode_entry, decode_snapshot_meta};
 use crate::raft::replica::Replica;
 use crate::raft::shard_snapshot::{Keys, is_damage, read_state};
 use crate::raft::types::Payload;
-use crate::raft::whole_snapshot::open;
 use crate::shards::KeptShard;
 use crate::world;
 
@@ -61,10 +60,10 @@ pub(super) async fn wake(replica: Weak<Replica>) {
 async fn read_again(replica: &Arc<Replica>, keys: Keys) -> io::Result<bool> {
     let keeper = replica.clone();
     world::blocking(move || {
-        let Some(shard) = &keeper.shard else {
+        let stored = keeper.log.read_snapshot().map_err(io_error)?;
+        let (Some(shard), Some(stored)) = (&keeper.shard, stored) else {
             return Ok(false);
         };
-        let stored = open(&keeper.log)?;
         let number = stored.info.number;
         match read_again_now(&keeper, shard, stored, keys) {
             Err(error) if is_damage(&error) => {
