@@ -31,7 +31,8 @@ const UNSYNCED_BYTES_MAX = 4 * 1024 * 1024;
 /** So little that the log is not synced for its sake while old rounds are removed from it. */
 const LOAD: CountingLoad = {
   ...{ clients: 1, keys: 5, ballastBytes: 20, moving: false },
-  ...{ purgedMegabytes: 40, pauseMilliseconds: 100 },
+  // Nearly the most that a node lets its logs grow by.
+  ...{ purgedMegabytes: 30, pauseMilliseconds: 100 },
 };
 
 /** A new disk, where one can be had. */
