@@ -158,12 +158,15 @@ it("is there at once when a node is opened, and comes into memory while that ser
   await add(node, all, 1);
   // Until a snapshot was written just now that lacks next to nothing.
   const others = all.slice(0, 200).map((key) => KEYS + key);
-  for (let seen = new Set(indexes()); seen.size < 2; seen = new Set([...seen, ...indexes()])) {
+  let seen = new Set(indexes());
+  for (; seen.size < 2; seen = new Set([...seen, ...indexes()])) {
     await add(node, others, 1);
     await setTimeout(10);
     // It would lack what is called meanwhile.
     await eventually("no snapshot under way", () => files(".writing").length === 0);
   }
+  // Its file has its name before that.
+  await eventually("that it counts", () => coreOf(node).engine.statistics().snapshots >= seen.size);
   const bytes = taken();
   // Without the index, or with a damaged one, the snapshot is read whole.
   const changes = [
