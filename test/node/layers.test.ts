@@ -82,7 +82,9 @@ it("gives a node that was away the log, and one that was away for long the layer
   const directories = seeds.map(() => scratchDirectory());
   const openOne = (at: number, more: NodeOptions = {}) =>
     open(directories[at] as string, { ...QUICK_CLUSTER, seeds, listen: seeds[at], ...more });
-  let [first, , away] = await Promise.all([openOne(0), openOne(1), openOne(2)]);
+  const nodes = await Promise.all([openOne(0), openOne(1), openOne(2)]);
+  const first = nodes[0];
+  let away = nodes[2];
   const agree = () =>
     eventually("equal replicas", async () => (await first.fleet.admin.verify("kv_0")).verified);
   const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
@@ -94,18 +96,27 @@ it("gives a node that was away the log, and one that was away for long the layer
     return logger.info.mock.calls.filter(([line]) => /was sent a snapshot/.test(line)).length;
   };
   const areLayered = () => directories.slice(0, 2).every((it) => layersIn(it).length > 1);
+  // Only a leader knows what others lack: it is to stay the same.
+  await first.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
+  await first.fleet.admin.transferLeader("kv_0", await first.fleet.nodeName());
   let end = 128;
   await write(first, [0, end], "a");
   await agree();
-  await away.close();
-  await write(first, [0, 15], "b");
-  expect(await comeBack()).toBe(0);
+  // Together they are more than is kept for a member: what it has got by now does not count.
+  for (const letter of "xyb") {
+    await away.close();
+    // More entries than stay below any snapshot.
+    for (let left = 20; left > 0; left--) await first.kv.command("kv", 0, letter);
+    await write(first, [0, 21], letter);
+    expect(await comeBack()).toBe(0);
+  }
 
   await away.close();
   await write(first, [0, 1], null);
-  while (end < 190 || !areLayered()) await write(first, [end, ++end], "c");
+  // More than a quarter of all that the layers may have, and enough for some snapshots beyond that.
+  while (end < 230 || !areLayered()) await write(first, [end, ++end], "c");
   expect(await comeBack()).toBeGreaterThan(0);
-  expect(await read(away, 16)).toBe(`-${"b".repeat(14)}a`);
+  expect(await read(away, 22)).toBe(`-${"b".repeat(20)}a`);
 }, 120_000);
 
 it("tells how many calls found their key in use", async () => {

@@ -6,7 +6,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::groups::{Group, Timer};
 use crate::node::Shared;
-use crate::raft::ReplicaListener;
+use crate::raft::{LogId, ReplicaListener};
 use crate::world::spawn;
 
 /// See the module.
@@ -59,11 +59,17 @@ impl ReplicaListener for GroupListener {
         }
     }
 
-    fn least_replicated(&self) -> Option<u64> {
-        let metrics = self.group.upgrade()?.raft()?.metrics();
+    fn replicated_of(&self, last: Option<LogId>) -> Option<LogId> {
+        let Some(metrics) = self
+            .group
+            .upgrade()
+            .and_then(|it| Some(it.raft()?.metrics()))
+        else {
+            return last;
+        };
         let metrics = metrics.borrow_watched();
-        let members = metrics.replication.as_ref()?.values();
-        members.map(|last| last.map_or(0, |it| it.index)).min()
+        let members = metrics.replication.iter().flat_map(|it| it.values());
+        members.copied().fold(last, Option::min)
     }
 
     fn snapshot_failed(&self) {

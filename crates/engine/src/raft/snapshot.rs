@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::io_error;
 use crate::host::Event;
-use crate::limits::{ENTRIES_KEPT_BELOW_SNAPSHOT, FOUND_LOG_PART, SNAPSHOT_LOG_PART};
+use crate::limits::{FOUND_LOG_PART, SNAPSHOT_LOG_PART};
 use crate::raft::codec::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::replica::Replica;
 use crate::raft::resting::{rest, wake};
@@ -104,17 +104,20 @@ impl SnapshotBuilder {
         Ok(true)
     }
 
-    /// Whether the log is to stay for a member that lacks some of it, and would need the whole snapshot.
-    fn keeps_log(&self) -> bool {
+    /// What openraft is to hear of the snapshot, for it cuts the log there. A member that is behind would need
+    /// the whole snapshot then: what it lacks stays, unless that is too much.
+    fn cut(&self) -> SnapshotMeta {
         let Replica { log, shard, .. } = &*self.replica;
-        let last = self.meta.last_log_id.map_or(0, |log_id| log_id.index);
-        let mut least = None;
+        let mut least = self.meta.last_log_id;
         self.replica
-            .tell(|listener| least = listener.least_replicated());
+            .tell(|listener| least = listener.replicated_of(least));
         let stored = log.state().snapshot.map_or(0, |info| info.all_bytes());
-        shard.is_some()
-            && least.is_some_and(|least| least + ENTRIES_KEPT_BELOW_SNAPSHOT < last)
-            && log.log_bytes() < stored / SNAPSHOT_LOG_PART
+        let lacking = log.bytes_behind(least.map_or(0, |log_id| log_id.index));
+        let mut meta = self.meta.clone();
+        if shard.is_some() && lacking < stored / SNAPSHOT_LOG_PART {
+            meta.last_log_id = least;
+        }
+        meta
     }
 
     /// Writes pieces until the host is done; `Ok(None)` when it gave up.
@@ -174,11 +177,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
                 .counters
                 .snapshots
                 .fetch_add(1, Ordering::Relaxed);
-            // openraft cuts the log for each snapshot that it hears of.
-            match self.keeps_log() {
-                true => SnapshotMeta::default(),
-                false => self.meta.clone(),
-            }
+            self.cut()
         } else {
             // An error would stop the group for good. The snapshot that is there already is an
             // answer that changes nothing, unless it came just now and is yet to be installed.
