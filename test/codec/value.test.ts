@@ -4,6 +4,7 @@ import { describe, expect, test } from "vitest";
 import {
   copyValue,
   decodeValue,
+  encodeBriefly,
   encodeValue,
   isPrimitive,
   Reader,
@@ -11,6 +12,7 @@ import {
   Writer,
   writeValue,
 } from "../../ts/codec/index.ts";
+import { copyHeld, holdValue, TOO_LARGE } from "../../ts/codec/value.ts";
 import type { RaftKVError } from "../../ts/errors.ts";
 import { anyValue, failure, HOLE, holed } from "./support.ts";
 
@@ -32,14 +34,49 @@ function shape(value: unknown): number[] {
   return order;
 }
 
+/** Each way to copy a value gives what a structured clone is, and no object twice. */
+function expectCopies(value: unknown): void {
+  const expected = structuredClone(value);
+  const held = holdValue(value, Number.POSITIVE_INFINITY);
+  const copies = [
+    decodeValue(encodeValue(value)),
+    copyValue(value),
+    copyHeld(held),
+    copyHeld(held),
+  ];
+  for (const copy of copies) assert.deepStrictEqual(copy, expected);
+  expect(shape([value, ...copies])).toEqual(
+    shape([value, ...copies.map(() => structuredClone(value))]),
+  );
+}
+
 describe("a value that was written and read", () => {
   property.prop([anyValue], { numRuns: 2_000 })("is what a structured clone is", (value) => {
-    const expected = structuredClone(value);
+    expectCopies(value);
     const bytes = encodeValue(value);
-    const actual = decodeValue(bytes);
-    assert.deepStrictEqual(actual, expected);
-    expect(shape(actual)).toEqual(shape(expected));
-    expect(encodeValue(actual)).toEqual(bytes);
+    expect(encodeValue(decodeValue(bytes))).toEqual(bytes);
+  });
+
+  property.prop([fc.jsonValue()])("is that of plain objects and arrays too", expectCopies);
+
+  property.prop([fc.jsonValue()])("is not held where it has more bytes than it may", (value) => {
+    const bytes = encodeValue([value]).length;
+    expect(holdValue([value], bytes - 1)).toBe(TOO_LARGE);
+    expect(holdValue([value], bytes)).not.toBe(TOO_LARGE);
+  });
+
+  test("stays what it is beside others that are needed briefly, and some that fail", () => {
+    const values = Array.from({ length: 400 }, (_, at) => ({ text: "x".repeat(at ** 2 % 30_011) }));
+    const encoded = values.map((value) => {
+      expect(() => encodeBriefly([value, Symbol()])).toThrow("is a symbol");
+      return encodeBriefly({
+        get text() {
+          encodeBriefly(["within"]);
+          return value.text;
+        },
+      });
+    });
+    expect(encoded.map((bytes) => decodeValue(bytes))).toEqual(values);
   });
 
   const shared = { z: 1 };
@@ -98,14 +135,12 @@ describe("a value that was written and read", () => {
         [2, new Map()],
       ]),
     ],
+    ["one object twice, deep within", { a: [{ shared }], b: { c: [shared] } }],
     ["one object many times", Array(20).fill(shared)],
     ["more objects than are kept at hand", Array.from({ length: 100 }, (_, i) => ({ i, shared }))],
   ])("is the same: %s", (_, value) => {
-    const actual = decodeValue(encodeValue(value));
-    const expected = structuredClone(value);
     // The oracle's own copy of part of a buffer is the whole buffer; what is seen is the same.
-    assert.deepStrictEqual(actual, expected);
-    expect(shape(actual)).toEqual(shape(expected));
+    expectCopies(value);
   });
 
   test("keeps a cycle through every kind of object", () => {

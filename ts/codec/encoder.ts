@@ -103,38 +103,44 @@ function encodeProperties(
 ): void {
   if (e.dropped === null) {
     for (const name in value) {
-      if (!Object.hasOwn(value, name)) continue;
+      // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
+      if (!Object.prototype.hasOwnProperty.call(value, name)) continue;
       const part = value[name];
       writeText(w, name);
       encode(w, part, e, depth + 1);
     }
   } else {
-    for (const name of Object.keys(value)) {
-      writeText(w, name);
-      encodeReported(w, () => value[name], nameInPath(name), e, depth + 1);
-    }
+    for (const name of Object.keys(value)) encodeProperty(w, value, name, e, depth + 1);
   }
   writeByte(w, TAG.end);
 }
 
-/** Writes a part of which the path is to be known, and which may fail to be read at all. */
-export function encodeReported(
+/** Writes a property of which the path is to be known, and which may fail to be read at all. */
+function encodeProperty(
   w: Writer,
-  read: () => unknown,
-  step: string,
+  object: Record<string, unknown>,
+  name: string,
   e: Encoding,
   depth: number,
 ): void {
-  e.path.push(step);
+  writeText(w, name);
+  e.path.push(nameInPath(name));
   let part: unknown;
-  let failure: unknown = UNCLONABLE;
+  let isRead = true;
   try {
-    part = read();
-  } catch (error) {
-    failure = error;
+    part = object[name];
+  } catch {
+    isRead = false;
   }
-  if (failure === UNCLONABLE) encode(w, part, e, depth);
+  if (isRead) encode(w, part, e, depth);
   else e.drop(w, "a getter that throws");
+  e.path.pop();
+}
+
+/** Writes a part of which the path is to be known. */
+function encodeAt(w: Writer, part: unknown, step: string, e: Encoding, depth: number): void {
+  e.path.push(step);
+  encode(w, part, e, depth);
   e.path.pop();
 }
 
@@ -162,7 +168,7 @@ function encodeArray(w: Writer, items: unknown[], e: Encoding, depth: number): v
   writeVarint(w, count);
   for (let i = 0; i < count; i++) {
     if (e.dropped === null) encode(w, values[i], e, depth + 1);
-    else encodeReported(w, () => values[i], `[${i}]`, e, depth + 1);
+    else encodeAt(w, values[i], `[${i}]`, e, depth + 1);
   }
 }
 
@@ -180,7 +186,7 @@ function encodeLooseArray(
     const name = names[i] as string;
     writeText(w, name);
     if (e.dropped === null) encode(w, values[i], e, depth + 1);
-    else encodeReported(w, () => values[i], nameInPath(name), e, depth + 1);
+    else encodeAt(w, values[i], nameInPath(name), e, depth + 1);
   }
   writeByte(w, TAG.end);
 }
@@ -259,18 +265,25 @@ function writeView(w: Writer, view: ArrayBufferView, e: Encoding): void {
 
 // The entries are taken first: a getter of one of them may change the collection.
 function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: number): void {
+  const size = mapSize.call(map) as number;
   writeByte(w, TAG.map);
-  writeVarint(w, mapSize.call(map) as number);
+  writeVarint(w, size);
   if (e.leaveOut?.(map, w.length, depth) === true) return;
-  const entries = Array.from(Map.prototype.entries.call(map) as Iterable<[unknown, unknown]>);
-  for (let i = 0; i < entries.length; i++) {
-    const [key, value] = entries[i] as [unknown, unknown];
+  const parts = new Array<unknown>(2 * size);
+  let at = 0;
+  Map.prototype.forEach.call(map, (value, key) => {
+    parts[at++] = key;
+    parts[at++] = value;
+  });
+  for (let i = 0; i < size; i++) {
+    const key = parts[2 * i];
+    const value = parts[2 * i + 1];
     if (e.dropped === null) {
       encode(w, key, e, depth + 1);
       encode(w, value, e, depth + 1);
     } else {
-      encodeReported(w, () => key, `<key ${i}>`, e, depth + 1);
-      encodeReported(w, () => value, `<value ${i}>`, e, depth + 1);
+      encodeAt(w, key, `<key ${i}>`, e, depth + 1);
+      encodeAt(w, value, `<value ${i}>`, e, depth + 1);
     }
   }
 }
@@ -281,7 +294,7 @@ function writeSet(w: Writer, set: Set<unknown>, e: Encoding, depth: number): voi
   const members = Array.from(Set.prototype.values.call(set) as Iterable<unknown>);
   for (let i = 0; i < members.length; i++) {
     if (e.dropped === null) encode(w, members[i], e, depth + 1);
-    else encodeReported(w, () => members[i], `<member ${i}>`, e, depth + 1);
+    else encodeAt(w, members[i], `<member ${i}>`, e, depth + 1);
   }
 }
 
@@ -296,5 +309,5 @@ function writeError(w: Writer, error: Error, e: Encoding, depth: number): void {
   encode(w, typeof stack === "string" ? stack : undefined, e, depth + 1);
   if (cause === undefined || !("value" in cause)) writeByte(w, TAG.end);
   else if (e.dropped === null) encode(w, cause.value, e, depth + 1);
-  else encodeReported(w, () => cause.value, ".cause", e, depth + 1);
+  else encodeAt(w, cause.value, ".cause", e, depth + 1);
 }

@@ -14,6 +14,7 @@ export {
   comparableText,
   copyValue,
   decodeValue,
+  encodeBriefly,
   encodeValue,
   isEncoding,
   isPrimitive,

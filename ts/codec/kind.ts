@@ -2,6 +2,13 @@
 
 import { types } from "node:util";
 
+/** Whether a value needs no copy to be safe from change. Functions and symbols do not count. */
+export function isPrimitive(value: unknown): boolean {
+  // `switch (typeof value)` makes the engine look the type's name up: a tenth of a get.
+  if (typeof value === "object") return value === null;
+  return typeof value !== "function" && typeof value !== "symbol";
+}
+
 /** What a value is, in words for a message: "a function", "undefined", "a WeakMap". */
 export function kindOf(value: unknown): string {
   switch (typeof value) {

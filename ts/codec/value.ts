@@ -3,11 +3,15 @@
 import { RaftKVError } from "../errors.ts";
 import { decode } from "./decoder.ts";
 import { Encoding, encode, type OnDropped, UNCLONABLE } from "./encoder.ts";
+import { isPrimitive } from "./kind.ts";
 import { writeNumber } from "./number.ts";
+import { copyOfCopy, copyPlain } from "./plain-copy.ts";
 import { corrupted, Reader } from "./reader.ts";
 import { TAG } from "./tags.ts";
 import { writeText } from "./text.ts";
 import { Writer } from "./writer.ts";
+
+export { isPrimitive };
 
 // Too short for a failure that would have to be undone.
 const SHORT = 64;
@@ -131,11 +135,35 @@ function freeWriter(): Writer {
   return w;
 }
 
-/** A value as bytes of exactly its length. */
-export function encodeValue(value: unknown): Uint8Array {
+/** A writer that has a value and nothing else, until the next one is encoded. */
+export function writtenValue(value: unknown): Writer {
   const w = freeWriter();
   writeValue(w, value);
-  return w.copy();
+  return w;
+}
+
+/** A value as bytes of exactly its length. */
+export function encodeValue(value: unknown): Uint8Array {
+  return writtenValue(value).copy();
+}
+
+/** So many bytes are shared by values that are needed briefly. */
+const SHARED_BYTES = 16 * 1024;
+const SHARED_LEFT_MIN = 512;
+let shared = new Writer(SHARED_BYTES);
+
+/**
+ * The same for one that is needed while a command is under way, and no longer: it shares its memory with others, for
+ * to get and to collect some of its own costs more than encoding does.
+ */
+export function encodeBriefly(value: unknown): Uint8Array {
+  if (isEncoding()) return encodeValue(value);
+  const start = shared.length;
+  writeValue(shared, value);
+  const bytes = shared.bytes.subarray(start, shared.length);
+  // One that was too long for what was left has had the memory grow.
+  if (shared.length > SHARED_BYTES - SHARED_LEFT_MIN) shared = new Writer(SHARED_BYTES);
+  return bytes;
 }
 
 /** The value of bytes that `encodeValue` made. */
@@ -147,32 +175,23 @@ export function decodeValue(bytes: Uint8Array): unknown {
 /** A copy that shares nothing with the value; a primitive is its own copy. */
 export function copyValue<T>(value: T): T {
   if (isPrimitive(value)) return value;
-  return (tryFlat(value, Number.POSITIVE_INFINITY) ?? copyEncoded(value)) as T;
-}
-
-function copyEncoded(value: unknown): unknown {
-  const w = freeWriter();
-  writeValue(w, value);
-  scratchReader.reset(w.bytes, 0);
-  return readValue(scratchReader);
+  return (copyPlain(value as object) ?? decodeValue(writtenValue(value).bytes)) as T;
 }
 
 /** What `copyHeld` makes copies of, whatever becomes of the value; `TOO_LARGE` where it could take more bytes. */
 export function holdValue(value: unknown, bytesMax: number): unknown {
   if (typeof value === "string") return 2 * value.length > bytesMax ? TOO_LARGE : value;
   if (isPrimitive(value)) return value;
-  const copy = tryFlat(value, bytesMax);
+  const copy = copyPlain(value as object, bytesMax);
   if (copy !== undefined) return copy;
-  const w = freeWriter();
-  writeValue(w, value);
-  return w.length > bytesMax ? TOO_LARGE : new HeldBytes(w.copy());
+  const bytes = encodeBriefly(value);
+  return bytes.length > bytesMax ? TOO_LARGE : new HeldBytes(bytes);
 }
 
 /** A copy of a value that is held. */
 export function copyHeld(held: unknown): unknown {
   if (isPrimitive(held)) return held;
-  if (held instanceof HeldBytes) return decodeValue(held.bytes);
-  return { ...(held as object) };
+  return held instanceof HeldBytes ? decodeValue(held.bytes) : copyOfCopy(held as object);
 }
 
 /** The same, encoded. */
@@ -180,7 +199,7 @@ export function encodeHeld(held: unknown): Uint8Array {
   return held instanceof HeldBytes ? held.bytes : encodeValue(held);
 }
 
-/** A value that is held, encoded: one that is no object of text and numbers. */
+/** A value that is held, encoded: one of which there is no plain copy. */
 class HeldBytes {
   readonly bytes: Uint8Array;
 
@@ -192,38 +211,6 @@ class HeldBytes {
 /** Stands for a value that could take more bytes than it may. */
 export const TOO_LARGE: unique symbol = Symbol("too large");
 
-/** An object of text and numbers, as nearly all are, is copied at a fraction of the cost of others. */
-function tryFlat(value: unknown, bytesMax: number): unknown {
-  try {
-    return copyFlat(value, bytesMax);
-  } catch {
-    // Whoever writes it names the part that refuses to be looked at.
-    return undefined;
-  }
-}
-
-/** `undefined`: it is no plain object, or has more than text and numbers. */
-function copyFlat(value: unknown, bytesMax: number): unknown {
-  if (typeof value !== "object" || value === null) return undefined;
-  if (Object.getPrototypeOf(value) !== Object.prototype) return undefined;
-  const copy: Record<string, unknown> = {};
-  let characters = 0;
-  for (const name in value) {
-    const part: unknown = (value as Record<string, unknown>)[name];
-    if (!isPrimitive(part) || name === "__proto__" || !Object.hasOwn(value, name)) return undefined;
-    if (typeof part === "string") characters += part.length;
-    copy[name] = part;
-  }
-  return 2 * characters > bytesMax ? TOO_LARGE : copy;
-}
-
-/** Whether a value needs no copy to be safe from change. Functions and symbols do not count. */
-export function isPrimitive(value: unknown): boolean {
-  // `switch (typeof value)` makes the engine look the type's name up: a tenth of a get.
-  if (typeof value === "object") return value === null;
-  return typeof value !== "function" && typeof value !== "symbol";
-}
-
 // Rare, and known only at the end: everything moves up by one byte.
 function markReferences(w: Writer, start: number): void {
   w.reserve(1);
@@ -232,8 +219,7 @@ function markReferences(w: Writer, start: number): void {
   w.length++;
 }
 
-/** Finds the part at fault by writing the value once more, leniently. */
-/** The error of a value that could not be written. */
+/** The error of a value that could not be written. Finds the part at fault by writing it once more, leniently. */
 export function problemOf(value: unknown, error: unknown): RaftKVError {
   if (error instanceof RaftKVError) return error;
   let problem: string | undefined;

@@ -5,7 +5,13 @@
  * cannot be stored), the outcome is a refusal with a message that names keyspace, key and fault.
  */
 import { isNativeError, isPromise } from "node:util/types";
-import { checkStorable, copyValue, encodeValue, HAS_METHODS, isPrimitive } from "../codec/index.ts";
+import {
+  checkStorable,
+  copyValue,
+  encodeBriefly,
+  HAS_METHODS,
+  isPrimitive,
+} from "../codec/index.ts";
 import { Malformed } from "../machine/data-machine.ts";
 import type { EntryContext, Result } from "../machine/machine.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -252,10 +258,12 @@ function toResult(ret: unknown): Result {
 }
 
 function encodeRet(ret: object): Uint8Array {
-  ignoreRejection(ret);
-  if (isPromise(ret)) throw new Error("ret cannot be a promise");
+  if (isPromise(ret)) {
+    ignoreRejection(ret);
+    throw new Error("ret cannot be a promise");
+  }
   try {
-    return encodeValue(ret);
+    return encodeBriefly(ret);
   } catch (thrown) {
     throw new Error(`ret cannot be sent: ${describeThrown(thrown)}`);
   }
