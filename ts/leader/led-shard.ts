@@ -395,8 +395,15 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (found === undefined) return this.answerMissing();
     if (found instanceof Refusal) return found;
     const { keyspace, module, observer, queryContext, expiry } = this;
-    const call = [found, argument, observer, queryContext] as const;
-    const answer = answerMortalQuery(keyspace, module, this, ...call);
+    const answer = answerMortalQuery(
+      keyspace,
+      module,
+      this,
+      found,
+      argument,
+      observer,
+      queryContext,
+    );
     if (expiry?.since === "use" && this.known !== null) {
       if (this.leadership.use(key, this.now)) this.watchTurn();
     }

@@ -5,9 +5,10 @@
  * The engine has the committed value. What is here may be thrown away at any moment.
  */
 import { writeIdentity } from "../codec/key.ts";
-import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
+import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
 import { Awaited } from "./awaited.ts";
+import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
 import type { Change } from "./entry-writer.ts";
 import { ParticularKey } from "./particulars.ts";
@@ -35,6 +36,9 @@ function added(calls: Call[], call: Call): Call[] {
   first[0] = call;
   return first;
 }
+
+/** Stands for an object that is to be made anew: the one that was encoded would live on for nothing. */
+const ENCODED: object = Object.freeze({});
 
 const writer = new Writer(256);
 
@@ -72,7 +76,9 @@ export class LiveKey extends ParticularKey {
   isOpen = false;
   /** Does a further command wait until the line is committed? */
   isClosed = false;
-  /** Commands that run then. */
+  /** `null`: the beginning of the line. */
+  checkpoint: Checkpoint | null = null;
+  /** Commands that run once the line is committed. */
   waiting: Call[] = NO_CALLS;
 
   /** The commands that ran since the key was last committed. */
@@ -153,11 +159,11 @@ export class LiveKey extends ParticularKey {
     if (parts !== null) {
       this.value = parts.revert();
       this.size = parts.size;
-    } else if (checkpoint?.encoded != null) {
-      this.value = decodeValue(checkpoint.encoded);
+    } else if (checkpoint?.hasValue) {
+      this.value = checkpoint.decode();
       this.size = checkpoint.size;
       // Whoever has to go back there can ask the engine.
-      if (checkpoint.at === 0) this.checkpoint = null;
+      if (checkpoint.at === 0 && !checkpoint.isSmall) this.checkpoint = null;
     } else {
       return false;
     }
@@ -165,24 +171,29 @@ export class LiveKey extends ParticularKey {
     return true;
   }
 
-  /** Notes what the commands so far left. `encoded`: the value, where it is not that of the parts. */
-  check(encoded: Uint8Array | null): void {
-    const { count: at, size, load, isChanged, endsAfter, alarmsAfter } = this;
-    this.checkpoint = { at, encoded, size, load, isChanged, endsAfter, alarmsAfter };
+  /** Notes what the commands so far left, but for the value: that is as it was noted last. */
+  check(): Checkpoint {
+    this.checkpoint ??= new Checkpoint();
+    this.checkpoint.note(this);
+    return this.checkpoint;
   }
 
   /** Notes the value as the commands so far left it. @throws when it cannot be stored */
   capture(): void {
     // It was noted before a command that has failed since, and may have changed the object.
     if (!this.isFresh) return;
-    const { parts, value, size, count, checkpoint } = this;
+    const { parts, value, size, count } = this;
     if (parts?.capture(value, size) === true) {
       this.value = parts.root;
-      this.check(null);
+      this.check().drop();
       return;
     }
     this.parts = null;
-    if (checkpoint?.at !== count || checkpoint.encoded === null) this.check(encodeValue(value));
+    const checkpoint = this.checkpoint ?? new Checkpoint();
+    if (checkpoint.at !== count || !checkpoint.hasValue) checkpoint.keep(value);
+    this.checkpoint = checkpoint;
+    this.check();
+    if (!isPrimitive(value)) this.value = ENCODED;
     this.isFresh = false;
   }
 
@@ -197,7 +208,7 @@ export class LiveKey extends ParticularKey {
       // It cannot be stored: the line that is written says so.
       return 0;
     }
-    return this.parts?.bytesChanged ?? this.checkpoint?.encoded?.length ?? 0;
+    return this.parts?.bytesChanged ?? this.checkpoint?.encoded.length ?? 0;
   }
 
   /** Goes back to the checkpoint; returns what ran since. */
@@ -284,7 +295,6 @@ export class LiveKey extends ParticularKey {
 
   /** Begins a new line. */
   begin(): void {
-    const encoded = this.checkpoint?.encoded ?? null;
     this.empty();
     this.load = 0;
     this.isChanged = false;
@@ -296,7 +306,8 @@ export class LiveKey extends ParticularKey {
     this.isShown = false;
     this.hasIds = false;
     this.former = null;
-    this.checkpoint = null;
-    if (encoded !== null) this.check(encoded);
+    // Only objects are noted with each line: behind a primitive stands what came before it.
+    if (this.checkpoint?.hasValue && !isPrimitive(this.value)) this.check();
+    else this.checkpoint = null;
   }
 }

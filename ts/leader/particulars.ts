@@ -8,30 +8,12 @@ import type { Awaited } from "./awaited.ts";
 import type { Committed } from "./committed.ts";
 import type { PartedValue } from "./parted-value.ts";
 
-/**
- * A key as some commands of its line left it: what is gone back to when a later one fails, and what its
- * value is made anew of. So an object that a command returned, and the program may have kept, is never
- * that of the key.
- */
-export interface Checkpoint {
-  /** How many commands of the line. */
-  readonly at: number;
-  /** The value, encoded; `null`: that which the parts have, or the engine. */
-  readonly encoded: Uint8Array | null;
-  readonly size: number;
-  readonly load: number;
-  readonly isChanged: boolean;
-  readonly endsAfter: number;
-  readonly alarmsAfter: Alarms | null;
-}
-
 class Particulars {
   alarms: Alarms | null = null;
   alarmsAfter: Alarms | null = null;
   rung: string | null = null;
   isEnding: boolean = false;
   parts: PartedValue | null = null;
-  checkpoint: Checkpoint | null = null;
   view: PartedValue | null = null;
   former: Committed | null = null;
   bytes: number = 0;
@@ -95,15 +77,6 @@ export class ParticularKey extends ShardEntry {
 
   set parts(parts: PartedValue | null) {
     if (parts !== this.parts) this.own.parts = parts;
-  }
-
-  /** `null`: the beginning of the line. */
-  get checkpoint(): Checkpoint | null {
-    return this.particulars.checkpoint;
-  }
-
-  set checkpoint(checkpoint: Checkpoint | null) {
-    if (checkpoint !== this.checkpoint) this.own.checkpoint = checkpoint;
   }
 
   /** A value in pieces as the leader hook was last shown it. */

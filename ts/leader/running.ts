@@ -165,7 +165,7 @@ export class Running {
       else this.run(this.context.refresh(key), call);
     }
     if (key.isFresh) key.capture();
-    else key.check(key.checkpoint?.encoded ?? null);
+    else key.check();
     if (performance.now() - begun > REVERT_MS_MAX) key.isClosed = true;
   }
 }

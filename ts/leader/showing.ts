@@ -3,6 +3,7 @@ import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import { EncodedResult } from "../machine/machine.ts";
 import { type Alarms, dueOf, withAlarms } from "../shard/alarms.ts";
 import type { ShardObserver } from "../shard/observer.ts";
+import type { Checkpoint } from "./checkpoint.ts";
 import type { LiveKey } from "./live-key.ts";
 import { type Shown, valuesOf } from "./shown.ts";
 import { type Call, readArgument } from "./tickets.ts";
@@ -28,7 +29,9 @@ export function shownOf(
     return { ...common, change, content: null };
   }
   if (parts === null) {
-    const encoded = (isPrimitive(value) ? null : checkpoint?.encoded) ?? encodeValue(value);
+    const encoded = isPrimitive(value)
+      ? encodeValue(value)
+      : (checkpoint as Checkpoint).encoded.slice();
     const content = alarms === null ? encoded : withAlarms(encoded, ends, alarms);
     return { ...common, change: "set", content };
   }

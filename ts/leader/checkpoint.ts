@@ -1,0 +1,86 @@
+/**
+ * A key as some commands of its line left it: what is gone back to when a later one fails, and what its
+ * value is made anew of. So an object that a command returned, and the program may have kept, is never
+ * that of the key.
+ *
+ * A key writes over its checkpoint: what is made for each command and lives until the next one grows old for
+ * V8, and costs more to collect than the command did to run.
+ */
+import { decodeValue, writtenValue } from "../codec/value.ts";
+import type { Alarms } from "../shard/alarms.ts";
+
+/** What the commands of a line have made of a key so far, beside its value. */
+export interface LineSoFar {
+  readonly count: number;
+  readonly size: number;
+  readonly load: number;
+  readonly isChanged: boolean;
+  readonly endsAfter: number;
+  readonly alarmsAfter: Alarms | null;
+}
+
+const NO_BYTES = new Uint8Array(0);
+/** Up to so many bytes it is worth having a value twice, and room for it to grow. */
+const SMALL_BYTES_MAX = 1024;
+const SPARE_BYTES = 32;
+
+/** See the head of this file. */
+export class Checkpoint {
+  /** How many commands of the line. */
+  at = 0;
+  size = 0;
+  load = 0;
+  isChanged = false;
+  endsAfter = 0;
+  alarmsAfter: Alarms | null = null;
+  private room: Uint8Array = NO_BYTES;
+  private length = 0;
+
+  /** Is the value here? If not, it is that which the parts have, or the engine. */
+  get hasValue(): boolean {
+    return this.length > 0;
+  }
+
+  /** Is it no loss to keep the value here while the key has it as an object too? */
+  get isSmall(): boolean {
+    return this.length <= SMALL_BYTES_MAX;
+  }
+
+  /** The value, encoded, until it is another. */
+  get encoded(): Uint8Array {
+    const { room, length } = this;
+    return length === room.length ? room : room.subarray(0, length);
+  }
+
+  /** The value, made anew. */
+  decode(): unknown {
+    return decodeValue(this.room);
+  }
+
+  /** Takes a value in. @throws when it cannot be stored, and has the former one then */
+  keep(value: unknown): void {
+    const { bytes, length } = writtenValue(value);
+    if (length > this.room.length || this.room.length > SMALL_BYTES_MAX + SPARE_BYTES) {
+      const spare = this.hasValue && length <= SMALL_BYTES_MAX ? SPARE_BYTES : 0;
+      this.room = new Uint8Array(length + spare);
+    }
+    this.room.set(bytes.subarray(0, length));
+    this.length = length;
+  }
+
+  /** The value is not here any more. */
+  drop(): void {
+    this.room = NO_BYTES;
+    this.length = 0;
+  }
+
+  /** Notes how far a line has come. */
+  note({ count, size, load, isChanged, endsAfter, alarmsAfter }: LineSoFar): void {
+    this.at = count;
+    this.size = size;
+    this.load = load;
+    this.isChanged = isChanged;
+    this.endsAfter = endsAfter;
+    this.alarmsAfter = alarmsAfter;
+  }
+}
