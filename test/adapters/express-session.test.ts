@@ -205,6 +205,26 @@ it("ends sessions when their cookies do, or after the ttl", async () => {
   expect(await long.open(a, "/")).toEqual({ user: "ada", theme: "dark" });
 });
 
+it("keeps its notes on sessions from programs, and from other stores", async () => {
+  const [{ store }] = await start();
+  const { kv } = cluster.nodes[0] as TestCluster["nodes"][0];
+  const other = await openSessionStore("others", { kv });
+  const cookie = {
+    originalMaxAge: 60_000,
+    path: "/",
+    sameSite: undefined,
+    expires: new Date(2e12),
+  };
+  await promisify(store.set.bind(store))("id", Object.freeze({ cookie, user: "ada" }) as never);
+  const found = (await promisify(store.get.bind(store))("id")) as Data;
+  expect(Reflect.ownKeys(found).sort()).toEqual(["cookie", "user"]);
+  expect(await promisify(other.set.bind(other))("id", found)).toBeUndefined();
+  expect(await other.sessions.get("id")).toStrictEqual({
+    cookie: { originalMaxAge: 60_000, path: "/" },
+    user: "ada",
+  });
+});
+
 it("has what programs call without a request", async () => {
   const [{ store }] = await start({ disableTouch: true });
   const [get, set] = [promisify(store.get.bind(store)), promisify(store.set.bind(store))];

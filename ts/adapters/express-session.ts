@@ -8,10 +8,12 @@
  * request had loaded, and writes the difference: requests of one browser do not undo each other's changes,
  * and none brings a session back that was destroyed meanwhile.
  */
+import { isDeepStrictEqual } from "node:util";
 import { type Session, type SessionData, Store } from "express-session";
 import { RaftKVError } from "../index.ts";
-import { checkOptions, checkSeconds } from "../parts/given.ts";
+import { checkOptions, checkSeconds, isPlain, rejecting } from "../parts/given.ts";
 import { openSessions, type PartOptions, type Sessions } from "../parts/index.ts";
+import { newNotes } from "../parts/notes.ts";
 
 /** What a store is opened with. */
 export interface SessionStoreOptions extends PartOptions {
@@ -47,7 +49,7 @@ export class SessionStore extends Store {
   private readonly ttl: number;
   private readonly disableTouch: boolean;
   /** What is stored, as far as the session of a request knows: as it was loaded, or saved last. */
-  private readonly known = new WeakMap<object, Promise<Known | undefined>>();
+  private readonly known = newNotes<Known | Promise<Known | undefined>>();
 
   /** @internal made by `openSessionStore`; `ttl` is in milliseconds */
   constructor(sessions: Sessions, ttl: number, disableTouch: boolean) {
@@ -62,7 +64,7 @@ export class SessionStore extends Store {
     const found = this.sessions.get(sid).then((fields) => {
       if (fields === undefined) return null;
       const session = sessionOf(fields);
-      this.known.set(session, Promise.resolve(knownOf(session)));
+      this.known.set(session, knownOf(session));
       return session;
     });
     answer(found, callback);
@@ -81,12 +83,18 @@ export class SessionStore extends Store {
 
   /** Saves what a request has changed; nothing, if the session was destroyed or has ended. */
   override set(sid: string, session: SessionData, callback?: Callback): void {
-    answer(this.save(sid, session), callback);
+    answer(
+      rejecting(() => this.save(sid, session)),
+      callback,
+    );
   }
 
   /** Has a session live on that a request did not change. */
   override touch(sid: string, session: SessionData, callback?: Callback): void {
-    answer(this.disableTouch ? Promise.resolve() : this.keep(sid, session), callback);
+    answer(
+      this.disableTouch ? Promise.resolve() : rejecting(() => this.keep(sid, session)),
+      callback,
+    );
   }
 
   /** Ends a session for good. */
@@ -116,12 +124,12 @@ export class SessionStore extends Store {
     return all;
   }
 
-  private async save(sid: string, session: SessionData): Promise<void> {
+  private save(sid: string, session: SessionData): Promise<void> {
     const now = knownOf(session);
     const lifetime = this.lifetimeOf(session);
     // A request may save several times without waiting: each time what has changed since.
-    const before = this.known.get(session) ?? Promise.resolve(undefined);
-    const saved = before.then((known) => this.write(sid, known, now, lifetime));
+    const before = this.known.get(session);
+    const saved = onceKnown(before, (known) => this.write(sid, known, now, lifetime));
     this.known.set(
       session,
       saved.then(
@@ -129,42 +137,40 @@ export class SessionStore extends Store {
         () => before,
       ),
     );
-    await saved;
+    return saved.then(nothing);
   }
 
-  private async write(
+  private write(
     sid: string,
-    before: Known | undefined,
+    known: Known | undefined,
     now: Known,
     lifetime: number,
-  ): Promise<void> {
-    const { sessions } = this;
-    if (lifetime <= 0) {
-      await sessions.destroy(sid);
-      return;
-    }
-    let known = before;
-    if (known === undefined) {
-      if (await this.create(sid, now, lifetime)) return;
-      // Data that no request has loaded takes the place of what is there.
-      const there = await sessions.get(sid);
-      if (there === undefined) return;
-      known = knownOf(sessionOf(there));
-    }
+  ): Promise<unknown> {
+    if (lifetime <= 0) return this.sessions.destroy(sid);
+    if (known === undefined) return this.replace(sid, now, lifetime);
     const changes: Fields = {};
     for (const [name, text] of now.texts) {
       if (known.texts.get(name) !== text) changes[name] = JSON.parse(text);
     }
     for (const name of known.texts.keys()) if (!now.texts.has(name)) changes[name] = undefined;
-    await this.update(sid, changes, known.cookie, now.cookie, lifetime);
+    return this.update(sid, changes, known.cookie, now.cookie, lifetime);
   }
 
-  private async keep(sid: string, session: SessionData): Promise<void> {
-    const { cookie } = knownOf(session);
-    const known = await this.known.get(session);
-    const lifetime = this.lifetimeOf(session);
-    if (lifetime <= 0) await this.sessions.destroy(sid);
-    else await this.update(sid, {}, known?.cookie, cookie, lifetime);
+  /** Data that no request has loaded takes the place of what is there. */
+  private async replace(sid: string, now: Known, lifetime: number): Promise<void> {
+    if (await this.create(sid, now, lifetime)) return;
+    const there = await this.sessions.get(sid);
+    if (there !== undefined) await this.write(sid, knownOf(sessionOf(there)), now, lifetime);
+  }
+
+  private keep(sid: string, session: SessionData): Promise<void> {
+    const cookie = cookieOf(session);
+    const kept = onceKnown(this.known.get(session), (known) => {
+      const lifetime = this.lifetimeOf(session);
+      if (lifetime <= 0) return this.sessions.destroy(sid);
+      return this.update(sid, {}, known?.cookie, cookie, lifetime);
+    });
+    return kept.then(nothing);
   }
 
   private async create(sid: string, { cookie, texts }: Known, lifetime: number): Promise<boolean> {
@@ -180,15 +186,15 @@ export class SessionStore extends Store {
   }
 
   /** A request that has left the cookie alone keeps what another one may have made of it. */
-  private async update(
+  private update(
     sid: string,
     changes: Fields,
     before: StoredCookie | undefined,
     cookie: StoredCookie,
     lifetime: number,
-  ): Promise<void> {
-    if (before !== undefined && isSame(before, cookie)) await this.sessions.update(sid, changes);
-    else await this.sessions.update(sid, { ...changes, cookie }, { lifetime });
+  ): Promise<unknown> {
+    if (before !== undefined && isSame(before, cookie)) return this.sessions.update(sid, changes);
+    return this.sessions.update(sid, { ...changes, cookie }, { lifetime });
   }
 
   private lifetimeOf({ cookie }: SessionData): number {
@@ -210,29 +216,68 @@ export async function openSessionStore(
   return new SessionStore(sessions, lifetime, disableTouch);
 }
 
+/** Does something with what is known of a session: at once, unless that is being saved. */
+function onceKnown(
+  known: Known | undefined | Promise<Known | undefined>,
+  work: (known: Known | undefined) => Promise<unknown>,
+): Promise<unknown> {
+  return known instanceof Promise ? known.then(work) : work(known);
+}
+
+function nothing(): void {}
+
 /** As other stores do: what JSON makes of a session is kept of it. */
 function knownOf(session: SessionData): Known {
   const texts = new Map<string, string>();
-  for (const [name, value] of Object.entries(session)) {
-    const text: string | undefined = name === "cookie" ? undefined : JSON.stringify(value);
+  for (const name of Object.keys(session)) {
+    if (name === "cookie") continue;
+    const text: string | undefined = JSON.stringify(Reflect.get(session, name));
     if (text !== undefined) texts.set(name, text);
   }
-  const { expires: _, ...cookie } = JSON.parse(JSON.stringify(session.cookie ?? {}));
-  return { cookie: { ...cookie, originalMaxAge: cookie.originalMaxAge ?? null }, texts };
+  return { cookie: cookieOf(session), texts };
 }
 
+/** Field by field: JSON would take longer to write when it expires than the store takes for a request. */
+function cookieOf({ cookie }: { readonly cookie?: object }): StoredCookie {
+  const given = (cookie ?? {}) as Fields;
+  const data: Fields = typeof given.toJSON === "function" ? given.toJSON() : given;
+  const stored: Fields = { originalMaxAge: null };
+  for (const name of Object.keys(data)) {
+    const value = name === "expires" || name === "__proto__" ? undefined : throughJson(data[name]);
+    if (value !== undefined) stored[name] = value;
+  }
+  return stored as StoredCookie;
+}
+
+function throughJson(value: unknown): unknown {
+  const type = typeof value;
+  if (type === "undefined" || type === "string" || type === "boolean") return value;
+  if (Number.isFinite(value)) return value;
+  const text: string | undefined = JSON.stringify(value);
+  return text === undefined ? undefined : JSON.parse(text);
+}
+
+/** Makes fields that nobody else has a session. */
 function sessionOf(fields: Fields): SessionData {
-  const cookie = { originalMaxAge: null, ...(fields.cookie as Partial<StoredCookie> | undefined) };
-  const { originalMaxAge } = cookie;
-  const expires = originalMaxAge === null ? null : new Date(Date.now() + originalMaxAge);
-  return { ...fields, cookie: { ...cookie, expires } };
+  const cookie = (isPlain(fields.cookie) ? fields.cookie : {}) as Fields;
+  const age = (cookie.originalMaxAge ?? null) as number | null;
+  cookie.originalMaxAge = age;
+  cookie.expires = age === null ? null : new Date(Date.now() + age);
+  fields.cookie = cookie;
+  return fields as unknown as SessionData;
 }
 
 function isSame(one: StoredCookie, other: StoredCookie): boolean {
-  const [a, b] = [one.originalMaxAge, other.originalMaxAge];
-  const isSameAge = a === null || b === null ? a === b : Math.abs(a - b) < DRIFT_MS;
-  const rest = (cookie: StoredCookie) => JSON.stringify({ ...cookie, originalMaxAge: null });
-  return isSameAge && rest(one) === rest(other);
+  const { originalMaxAge: a } = one;
+  const { originalMaxAge: b } = other;
+  const names = Object.keys(one);
+  const isSameIn = (name: string) =>
+    name === "originalMaxAge" || isDeepStrictEqual(one[name], other[name]);
+  return (
+    (a === null || b === null ? a === b : Math.abs(a - b) < DRIFT_MS) &&
+    names.length === Object.keys(other).length &&
+    names.every(isSameIn)
+  );
 }
 
 /** Calls back as Node.js does: what the callback throws is the program's, and no rejection. */

@@ -47,6 +47,15 @@ export function checkSeconds(name: string, time: unknown): number {
   throw invalid(`The ${name}`, time, `a number of seconds above 0, up to ${TIME_MS_MAX / 1000}`);
 }
 
+/** Makes a call, and rejects with what its checks throw: as an `async` function would, without a second promise. */
+export function rejecting<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return call();
+  } catch (error) {
+    return Promise.reject(error);
+  }
+}
+
 /** The error for an argument or option that has a value it cannot have. */
 export function invalid(name: string, value: unknown, allowed: string): RaftKVError {
   return refused(`${name} is ${shown(value)}, but has to be ${allowed}.`);

@@ -1,6 +1,6 @@
 /** Limits to how often something is done, counted for all processes together. */
 import type { Keyspace } from "../index.ts";
-import { checkOptions, checkText, invalid, refused } from "./given.ts";
+import { checkOptions, checkText, invalid, refused, rejecting } from "./given.ts";
 import {
   ALGORITHM_NAMES,
   judge,
@@ -51,13 +51,15 @@ export class Limiter {
    *
    * @throws `INVALID_OPTION`, also for more points than the limits ever allow at once; and as `command`
    */
-  async consume(key: string, points = 1): Promise<LimitStanding> {
-    checkText("key", key);
-    if (!Number.isInteger(points) || points < 1 || points > this.most) {
-      throw invalid("The number of points", points, `a whole number from 1 to ${this.most}`);
-    }
-    const { limits } = this;
-    return (await this.keyspace.command(key, { points, limits })) as LimitStanding;
+  consume(key: string, points = 1): Promise<LimitStanding> {
+    return rejecting(() => {
+      checkText("key", key);
+      if (!Number.isInteger(points) || points < 1 || points > this.most) {
+        throw invalid("The number of points", points, `a whole number from 1 to ${this.most}`);
+      }
+      const { limits } = this;
+      return this.keyspace.command(key, { points, limits }) as Promise<LimitStanding>;
+    });
   }
 
   /** How a key stands; `allowed` is whether a point could be taken. */

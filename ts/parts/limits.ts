@@ -62,7 +62,8 @@ interface Finding {
 type Algorithm = (limit: Limit, points: number, now: number, count?: Count) => Finding;
 
 const fixedWindow: Algorithm = ({ points: all, per }, points, now, count) => {
-  const [endsAt, used = 0] = count ?? [now + per];
+  const endsAt = count?.[0] ?? now + per;
+  const used = count?.[1] ?? 0;
   return {
     left: all - used,
     wait: used + points > all ? endsAt - now : 0,
@@ -111,9 +112,24 @@ export const ALGORITHM_NAMES: readonly string[] = Object.keys(ALGORITHMS);
 /** By so many milliseconds sums of parts may be off. */
 const TINY = 1e-3;
 
+/** Names by algorithm and time: one that is made anew takes longer to look up than its limit to judge. */
+const names: Record<keyof typeof ALGORITHMS, Map<number, string>> = {
+  "fixed window": new Map(),
+  "sliding window": new Map(),
+  "token bucket": new Map(),
+};
+const NAMES_MAX = 256;
+
 /** By what a limit finds its count again: that stays when only the number of points changes. */
 export function nameOf({ algorithm = "fixed window", per }: Limit): string {
-  return `${algorithm} ${per}`;
+  const known = names[algorithm];
+  let name = known.get(per);
+  if (name === undefined) {
+    if (known.size === NAMES_MAX) known.clear();
+    name = `${algorithm} ${per}`;
+    known.set(per, name);
+  }
+  return name;
 }
 
 /**
@@ -127,7 +143,10 @@ export function judge(
   takes: boolean,
 ): [LimitStanding, Counts] {
   const next: Record<string, Count> = {};
-  let [left, retryAfter, endsAt, endsAfter] = [Number.POSITIVE_INFINITY, 0, 0, 0];
+  let left = Number.POSITIVE_INFINITY;
+  let retryAfter = 0;
+  let endsAt = 0;
+  let endsAfter = 0;
   for (const limit of limits) {
     const name = nameOf(limit);
     const count = counts[name];
@@ -150,7 +169,8 @@ export function judge(
   };
   if (!isTaken) return [standing, counts];
   // Other limits may still count for processes of another version.
-  for (const [name, count] of Object.entries(counts)) {
+  for (const name of Object.keys(counts)) {
+    const count = counts[name] as Count;
     if (count[0] > now) next[name] ??= count;
   }
   return [standing, next];
@@ -170,9 +190,9 @@ export const limitModule: ValuePerKey<
     if (call === "reset") return [null, 1, undefined, 0];
     const [standing, counts] = judge(before ?? {}, call, context.now, true);
     // Nothing is kept where nothing was taken.
-    const ends = Object.values(counts).map(([endsAt]) => endsAt);
-    if (ends.length === 0) return [standing, 1, undefined, 0];
-    context.endsAt = Math.max(...ends);
+    const kept = Object.keys(counts);
+    if (kept.length === 0) return [standing, 1, undefined, 0];
+    context.endsAt = kept.reduce((last, name) => Math.max(last, (counts[name] as Count)[0]), 0);
     return [standing, 1, counts, 1];
   },
   query: (counts, _size, _key, call, { now }) => [judge(counts, call, now, false)[0], 1],

@@ -7,7 +7,7 @@
  */
 import { randomBytes } from "node:crypto";
 import { type Keyspace, RaftKVError, type ValuePerKey } from "../index.ts";
-import { checkOptions, checkText, checkTime, invalid, isPlain } from "./given.ts";
+import { checkOptions, checkText, checkTime, invalid, isPlain, rejecting } from "./given.ts";
 import { openPart, type PartOptions } from "./part.ts";
 import { walk } from "./walk.ts";
 
@@ -70,7 +70,8 @@ const module: ValuePerKey<
     }
     if ((before === undefined) !== (change.type === "create")) return [false, 1, before, 1];
     const fields = before?.fields ?? new Map<string, unknown>();
-    for (const [name, value] of Object.entries(change.fields)) {
+    for (const name of Object.keys(change.fields)) {
+      const value: unknown = Reflect.get(change.fields, name);
       if (value === undefined) fields.delete(name);
       else fields.set(name, value);
     }
@@ -78,8 +79,16 @@ const module: ValuePerKey<
     context.endsAt = context.now + lifetime;
     return [true, 1, { lifetime, fields }, 1];
   },
-  query: (session) => [session === DESTROYED ? undefined : Object.fromEntries(session.fields), 1],
+  query: (session) => [session === DESTROYED ? undefined : objectOf(session.fields), 1],
 };
+
+/** As `Object.fromEntries`, which takes several times as long. */
+function objectOf(fields: Map<string, unknown>): object {
+  if (fields.has("__proto__")) return Object.fromEntries(fields);
+  const object: Record<string, unknown> = {};
+  for (const [name, value] of fields) object[name] = value;
+  return object;
+}
 
 /** See the head of this file. Made by `openSessions`. */
 export class Sessions<Fields extends object = Record<string, unknown>> {
@@ -120,22 +129,22 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
   }
 
   /** The fields of a session; `undefined` if there is none. That does not make it live longer. */
-  async get(id: string): Promise<Fields | undefined> {
-    return (await this.keyspace.query(checkText("id", id), null)) as Fields | undefined;
+  get(id: string): Promise<Fields | undefined> {
+    return rejecting(
+      () => this.keyspace.query(checkText("id", id), null) as Promise<Fields | undefined>,
+    );
   }
 
   /**
    * Changes the fields that are named, and leaves others as they are. Whether there is such a session: if it
    * has ended or was destroyed, nothing happens. @throws `INVALID_OPTION`
    */
-  async update(
-    id: string,
-    changes: SessionChanges<Fields>,
-    options?: SessionOptions,
-  ): Promise<boolean> {
-    const lifetime = lifetimeOf(options);
-    const change = { type: "update", fields: checkFields(changes), lifetime } as const;
-    return this.keyspace.command(checkText("id", id), change);
+  update(id: string, changes: SessionChanges<Fields>, options?: SessionOptions): Promise<boolean> {
+    return rejecting(() => {
+      const lifetime = lifetimeOf(options);
+      const change = { type: "update", fields: checkFields(changes), lifetime } as const;
+      return this.keyspace.command(checkText("id", id), change);
+    });
   }
 
   /** Has a session live on. Whether there is such a session. @throws `INVALID_OPTION` */
