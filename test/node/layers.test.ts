@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
-import { evict } from "../../bench/disk.ts";
+import { evict, usedBytes } from "../../bench/disk.ts";
 import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
@@ -126,3 +126,19 @@ it("tells how many calls found their key in use", async () => {
   expect((await node.fleet.admin.status()).storage?.cacheHits).toBe(0.75);
   expect(await node.fleet.metrics()).toContain("\nraftkv_cache_misses_total 1\n");
 });
+
+it("slows callers down that write faster than keys come to rest, and cuts its log all the same", async () => {
+  const dataDir = scratchDirectory();
+  const former = await open(dataDir);
+  const { engine } = coreOf(former);
+  let most = 0;
+  const looks = setInterval(() => {
+    most = Math.max(most, engine.statistics().shardBytes);
+  }, 5);
+  const parts = Array.from({ length: 10 }, (_, at) => write(former, [30 * at, 30 * at + 30], "a"));
+  await Promise.all(parts).finally(() => clearInterval(looks));
+  expect(most).toBeLessThan(2.5 * MEMORY);
+  await former.close();
+  expect(usedBytes(dataDir) - usedBytes(join(dataDir, "snapshots"))).toBeLessThan(200 * MIB);
+  expect(await read(await open(dataDir), 300)).toBe("a".repeat(300));
+}, 180_000);

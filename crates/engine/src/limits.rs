@@ -80,6 +80,15 @@ pub const WAKE_AFTER: Duration = Duration::from_secs(5);
 /// Entries that a shard whose keys rest takes in at once. Whoever waits for the first waits for all.
 pub const APPLIED_BESIDE_MAX: usize = 32;
 
+/// Bytes in a second that shards take in when they are first slowed down, however little memory they may have.
+pub const SLOWED_BYTES_MIN: u64 = 4 * 1024 * 1024;
+
+/// How often that is halved, at most.
+pub const SLOWED_HALVINGS_MAX: u64 = 6;
+
+/// How long a shard that is slowed down waits before it looks again whether there is room.
+pub const SLOWED_STEP: Duration = Duration::from_millis(10);
+
 /// Entries kept in the log below a snapshot, for members that are a little behind.
 pub const ENTRIES_KEPT_BELOW_SNAPSHOT: u64 = 16;
 

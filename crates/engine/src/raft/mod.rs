@@ -1,5 +1,6 @@
 //! One member of a group, and the adapters by which openraft drives it.
 
+mod building;
 pub(crate) mod codec;
 mod commits;
 pub(crate) mod doubts;

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use openraft::{RaftSnapshotBuilder, Snapshot};
+use openraft::Snapshot;
 use raft_kv_journal::{GroupLog, JournalError, SnapshotFileWriter, SnapshotInfo};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -148,20 +148,9 @@ impl SnapshotBuilder {
         }
         Ok(None)
     }
-}
 
-impl Drop for SnapshotBuilder {
-    fn drop(&mut self) {
-        if let Some(shard) = &self.replica.shard {
-            shard.is_written.store(false, Ordering::Relaxed);
-        }
-    }
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = StoredSnapshot;
-
-    async fn build_snapshot(
+    /// Writes it, and has keys rest in it where they are to.
+    pub(super) async fn build(
         &mut self,
     ) -> io::Result<openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnapshot>> {
         let log = self.replica.log.clone();
@@ -189,6 +178,14 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             meta,
             snapshot: StoredSnapshot(log),
         })
+    }
+}
+
+impl Drop for SnapshotBuilder {
+    fn drop(&mut self) {
+        if let Some(shard) = &self.replica.shard {
+            shard.is_written.store(false, Ordering::Relaxed);
+        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! A group's state machine as openraft wants it. The state itself is the host's: applying is
-//! putting entries into the event queue, in order, and waits for nothing but room in it.
+//! putting entries into the event queue, in order, and waits for nothing but room in it, or in the memory for shards.
 
 use std::io;
 use std::sync::Arc;
@@ -10,15 +10,18 @@ use futures::{FutureExt, Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, Snapshot};
 use raft_kv_state::EntryError;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::entries::is_of_callers_at;
 use crate::host::Event;
 use crate::limits::APPLIED_BESIDE_MAX;
+use crate::raft::building::Building;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::{SnapshotBuilder, StoredSnapshot, install, stored_meta};
 use crate::raft::snapshot_turns::SnapshotTurns;
-use crate::raft::types::{Applied, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft::types::{
+    Applied, Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig,
+};
 use crate::shards::{KeptShard, Taken};
 use crate::world;
 
@@ -34,6 +37,8 @@ pub(crate) struct StateMachine {
     turns: Arc<SnapshotTurns>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    /// A snapshot that was begun before openraft asked for it.
+    early: Option<Building>,
     /// Dropped with the state machine: whoever closes the group waits for it.
     _alive: oneshot::Sender<()>,
 }
@@ -51,6 +56,7 @@ impl StateMachine {
             turns,
             applied: None,
             membership: StoredMembership::default(),
+            early: None,
             _alive: alive,
         };
         (machine, ended)
@@ -118,6 +124,31 @@ impl StateMachine {
             responder.send(applied);
         }
         Ok(())
+    }
+
+    /// Before an entry for which memory has no room: has keys come to rest, and waits a while if any do.
+    async fn make_room(&mut self, entry: &Entry) {
+        let replica = self.replica.clone();
+        let (Some(shard), Payload::Normal(commands)) = (&replica.shard, &entry.payload) else {
+            return;
+        };
+        if shard.wants_snapshot()
+            && replica.snapshots.pauses.pausing_until().is_none()
+            && let Some(permit) = self.turns.permit()
+        {
+            self.early = Some(Building::early(self.begin_snapshot(Some(permit))));
+            replica.tell(|listener| listener.snapshot_due());
+        }
+        let helps = || !self.turns.is_idle() && !replica.stop.load(Ordering::SeqCst);
+        let bytes = commands.entry().len() as u64;
+        shard.memory.slow_down(bytes, helps).await;
+    }
+
+    /// Of all that was applied so far.
+    fn begin_snapshot(&self, permit: Option<OwnedSemaphorePermit>) -> SnapshotBuilder {
+        self.turns.begun(self.replica.snapshots.begun());
+        let number = self.turns.next_number();
+        SnapshotBuilder::begin(self.replica.clone(), self.meta(), number, permit)
     }
 
     /// Applies entries to a shard whose keys rest: commands that stand together at once.
@@ -213,7 +244,7 @@ fn first_commands(entries: &[Received]) -> Vec<(u64, Bytes)> {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = StoredSnapshot;
-    type SnapshotBuilder = SnapshotBuilder;
+    type SnapshotBuilder = Building;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         // Where nothing is applied, what the snapshot stands for is not asked for again.
@@ -231,12 +262,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some(next) = entries.try_next().await? {
+            let shard = self.replica.shard.as_ref();
+            let is_full = shard.is_some_and(|it| it.memory.is_full());
+            if is_full && self.replica.runs.load(Ordering::SeqCst) {
+                self.make_room(&next.0).await;
+            }
             if !self.replica.shard.as_ref().is_some_and(KeptShard::rests) {
                 self.apply_entry(next, None).await?;
                 continue;
             }
             let mut ready = vec![next];
-            while ready.len() < APPLIED_BESIDE_MAX
+            while !is_full
+                && ready.len() < APPLIED_BESIDE_MAX
                 && let Some(Some(next)) = entries.try_next().now_or_never().transpose()?
             {
                 ready.push(next);
@@ -256,27 +293,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
-        let permit = self.turns.permit();
-        if permit.is_none() && !force {
-            return None;
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Building> {
+        if self.early.is_some() && !force {
+            return self.early.take();
         }
-        self.turns.begun(self.replica.snapshots.begun());
-        Some(SnapshotBuilder::begin(
-            self.replica.clone(),
-            self.meta(),
-            self.turns.next_number(),
-            permit,
-        ))
+        let permit = self.turns.permit();
+        (permit.is_some() || force).then(|| Building::Asked(Box::new(self.begin_snapshot(permit))))
     }
 
-    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder::begin(
-            self.replica.clone(),
-            self.meta(),
-            self.turns.next_number(),
-            None,
-        )
+    async fn get_snapshot_builder(&mut self) -> Building {
+        Building::Asked(Box::new(self.begin_snapshot(None)))
     }
 
     async fn install_snapshot(

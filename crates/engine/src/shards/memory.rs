@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX};
+use crate::shards::slowing::{Slowing, pace};
 
 /// See the module.
 #[derive(Debug)]
@@ -11,6 +12,7 @@ pub(crate) struct Memory {
     limit: u64,
     used: AtomicU64,
     shards: AtomicU64,
+    slowing: Slowing,
     /// One shard at a time takes some for keys that rest.
     pub(crate) waking: tokio::sync::Mutex<()>,
     /// So many at a time bring a key from the disk into the system's.
@@ -34,6 +36,7 @@ impl Memory {
             limit,
             used: AtomicU64::new(0),
             shards: AtomicU64::new(0),
+            slowing: Slowing::default(),
             waking: tokio::sync::Mutex::default(),
             fetching: tokio::sync::Semaphore::new(FETCHES_AT_ONCE_MAX),
         }
@@ -62,7 +65,18 @@ impl Memory {
         self.used() > self.limit / 2
     }
 
-    /// Whether that begins with a shard that takes so many bytes: no less than the others.
+    /// Whether so little is left for that, that entries are to wait.
+    pub(crate) fn is_full(&self) -> bool {
+        pace(self.used(), self.limit).is_some()
+    }
+
+    /// Waits before an entry of so many bytes, the longer the more is used, and as long as that `helps`.
+    pub(crate) async fn slow_down(&self, bytes: u64, helps: impl Fn() -> bool) {
+        let pace = || pace(self.used(), self.limit).filter(|_| helps());
+        self.slowing.wait(bytes, pace).await;
+    }
+
+    /// Whether resting begins with a shard that takes so many bytes: no less than the others.
     pub(super) fn asks(&self, bytes: u64) -> bool {
         let shards = self.shards.load(Ordering::Relaxed);
         self.is_short() && bytes.saturating_mul(shards) >= self.used()

@@ -8,6 +8,7 @@ pub(crate) mod descriptor;
 mod feed;
 mod memory;
 mod rebuild;
+mod slowing;
 mod standing;
 #[cfg(test)]
 mod tests;
