@@ -16,16 +16,20 @@ const WAITING_QUERIES = 20;
 /** A leader that is gone is replaced after an election timeout; this is many of them. */
 const PATIENT = { timeout: 500, retry: 40, retryInterval: 100 };
 const HOUR_MS = 3_600_000;
+const SYSTEMS = ["Linux", "macOS"] as const;
 
 /** A node on a machine with clocks of its own. */
 class Machine extends ProcessNode {
+  /** Whose clocks it has when it is started next. */
+  system: (typeof SYSTEMS)[number] = "Linux";
   private readonly clocks = join(this.directory, "clocks");
   private readonly library = join(this.directory, "clocks.so");
   private readonly off = new BigInt64Array(2);
   private suspendedAt = 0n;
 
   protected override launch(options: string): Running {
-    execFileSync("cc", ["-shared", "-fPIC", "-o", this.library, programPath("clocks.c")]);
+    const system = `-DAS_ON_${this.system.toUpperCase()}`;
+    execFileSync("cc", ["-shared", "-fPIC", system, "-o", this.library, programPath("clocks.c")]);
     writeFileSync(this.clocks, this.off);
     const environment = { LD_PRELOAD: this.library, CLOCKS: this.clocks };
     return start("cluster-node.mjs", [options], environment);
@@ -62,31 +66,39 @@ async function machines(count: number): Promise<Machine[]> {
 
 // What is compiled here needs what the addon was linked with.
 describe.runIf(process.platform === "linux")("clocks", () => {
-  it("a leader that was suspended answers nothing from before, also while it is cut off", async () => {
-    const nodes = await machines(3);
-    await Promise.all(nodes.map((node) => node.activate()));
-    for (const node of nodes) await node.call("open", "counts", { maxShards: 1 });
-    await spread(nodes, 3);
-    const old = (await leaderOf(nodes, "counts_0")) as Machine;
-    const others = nodes.filter((node) => node !== old) as [Machine, Machine];
-    const add = () => others[0].call("kv.command", "counts", "key", { ballast: "" }, PATIENT);
-    const query = (options: object) => old.call("kv.query", "counts", "key", "get", options);
-    expect(await add()).toBe(1);
-    expect(await query(PATIENT)).toBe(1);
+  it.each(SYSTEMS)(
+    "as on %s: a leader that slept answers nothing from before, and has leases later",
+    async (system) => {
+      const nodes = await machines(3);
+      for (const node of nodes) node.system = system;
+      await Promise.all(nodes.map((node) => node.activate()));
+      for (const node of nodes) await node.call("open", "counts", { maxShards: 1 });
+      await spread(nodes, 3);
+      const old = (await leaderOf(nodes, "counts_0")) as Machine;
+      const others = nodes.filter((node) => node !== old) as [Machine, Machine];
+      const add = () => others[0].call("kv.command", "counts", "key", { ballast: "" }, PATIENT);
+      const query = (options: object) => old.call("kv.query", "counts", "key", "get", options);
+      expect(await add()).toBe(1);
+      expect(await query(PATIENT)).toBe(1);
 
-    const id = await old.call<number>("nodeId");
-    old.suspend();
-    // Nothing of what happens from now on waits for it when it wakes.
-    for (const other of others) await other.call("cutOff", [id]);
-    expect(await add()).toBe(2);
-    const answers = Array.from({ length: WAITING_QUERIES }, () =>
-      query({ timeout: 200, retry: 0 }).catch(({ code }) => code),
-    );
-    old.wake();
-    expect(new Set(await Promise.all(answers))).toEqual(new Set(["NO_LEADER"]));
-    for (const other of others) await other.call("cutOff", []);
-    expect(await query(PATIENT)).toBe(2);
-  }, 60_000);
+      const id = await old.call<number>("nodeId");
+      old.suspend();
+      // Nothing of what happens from now on waits for it when it wakes.
+      for (const other of others) await other.call("cutOff", [id]);
+      expect(await add()).toBe(2);
+      const answers = Array.from({ length: WAITING_QUERIES }, () =>
+        query({ timeout: 200, retry: 0 }).catch(({ code }) => code),
+      );
+      old.wake();
+      expect(new Set(await Promise.all(answers))).toEqual(new Set(["NO_LEADER"]));
+      for (const other of others) await other.call("cutOff", []);
+      expect(await query(PATIENT)).toBe(2);
+      await eventually("a lease", () =>
+        old.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+      );
+    },
+    60_000,
+  );
 
   it("a clock that was ahead stops nobody's time when it is right again", async () => {
     const [node] = (await machines(1)) as [Machine];

@@ -110,6 +110,12 @@ const own = {
     ),
   close: () => node.close(),
   nodeId: () => node.fleet.lifecycle.core().nodeId,
+  /** Takes the lead of a group, and says whether it answers queries by itself then. */
+  leadsWithLease: async (name) => {
+    await node.fleet.admin.transferLeader(name, await node.fleet.nodeName());
+    const core = node.fleet.lifecycle.core();
+    return core.host.replica(core.group(name).id).canRead();
+  },
   /** Ends the streams from and to these nodes, until it is called again. */
   cutOff: (nodes) => node.fleet.lifecycle.core().engine.cutOff(nodes, nodes),
   /** Keeps the event loop busy for so long, in milliseconds. */
