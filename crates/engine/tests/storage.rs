@@ -282,7 +282,10 @@ async fn a_storage_that_fails_ends_leases_and_refuses_everything() {
         settled.extend(node.host.view().requests(group));
     }
     let refusals = node.host.view().refusals.clone();
-    assert!(!refusals.is_empty() && refusals.iter().all(|refusal| refusal.reason == 3));
+    assert!(
+        !refusals.is_empty() && refusals.iter().all(|refusal| refusal.reason == 3),
+        "{refusals:?}"
+    );
     settled.extend(refusals.iter().map(|refusal| refusal.request));
     settled.sort_unstable();
     assert_eq!(settled, taken, "each once");

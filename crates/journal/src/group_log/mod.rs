@@ -170,21 +170,30 @@ impl GroupLog {
 
     /// Appends entries from `first_index` on. Present entries from there on are dropped first. The
     /// log may begin anywhere, but not have gaps. Returns whether they were accepted; they can be read
-    /// from then on.
+    /// from then on. Where the storage has failed, its listeners know that before this returns.
     pub fn append(&self, first_index: u64, entries: Vec<Bytes>, done: Completion) -> bool {
-        self.life.submit(done, |book| {
+        self.told_unless(self.life.submit(done, |book| {
             book.append(self.life.group, first_index, entries)
-        })
+        }))
     }
 
     /// Appends entries as [`GroupLog::append`] does, and has them wait for the disk also where
     /// entries are buffered.
     pub fn append_promise(&self, first_index: u64, entries: Vec<Bytes>, done: Completion) -> bool {
-        self.life.submit(done, |book| {
+        self.told_unless(self.life.submit(done, |book| {
             book.append(self.life.group, first_index, entries)?;
             book.rounds.promise();
             Ok(())
-        })
+        }))
+    }
+
+    /// Whoever has met a failure may not have told of it yet. The group ends at entries that are not accepted,
+    /// and its callers are to hear why.
+    fn told_unless(&self, is_accepted: bool) -> bool {
+        if !is_accepted {
+            self.life.shared().tell_listeners();
+        }
+        is_accepted
     }
 
     /// Drops the entries after `last_index`, or all.

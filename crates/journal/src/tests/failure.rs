@@ -65,6 +65,30 @@ fn whoever_waits_for_a_round_hears_of_a_failure_after_the_listeners() {
 }
 
 #[test]
+fn whose_entries_are_not_accepted_hears_of_a_failure_after_the_listeners() {
+    let disk = SimulatedDisk::new();
+    let journal = Journal::open(on(&disk)).unwrap();
+    let (sender, telling) = mpsc::channel();
+    let (appended, has_appended) = mpsc::channel::<()>();
+    let has_appended = parking_lot::Mutex::new(has_appended);
+    journal.on_failure(Box::new(move |_| {
+        sender.send(()).unwrap();
+        let _ = has_appended.lock().recv_timeout(Duration::from_millis(200));
+    }));
+    let failures = count_failures(&journal);
+    disk.fail_one_sync_after(0);
+    journal.group(1).save_vote(Bytes::from("vote"), unheeded());
+    telling.recv().unwrap();
+    assert!(
+        !journal
+            .group(2)
+            .append(0, vec![Bytes::from("late")], unheeded())
+    );
+    assert_eq!(failures.load(Ordering::SeqCst), 1);
+    drop(appended);
+}
+
+#[test]
 fn a_listener_may_add_another_one_and_end_the_journal() {
     let disk = SimulatedDisk::new();
     let journal = Journal::open(on(&disk)).unwrap();
