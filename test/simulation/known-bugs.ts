@@ -206,7 +206,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     name: "a request is sent again under a new number, where engines keep the shards",
     put: () => patch(Retries.prototype, "add", renumbered()),
     breach: /took effect 2 times|is not settled|overtook|was said to be not applied|is not served/,
-    seed: 1,
+    seed: 2,
   },
 ];
 
