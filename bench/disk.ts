@@ -30,7 +30,8 @@ function filesIn(folder: string): string[] {
 
 /** Bytes that a folder takes in which nothing changes. */
 export function usedBytes(folder: string): number {
-  return filesIn(folder).reduce((sum, file) => sum + statSync(file).size, 0);
+  const sizeOf = (file: string) => statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+  return filesIn(folder).reduce((sum, file) => sum + sizeOf(file), 0);
 }
 
 /** Has the system bring the files of a folder into its memory; some may be deleted meanwhile. */

@@ -48,6 +48,10 @@ function layersIn(dataDir: string): string[] {
   return readdirSync(join(dataDir, "snapshots")).filter((name) => name.endsWith(".snapshot"));
 }
 
+function logBytesIn(dataDir: string): number {
+  return usedBytes(dataDir) - usedBytes(join(dataDir, "snapshots"));
+}
+
 it("has what was last set or removed, and fetches it from the disk without holding others up", async () => {
   const dataDir = scratchDirectory();
   const former = await open(dataDir);
@@ -115,6 +119,8 @@ it("gives a node that was away the log, and one that was away for long the layer
   await write(first, [0, 1], null);
   // More than a quarter of all that the layers may have, and enough for some snapshots beyond that.
   while (end < 230 || !areLayered()) await write(first, [end, ++end], "c");
+  // The log is cut between two attempts to reach the member.
+  await eventually("a short log", () => logBytesIn(directories[0] as string) < (end - 128) * MIB);
   expect(await comeBack()).toBeGreaterThan(0);
   expect(await read(away, 22)).toBe(`-${"b".repeat(20)}a`);
 }, 120_000);
@@ -139,6 +145,6 @@ it("slows callers down that write faster than keys come to rest, and cuts its lo
   await Promise.all(parts).finally(() => clearInterval(looks));
   expect(most).toBeLessThan(2.5 * MEMORY);
   await former.close();
-  expect(usedBytes(dataDir) - usedBytes(join(dataDir, "snapshots"))).toBeLessThan(200 * MIB);
+  expect(logBytesIn(dataDir)).toBeLessThan(200 * MIB);
   expect(await read(await open(dataDir), 300)).toBe("a".repeat(300));
 }, 180_000);
