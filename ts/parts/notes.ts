@@ -1,7 +1,6 @@
 /**
- * Notes on objects of others, which nobody else sees and which go with them: what a `WeakMap` is for. But V8 has what
- * stands in one of those outlive its object until the next full collection, which takes a fifth of the time where
- * each request has a note.
+ * Notes on objects of others, which nobody else sees and which go with them: what a `WeakMap` is for. But one of
+ * those takes a tenth of the time where each request has a note.
  */
 
 /** A class that extends it gives its private fields to an object that is there. */
