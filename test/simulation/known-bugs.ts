@@ -155,7 +155,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /missed|lacks|took effect 0 times/,
-    seed: 2,
+    seed: 4,
   },
   {
     name: "a line is run on a value that is not committed",
@@ -173,14 +173,14 @@ const KEPT_BUGS: readonly KnownBug[] = [
     name: "a shard goes by its own time for keys that come from another one",
     put: () => patch(KeptEngine.prototype, "goOnFrom", () => () => undefined),
     breach: /the time of a key goes back|never came/,
-    seed: 2,
+    seed: 12,
   },
   {
     name: "a new leader answers before it has applied what former ones wrote",
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 5,
+    seed: 6,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",
