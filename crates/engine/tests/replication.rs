@@ -201,11 +201,13 @@ async fn a_member_that_answers_again_gets_entries_at_once() {
     let pause = Duration::from_millis(1_500);
     until("three attempts", || async { sent.elapsed() > pause }).await;
     away.open_group(GROUP).await.unwrap();
+    // The group rests by now: its next heartbeat could be 0.7 seconds away, unless it is asked for something.
+    leading.submit(&frame(GROUP, 1, 1, 100), 0).unwrap();
     let host = &cluster.node(leader).host;
     let mut looks = 0;
     until("committed", || {
         looks += 1;
-        let has = host.view().requests(GROUP).len() == 1;
+        let has = !host.view().requests(GROUP).is_empty();
         async move { has }
     })
     .await;
