@@ -440,7 +440,8 @@ export class KeyspaceService {
       return;
     }
     const { type, keyspace, sender, receiver, pauseMs } = event;
-    this.core.log("info", DONE[type], { keyspace, from: sender, to: receiver, pauseMs });
+    const rounded = pauseMs && Math.round(pauseMs * 10) / 10;
+    this.core.log("info", DONE[type], { keyspace, from: sender, to: receiver, pauseMs: rounded });
     if (type === "convert") return;
     events.emit(type, { keyspace, from: sender, to: receiver, pause: pauseMs ?? 0 });
   }
