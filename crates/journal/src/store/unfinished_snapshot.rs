@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
@@ -16,6 +17,10 @@ use crate::limits::{LOG_ROOM_BYTES, SNAPSHOT_PIECE_BYTES_MAX};
 use super::files::{rename, sync_directory};
 use super::memory::MemorySnapshots;
 use super::snapshot_reader::index_of;
+
+/// How many files this process has begun. A writer may outlive its journal, whose successor gives the same names
+/// again; and some file systems keep the name of a deleted file while it is open, so the two would share one.
+static BEGUN: AtomicU64 = AtomicU64::new(0);
 
 /// Refuses to take the last room on the disk. Where it cannot be told, writing says whether it is full.
 pub(super) fn leave_room(folder: &Path, bytes: usize) -> Result<(), JournalError> {
@@ -51,7 +56,8 @@ impl UnfinishedSnapshot {
         folder: &Path,
     ) -> Result<UnfinishedSnapshot, JournalError> {
         leave_room(folder, 0)?;
-        let path = folder.join(format!("{}.writing", name.file()));
+        let count = BEGUN.fetch_add(1, Ordering::Relaxed);
+        let path = folder.join(format!("{}.{count}.writing", name.file()));
         let file = File::create(&path).map_err(|error| write_error(&error))?;
         let mut writer = BufWriter::with_capacity(256 * 1024, file);
         let begun = writer.write_all(&name.header());

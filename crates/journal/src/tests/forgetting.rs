@@ -165,7 +165,8 @@ fn a_log_that_may_have_forgotten_says_so_until_that_is_seen_to() {
     };
     assert!(!killed(buffered(in_folder(&folder))));
     let same_boot = killed(buffered(in_folder(&folder)));
-    assert_eq!(same_boot, !cfg!(target_os = "linux"));
+    let tells_boots = fs::exists("/proc/sys/kernel/random/boot_id").unwrap();
+    assert_eq!(same_boot, !tells_boots);
     another_boot(&folder);
     for options in [in_folder(&folder), buffered(in_folder(&folder))] {
         assert!(killed(options.clone()));

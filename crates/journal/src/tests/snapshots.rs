@@ -44,7 +44,7 @@ fn only_the_snapshot_that_counts_stays() {
     assert_eq!(of_first.next().unwrap().unwrap(), "");
     assert_eq!(of_first.next().unwrap().unwrap(), "bc");
     assert_eq!(of_first.next().unwrap(), None);
-    drop(unfinished);
+    drop((of_first, unfinished));
     let other = journal.group(2);
     write(&other, &[b"e"], "other").unwrap();
     assert_eq!(other.state().snapshot.unwrap().meta, "other");
