@@ -36,6 +36,7 @@ const RUNS = [
   ["power cuts, lost writes and kills", () => cutPower()],
   ["chaos", () => node("chaos.mjs", "--seed", seed, "--rounds", rounds)],
   ["other platforms", () => node("platforms.mjs")],
+  ["the journal on Windows", () => node("test-windows.mjs")],
   ["bundlers", () => node("test-bundlers.mjs")],
   ["an install from a git URL", () => node("test-git-url.mjs")],
   ["soak", () => node("soak.mjs", "--seed", seed, "--minutes", minutes)],
