@@ -264,8 +264,8 @@ describe("several nodes", () => {
   test("a backup of three through one without replicas goes into one, and from there into three", async () => {
     const nodes = await cluster(3, 2, QUICK);
     const [first, , third] = nodes;
-    for (let at = 0; at < 2_000; at++) void first.kv.command("counts", at, "add");
-    await first.kv.command("counts", "last", "add");
+    const all = [...Array(2_000).keys(), "last"];
+    await Promise.all(all.map((key) => first.kv.command("counts", key, "add")));
     await shardsServing(first, "counts", 4);
     const directory = place();
     // The third node has no code of the keyspace, so every shard is read over a call.
@@ -288,7 +288,8 @@ describe("several nodes", () => {
     // The entries are sent on to the leaders of their shards.
     const { keyspaces } = await (again[2] as RaftKVNode).fleet.admin.restore(back);
     expect(keyspaces).toMatchObject([{ name: "counts", placed: 2_001, equal: 0 }]);
-    for (const key of keys) expect(await again[1]?.kv.query("counts", key, "get")).toBe(1);
+    const counts = await Promise.all(keys.map((key) => again[1]?.kv.query("counts", key, "get")));
+    expect(new Set(counts)).toEqual(new Set([1]));
     expect(await again[0].fleet.admin.verify()).toMatchObject({ verified: true });
   });
 

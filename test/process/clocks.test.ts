@@ -111,7 +111,8 @@ describe.runIf(process.platform === "linux")("clocks", () => {
     const speed = async () => {
       const [from, begun] = [await now(), performance.now()];
       return eventually("half a second", async () => {
-        const [to, passed] = [await now(), performance.now() - begun];
+        // However late an answer comes, this much has passed between the two commands.
+        const [passed, to] = [performance.now() - begun, await now()];
         return passed < 500 ? undefined : (to - from) / passed;
       });
     };

@@ -43,6 +43,13 @@ fn a_slow_group_survives_the_rounds_it_was_in() {
         churn(&journal, turns);
         assert_eq!(Model::read(&journal, &[1]), before);
     }
+    // Old rounds go between the writes, or behind them.
+    for _ in 0..2_000 {
+        if journal.statistics().disk_bytes < 4 * MIB {
+            break;
+        }
+        crate::clock::pause(std::time::Duration::from_millis(10));
+    }
     assert!(
         disk.rounds()[0] > 50,
         "old rounds are gone: {:?}",
