@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (e5ec1cf2ebf0bf56) by `npm run build`. Private.
+// Generated from crates/addon/src (f6b432b220c9f8cc) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -242,8 +242,12 @@ export declare class NativeEngine {
    * the returned index on; null: there is no such shard.
    */
   beginRebuild(group: number): number | null
-  /** Puts the pieces of a leader's state in the place of this node's; false when they came too late. */
-  rebuildShard(group: number, index: number, pieces: Array<Buffer>): Promise<boolean>
+  /** Keeps a piece of a leader's state. The first one takes the place of all before. */
+  addToRebuild(group: number, piece: Uint8Array, isFirst: boolean): Promise<void>
+  /** Puts the state of these pieces in the place of this node's; false when it came too late. */
+  rebuildShard(group: number, index: number): Promise<boolean>
+  /** The leader's state is not waited for any more. Harmless once the engine is closed. */
+  endRebuild(group: number): void
 }
 
 /** See the module. What it gives is laid out as by the functions of `NativeEngine` with these names. */

@@ -4,6 +4,7 @@ import type { CallHandler, CallMessage } from "../../ts/cluster/calls.ts";
 import { Rebuilds } from "../../ts/cluster/rebuilds.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import type { Difference } from "../../ts/host/checks.ts";
+import type { Quarantine } from "../../ts/host/quarantine.ts";
 import type { Replica } from "../../ts/host/replica.ts";
 import {
   REBUILD_IDLE_MS_MAX,
@@ -25,7 +26,7 @@ interface Stub {
   reached: number;
   leader: number;
   term: number;
-  quarantine: { from: number; isLost: boolean; trust(): void } | null;
+  quarantine: Pick<Quarantine, "from" | "isLost" | "add" | "trust"> | null;
   copy(): StateCopy;
 }
 
@@ -36,8 +37,10 @@ class World {
   readonly rebuilds = new Map<number, Rebuilds>();
   readonly replicas = new Map<number, Stub>();
   readonly installed: { node: number; index: number; bytes: number[] }[] = [];
+  readonly received = new Map<number, number[]>();
   readonly log: string[] = [];
   readonly down = new Set<number>();
+  readonly full = new Set<number>();
   open = 0;
 
   constructor() {
@@ -64,6 +67,10 @@ class World {
     replica.whole = false;
     replica.quarantine = {
       ...{ from: 10, isLost },
+      add: async (piece, isFirst) => {
+        if (this.full.has(node) && !isFirst) throw new RaftKVError("STORAGE_FULL", "no room");
+        this.received.set(node, [...(isFirst ? [] : (this.received.get(node) ?? [])), ...piece]);
+      },
       trust: () => {
         this.log.push(`${node} trusts itself`);
         release();
@@ -103,10 +110,10 @@ class World {
       ...{ node, calls },
       replica: () => this.replica(node) as unknown as Replica,
       voters: () => [1, 2, 3],
-      rebuild: async (_replica: Replica, index: number, all: readonly Uint8Array[]) => {
+      rebuild: async (_replica: Replica, index: number) => {
         const replica = this.replica(node);
         if (replica.quarantine === null || index < replica.quarantine.from) return false;
-        this.installed.push({ node, index, bytes: all.flatMap((piece) => [...piece]) });
+        this.installed.push({ node, index, bytes: this.received.get(node) ?? [] });
         replica.quarantine = null;
         replica.whole = true;
         return true;
@@ -153,10 +160,24 @@ test("without a leader, or one that has got as far, it is tried again", async ()
   expect(world.installed.map(({ index }) => index)).toEqual([13]);
 });
 
+test("a node without room for the state is in nobody's way, and takes it once it has some", async () => {
+  const world = new World();
+  world.full.add(2);
+  for (const node of [2, 3]) {
+    world.quarantine(node);
+    world.begin(node);
+    await world.settle(5 * REBUILD_RETRY_MS);
+  }
+  expect(world.installed.map(({ node }) => node)).toEqual([3]);
+  world.full.clear();
+  await world.settle(2 * REBUILD_RETRY_MS);
+  expect(world.installed.at(-1)).toEqual({ node: 2, index: 12, bytes: [1, 2, 3, 4] });
+});
+
 test("what a node gives to others at a time is bounded, and ends when nobody takes it", async () => {
   const world = new World();
-  const ask = () => world.call(3, 1, { type: "replicaState", group: GROUP, from: 0 });
-  for (let given = 0; given < REBUILDS_SENT_AT_ONCE_MAX; given++) await ask();
+  const ask = (node = 3) => world.call(node, 1, { type: "replicaState", group: GROUP, from: 0 });
+  for (let given = 0; given < REBUILDS_SENT_AT_ONCE_MAX; given++) await ask(10 + given);
   await expect(ask()).rejects.toMatchObject({ code: "OVERLOADED" });
   expect(world.open).toBe(REBUILDS_SENT_AT_ONCE_MAX);
   await world.settle(REBUILD_IDLE_MS_MAX + 100);

@@ -1,6 +1,6 @@
 /** Replicas compare their states with their leaders', and what differs is kept from everybody. */
 import { expect, test } from "vitest";
-import type { Difference, HostListener } from "../../ts/host/host.ts";
+import type { Difference, Host, HostListener } from "../../ts/host/host.ts";
 import type { Replica } from "../../ts/host/replica.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { EVENT_TYPE } from "../../ts/native/frames.ts";
@@ -89,6 +89,11 @@ function leaderIs(node: number, term = 1): Buffer {
   return events.leader(GROUP, node, term);
 }
 
+async function rebuild(host: Host, replica: Replica, index: number, pieces: readonly Uint8Array[]) {
+  await Promise.all(pieces.map((piece, at) => replica.quarantine?.add(piece, at === 0)));
+  return host.rebuild(replica, index);
+}
+
 test("equal replicas say so, and none is told of", async () => {
   const pair = new Pair(0);
   pair.add(5);
@@ -112,7 +117,7 @@ test("a replica that differs answers nobody, until it is its leader's state agai
   const { index, pieces } = pair.state();
   // Behind the state that is installed, and after it.
   pair.add(8, FOLLOWER);
-  expect(await host.rebuild(pair.follows, index, pieces)).toBe(true);
+  expect(await rebuild(host, pair.follows, index, pieces)).toBe(true);
   expect(pair.told.at(-1)).toEqual(["serves again"]);
   expect(pair.follows.whole).toBe(true);
   // The answers to this node's callers, from the leader's state on: 12 is kept there for retries.
@@ -125,11 +130,11 @@ test("a state from before the quarantine is too late, and one from ahead is wait
   pair.add(5);
   const early = pair.state();
   await pair.compare();
-  expect(await host.rebuild(pair.follows, early.index, early.pieces)).toBe(false);
+  expect(await rebuild(host, pair.follows, early.index, early.pieces)).toBe(false);
   const ahead = pair.entry({ argument: 9 });
   pair.leader.host.receive(Buffer.from(ahead), false);
   const { index, pieces } = pair.state();
-  expect(await host.rebuild(pair.follows, index, pieces)).toBe(true);
+  expect(await rebuild(host, pair.follows, index, pieces)).toBe(true);
   // It is in the state already.
   host.receive(Buffer.from(ahead), false);
   expect(pair.follows.applied).toBe(index);
@@ -201,9 +206,9 @@ test("a replica that is taken away ends its check and its quarantine", async () 
   other.add(5);
   await other.compare();
   const { index, pieces } = other.state();
-  const rebuilding = other.follower.host.rebuild(other.follows, index, pieces);
+  const rebuilding = rebuild(other.follower.host, other.follows, index, pieces);
   other.follower.host.detach(GROUP);
-  expect(await other.follower.host.rebuild(other.follows, index, pieces)).toBe(false);
+  expect(await rebuild(other.follower.host, other.follows, index, pieces)).toBe(false);
   await rebuilding;
   expect(other.told.at(-1)).toEqual(["differs", 2]);
 });
@@ -214,7 +219,7 @@ test("what cannot be read ends a replica and not the node", async () => {
   pair.add(5);
   pair.commit({ argument: "nothing that hosts know", forHosts: true });
   await pair.compare();
-  await expect(host.rebuild(pair.follows, pair.index, [Buffer.from([250])])).rejects.toThrow();
+  await expect(rebuild(host, pair.follows, pair.index, [Buffer.from([250])])).rejects.toThrow();
   expect(failures).toHaveLength(1);
   expect(host.replica(GROUP)).toBeUndefined();
 });

@@ -11,6 +11,11 @@ const numbers: ValuePerKey<number, number, number, null, null, number> = {
   query: (value) => [value, 1],
 };
 
+const texts: ValuePerKey<string, number, number, null, null, number> = {
+  command: (_before, _size, key, length) => [null, 1, `${key}`.padEnd(length, "."), 1],
+  query: (text) => [text.length, 1],
+};
+
 function engineOf(node: RaftKVNode) {
   return coreOf(node).engine;
 }
@@ -18,7 +23,18 @@ function engineOf(node: RaftKVNode) {
 /** Gives a node's replica the state that the leader had before. */
 async function damage(node: RaftKVNode, group: number, former: readonly Uint8Array[]) {
   const since = engineOf(node).beginRebuild(group) as number;
-  expect(await engineOf(node).rebuildShard(group, since, former)).toBe(true);
+  expect(await rebuild(node, group, since, former)).toBe(true);
+}
+
+async function rebuild(
+  node: RaftKVNode,
+  group: number,
+  index: number,
+  pieces: readonly Uint8Array[],
+) {
+  const engine = engineOf(node);
+  for (const [at, piece] of pieces.entries()) await engine.addToRebuild(group, piece, at === 0);
+  return engine.rebuildShard(group, index);
 }
 
 function piecesOf(node: RaftKVNode, group: number): Uint8Array[] {
@@ -67,3 +83,36 @@ it("is found, told of, and made what its leader's is, while commands go on", asy
   expect((await first.fleet.admin.verify()).verified).toBe(true);
   expect(await follower.kv.query("kv", 1_000, null, { consistency: "stale" })).toBe(last);
 });
+
+it("takes over a state that is larger than its memory, and all that came while that was on its way", async () => {
+  const memory = 16 * 2 ** 20;
+  const { nodes } = await startCluster(3, { memory, durability: "buffered" });
+  const [first] = nodes as [RaftKVNode];
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  for (const node of nodes) await node.kv.openKeyspace("kv", texts, null, { maxShards: 1 });
+  await inPlace(nodes);
+  const group = coreOf(first).group("kv_0")?.id as number;
+  const leader = nodes.find((node) => coreOf(node).host.replica(group)?.leading) as RaftKVNode;
+  const follower = nodes.find((node) => node !== leader) as RaftKVNode;
+  const engine = engineOf(follower);
+  let length = 100_000;
+  const set = (key: number) => leader.kv.command("kv", key, ++length);
+  const fill = (count: number) => Promise.all(Array.from({ length: count }, (_, key) => set(key)));
+  await fill(400);
+  engine.beginRebuild(group);
+  await set(400);
+  const { index } = engineOf(leader).shardState(group) as { index: number };
+  const pieces = piecesOf(leader, group);
+  // Its own snapshots go on, and leave the log as it is.
+  const { snapshots } = engine.statistics();
+  while (engine.statistics().snapshots < snapshots + 2) await fill(50);
+  await set(401);
+
+  const cut = rebuild(follower, group, index, pieces.slice(0, -1));
+  await expect(cut).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  expect(await rebuild(follower, group, index, pieces)).toBe(true);
+  expect(engine.statistics().shardBytes).toBeLessThan(2 * memory);
+  await set(402);
+  expect((await first.fleet.admin.verify()).verified).toBe(true);
+  expect(await follower.kv.query("kv", 401, null, { consistency: "stale" })).toBe(length - 1);
+}, 60_000);

@@ -218,6 +218,14 @@ export class KeptEngine extends EngineCore implements NativeShards {
     throw this.differs(group);
   }
 
+  addToRebuild(group: number): Promise<void> {
+    return Promise.reject(this.differs(group));
+  }
+
+  endRebuild(group: number): void {
+    throw this.differs(group);
+  }
+
   rebuildShard(group: number): Promise<boolean> {
     return Promise.reject(this.differs(group));
   }

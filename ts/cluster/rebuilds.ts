@@ -42,8 +42,8 @@ export interface RebuildPorts {
   replica(group: number): Replica | undefined;
   /** The nodes that vote in a group. */
   voters(group: number): readonly number[];
-  /** Makes a replica what its leader was at an index; `false` when it came too late. */
-  rebuild(replica: Replica, index: number, pieces: readonly Uint8Array[]): Promise<boolean>;
+  /** Makes a replica what its leader was at an index, from the pieces in its quarantine; `false` when it came too late. */
+  rebuild(replica: Replica, index: number): Promise<boolean>;
   transferLeader(group: number, to: number): Promise<void>;
   /** Another node says that its replica is not what this node's is. */
   told(replica: Replica, node: number, difference: Difference): void;
@@ -182,14 +182,14 @@ export class Rebuilds {
       readonly index: number;
       readonly preamble: Uint8Array;
     };
-    const pieces = [preamble];
-    for (;;) {
-      const piece = await ask({ type: CALL.piece, sending });
+    for (let piece: unknown = preamble; piece !== null; ) {
+      // The next one comes while this one is written.
+      const added = quarantine.add(piece as Uint8Array, piece === preamble);
+      [piece] = await Promise.all([ask({ type: CALL.piece, sending }), added]).finally(() => added);
       if (this.stopped) return true;
-      if (piece === null) break;
-      pieces.push(piece as Uint8Array);
     }
-    const isRebuilt = await this.ports.rebuild(replica, index, pieces);
+    const isRebuilt =
+      replica.quarantine === quarantine && (await this.ports.rebuild(replica, index));
     // Whether it is right now shows the next comparison.
     if (isRebuilt) ask({ type: CALL.rebuilt, group }).catch(() => undefined);
     return isRebuilt;
@@ -200,6 +200,8 @@ export class Rebuilds {
     if (replica === undefined || !replica.leading || !replica.whole || replica.reached < from) {
       throw new RaftKVError("NO_LEADER", "this node does not lead the group, or not so far yet");
     }
+    // A node takes one at a time: it has given up the one before.
+    for (const [number, former] of this.sending) if (former.node === node) this.endSending(number);
     if (this.sending.size >= REBUILDS_SENT_AT_ONCE_MAX) {
       throw new RaftKVError("OVERLOADED", "other replicas are being rebuilt from here");
     }

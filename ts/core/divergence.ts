@@ -52,7 +52,7 @@ export class Divergence {
       ...{ node, schedule, calls },
       replica: (group) => host.replica(group),
       voters: (group) => groupById(core.fleet, group)?.members ?? [],
-      rebuild: (replica, index, pieces) => host.rebuild(replica, index, pieces),
+      rebuild: (replica, index) => host.rebuild(replica, index),
       transferLeader: (group, to) => engine.transferLeader(group, to),
       rebuilt: (replica) => this.comparisons.again(replica),
       told: (replica, other, difference) => this.emit(replica, other, difference),

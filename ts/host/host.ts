@@ -122,11 +122,11 @@ export class Host {
 
   /**
    * Makes a replica in quarantine what its leader was at `index`; `false` when it came too late.
-   * Rejects, and the replica is gone, when the pieces cannot be read.
+   * Rejects, and the replica is gone, when the pieces that its quarantine was given cannot be read.
    */
-  async rebuild(replica: Replica, index: number, pieces: readonly Uint8Array[]): Promise<boolean> {
+  async rebuild(replica: Replica, index: number): Promise<boolean> {
     try {
-      return (await replica.quarantine?.install(index, pieces)) ?? false;
+      return (await replica.quarantine?.install(index)) ?? false;
     } catch (error) {
       this.failed(replica, error);
       throw error;

@@ -1,6 +1,6 @@
 /**
- * The quarantine of a replica whose state the engine keeps: that remembers what comes meanwhile, and
- * puts the leader's state in the place of this node's.
+ * The quarantine of a replica whose state the engine keeps: that keeps the leader's state as it comes, and
+ * puts it in the place of this node's.
  */
 import { type Drained, readLong } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine.ts";
@@ -11,7 +11,10 @@ const NOTHING = new Uint8Array(0);
 
 /** What it needs of its host. */
 export interface KeptQuarantineContext extends Pick<QuarantineContext, "released" | "elected"> {
-  readonly engine: Pick<NativeEngine, "beginRebuild" | "rebuildShard" | "ran">;
+  readonly engine: Pick<
+    NativeEngine,
+    "beginRebuild" | "addToRebuild" | "rebuildShard" | "endRebuild" | "ran"
+  >;
 }
 
 /** See the head of this file. */
@@ -51,10 +54,14 @@ export class KeptQuarantine implements Quarantine {
     }
   }
 
-  async install(index: number, pieces: readonly Uint8Array[]): Promise<boolean> {
-    const isDone = await this.context.engine.rebuildShard(this.replica.group, index, pieces);
+  add(piece: Uint8Array, isFirst: boolean): Promise<void> {
+    return this.context.engine.addToRebuild(this.replica.group, piece, isFirst);
+  }
+
+  async install(index: number): Promise<boolean> {
+    const isDone = await this.context.engine.rebuildShard(this.replica.group, index);
     if (isDone) this.trust();
-    else this.from = this.begin();
+    else if (this.replica.quarantine === this) this.from = this.begin();
     return isDone;
   }
 
@@ -66,7 +73,9 @@ export class KeptQuarantine implements Quarantine {
   }
 
   end(): void {
-    if (this.replica.quarantine === this) this.replica.quarantine = null;
+    if (this.replica.quarantine !== this) return;
+    this.replica.quarantine = null;
+    this.context.engine.endRebuild(this.replica.group);
   }
 
   private begin(): number {

@@ -42,11 +42,13 @@ export interface Quarantine {
   readonly from: number;
   /** Takes an event of the replica; `true`: nothing else is to be done about it. */
   take(type: number, from: Drained, rest: number): boolean;
+  /** Keeps a piece of the leader's state. The first one takes the place of all before. */
+  add(piece: Uint8Array, isFirst: boolean): Promise<void>;
   /**
-   * Makes the replica what its leader was at `index`, from the pieces of its state, and applies what came
-   * since then; `false` when that is not all here any more.
+   * Makes the replica what its leader was at `index`, from these pieces, and applies what came since then;
+   * `false` when that is not all here any more.
    */
-  install(index: number, pieces: readonly Uint8Array[]): Promise<boolean>;
+  install(index: number): Promise<boolean>;
   /** Counts the state as right as it is: there is no other that this one could be compared with. */
   trust(): void;
   /** Ends the quarantine without a word: the replica's state is replaced, or the replica is gone. */
@@ -59,6 +61,7 @@ export class HostQuarantine implements Quarantine {
   readonly isLost = false;
   private readonly replica: QuarantinedReplica;
   private readonly context: QuarantineContext;
+  private pieces: Uint8Array[] = [];
   private kept: Uint8Array[] = [];
   private keptBytes = 0;
   /** Everything after this index is kept. */
@@ -104,8 +107,14 @@ export class HostQuarantine implements Quarantine {
     }
   }
 
-  async install(index: number, pieces: readonly Uint8Array[]): Promise<boolean> {
+  async add(piece: Uint8Array, isFirst: boolean): Promise<void> {
+    if (isFirst) this.pieces = [];
+    this.pieces.push(piece);
+  }
+
+  async install(index: number): Promise<boolean> {
     const { replica } = this;
+    const pieces = this.pieces.splice(0);
     if (this.isLate(index)) return false;
     this.isInstalling = true;
     this.isSilent = true;

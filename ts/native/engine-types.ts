@@ -358,8 +358,12 @@ export interface NativeShards {
    * the returned index on; null: there is no such shard.
    */
   beginRebuild(group: number): number | null;
-  /** Puts the pieces of a leader's state in the place of this node's; false when they came too late. */
-  rebuildShard(group: number, index: number, pieces: readonly Uint8Array[]): Promise<boolean>;
+  /** Keeps a piece of a leader's state. The first one takes the place of all before. */
+  addToRebuild(group: number, piece: Uint8Array, isFirst: boolean): Promise<void>;
+  /** Puts the state of these pieces in the place of this node's; false when it came too late. */
+  rebuildShard(group: number, index: number): Promise<boolean>;
+  /** The leader's state is not waited for any more. */
+  endRebuild(group: number): void;
 }
 
 /** What a shard had at one moment, from a hash on, while it goes on. */

@@ -258,8 +258,16 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.beginRebuild(group));
   }
 
-  rebuildShard(group: number, index: number, pieces: readonly Uint8Array[]): Promise<boolean> {
-    return typedAsync(() => this.#native.rebuildShard(group, index, pieces as Buffer[]));
+  addToRebuild(group: number, piece: Uint8Array, isFirst: boolean): Promise<void> {
+    return typedAsync(() => this.#native.addToRebuild(group, piece, isFirst));
+  }
+
+  rebuildShard(group: number, index: number): Promise<boolean> {
+    return typedAsync(() => this.#native.rebuildShard(group, index));
+  }
+
+  endRebuild(group: number): void {
+    typed(() => this.#native.endRebuild(group));
   }
 
   findOutcome(group: number, node: number, incarnation: number, request: number): Buffer | null {

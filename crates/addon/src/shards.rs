@@ -306,22 +306,47 @@ impl NativeEngine {
             .with_engine(|engine| Ok(engine.begin_rebuild(group).map(|index| index as f64)))
     }
 
-    /// Puts the pieces of a leader's state in the place of this node's; false when they came too late.
+    /// Keeps a piece of a leader's state. The first one takes the place of all before.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn add_to_rebuild<'env>(
+        &self,
+        env: &'env Env,
+        group: f64,
+        piece: &[u8],
+        is_first: bool,
+    ) -> Result<Object<'env>> {
+        let engine = self.delivery.engine()?;
+        let (group, piece) = (id("group", group)?, piece.to_vec());
+        let rebuilt = engine.clone();
+        promise(env, &engine, async move {
+            rebuilt.add_to_rebuild(group, piece, is_first).await
+        })
+    }
+
+    /// Puts the state of these pieces in the place of this node's; false when it came too late.
     #[napi(catch_unwind, ts_return_type = "Promise<boolean>")]
     pub fn rebuild_shard<'env>(
         &self,
         env: &'env Env,
         group: f64,
         index: f64,
-        pieces: Vec<Buffer>,
     ) -> Result<Object<'env>> {
         let engine = self.delivery.engine()?;
         let (group, index) = (id("group", group)?, number("index", index)?);
-        let pieces = pieces.iter().map(|piece| piece.to_vec()).collect();
         let rebuilt = engine.clone();
         promise(env, &engine, async move {
-            rebuilt.rebuild_shard(group, index, pieces).await
+            rebuilt.rebuild_shard(group, index).await
         })
+    }
+
+    /// The leader's state is not waited for any more. Harmless once the engine is closed.
+    #[napi(catch_unwind)]
+    pub fn end_rebuild(&self, group: f64) -> Result<()> {
+        let group = id("group", group)?;
+        if let Ok(engine) = self.delivery.engine() {
+            engine.end_rebuild(group);
+        }
+        Ok(())
     }
 }
 

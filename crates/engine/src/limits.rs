@@ -39,9 +39,6 @@ pub const SNAPSHOTS_AT_ONCE_MAX: usize = 8;
 /// How long whoever compares replicas waits until this node's has come to an entry.
 pub const CHECKSUM_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Bytes of entries that a replica keeps while it waits for its leader's state.
-pub const REBUILD_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Entries that a shard takes in while it waits, when its keys begin to rest on disk.
 pub const ENTRIES_TAKEN_LAST_MAX: u64 = 4;
 

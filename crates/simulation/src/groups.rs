@@ -20,6 +20,8 @@ pub struct Groups {
     pub slots: Mutex<BTreeMap<u32, u32>>,
     /// Up to which entry this node has, or may have, the state that another one had.
     pub taken_over: Mutex<BTreeMap<u32, u64>>,
+    /// It takes one over at a time.
+    pub rebuilding: tokio::sync::Mutex<()>,
     /// The voters that this node, leading, gave its groups last.
     pub voters: Mutex<BTreeMap<u32, BTreeSet<u64>>>,
 }

@@ -413,12 +413,12 @@ fn take_over(process: &Arc<Process>, group: u32, leader: Place) {
         let Some((index, mut state)) = leader.engine.shard_state(group) else {
             return;
         };
-        let pieces = std::iter::from_fn(|| state.next_piece()).collect();
+        let pieces: Vec<_> = std::iter::from_fn(|| state.next_piece()).collect();
         let answer = move |process: &Arc<Process>| {
             let process = process.clone();
             process.groups.taken_over.lock().insert(group, index);
             drop(tokio::spawn(async move {
-                let rebuilt = process.engine.rebuild_shard(group, index, pieces).await;
+                let rebuilt = rebuild(&process, group, index, pieces).await;
                 process.note(format_args!(
                     "group {group}: rebuilt at {index}: {rebuilt:?}"
                 ));
@@ -427,6 +427,25 @@ fn take_over(process: &Arc<Process>, group: u32, leader: Place) {
         leader.way.send(place, Box::new(answer));
     };
     process.way.send(leader, Box::new(ask));
+}
+
+/// As a host does it: one at a time.
+async fn rebuild(
+    process: &Process,
+    group: u32,
+    index: u64,
+    pieces: Vec<Vec<u8>>,
+) -> Result<bool, EngineError> {
+    let (engine, _turn) = (&process.engine, process.groups.rebuilding.lock().await);
+    let rebuilt = async {
+        for (at, piece) in pieces.into_iter().enumerate() {
+            engine.add_to_rebuild(group, piece, at == 0).await?;
+        }
+        engine.rebuild_shard(group, index).await
+    };
+    let rebuilt = rebuilt.await;
+    engine.end_rebuild(group);
+    rebuilt
 }
 
 fn change_to(process: &Arc<Process>, group: u32, places: Vec<Place>) {

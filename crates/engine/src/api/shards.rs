@@ -215,29 +215,39 @@ impl Engine {
         group.replica.shard.as_ref().map(KeptShard::begin_rebuild)
     }
 
-    /// Puts a state that [`Engine::shard_state`] gave on the leader in the place of this node's; `false`
-    /// when it came too late, and a later one is to be asked for.
-    pub async fn rebuild_shard(
+    /// Keeps a piece of a state that [`Engine::shard_state`] gave on the leader. The first one takes the place of
+    /// all before.
+    pub async fn add_to_rebuild(
         &self,
         group: u32,
-        index: u64,
-        pieces: Vec<Vec<u8>>,
-    ) -> Result<bool, EngineError> {
+        piece: Vec<u8>,
+        is_first: bool,
+    ) -> Result<(), EngineError> {
+        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
+        let added = world::blocking(move || open.replica.add_to_rebuild(&piece, is_first));
+        Ok(added.await.map_err(|_| EngineError::Closed)??)
+    }
+
+    /// Puts the state of these pieces in the place of this node's; `false` when it came too late, and a later one
+    /// is to be asked for.
+    pub async fn rebuild_shard(&self, group: u32, index: u64) -> Result<bool, EngineError> {
         let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
         let replica = open.replica.clone();
-        let rebuilt = world::blocking(move || {
-            let shard = replica.shard.as_ref()?;
-            Some(shard.rebuild(index, &pieces))
-        });
+        let rebuilt = world::blocking(move || replica.rebuild(index));
         match rebuilt.await {
-            Ok(Some(Ok(is_rebuilt))) => {
-                if is_rebuilt {
-                    self.0.proposer.request_snapshot(&open);
-                }
-                Ok(is_rebuilt)
+            Ok(Ok(true)) => {
+                self.0.proposer.request_snapshot(&open);
+                Ok(true)
             }
-            Ok(Some(Err(error))) => Err(EngineError::InvalidArgument(error.to_string())),
+            Ok(Err(error)) => Err(EngineError::InvalidArgument(error.to_string())),
             _ => Ok(false),
+        }
+    }
+
+    /// The leader's state is not waited for any more.
+    pub fn end_rebuild(&self, group: u32) {
+        if let Some(open) = self.0.find(group) {
+            open.replica.end_rebuild();
         }
     }
 

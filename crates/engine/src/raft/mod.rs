@@ -14,6 +14,7 @@ mod log_store;
 mod member_record;
 mod members;
 mod network;
+mod rebuilding;
 mod replica;
 pub(crate) mod requests;
 mod resting;

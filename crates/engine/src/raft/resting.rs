@@ -89,21 +89,34 @@ fn read_again_now(
     let (log, number) = (&replica.log, stored.info.number);
     let meta = decode_snapshot_meta(stored.info.meta.clone())?;
     let (mut state, _room) = read_state(replica, shard, stored, keys)?;
-    let mut next = meta.last_log_id.map_or(0, |log_id| log_id.index) + 1;
-    loop {
-        let end = shard.applied() + 1;
-        if end.saturating_sub(next) <= ENTRIES_TAKEN_LAST_MAX {
-            break;
-        }
-        follow(log, &mut state, next..end)?;
-        next = end;
-    }
+    let first = meta.last_log_id.map_or(0, |log_id| log_id.index) + 1;
+    let next = catch_up(log, shard, &mut state, first)?;
     let follow = |state: &mut Shard, last| follow(log, state, next..last + 1);
     shard.replace(number, state, follow)
 }
 
+/// Has a state take in the log from an index on, until it lacks little of what the shard has, or comes no nearer.
+/// Returns the first index that it lacks.
+pub(super) fn catch_up(
+    log: &GroupLog,
+    shard: &KeptShard,
+    state: &mut Shard,
+    mut next: u64,
+) -> io::Result<u64> {
+    let mut lacked = u64::MAX;
+    loop {
+        let end = shard.applied() + 1;
+        let lacks = end.saturating_sub(next);
+        if lacks <= ENTRIES_TAKEN_LAST_MAX || lacks >= lacked {
+            return Ok(next);
+        }
+        follow(log, state, next..end)?;
+        (next, lacked) = (end, lacks);
+    }
+}
+
 /// Applies entries of the log to a state.
-fn follow(log: &GroupLog, state: &mut Shard, indices: Range<u64>) -> io::Result<()> {
+pub(super) fn follow(log: &GroupLog, state: &mut Shard, indices: Range<u64>) -> io::Result<()> {
     let mut next = indices.start;
     while next < indices.end {
         let stored = log.entries(next..indices.end, LOG_READ_BYTES_MAX as usize);

@@ -81,12 +81,7 @@ pub(super) fn read_state(
             (reading, room, is_indexed) = (read, None, true);
             continue;
         }
-        if room.is_none() {
-            reading = resting(reading, layer)?;
-        }
-        while let Some(piece) = layer.next().map_err(io_error)? {
-            reading.read(&piece).map_err(io::Error::other)?;
-        }
+        reading = read_layer(reading, layer, room.is_none())?;
         is_indexed = false;
     }
     if is_indexed || !replica.snapshots.is_large(info.all_bytes()) {
@@ -95,6 +90,31 @@ pub(super) fn read_state(
     let (state, index) = reading.finish_indexed().map_err(io::Error::other)?;
     replica.log.write_index(&info, &index);
     Ok((state, room))
+}
+
+/// The same of a file that has all keys, in so many bytes, and is not the snapshot that counts.
+pub(super) fn read_whole(
+    shard: &KeptShard,
+    mut file: SnapshotFileReader,
+    bytes: u64,
+) -> io::Result<(Shard, Option<Room>)> {
+    let room = shard.memory.room_for(bytes);
+    let reading = read_layer(shard.restoring(), &mut file, room.is_none())?;
+    Ok((reading.finish().map_err(io::Error::other)?, room))
+}
+
+fn read_layer(
+    mut reading: Restoring,
+    layer: &mut SnapshotFileReader,
+    rests: bool,
+) -> io::Result<Restoring> {
+    if rests {
+        reading = resting(reading, layer)?;
+    }
+    while let Some(piece) = layer.next().map_err(io_error)? {
+        reading.read(&piece).map_err(io::Error::other)?;
+    }
+    Ok(reading)
 }
 
 fn resting(reading: Restoring, layer: &SnapshotFileReader) -> io::Result<Restoring> {

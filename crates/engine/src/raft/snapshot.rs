@@ -117,6 +117,10 @@ impl SnapshotBuilder {
         if shard.is_some() && lacking < stored / SNAPSHOT_LOG_PART {
             meta.last_log_id = least;
         }
+        if shard.as_ref().is_some_and(KeptShard::awaits_rebuild) {
+            // The leader's state is to take in what the log has.
+            meta.last_log_id = None;
+        }
         meta
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Snapshots {
     pub(crate) pauses: SnapshotPauses,
     /// The one that is being received.
     pub(crate) receiving: tokio::sync::Mutex<Option<Receiving>>,
+    /// The leader's state as far as it has come, while the shard is rebuilt.
+    pub(super) copy: parking_lot::Mutex<Option<SnapshotFileWriter>>,
     /// One at a time takes the place of the one before.
     pub(super) finishing: tokio::sync::Mutex<()>,
     /// Bytes of commands applied since the last one was begun.
@@ -49,6 +51,7 @@ impl Snapshots {
             desk: SnapshotDesk::default(),
             pauses: SnapshotPauses::default(),
             receiving: tokio::sync::Mutex::default(),
+            copy: parking_lot::Mutex::default(),
             finishing: tokio::sync::Mutex::default(),
             log_bytes: AtomicU64::new(0),
             log_bytes_min,

@@ -267,7 +267,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if is_full && self.replica.runs.load(Ordering::SeqCst) {
                 self.make_room(&next.0).await;
             }
-            if !self.replica.shard.as_ref().is_some_and(KeptShard::rests) {
+            if !self.replica.shard.as_ref().is_some_and(KeptShard::may_wait) {
                 self.apply_entry(next, None).await?;
                 continue;
             }

@@ -7,7 +7,6 @@ mod checks;
 pub(crate) mod descriptor;
 mod feed;
 mod memory;
-mod rebuild;
 mod slowing;
 mod standing;
 #[cfg(test)]
@@ -28,7 +27,6 @@ use crate::limits::QUERY_WAIT;
 
 use checks::Checks;
 pub use feed::{Feed, feed_page};
-use rebuild::Rebuild;
 pub use standing::ShardStanding;
 
 pub(crate) use memory::{Memory, Room};
@@ -51,12 +49,14 @@ pub(crate) struct KeptShard {
     bytes: AtomicU64,
     /// A snapshot is being written.
     pub(crate) is_written: AtomicBool,
-    /// Applying an entry may wait for the disk.
+    /// Keys rest on disk.
     rests: AtomicBool,
     /// The state is there: not before the snapshot was read that it begins with, nor where that is damaged.
     is_here: AtomicBool,
     /// No snapshot has the state: it came from the leader, or the last one is damaged.
     is_unsaved: AtomicBool,
+    /// The leader's state is waited for.
+    awaits_rebuild: AtomicBool,
 }
 
 /// The state, and how far it has come.
@@ -64,8 +64,8 @@ struct State {
     shard: Shard,
     /// Index of the last entry that it has.
     applied: u64,
-    /// While the leader's state is waited for.
-    rebuild: Option<Rebuild>,
+    /// From this index on the log has all that a state of the leader's may lack.
+    logged_since: u64,
     saved: Saved,
 }
 
@@ -114,7 +114,7 @@ impl KeptShard {
         let state = State {
             shard: Shard::new(keyspace, range),
             applied: 0,
-            rebuild: None,
+            logged_since: 0,
             saved: Saved::Nowhere,
         };
         memory.opened();
@@ -126,6 +126,7 @@ impl KeptShard {
             rests: AtomicBool::new(false),
             is_here: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
+            awaits_rebuild: AtomicBool::new(false),
             keyspace: keyspace.to_owned(),
             standing: Mutex::new(state.standing()),
             state: Mutex::new(state),
@@ -144,12 +145,12 @@ impl KeptShard {
             return Ok(Taken { index, since, told });
         }
         if !self.is_here() {
-            state.passed(index, entry);
+            state.applied = index;
             return Ok(Taken { index, since, told });
         }
         let share = self.memory.feed_share();
         let applied = self.feed.apply(&mut state.shard, index, entry, share)?;
-        state.passed(index, entry);
+        state.applied = index;
         if applied.is_checked {
             self.checks.begin(index, Snapshot::of(&state.shard));
         }
@@ -206,9 +207,14 @@ impl KeptShard {
         Ok(records)
     }
 
-    /// Whether applying an entry may wait for the disk.
+    /// Whether keys rest on disk.
     pub(crate) fn rests(&self) -> bool {
         self.rests.load(Ordering::Relaxed)
+    }
+
+    /// Whether applying an entry may wait for the disk.
+    pub(crate) fn may_wait(&self) -> bool {
+        self.rests() || self.awaits_rebuild()
     }
 
     /// Whether a snapshot is to be written, however little the log has grown: the last one is damaged, or
@@ -404,7 +410,7 @@ impl KeptShard {
         let former = std::mem::replace(&mut state.shard, restored);
         state.applied = index;
         self.feed.reset(index, state.shard.range());
-        state.rebuild = None;
+        state.logged_since = index;
         state.saved = Saved::In(number);
         self.note(&mut state);
         self.is_here.store(true, Ordering::Relaxed);
@@ -417,44 +423,50 @@ impl KeptShard {
         let mut state = self.state.lock();
         state.applied = index;
         state.saved = Saved::Nowhere;
-        state.rebuild = Some(Rebuild::since(index));
+        state.logged_since = index;
         self.is_here.store(false, Ordering::Relaxed);
     }
 
-    /// This member's state is not its leader's: begins to remember what comes, so that the leader's state
+    /// This member's state is not its leader's: the log is to keep what comes, so that the leader's state
     /// behind the entry with the returned index, or a later one, can take its place.
     pub(crate) fn begin_rebuild(&self) -> u64 {
         let mut state = self.state.lock();
-        let since = state.applied;
-        state.rebuild = Some(Rebuild::since(since));
-        since
+        state.logged_since = state.applied;
+        self.awaits_rebuild.store(true, Ordering::Relaxed);
+        state.applied
     }
 
-    /// Puts the leader's state, behind the entry at `index`, in place of this member's; `false` when that
-    /// comes too late.
-    pub(crate) fn rebuild(&self, index: u64, pieces: &[Vec<u8>]) -> io::Result<bool> {
-        let mut read = self.restoring();
-        for piece in pieces {
-            read.read(piece).map_err(io::Error::other)?;
-        }
-        let restored = read.finish().map_err(io::Error::other)?;
+    /// Whether the leader's state is waited for.
+    pub(crate) fn awaits_rebuild(&self) -> bool {
+        self.awaits_rebuild.load(Ordering::Relaxed)
+    }
+
+    /// It is not any more.
+    pub(crate) fn end_rebuild(&self) {
+        self.awaits_rebuild.store(false, Ordering::Relaxed);
+    }
+
+    /// Puts a state that was the leader's behind the entry at `index` in place of this member's; `false` when that
+    /// comes too late. `follow` has it take in what it lacks up to an index.
+    pub(crate) fn rebuild(
+        &self,
+        index: u64,
+        mut leaders: Shard,
+        follow: impl FnOnce(&mut Shard, u64) -> io::Result<()>,
+    ) -> io::Result<bool> {
         let mut state = self.state.lock();
-        let Some(rebuild) = state.rebuild.take() else {
+        if !self.awaits_rebuild() || index < state.logged_since {
             return Ok(false);
-        };
-        let completed = rebuild
-            .complete(restored, index)
-            .map_err(io::Error::other)?;
-        let Some(shard) = completed else {
-            return Ok(false);
-        };
-        let former = std::mem::replace(&mut state.shard, shard);
+        }
+        follow(&mut leaders, state.applied)?;
+        let former = std::mem::replace(&mut state.shard, leaders);
         state.applied = state.applied.max(index);
         self.feed.reset(state.applied, state.shard.range());
         state.saved = Saved::Nowhere;
         self.note(&mut state);
         self.is_here.store(true, Ordering::Relaxed);
         self.is_unsaved.store(true, Ordering::Relaxed);
+        self.end_rebuild();
         drop(state);
         drop(former);
         Ok(true)
@@ -468,14 +480,6 @@ impl Drop for KeptShard {
 }
 
 impl State {
-    /// The log has come to this entry.
-    fn passed(&mut self, index: u64, entry: &[u8]) {
-        self.applied = index;
-        if let Some(rebuild) = &mut self.rebuild {
-            rebuild.applied(index, entry);
-        }
-    }
-
     fn standing(&self) -> ShardStanding {
         ShardStanding::of(&self.shard, self.applied)
     }

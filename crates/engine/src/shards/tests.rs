@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Amount, Change, Command, Entry, Line, Outcome, Section, SessionMark, Snapshot, Step, Transfer,
+    Amount, Change, Command, Entry, Line, Outcome, Section, SessionMark, Shard, Snapshot, Step,
+    Transfer,
 };
 
 use super::descriptor::MARK;
@@ -84,6 +85,19 @@ fn state(shard: &KeptShard) -> Vec<Vec<u8>> {
     pieces(shard.snapshot().1)
 }
 
+/// Gives a member the leader's state, and what its log has got since.
+fn rebuild(member: &KeptShard, leader: &KeptShard) -> bool {
+    let (index, copied) = leader.snapshot();
+    let follow = |state: &mut Shard, last| {
+        for at in index + 1..=last {
+            state.apply(at, &entry(at)).unwrap();
+        }
+        Ok(())
+    };
+    let state = copied.state().clone();
+    member.rebuild(index, state, follow).unwrap()
+}
+
 #[test]
 fn a_descriptor_says_whose_the_state_is() {
     let range = |descriptor: &[u8]| {
@@ -106,8 +120,7 @@ fn what_came_since_the_leaders_state_is_applied_to_it_once() {
         apply(&member, [1, 2, 4, 5]);
         assert_eq!(member.begin_rebuild(), 5);
         apply(&member, 6..=8);
-        let (index, copied) = leader.snapshot();
-        assert!(member.rebuild(index, &pieces(copied)).unwrap());
+        assert!(rebuild(&member, &leader));
         apply(&leader, taken + 1..=20);
         apply(&member, 9..=20);
         assert!(state(&member) == state(&leader), "{taken}");
@@ -115,19 +128,16 @@ fn what_came_since_the_leaders_state_is_applied_to_it_once() {
 }
 
 #[test]
-fn a_state_that_is_too_old_or_damaged_changes_nothing() {
+fn a_state_that_is_too_old_or_not_waited_for_changes_nothing() {
     let (leader, member) = (shard(), shard());
     apply(&leader, 1..=4);
     apply(&member, [1, 2, 4, 5]);
     let before = state(&member);
-    let (index, copied) = leader.snapshot();
-    let mut copied = pieces(copied);
-    assert!(!member.rebuild(index, &copied).unwrap());
     member.begin_rebuild();
-    assert!(!member.rebuild(index, &copied).unwrap());
-    copied[0][9] ^= 1;
-    member.begin_rebuild();
-    assert!(member.rebuild(9, &copied).is_err());
+    assert!(!rebuild(&member, &leader));
+    apply(&leader, [5]);
+    member.end_rebuild();
+    assert!(!rebuild(&member, &leader));
     assert!(state(&member) == before);
 }
 
@@ -136,11 +146,11 @@ fn a_member_whose_snapshot_is_damaged_is_not_read_until_it_has_the_leaders_state
     let (leader, member) = (shard(), opened(false));
     assert!(!member.is_here());
     member.lose(5);
+    assert_eq!(member.begin_rebuild(), 5);
     apply(&leader, 1..=7);
     apply(&member, 6..=9);
     assert!(!member.is_here() && member.snapshot_behind(9, None).is_none());
-    let (index, copied) = leader.snapshot();
-    assert!(member.rebuild(index, &pieces(copied)).unwrap());
+    assert!(rebuild(&member, &leader));
     apply(&leader, 8..=9);
     assert!(member.is_here() && state(&member) == state(&leader));
     // The damaged one is to be replaced.
@@ -154,8 +164,7 @@ fn a_state_that_is_ahead_of_its_log_is_not_written_as_what_the_log_has() {
     apply(&leader, 1..=12);
     apply(&member, 1..=8);
     member.begin_rebuild();
-    let (index, copied) = leader.snapshot();
-    assert!(member.rebuild(index, &pieces(copied)).unwrap());
+    assert!(rebuild(&member, &leader));
     assert!(member.snapshot_behind(8, None).is_none());
     apply(&member, 9..=12);
     let written = member.snapshot_behind(12, None).unwrap();
@@ -212,7 +221,7 @@ fn a_state_that_was_rebuilt_owes_nothing_to_a_snapshot_that_was_begun_before() {
     apply(&member, [1, 3]);
     let begun = member.snapshot_behind(3, None).unwrap();
     member.begin_rebuild();
-    assert!(member.rebuild(3, &state(&leader)).unwrap());
+    assert!(rebuild(&member, &leader));
     member.saved(1);
     assert!(
         !member

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::life::Life;
 use crate::error::{Completion, JournalError};
 use crate::format::{SnapshotInfo, SnapshotName};
-use crate::store::{UnfinishedSnapshot, WITH_LAYERS};
+use crate::store::{SnapshotFileReader, UnfinishedSnapshot, WITH_LAYERS};
 
 /// Writes a snapshot, piece by piece. Dropped unfinished, it leaves nothing behind; if the journal
 /// was closed before, the next opening deletes the file.
@@ -96,6 +96,12 @@ impl SnapshotFileWriter {
             let shared = self.life.shared();
             let _ = shared.while_open(|| shared.snapshots.delete(name));
         }
+    }
+
+    /// Gives the pieces back, and nothing counts by it. The file is gone once nobody reads it.
+    pub fn read_back(mut self) -> Result<SnapshotFileReader, JournalError> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        self.snapshot.read_back()
     }
 
     fn store(&mut self) -> Result<(), JournalError> {

@@ -16,7 +16,7 @@ use crate::limits::{LOG_ROOM_BYTES, SNAPSHOT_PIECE_BYTES_MAX};
 
 use super::files::{rename, sync_directory};
 use super::memory::MemorySnapshots;
-use super::snapshot_reader::index_of;
+use super::snapshot_reader::{SnapshotFileReader, index_of};
 
 /// How many files this process has begun. A writer may outlive its journal, whose successor gives the same names
 /// again; and some file systems keep the name of a deleted file while it is open, so the two would share one.
@@ -115,13 +115,32 @@ impl UnfinishedSnapshot {
 
     /// Ends the file, and makes it durable.
     pub(crate) fn complete(&mut self) -> Result<(), JournalError> {
+        self.end()?;
+        match &self.sink {
+            Sink::Memory(..) => Ok(()),
+            Sink::File(writer, ..) => writer.get_ref().sync_all().map_err(|it| finish_error(&it)),
+        }
+    }
+
+    /// Ends the file, and opens it to be read.
+    pub(crate) fn read_back(&mut self) -> Result<SnapshotFileReader, JournalError> {
+        self.end()?;
+        match &mut self.sink {
+            Sink::Memory(_, pieces) => {
+                let pieces = std::mem::take(pieces);
+                Ok(SnapshotFileReader::of_pieces(self.bytes, pieces, None))
+            }
+            Sink::File(_, path, _) => SnapshotFileReader::open(self.bytes, self.name, path.clone()),
+        }
+    }
+
+    fn end(&mut self) -> Result<(), JournalError> {
         let Sink::File(writer, ..) = &mut self.sink else {
             return Ok(());
         };
         writer
             .write_all(&snapshot_end(self.pieces, self.bytes))
             .and_then(|()| writer.flush())
-            .and_then(|()| writer.get_ref().sync_all())
             .map_err(|error| finish_error(&error))
     }
 
