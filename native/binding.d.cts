@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (f6b432b220c9f8cc) by `npm run build`. Private.
+// Generated from crates/addon/src (2dd91b832e7df65d) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -155,6 +155,19 @@ export declare class NativeEngine {
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<NativeAddressAnswer>
   /** Answers the event "call". */
   answerCall(ticket: number, body: Uint8Array): void
+  /** The state of a shard, as it is now, or null. */
+  shardState(group: number): NativeShardState | null
+  /**
+   * This node's replica of a shard is not its leader's. The leader's state can be put in its place from
+   * the returned index on; null: there is no such shard.
+   */
+  beginRebuild(group: number): number | null
+  /** Keeps a piece of a leader's state. The first one takes the place of all before. */
+  addToRebuild(group: number, piece: Uint8Array, isFirst: boolean): Promise<void>
+  /** Puts the state of these pieces in the place of this node's; false when it came too late. */
+  rebuildShard(group: number, index: number): Promise<boolean>
+  /** The leader's state is not waited for any more. Harmless once the engine is closed. */
+  endRebuild(group: number): void
   /**
    * Answers the event "run". `outcome`: 0 = all commands have their outcome, 1 = none was run, 2 =
    * some may have had an effect. Whether somebody still waits.
@@ -235,19 +248,6 @@ export declare class NativeEngine {
    * null if it does not, or another was asked for since.
    */
   shardChecksum(group: number, index: number): Promise<string | null>
-  /** The state of a shard, as it is now, or null. */
-  shardState(group: number): NativeShardState | null
-  /**
-   * This node's replica of a shard is not its leader's. The leader's state can be put in its place from
-   * the returned index on; null: there is no such shard.
-   */
-  beginRebuild(group: number): number | null
-  /** Keeps a piece of a leader's state. The first one takes the place of all before. */
-  addToRebuild(group: number, piece: Uint8Array, isFirst: boolean): Promise<void>
-  /** Puts the state of these pieces in the place of this node's; false when it came too late. */
-  rebuildShard(group: number, index: number): Promise<boolean>
-  /** The leader's state is not waited for any more. Harmless once the engine is closed. */
-  endRebuild(group: number): void
 }
 
 /** See the module. What it gives is laid out as by the functions of `NativeEngine` with these names. */

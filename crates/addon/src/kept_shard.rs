@@ -12,8 +12,9 @@ use crate::{
     arguments::{id, integer, number},
     errors::{Failure, Result, invalid},
     limits::{HASH_MAX, ID_MAX},
+    rebuilds::NativeShardState,
     shard_bytes::{copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes},
-    shards::{NativeShardReading, NativeShardStanding, NativeShardState, origin},
+    shards::{NativeShardReading, NativeShardStanding, origin},
 };
 
 /// See the module. What it gives is laid out as by the functions of `NativeEngine` with these names.

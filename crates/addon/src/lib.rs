@@ -23,6 +23,7 @@ mod links;
 mod members;
 mod options;
 mod promise;
+mod rebuilds;
 mod shard_bytes;
 mod shards;
 mod teardown;
