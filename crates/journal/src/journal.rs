@@ -219,7 +219,7 @@ impl Journal {
     }
 
     /// Whether the log may end before what it acknowledged: entries were buffered when the machine
-    /// lost its memory. Stays so, at later openings too, until [`Journal::settle_forgotten`].
+    /// lost its memory. Stays so, at later openings too, until [`Journal::clear_forgotten`].
     #[must_use]
     pub fn forgot(&self) -> bool {
         self.0.shared.notes.forgot().is_some()
@@ -235,8 +235,8 @@ impl Journal {
     }
 
     /// Whoever builds on this log has seen to what it may have forgotten, durably.
-    pub fn settle_forgotten(&self) -> Result<(), JournalError> {
-        self.0.shared.notes.settle_forgotten()
+    pub fn clear_forgotten(&self) -> Result<(), JournalError> {
+        self.0.shared.notes.clear_forgotten()
     }
 
     /// Ends all writing for good, as a storage error does: another process runs with this directory's

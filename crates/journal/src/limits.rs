@@ -23,7 +23,7 @@ pub const FRONT_BYTES: usize = 1024 * 1024;
 pub const FRONT_ROUND_BYTES_MAX: usize = 64 * 1024;
 
 /// Chunks that are taken from the front file to the log in one go.
-pub const SETTLED_CHUNKS_PER_TURN: usize = 16;
+pub const CARRIED_CHUNKS_PER_TURN: usize = 16;
 
 /// Rounds of more bytes than this, and the one after such a round, are left to the writing thread:
 /// where much is written, whoever would help has other work while the disk is busy.
@@ -34,7 +34,7 @@ pub const HELPED_ROUND_MAX: Duration = Duration::from_millis(1);
 
 /// Time without a round after which everything is taken from the front file to the log. Longer
 /// than a committed mark waits, so that its round goes along.
-pub const SETTLE_IDLE: Duration = Duration::from_millis(1500);
+pub const CARRY_HOME_IDLE: Duration = Duration::from_millis(1500);
 
 /// Longest value given to the store. Larger ones would leave the store's log for files that are
 /// never synced.

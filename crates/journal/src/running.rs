@@ -31,7 +31,7 @@ type Started = (JoinHandle<()>, Arc<Mutex<Writer>>);
 #[expect(clippy::disallowed_methods, reason = "this is the door to threads")]
 fn start(mut writer: Writer, location: &Location) -> Result<Started, JournalError> {
     if !matches!(location, Location::Memory) {
-        writer.settle_aside()?;
+        writer.start_carrier()?;
     }
     let log = tracing::dispatcher::get_default(tracing::Dispatch::clone);
     let writer = Arc::new(Mutex::new(writer));

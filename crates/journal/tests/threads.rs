@@ -34,7 +34,7 @@ fn a_closed_journal_has_no_threads_while_handles_live_on() {
     let directory = tempfile::tempdir().expect("there is a place for temporary files");
     let options = JournalOptions::new(Location::Directory(directory.path().join("data")));
     let journal = Journal::open(options).expect("a new directory opens");
-    await_threads(&["raft-kv-journal\n", "raft-kv-settler\n"]);
+    await_threads(&["raft-kv-carrier\n", "raft-kv-journal\n"]);
     journal.close().expect("nothing failed");
     await_threads(&[]);
     drop(journal);

@@ -60,7 +60,7 @@ pub(crate) fn begin(journal: &Journal) -> Result<(), EngineError> {
          its end, and gives no votes until others tell how far it went"
     );
     put_in_doubt(journal, journal.forgetful(), None)?;
-    Ok(journal.settle_forgotten()?)
+    Ok(journal.clear_forgotten()?)
 }
 
 fn put_in_doubt(

@@ -41,7 +41,7 @@ pub(crate) type ChunkVisitor<'a> = dyn FnMut(u64, u32, &[u8]) -> Result<(), Jour
 /// - after a crash hold what was written and removed up to some point, and nothing later,
 /// - give back values exactly as written, or an error, or nothing.
 ///
-/// Only one thread at a time writes, and one `settle`s, which may be another; any thread reads.
+/// Only one thread at a time writes, and one carries rounds home, which may be another; any thread reads.
 pub(crate) trait RoundStore: Send + Sync {
     /// Writes one chunk. The chunks of a round come in order, and can be read once they are flushed.
     fn write(&self, round: u64, chunk: u32, value: &[u8]) -> Result<(), JournalError>;
@@ -70,14 +70,14 @@ pub(crate) trait RoundStore: Send + Sync {
     /// Durably notes that all rounds up to `round` are durable.
     fn save_mark(&self, round: u64) -> Result<(), JournalError>;
 
-    /// Whether something has to go soon to where it stays, so that it is time to `settle`.
-    fn has_to_settle(&self) -> bool {
+    /// Whether something has to go soon to where it stays, so that it is time to `carry_home`.
+    fn has_to_carry(&self) -> bool {
         false
     }
 
     /// One bounded turn of taking what was written to where it stays; `everything` when there is
     /// time for it, otherwise only what has to go soon. Returns whether there is more to do at once.
-    fn settle(&self, everything: bool) -> Result<bool, JournalError> {
+    fn carry_home(&self, everything: bool) -> Result<bool, JournalError> {
         let _ = everything;
         Ok(false)
     }

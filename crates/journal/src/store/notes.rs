@@ -148,7 +148,7 @@ impl Notes {
     }
 
     /// All that was found is durable. What is written from now on may not be; that the log forgot
-    /// something stays noted until [`Notes::settle_forgotten`].
+    /// something stays noted until [`Notes::clear_forgotten`].
     pub(crate) fn begin(&self) -> Result<(), JournalError> {
         let Some(directory) = self.place() else {
             return Ok(());
@@ -160,7 +160,7 @@ impl Notes {
     }
 
     /// What the log may have forgotten was seen to, durably.
-    pub(crate) fn settle_forgotten(&self) -> Result<(), JournalError> {
+    pub(crate) fn clear_forgotten(&self) -> Result<(), JournalError> {
         *self.forgot.lock() = None;
         self.begin()
     }

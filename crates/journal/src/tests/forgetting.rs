@@ -149,7 +149,7 @@ fn of_groups_only_those_that_do_not_wait_for_the_disk_forget() {
     .unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(journal.forgetful(), [1, 3]);
-    journal.settle_forgotten().unwrap();
+    journal.clear_forgotten().unwrap();
     assert_eq!(journal.forgetful(), []);
 }
 
@@ -176,7 +176,7 @@ fn a_log_that_may_have_forgotten_says_so_until_that_is_seen_to() {
     }
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert!(journal.forgot());
-    journal.settle_forgotten().unwrap();
+    journal.clear_forgotten().unwrap();
     assert!(!journal.forgot());
     journal.abandon();
     assert!(!killed(in_folder(&folder)));

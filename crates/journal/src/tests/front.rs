@@ -67,8 +67,8 @@ fn write(store: &SimulatedFronted, round: u64) -> Result<(), JournalError> {
     store.flush()
 }
 
-/// What a writer does: rounds one after the other, each synced, settled in between in its two ways,
-/// the rounds that are not needed removed, all settled at the end. Notes what was acknowledged.
+/// What a writer does: rounds one after the other, each synced, carried home in between in its two ways,
+/// the rounds that are not needed removed, all at home at the end. Notes what was acknowledged.
 fn run(disk: &SimulatedDisk, rounds: u64, acknowledged: &mut u64) -> Result<(), JournalError> {
     let store = open(disk)?;
     let found = recover(&store, 0)?.rounds.written;
@@ -90,7 +90,7 @@ fn run(disk: &SimulatedDisk, rounds: u64, acknowledged: &mut u64) -> Result<(), 
                 chunks,
             })?;
         }
-        while store.settle(round % 8 == 0)? {}
+        while store.carry_home(round % 8 == 0)? {}
         if round % 5 == 0 {
             store.save_mark(round)?;
         }
@@ -336,7 +336,7 @@ fn nothing_is_acknowledged_at_home_after_taking_rounds_there_failed() {
     write(&store, 1).unwrap();
     store.sync().unwrap();
     disk.fail_one_sync_after(0);
-    store.settle(true).unwrap_err();
+    store.carry_home(true).unwrap_err();
     // Too large for the front. The disk's next sync would succeed, whatever the failed one lost.
     let written = (0..)
         .zip(chunks(8))
@@ -347,7 +347,7 @@ fn nothing_is_acknowledged_at_home_after_taking_rounds_there_failed() {
 }
 
 #[test]
-fn rounds_may_be_settled_while_others_are_written() {
+fn rounds_may_be_carried_home_while_others_are_written() {
     for cut in (20..420).step_by(4) {
         let disk = SimulatedDisk::new();
         let mut acknowledged = 0;
@@ -359,7 +359,7 @@ fn rounds_may_be_settled_while_others_are_written() {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let mut everything = false;
-                while writes.load(Ordering::Relaxed) && store.settle(everything).is_ok() {
+                while writes.load(Ordering::Relaxed) && store.carry_home(everything).is_ok() {
                     everything = !everything;
                 }
             });

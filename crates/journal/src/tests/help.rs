@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{durable, unheeded};
 use crate::clock::{now, pause};
-use crate::limits::{BUFFERED_SYNC_INTERVAL, MARK_INTERVAL, SETTLE_IDLE};
+use crate::limits::{BUFFERED_SYNC_INTERVAL, CARRY_HOME_IDLE, MARK_INTERVAL};
 use crate::{Durability, Helper, Journal, JournalOptions, Location};
 
 struct Helped {
@@ -130,5 +130,5 @@ fn what_a_helper_writes_is_synced_as_soon_as_what_the_writing_thread_writes() {
     }
     // Not only when the thread wakes by itself.
     let took = written_at.elapsed();
-    assert!(took < SETTLE_IDLE - BUFFERED_SYNC_INTERVAL, "{took:?}");
+    assert!(took < CARRY_HOME_IDLE - BUFFERED_SYNC_INTERVAL, "{took:?}");
 }

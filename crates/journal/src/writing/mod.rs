@@ -1,7 +1,7 @@
 //! The writer and its threads, and what they share with callers.
 
+mod carrier;
 mod cleaning;
-mod settler;
 mod shared;
 mod writer;
 

@@ -13,16 +13,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::carrier::Carrier;
 use super::cleaning::{clean_turn, retire_idle};
-use super::settler::Settler;
 use super::shared::{Shared, run_completions};
 use crate::book::{Book, Parked, Round};
 use crate::clock::{self, Clock};
 use crate::error::JournalError;
 use crate::format::{CHUNK_CONTENT_BYTES, SnapshotName, chunk_count, encode_chunk};
 use crate::limits::{
-    BUFFERED_SYNC_INTERVAL, CHUNK_BYTES_MAX, COMMITTED_IDLE, MARK_INTERVAL,
-    REMOVED_CHUNKS_PER_TURN, SETTLE_IDLE, SLOW_ROUND,
+    BUFFERED_SYNC_INTERVAL, CARRY_HOME_IDLE, CHUNK_BYTES_MAX, COMMITTED_IDLE, MARK_INTERVAL,
+    REMOVED_CHUNKS_PER_TURN, SLOW_ROUND,
 };
 use crate::store::RoundStore;
 
@@ -41,8 +41,8 @@ pub(crate) enum Rest {
 /// See the module.
 pub(crate) struct Writer {
     shared: Arc<Shared>,
-    /// Without it the writer settles what it wrote by itself.
-    settler: Option<Settler>,
+    /// Without it the writer carries home what it wrote by itself.
+    carrier: Option<Carrier>,
     pub clock: Clock,
     value: Vec<u8>,
     written: u64,
@@ -54,8 +54,8 @@ pub(crate) struct Writer {
     obsolete: Vec<SnapshotName>,
     unsynced_since: Option<Instant>,
     unmarked_since: Option<Instant>,
-    /// Whether something was given to the store since it settled everything.
-    unsettled: bool,
+    /// Whether something was given to the store since it carried everything home.
+    has_uncarried: bool,
     last_round_at: Instant,
     /// When the round that is being written was begun.
     begun_at: Instant,
@@ -68,7 +68,7 @@ impl Writer {
         let clock = Clock::System;
         Writer {
             shared,
-            settler: None,
+            carrier: None,
             clock,
             value: Vec::with_capacity(CHUNK_BYTES_MAX),
             written,
@@ -78,16 +78,16 @@ impl Writer {
             obsolete: Vec::new(),
             unsynced_since: None,
             unmarked_since: None,
-            unsettled: false,
+            has_uncarried: false,
             last_round_at: clock.now(),
             begun_at: clock.now(),
             failed: false,
         }
     }
 
-    /// Has a thread of its own settle what is written.
-    pub(crate) fn settle_aside(&mut self) -> Result<(), JournalError> {
-        self.settler = Some(Settler::start(self.shared())?);
+    /// Has a thread of its own carry home what is written.
+    pub(crate) fn start_carrier(&mut self) -> Result<(), JournalError> {
+        self.carrier = Some(Carrier::start(self.shared())?);
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl Writer {
             }
         }
         // Handles of a closed journal may live on, and with them the writer.
-        writer.lock().settler = None;
+        writer.lock().carrier = None;
         Self::let_go(&shared);
     }
 
@@ -142,7 +142,7 @@ impl Writer {
     pub(crate) fn help(&mut self) {
         let Some(round) = self.take() else { return };
         self.commit(round);
-        self.guarded(|writer| writer.settle(false));
+        self.guarded(|writer| writer.carry_home(false));
         let mut book = self.shared.book.lock();
         let wanted = match book.parked {
             Parked::No => false,
@@ -291,7 +291,7 @@ impl Writer {
         self.written = round.number;
         self.oldest_needed_round = round.oldest_needed_round;
         self.last_round_at = now;
-        self.unsettled = true;
+        self.has_uncarried = true;
         self.unmarked_since.get_or_insert(now);
         if self.synced < self.written {
             self.unsynced_since.get_or_insert(now);
@@ -351,9 +351,11 @@ impl Writer {
         Ok(())
     }
 
-    /// When the next sync, mark or settling is due.
+    /// When the next sync, mark or carrying home is due.
     fn due(&self) -> Option<Instant> {
-        let idle = self.unsettled.then(|| self.last_round_at + SETTLE_IDLE);
+        let idle = self
+            .has_uncarried
+            .then(|| self.last_round_at + CARRY_HOME_IDLE);
         self.sync_due().into_iter().chain(idle).min()
     }
 
@@ -375,27 +377,27 @@ impl Writer {
                 shared.with_store(|store| self.save_mark(store))?;
             }
         }
-        let more_to_settle = self.settle(idle && self.last_round_at + SETTLE_IDLE <= now)?;
+        let more_to_carry = self.carry_home(idle && self.last_round_at + CARRY_HOME_IDLE <= now)?;
         let more_to_remove = self.remove_retired()?;
         let cleaned = clean_turn(&self.shared)?;
-        let more = more_to_settle || more_to_remove || cleaned;
+        let more = more_to_carry || more_to_remove || cleaned;
         Ok(more || (idle && retire_idle(&self.shared)))
     }
 
-    fn settle(&mut self, everything: bool) -> Result<bool, JournalError> {
-        if !self.unsettled {
+    fn carry_home(&mut self, everything: bool) -> Result<bool, JournalError> {
+        if !self.has_uncarried {
             return Ok(false);
         }
-        let more = self.shared.with_store(|store| match &self.settler {
-            None => store.settle(everything),
-            Some(settler) => {
-                if everything || store.has_to_settle() {
-                    settler.settle(everything);
+        let more = self.shared.with_store(|store| match &self.carrier {
+            None => store.carry_home(everything),
+            Some(carrier) => {
+                if everything || store.has_to_carry() {
+                    carrier.carry_home(everything);
                 }
                 Ok(false)
             }
         })?;
-        self.unsettled = more || !everything;
+        self.has_uncarried = more || !everything;
         Ok(more)
     }
 
@@ -412,7 +414,7 @@ impl Writer {
             };
             chunks += retired.chunks as usize;
             self.shared.with_store(|store| store.remove(retired))?;
-            self.unsettled = true;
+            self.has_uncarried = true;
         }
         let book = self.shared.book.lock();
         Ok(!book.closing && book.rounds.ledger.has_retired(book.rounds.removable_below))

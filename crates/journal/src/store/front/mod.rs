@@ -13,7 +13,7 @@
 //! 5. What waits in memory to be taken home fits into the file.
 //!
 //! Rounds too large to gain anything go home at once, after all that waits. All others are taken
-//! there by `settle`, which a thread of its own may call while the writer goes on.
+//! there by `carry_home`, which a thread of its own may call while the writer goes on.
 
 mod file;
 mod halves;
@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 
 use crate::error::JournalError;
 use crate::format::Retired;
-use crate::limits::SETTLED_CHUNKS_PER_TURN;
+use crate::limits::CARRIED_CHUNKS_PER_TURN;
 use crate::store::{ChunkVisitor, RoundStore};
 
 pub(crate) use file::{DiskFile, FrontFile};
@@ -289,15 +289,15 @@ impl<H: RoundStore, F: FrontFile> RoundStore for FrontedStore<H, F> {
         self.way.home.save_mark(round)
     }
 
-    fn has_to_settle(&self) -> bool {
+    fn has_to_carry(&self) -> bool {
         self.way.durable() < self.filled.load(Ordering::Acquire) || self.way.has_removals()
     }
 
-    fn settle(&self, everything: bool) -> Result<bool, JournalError> {
+    fn carry_home(&self, everything: bool) -> Result<bool, JournalError> {
         let filled = self.filled.load(Ordering::Acquire);
         let last = if everything { u64::MAX } else { filled };
         if self.way.durable() < last {
-            if self.way.give(last, SETTLED_CHUNKS_PER_TURN)? {
+            if self.way.give(last, CARRIED_CHUNKS_PER_TURN)? {
                 return Ok(true);
             }
             self.way.sync()?;
