@@ -21,7 +21,7 @@ const ENVIRONMENT = {
 };
 
 /** Most tests wait for time to pass: two more run at once than there are cores. */
-const TESTING = { ...process.env, RUST_TEST_THREADS: String(availableParallelism() + 2) };
+const AT_ONCE = availableParallelism() + 2;
 
 /** Compiles and lints all crates and their tests, beside other work. */
 export async function lintRust() {
@@ -29,7 +29,8 @@ export async function lintRust() {
 }
 
 /**
- * Runs the tests of all crates, or of the one that is named.
+ * Runs the tests of all crates, or of the one that is named. Each has a process of its own: all engines of a
+ * process share one thread, where one test's work would depose the leaders of another.
  * @param {string} [crate]
  * @returns {Promise<import("./test.mjs").Count>}
  */
@@ -37,21 +38,28 @@ export async function testRust(crate) {
   if (crate !== undefined && !CRATES.includes(crate)) {
     throw new ScriptError(`crates/ has ${CRATES.join(", ")}, and no "${crate}"`);
   }
+  const programs = await testPrograms();
+  const wanted = programs.filter(({ folder }) => crate === undefined || crate === basename(folder));
+  const tests = (await Promise.all(wanted.map(testsIn))).flat().values();
   const count = { passed: 0, failed: 0 };
-  for (const { program, folder } of await testPrograms()) {
-    if (crate !== undefined && crate !== basename(folder)) continue;
-    const { output, errors, code } = await attempt(program, [], {
-      cwd: folder,
-      env: TESTING,
-      quiet: true,
-    });
-    const [, passed, failed] = /^test result: .*?(\d+) passed; (\d+) failed/m.exec(output) ?? [];
-    count.passed += Number(passed ?? 0);
-    if (code === 0) continue;
-    console.log(output.replace(/^test .* \.\.\. ok\n/gm, "") + errors);
-    count.failed += Math.max(Number(failed ?? 0), 1);
-  }
+  const work = async () => {
+    for (const { program, folder, name } of tests) {
+      const options = { cwd: folder, quiet: true };
+      const { output, errors, code } = await attempt(program, ["--exact", name], options);
+      if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
+      if (code === 0) continue;
+      console.log(`${basename(folder)}: ${name}\n${output}${errors}`);
+      count.failed += 1;
+    }
+  };
+  await Promise.all(Array.from({ length: AT_ONCE }, work));
   return count;
+}
+
+/** @param {{ program: string, folder: string }} built */
+async function testsIn(built) {
+  const list = await run(built.program, ["--list", "--format", "terse"], { quiet: true });
+  return [...list.matchAll(/^(.+): test$/gm)].map(([, name = ""]) => ({ ...built, name }));
 }
 
 /**

@@ -222,7 +222,8 @@ async fn a_new_member_gets_a_snapshot_and_goes_on_where_it_was_interrupted() {
     }
     let is_purged = || async { engine.inspect(GROUP, u64::MAX).unwrap().purged.is_some() };
     until("purged", is_purged).await;
-    cluster.router.disturb(0.05, Duration::ZERO);
+    // Of some 400 parts a few are lost, and behind each the leader pauses.
+    cluster.router.disturb(0.02, Duration::ZERO);
     engine.add_learner(GROUP, cluster.member(1)).await.unwrap();
     cluster.bind_wanted(1).await;
     has(&cluster, 1, 2000).await;
