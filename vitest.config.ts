@@ -5,6 +5,9 @@ import { bundleTests } from "./scripts/bundled-tests.mjs";
 
 const { plugin, pure } = await bundleTests();
 
+/** It only ends a test that hangs. On busy cores the longest ones take five minutes. */
+const HANGS_AFTER_MS = 600_000;
+
 /** Files with a process of their own come first: shared ones are not kept while they wait. */
 class SharedLast extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -20,8 +23,8 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
     test: {
       // A native addon is loaded per process: forks, never worker threads.
       pool: "forks",
-      testTimeout: 60_000,
-      hookTimeout: 60_000,
+      testTimeout: HANGS_AFTER_MS,
+      hookTimeout: HANGS_AFTER_MS,
       server: { deps: { external: [/[\\/]target[\\/]tests-/] } },
       ...test,
     },

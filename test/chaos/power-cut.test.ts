@@ -126,7 +126,7 @@ it("would notice: what nobody asked to be durable is gone", async ({ skip }) => 
     expect(sizeOf("durable")).toBe("durable".length * 10_000);
     expect(sizeOf("buffered")).toBe(0);
   });
-}, 60_000);
+});
 
 async function cutAgainAndAgain(machine: Machine): Promise<void> {
   const random = seeded(SEED);

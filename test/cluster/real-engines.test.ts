@@ -232,4 +232,4 @@ test("members and leaders follow the fleet: nodes join, leave and are replaced",
   await world.settle();
   expect(fleet.state.nodes.has(dead.id)).toBe(false);
   expect(groupsOfNode(fleet.state, fifth.id).length).toBe(6);
-}, 60_000);
+});

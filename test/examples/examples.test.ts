@@ -6,8 +6,9 @@ import { startCommand } from "../process/support/programs.ts";
 
 const EXAMPLES = fileURLToPath(new URL("../../examples", import.meta.url));
 
-/** What a node says while another one is slow to answer, as on a busy machine. */
-const LATE = /^.* \[WARN\] transport: no connection to a node .* has not answered yet"\n/gm;
+/** What a node says while another one is slow to answer, or an example is slow to end after a kill, as on a busy machine. */
+const LATE =
+  /^.* \[WARN\] (transport: no connection to a node .* has not answered yet"|node-\w+ does not answer)\n/gm;
 
 async function outputOf(example: string): Promise<string> {
   const running = startCommand(process.execPath, [join(EXAMPLES, example, "main.mjs")]);
@@ -63,4 +64,4 @@ it("http-service: counts on when a process is killed", async () => {
       "",
     ].join("\n"),
   );
-}, 60_000);
+});

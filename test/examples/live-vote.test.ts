@@ -55,4 +55,4 @@ it("shows a click in one window in the other, and that the service is gone", asy
   } finally {
     await browser.close();
   }
-}, 60_000);
+});

@@ -115,4 +115,4 @@ it("takes over a state that is larger than its memory, and all that came while t
   await set(402);
   expect((await first.fleet.admin.verify()).verified).toBe(true);
   expect(await follower.kv.query("kv", 401, null, { consistency: "stale" })).toBe(length - 1);
-}, 60_000);
+});

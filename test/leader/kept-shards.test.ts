@@ -193,7 +193,7 @@ it("refuses what is too large for the log, and goes on on all three nodes", asyn
   expect(await kv.query("kv", 1, null)).toBe(large);
   expect(await kv.command("kv", 2, { keep: 1, give: 2 })).toBe("xx");
   await cluster.settled();
-}, 60_000);
+});
 
 it("keeps what was acknowledged when the program's functions are others at the next start", async () => {
   const directory = scratchDirectory();

@@ -40,7 +40,7 @@ it("three nodes hold a keyspace that two have opened, and whoever dies, one of t
   expect(await third.kv.command("kv", "key", "add", PATIENT)).toBe(51);
   const other = cluster.nodes[0] === leader ? second : first;
   expect(await other.kv.query("kv", "key", "get")).toBe(51);
-}, 60_000);
+});
 
 it("one without the code that alone has everything brings another up to date, which serves", async () => {
   await using cluster = await openedByTwo();
@@ -55,7 +55,7 @@ it("one without the code that alone has everything brings another up to date, wh
   cluster.heal();
   expect(await third.kv.command("kv", "key", "add", PATIENT)).toBe(51);
   expect(await cluster.leaderOf("kv_0")).toBe(late);
-}, 60_000);
+});
 
 it("status tells of a keyspace that one program alone can serve", async () => {
   await using cluster = await createTestCluster({ start: (node) => node.kv.init() });
@@ -71,7 +71,7 @@ it("status tells of a keyspace that one program alone can serve", async () => {
   await first.fleet.bindGroupModule("sum", sumModule);
   await second.kv.bindKeyspace("kv", counterModule);
   await cluster.waitFor("no problem", async () => (await second.fleet.admin.status()).healthy);
-}, 60_000);
+});
 
 it("a keyspace opens although a node without its code has the new shard and the directory's lead", async () => {
   const { nodes } = await startCluster(3);

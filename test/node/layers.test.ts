@@ -123,7 +123,7 @@ it("gives a node that was away the log, and one that was away for long the layer
   await eventually("a short log", () => logBytesIn(directories[0] as string) < (end - 128) * MIB);
   expect(await comeBack()).toBeGreaterThan(0);
   expect(await read(away, 22)).toBe(`-${"b".repeat(20)}a`);
-}, 120_000);
+});
 
 it("tells how many calls found their key in use", async () => {
   const node = await open(scratchDirectory());
@@ -147,4 +147,4 @@ it("slows callers down that write faster than keys come to rest, and cuts its lo
   await former.close();
   expect(logBytesIn(dataDir)).toBeLessThan(200 * MIB);
   expect(await read(await open(dataDir), 300)).toBe("a".repeat(300));
-}, 180_000);
+});

@@ -86,7 +86,7 @@ it("rests on disk, and is what it was when it is asked for, changed, and opened 
   const [shard] = await node.kv.shards("kv");
   expect(shard).toMatchObject({ keys: KEYS, size: KEYS });
   await node.close();
-}, 60_000);
+});
 
 it("that is damaged on disk answers with an error, and never as if there was nothing", async () => {
   const dataDir = scratchDirectory();
@@ -105,7 +105,7 @@ it("that is damaged on disk answers with an error, and never as if there was not
   outcomes.delete(textOf(1));
   expect(outcomes).toEqual(new Set(["DATA_CORRUPTED"]));
   await node.close();
-}, 60_000);
+});
 
 it("that is damaged where it is led is served by another node, and comes back from there", async () => {
   const seeds = await freeAddresses(3);
@@ -145,7 +145,7 @@ it("that is damaged where it is led is served by another node, and comes back fr
     await expect.poll(() => replica().whole).toBe(true);
   }
   await Promise.all(nodes.map((node) => node.close()));
-}, 60_000);
+});
 
 it("is there at once when a node is opened, and comes into memory while that serves", async () => {
   const dataDir = scratchDirectory();
@@ -186,4 +186,4 @@ it("is there at once when a node is opened, and comes into memory while that ser
     await expect.poll(taken, { timeout: 20_000 }).toBeGreaterThan(bytes * 0.9);
   }
   await node.close();
-}, 60_000);
+});

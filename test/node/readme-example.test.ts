@@ -69,4 +69,4 @@ it("keeps what its comments promise, splits into three and merges into one, twic
     expect(await get("key-0")).toBeUndefined();
     await RaftFleet.deactivate();
   }
-}, 60_000);
+});

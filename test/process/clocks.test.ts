@@ -97,7 +97,6 @@ describe.runIf(process.platform === "linux")("clocks", () => {
         old.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
       );
     },
-    60_000,
   );
 
   it("a clock that was ahead stops nobody's time when it is right again", async () => {
@@ -127,5 +126,5 @@ describe.runIf(process.platform === "linux")("clocks", () => {
     await begin();
     expect(await now()).toBeGreaterThan(ahead);
     expect(await speed()).toBeGreaterThan(0.5);
-  }, 60_000);
+  });
 });

@@ -21,4 +21,4 @@ it("serves on when a leader dies right after the first command of its cluster", 
       () => false,
     ),
   );
-}, 60_000);
+});

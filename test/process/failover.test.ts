@@ -70,4 +70,4 @@ it("comes back as itself after all processes were killed at once", async () => {
   for (const node of nodes) {
     expect(checkCounts(await node.call<number[]>("counts", "counts", KEYS), report)).toEqual([]);
   }
-}, 120_000);
+});

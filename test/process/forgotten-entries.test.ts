@@ -76,7 +76,7 @@ it("one that forgot does not help another to answer without what was acknowledge
   await eventually("asks for votes again and again", async () => candidate.stood >= 5);
   await Promise.all([open(leader), ...opened]);
   for (const node of [leader, unlucky, candidate]) expect(await look(node)).toBe(2);
-}, 120_000);
+});
 
 it("a cluster that lost its power as a whole comes back and serves", async () => {
   const { nodes, leader } = await startCluster();
@@ -88,4 +88,4 @@ it("a cluster that lost its power as a whole comes back and serves", async () =>
   // Side by side: only who has the code leads, and that may have to be the one with the newest log.
   await Promise.all(nodes.map((node) => node.call("open", "counts", POLICY)));
   expect(await count(leader)).toBeGreaterThanOrEqual(2);
-}, 120_000);
+});

@@ -53,5 +53,4 @@ it.skipIf(process.platform !== "linux")(
       await b.call("kv.command", name, "after", { ballast: "" }, { retry: 20 });
     }
   },
-  90_000,
 );

@@ -24,4 +24,4 @@ it("serves on in a cluster without disks whose processes are killed in turn", as
     count++;
     expect(await other?.call("kv.command", "counts", "key", { ballast: "" })).toBe(count);
   }
-}, 60_000);
+});

@@ -48,5 +48,4 @@ it.each(["the leader", "a follower"])(
     expect(times.served).toBeLessThan(SERVED_MS_MAX);
     expect(times.servedByBoth).toBeLessThan(SERVED_MS_MAX);
   },
-  60_000,
 );

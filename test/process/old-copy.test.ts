@@ -35,4 +35,4 @@ it("an old copy of a data directory stays refused, however often it is started",
   await restored.call("open", "counts", POLICY);
   expect(await restored.call("counts", "counts", 1)).toEqual([0]);
   expect(await restored.call("kv.query", "counts", "key", "get")).toBe(2);
-}, 120_000);
+});

@@ -83,7 +83,7 @@ it("calls beyond the limits are refused at once, and all others succeed", async 
   await expectSound(nodes);
   // Nothing of it is left that would keep calls waiting.
   for (const node of nodes) expect(await flood(node, 100, false)).toEqual({ ok: 100 });
-}, 300_000);
+});
 
 it("an event loop that stands still for a moment loses no leader, and calls wait for it", async () => {
   // As long as the machine may keep an engine waiting without costing it its lead.
@@ -104,7 +104,7 @@ it("an event loop that stands still for a moment loses no leader, and calls wait
   expect(await leaders(busy)).toEqual(before);
   expect(await busy.call("kv.query", "counts", "key-0", "get", PATIENT)).toBe(4);
   await expectSound(nodes);
-}, 60_000);
+});
 
 it("a member that answers nobody costs the others a bounded amount of memory", async () => {
   const nodes = await startCounting(3, ONE_SHARD, { ...TIMING, durability: "buffered" });
@@ -136,4 +136,4 @@ it("a member that answers nobody costs the others a bounded amount of memory", a
     60_000,
   );
   await expectSound(nodes, megabytesMax);
-}, 180_000);
+});

@@ -51,7 +51,7 @@ it("no call fails while nodes leave one after another and come back", async () =
   for (const node of nodes) {
     expect(checkCounts(await node.call<number[]>("counts", "counts", KEYS), report)).toEqual([]);
   }
-}, 120_000);
+});
 
 it("no call fails while all nodes are restarted one after another", async () => {
   const nodes = await startCounting(3, ONE_SHARD);
@@ -79,4 +79,4 @@ it("no call fails while all nodes are restarted one after another", async () => 
   for (const node of nodes) {
     expect(checkCounts(await node.call<number[]>("counts", "counts", KEYS), report)).toEqual([]);
   }
-}, 120_000);
+});

@@ -44,4 +44,4 @@ it("counts in one cluster, also when a process is killed, comes back, leaves and
   second.process.kill("SIGTERM");
   expect((await second.ended).code).toBe(0);
   expect(await visit(start(1))).toBe(5);
-}, 60_000);
+});

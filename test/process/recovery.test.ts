@@ -62,4 +62,4 @@ it("the last of three processes recovers, serves its data, and grows with new no
   await survivor.activate();
   await survivor.call("open", "counts", POLICY);
   expect(await survivor.call<number[]>("counts", "counts", KEYS)).toEqual(before);
-}, 120_000);
+});

@@ -6,4 +6,4 @@ it("keeps more than V8's heap has room for", async () => {
   const environment = { NODE_OPTIONS: "--max-old-space-size=64" };
   const output = await run("larger-than-heap.mjs", [scratchDirectory()], environment);
   expect(output).toBe("16000 of 16000 are right\n");
-}, 120_000);
+});

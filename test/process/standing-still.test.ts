@@ -85,7 +85,7 @@ it("a leader whose event loop stands still is replaced, and no read of another n
   await occupied;
   await says([old], "the program's event loop stood still");
   expect(await old.call<number>("kv.query", "counts", "key", "get", PATIENT)).toBe(2);
-}, 60_000);
+});
 
 it("a node that is alone is not told that others were to lead in its place", async () => {
   const nodes = await startCounting(1, ONE_SHARD);
@@ -98,7 +98,7 @@ it("a node that is alone is not told that others were to lead in its place", asy
   await sleep(1_500);
   const lines = await alone.call<string[]>("logged");
   expect(lines.filter((line) => line.includes("stood still"))).toEqual([]);
-}, 60_000);
+});
 
 it("commands of a leader that stood still are not lost and not doubled", async () => {
   const nodes = await startCounting(3, ONE_SHARD);
@@ -115,7 +115,7 @@ it("commands of a leader that stood still are not lost and not doubled", async (
   for (const node of nodes) {
     expect(checkCounts(await node.call<number[]>("counts", "counts", KEYS), report)).toEqual([]);
   }
-}, 60_000);
+});
 
 it("a follower that stands still is missed by nobody", async () => {
   const nodes = await startCounting(3, ONE_SHARD);
@@ -141,4 +141,4 @@ it("a follower that stands still is missed by nobody", async () => {
     const missed = await leader.call<Record<string, string>>("fleet.unreachableNodes");
     return Object.keys(missed).length === 0;
   });
-}, 60_000);
+});

@@ -30,4 +30,4 @@ test.each(KNOWN_BUGS)("finds that $name", { timeout: 180_000 }, async (bug) => {
 
 test("finds that an engine lets later commands of a node pass refused ones", async () => {
   expect(await breachFrom(1, { keepsOrder: false })).toMatch(/overtook/);
-}, 180_000);
+});

@@ -33,20 +33,15 @@ test.each(seeds.flatMap((seed) => ways.map((way) => [seed, way] as const)))(
     expect(summary.commands).toBeGreaterThan(0);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, ${way}`, summary);
   },
-  120_000,
 );
 
-test.each(ways)(
-  "the same seed gives the same run, another one another: %s",
-  async (way) => {
-    const short = { duration: 3_000, isKept: way === "kept" };
-    const [one, again, other] = [
-      await simulate(first, short),
-      await simulate(first, short),
-      await simulate(first + 1, short),
-    ];
-    expect(again).toEqual(one);
-    expect(other.hash).not.toBe(one.hash);
-  },
-  120_000,
-);
+test.each(ways)("the same seed gives the same run, another one another: %s", async (way) => {
+  const short = { duration: 3_000, isKept: way === "kept" };
+  const [one, again, other] = [
+    await simulate(first, short),
+    await simulate(first, short),
+    await simulate(first + 1, short),
+  ];
+  expect(again).toEqual(one);
+  expect(other.hash).not.toBe(one.hash);
+});

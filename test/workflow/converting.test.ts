@@ -48,7 +48,7 @@ test("an executor that crashes at any call is followed by one that goes on", asy
       await convert(1_000 + at, (call) => (call === at ? fault : null));
     }
   }
-}, 120_000);
+});
 
 test("a shard whose successor is never led serves on, and is tried again later", async () => {
   const lost: Simulation["fault"] = (_call, name) =>

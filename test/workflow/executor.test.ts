@@ -80,7 +80,7 @@ describe("split and merge", () => {
         simulation.stop();
       }
     }
-  }, 120_000);
+  });
 
   test.each([11, 12, 13, 14, 15, 16, 17, 18])(
     "requests and answers that get lost delay it and do no harm (seed %i)",
@@ -190,7 +190,7 @@ describe("deregistration", () => {
       () => simulation.run(() => gone() || (simulation.names().length === 2 && simulation.idle())),
       6,
     );
-  }, 60_000);
+  });
 
   test("in the middle of a merge removes every group, whatever step it is in", async () => {
     await deregisterAtEachCall(async () => {
@@ -199,7 +199,7 @@ describe("deregistration", () => {
       await simulation.sendAll("remove", KEYS);
       await simulation.run(() => gone() || (simulation.names().length === 1 && simulation.idle()));
     }, 7);
-  }, 60_000);
+  });
 });
 
 describe("an executor", () => {

@@ -55,7 +55,7 @@ it("is a keyspace's and a group's own, and can be changed while nobody leads the
     ["patient", 1_000],
     ["usual", null],
   ]);
-}, 60_000);
+});
 
 it("is no shorter than the nodes' own, and a time", async () => {
   const { kv, fleet } = await openNode({ electionTimeout: 2_000 });

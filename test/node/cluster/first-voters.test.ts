@@ -53,7 +53,7 @@ it("programs that start together have their first command on a majority of three
   for (const { id, name } of groups) expect(await votersOf(node, id), name).toBe(3);
   // Only the fleet's own group begins with one: that of the node that founds the cluster.
   expect(all.flatMap(({ voters }) => voters)).toEqual([3]);
-}, 60_000);
+});
 
 it("groups that were alone get two more voters in one change", async () => {
   const [address, ...free] = (await freeAddresses(3)) as [string, string, string];
@@ -65,4 +65,4 @@ it("groups that were alone get two more voters in one change", async () => {
   const all = [first, ...joining];
   await inPlace(all.map(({ node }) => node));
   expect(all.flatMap(({ voters }) => voters)).toEqual([3, 3, 3]);
-}, 60_000);
+});

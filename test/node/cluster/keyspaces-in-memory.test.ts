@@ -52,7 +52,7 @@ it("lose nothing while nodes are killed one after the other, and move with split
     expect(await node.fleet.query("group", "read")).toBe("text");
   }
   expect((await first.kv.shards("counts")).length).toBe(2);
-}, 120_000);
+});
 
 it("go on with what one node still has when two end at the same time", async () => {
   await using cluster = await start(3);
@@ -62,7 +62,7 @@ it("go on with what one node still has when two end at the same time", async () 
   await Promise.all([first, second].map((node) => cluster.restart(node)));
   for (const node of [first, second, third]) await isReady(node);
   expect(await addToAll(third, "counts")).toEqual(each(2));
-}, 120_000);
+});
 
 it("begin anew, empty, when all nodes end; what is on disks does not", async () => {
   await using cluster = await start(3);
@@ -75,7 +75,7 @@ it("begin anew, empty, when all nodes end; what is on disks does not", async () 
   for (const node of cluster.nodes) await isReady(node);
   expect(await addToAll(first, "counts")).toEqual(each(1));
   expect(await addToAll(first, "kept")).toEqual(each(2));
-}, 120_000);
+});
 
 it("come to be although their only node dies while they are made", async () => {
   await using cluster = await createTestCluster({ nodes: 1, start: ({ kv }) => kv.init() });
@@ -91,7 +91,7 @@ it("come to be although their only node dies while they are made", async () => {
     const counts = await open();
     expect(await counts.command("key", "add")).toBe(1);
   }
-}, 120_000);
+});
 
 async function shardOf({ kv }: RaftKVNode): Promise<string | undefined> {
   const [shard] = await kv.shards("texts");
@@ -125,4 +125,4 @@ it("are on no disk, and move between memory and disks while they serve", async (
   await again.kv.setKeyspaceOptions("texts", MEMORY);
   await eventually("the shard in memory", async () => (await shardOf(again)) === "texts_0");
   expect(await again.kv.query("texts", "key", "get")).toBe("nobody finds this");
-}, 60_000);
+});

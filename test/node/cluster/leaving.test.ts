@@ -85,7 +85,7 @@ it("nodes that all leave at once close, and are the same cluster when they come 
   const [again] = await open();
   await allKnow(nodes, 3);
   expect(await again?.command("key", "add")).toBe(2);
-}, 60_000);
+});
 
 it("a node that leaves waits for one out of reach until that one is replaced", async () => {
   const { nodes } = await startCluster(3, { nodePurgeFailureTimeWindow: 8_000 }, scratchDirectory);
@@ -103,7 +103,7 @@ it("a node that leaves waits for one out of reach until that one is replaced", a
   expect(warnings).toEqual([expect.stringMatching(`out of reach: ${away}. Start what is missing`)]);
   // Closed any earlier, it would have taken the majority along.
   expect(await second.kv.command("counts", "key", "add")).toBe(1);
-}, 60_000);
+});
 
 it("a node that leaves closes when the others are gone for good, and no majority is left", async () => {
   const { nodes } = await startCluster(3, { nodePurgeFailureTimeWindow: 6_000 });
@@ -117,4 +117,4 @@ it("a node that leaves closes when the others are gone for good, and no majority
   });
   await second.close();
   await leaving;
-}, 60_000);
+});

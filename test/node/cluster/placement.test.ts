@@ -67,7 +67,7 @@ for (const [count, zones] of [
     for (const [at, node] of nodes.entries()) {
       for (const name of NAMES) expect(await node.fleet.command(name, "add")).toBe(at + 1);
     }
-  }, 60_000);
+  });
 }
 
 it("a cluster is doubled and halved while clients call", async () => {
@@ -87,7 +87,7 @@ it("a cluster is doubled and halved while clients call", async () => {
   const { sums, errors } = await stop();
   expect(errors).toEqual([]);
   await checkSums(left, sums);
-}, 90_000);
+});
 
 it("a node that is lost is told of, purged and replaced", async () => {
   const quick = { nodePurgeFailureTimeWindow: 200 };
@@ -118,7 +118,7 @@ it("a node that is lost is told of, purged and replaced", async () => {
   const { sums, errors } = await stop();
   expect(errors).toEqual([]);
   await checkSums(nodes, sums);
-}, 90_000);
+});
 
 it("a node that was cut off until it was replaced takes up its part again", async () => {
   const { nodes } = await startCluster(3, { nodePurgeFailureTimeWindow: 200 });
@@ -131,7 +131,7 @@ it("a node that was cut off until it was replaced takes up its part again", asyn
   cutOff(away, []);
   await inPlace(nodes);
   expect(spreads(first).every(({ members }) => members === 3)).toBe(true);
-}, 90_000);
+});
 
 it("nodes that fail right after they joined harm nothing", async () => {
   const quick = { nodePurgeFailureTimeWindow: 200 };
@@ -147,7 +147,7 @@ it("nodes that fail right after they joined harm nothing", async () => {
   const { sums, errors } = await stop();
   expect(errors).toEqual([]);
   await checkSums(nodes, sums);
-}, 90_000);
+});
 
 it("a group whose member is away is removed for good once it is back", async () => {
   const { nodes, addresses } = await startCluster(2);
@@ -181,7 +181,7 @@ it("a group whose member is away is removed for good once it is back", async () 
   for (const node of nodes) await node.fleet.bindGroupModule("one", sumModule);
   await inPlace([...nodes, back]);
   expect(await back.fleet.command("one", "add")).toBe(1);
-}, 60_000);
+});
 
 it("groups without a majority are found, and led again when it is back", async () => {
   const seeds = await freeAddresses(3);
@@ -227,4 +227,4 @@ it("groups without a majority are found, and led again when it is back", async (
   for (const node of back) {
     for (const name of NAMES) expect(await node.fleet.query(name, "get")).toBe(1);
   }
-}, 60_000);
+});

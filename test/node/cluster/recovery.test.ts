@@ -64,7 +64,7 @@ it("of five nodes two are lost: groups that kept a majority lose nothing, the ot
   // Said again, there is nothing left to do.
   const again = await third.fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
   expect(again.groups).toEqual([]);
-}, 90_000);
+});
 
 it("groups that are added meanwhile serve, also those that were to have lost nodes as members", async () => {
   const { nodes } = await startCluster(3);
@@ -104,7 +104,7 @@ it("groups that are added meanwhile serve, also those that were to have lost nod
   for (const at of adding.keys()) {
     expect(await survivor.fleet.command(`new ${at}`, "add")).toBe(1);
   }
-}, 60_000);
+});
 
 it("says what it cannot do, and changes nothing", async () => {
   const { nodes } = await startCluster(3);
@@ -134,7 +134,7 @@ it("says what it cannot do, and changes nothing", async () => {
   }
   expect(Object.values(await second.fleet.activeNodes()).flat()).toHaveLength(3);
   expect(fleetOf(first).lost.size).toBe(0);
-}, 60_000);
+});
 
 it("a survivor that was started anew recovers, grows, and refuses the lost ones", async () => {
   const seeds = await freeAddresses(3);
@@ -189,4 +189,4 @@ it("a survivor that was started anew recovers, grows, and refuses the lost ones"
     for (const name of NAMES) expect(await node.fleet.query(name, "get")).toBe(2);
   }
   await addToAll(added[0] as RaftKVNode, 3);
-}, 90_000);
+});

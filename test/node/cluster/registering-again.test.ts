@@ -28,4 +28,4 @@ it("keyspaces that one node removed and another registered again serve", async (
     for (const [at, { kv }] of nodes.entries())
       expect(await kv.command(name, "a", "add")).toBe(at + 1);
   }
-}, 60_000);
+});

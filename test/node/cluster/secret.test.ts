@@ -107,7 +107,7 @@ it("a cluster gets another secret by two restarts of each node, and serves all t
   expect(said.filter((line) => REFUSED.test(line))).toEqual([]);
   const [listen] = await freeAddresses(1);
   await saysWhileJoining(new Witness({ listen, seeds, secret: FIRST }), /this node's secret/);
-}, 120_000);
+});
 
 it("a node that others cannot dial by its certificate is not entered", async () => {
   const [own, other] = (await freeAddresses(2)) as [string, string];

@@ -27,40 +27,36 @@ it("queries and commands work as soon as another node has registered the keyspac
     });
     await Promise.all([registering, ...calls]);
   }
-}, 60_000);
+});
 
 it.each([
   ["has fewer replicas than it could", true],
   ["one program alone could serve", false],
-])(
-  "status tells of what %s, for want of its code",
-  async (_what, isEarlier) => {
-    makeEarlierShards(isEarlier);
-    const { nodes } = await startCluster(3);
-    await Promise.all(nodes.map(({ kv }) => kv.init()));
-    const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
-    await first.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
-    await first.fleet.addConsensusGroup("register", 2, { module: registerModule });
-    await first.fleet.addConsensusGroup("alone", 1, { module: registerModule });
-    const problems = async () => (await third.fleet.admin.status()).problems;
-    const name = await first.fleet.nodeName();
-    const known = await eventually("both problems", async () => {
-      const found = await problems();
-      return found.length === 2 && found;
-    });
-    expect([...known].sort()).toEqual([
-      `only node ${name} has the code of consensus group register: have other programs bind it, too`,
-      `only node ${name} has the code of keyspace kv: have other programs open it, too`,
-    ]);
-    await second.fleet.bindGroupModule("register", registerModule);
-    await second.kv.bindKeyspace("kv", mapModule);
-    if (isEarlier) {
-      await eventually("the rest", async () =>
-        /^only 2 nodes have the code of keyspace kv: /.test((await problems()).join()),
-      );
-      await third.kv.bindKeyspace("kv", mapModule);
-    }
-    await eventually("no problem", async () => (await problems()).length === 0);
-  },
-  60_000,
-);
+])("status tells of what %s, for want of its code", async (_what, isEarlier) => {
+  makeEarlierShards(isEarlier);
+  const { nodes } = await startCluster(3);
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  await first.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
+  await first.fleet.addConsensusGroup("register", 2, { module: registerModule });
+  await first.fleet.addConsensusGroup("alone", 1, { module: registerModule });
+  const problems = async () => (await third.fleet.admin.status()).problems;
+  const name = await first.fleet.nodeName();
+  const known = await eventually("both problems", async () => {
+    const found = await problems();
+    return found.length === 2 && found;
+  });
+  expect([...known].sort()).toEqual([
+    `only node ${name} has the code of consensus group register: have other programs bind it, too`,
+    `only node ${name} has the code of keyspace kv: have other programs open it, too`,
+  ]);
+  await second.fleet.bindGroupModule("register", registerModule);
+  await second.kv.bindKeyspace("kv", mapModule);
+  if (isEarlier) {
+    await eventually("the rest", async () =>
+      /^only 2 nodes have the code of keyspace kv: /.test((await problems()).join()),
+    );
+    await third.kv.bindKeyspace("kv", mapModule);
+  }
+  await eventually("no problem", async () => (await problems()).length === 0);
+});

@@ -48,5 +48,5 @@ for (const place of ["memory", "disk"] as const) {
       expect(firstWrong, `the first number of key ${key} out of order`).toBeNull();
       expect(count).toBe(calls.length / KEYS);
     }
-  }, 60_000);
+  });
 }

@@ -83,7 +83,7 @@ describe("three nodes of which two follow", () => {
     await equalStates(nodes, "dice_0");
     expect(await stale(nodes, "key-7")).toEqual([1, 1, 1]);
     expect(told.length).toBe(4);
-  }, 60_000);
+  });
 
   it("find it within a minute with the intervals that nodes have by themselves", async () => {
     const { nodes, told } = await startDice({});
@@ -91,7 +91,7 @@ describe("three nodes of which two follow", () => {
     await eventually("both followers to be told of", () => told.length >= 4, 60_000);
     const sums = () => nodes.map((node) => checksumOf(replicaOf(node, "dice_0")));
     await eventually("equal replicas", () => new Set(sums()).size === 1);
-  }, 100_000);
+  });
 
   it("serve all the while that commands go on and come out differently each time", async () => {
     const { nodes, told } = await startDice();
@@ -110,7 +110,7 @@ describe("three nodes of which two follow", () => {
     await Promise.all(clients);
     expect(errors).toEqual([]);
     await equalStates(nodes, "dice_0");
-  }, 60_000);
+  });
 
   it("find it in a consensus group as well", async () => {
     const { nodes } = await startCluster(3, CHECKED_OFTEN);
@@ -134,7 +134,7 @@ describe("three nodes of which two follow", () => {
     await equalStates(nodes, "sum");
     const sum = await first.fleet.query("sum", "get");
     for (const node of nodes) expect(await node.fleet.queryNonLeader("sum", "get")).toBe(sum);
-  }, 60_000);
+  });
 
   it("compare nothing while nothing changes", async () => {
     const { nodes } = await startDice();
@@ -149,5 +149,5 @@ describe("three nodes of which two follow", () => {
       return index === before;
     });
     await checkNow(nodes, "dice_0");
-  }, 60_000);
+  });
 });

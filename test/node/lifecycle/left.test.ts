@@ -75,7 +75,7 @@ it("keeps calls on a key in order that nobody awaits, while it leaves and others
   for (const key of callers.keys()) {
     expect(await third.kv.query("numbers", key, "get")).toEqual({ next: count, firstWrong: null });
   }
-}, 60_000);
+});
 
 it("calls consensus groups as well, and nothing else; close ends that", async () => {
   const { nodes } = await startCounting(2);
@@ -158,7 +158,7 @@ it("finds shards that were split, and nodes that came, since it left", async () 
   await Promise.all(keys.map((key) => first.kv.command("counts", key, "add")));
   await second.fleet.deactivate();
   for (const key of keys) expect(await first.kv.query("counts", key, "get")).toBe(2);
-}, 60_000);
+});
 
 it("finds its cluster by the seeds when all nodes that it knew are gone", async () => {
   const [own, founder, later] = (await freeAddresses(3)) as [string, string, string];

@@ -48,4 +48,4 @@ it("counts exactly through 4, 8 and 4 shards", async () => {
   for (const [at, shard] of shards.slice(1).entries()) expect(shard.start).toBe(shards[at]?.end);
   const keys = (await collect(counters.keys())) as number[];
   expect(keys.sort((a, b) => a - b)).toEqual(counts.map((_, client) => client));
-}, 60_000);
+});

@@ -72,4 +72,4 @@ it("never takes a shard for empty that another node has just heard of", async ()
     await split;
     await cluster.merge("kv");
   }
-}, 60_000);
+});

@@ -248,7 +248,7 @@ it("ends on disk as well, where memory has no room for all", async () => {
   expect(await set(node, "key-77", { text: "new" })).toBe(undefined);
   await eventually("the end of all", async () => (await countOf(node))[0] === 3_001);
   expect((await keysOf(node)).length).toBe(3_001);
-}, 60_000);
+});
 
 it("is told of and lives for ever in a keyspace of an earlier release that has yet to change over", async () => {
   makeEarlierShards(true);
