@@ -14,6 +14,8 @@ import { inPlace } from "../node/support/placement.ts";
 import { eventually, shardsServing } from "../node/support/waiting.ts";
 
 const POLICY = { maxShards: 8, maxKeysPerShard: 100_000 };
+/** For thousands of calls at once, on cores that may be busy. */
+const PATIENT = { timeout: 120_000 };
 
 function place(): string {
   return join(scratchDirectory(), "backup");
@@ -265,7 +267,7 @@ describe("several nodes", () => {
     const nodes = await cluster(3, 2, QUICK);
     const [first, , third] = nodes;
     const all = [...Array(2_000).keys(), "last"];
-    await Promise.all(all.map((key) => first.kv.command("counts", key, "add")));
+    await Promise.all(all.map((key) => first.kv.command("counts", key, "add", PATIENT)));
     await shardsServing(first, "counts", 4);
     const directory = place();
     // The third node has no code of the keyspace, so every shard is read over a call.
@@ -288,7 +290,9 @@ describe("several nodes", () => {
     // The entries are sent on to the leaders of their shards.
     const { keyspaces } = await (again[2] as RaftKVNode).fleet.admin.restore(back);
     expect(keyspaces).toMatchObject([{ name: "counts", placed: 2_001, equal: 0 }]);
-    const counts = await Promise.all(keys.map((key) => again[1]?.kv.query("counts", key, "get")));
+    const counts = await Promise.all(
+      keys.map((key) => again[1]?.kv.query("counts", key, "get", PATIENT)),
+    );
     expect(new Set(counts)).toEqual(new Set([1]));
     expect(await again[0].fleet.admin.verify()).toMatchObject({ verified: true });
   });
