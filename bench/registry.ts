@@ -10,6 +10,7 @@ import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { queue } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
+import { replicas } from "./workloads/replicas.ts";
 import { sessions } from "./workloads/sessions.ts";
 import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
@@ -19,7 +20,7 @@ import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, structured, expiry, alarms, watching],
-  ...[shards, filling, manyKeys, large, split, splits],
+  ...[shards, filling, manyKeys, large, replicas, split, splits],
   ...[sessions, limits, queue, cluster, failover, idle],
 ];
 
