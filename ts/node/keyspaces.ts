@@ -215,13 +215,8 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     for (const keyspace of this.byName.values()) {
       for (const [group, shard] of keyspace.shards) {
         const replica = this.core.host.replica(group);
-        if (replica?.machine === shard) {
-          yield { keyspace, shard, replica };
-        } else {
-          shard.close();
-          this.core.host.tidying.begin(shard);
-          keyspace.shards.delete(group);
-        }
+        if (replica?.machine === shard) yield { keyspace, shard, replica };
+        else keyspace.retire(group);
       }
     }
   }

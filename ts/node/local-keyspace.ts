@@ -49,6 +49,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** Why it cannot be called here, if so. */
   readonly absence: () => RaftKVError | undefined;
   private readonly engine: NativeEngine;
+  private readonly tidying: Core["host"]["tidying"];
   private readonly writer = new Writer();
 
   constructor(
@@ -58,12 +59,23 @@ export class LocalKeyspace implements KeyspaceReplica {
   ) {
     this.name = name;
     this.engine = core.engine;
+    this.tidying = core.host.tidying;
     this.absence = () => absenceOf(this);
     this.queries = new Queries(core.host, core.engine, core.reads, this);
   }
 
-  /** Keeps the machine of a shard on this node. */
+  /** Ends the machine that this node had of a shard, if any: calls find none of its keys any more. */
+  retire(group: number): void {
+    const shard = this.shards.get(group);
+    if (shard === undefined) return;
+    this.shards.delete(group);
+    shard.close();
+    this.tidying.begin(shard);
+  }
+
+  /** Keeps the machine of a shard on this node, in place of the one before. */
   add(shard: HostedShard): void {
+    this.retire(shard.group);
     this.shards.set(shard.group, shard);
     this.hasKeptShard ||= shard instanceof LedShard;
   }
