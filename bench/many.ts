@@ -11,8 +11,9 @@ export async function fillKeys(
   { set }: Pick<Contender, "set">,
   keys: number,
   numberOf: (turn: number) => number,
+  valueBytes: number = VALUE_BYTES,
 ): Promise<number> {
-  const value = valuesOf(VALUE_BYTES);
+  const value = valuesOf(valueBytes);
   const start = performance.now();
   let next = 0;
   const client = async () => {

@@ -3,24 +3,15 @@ import { closeSync, fsyncSync, openSync, rmSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { createNode, type RaftKVNode } from "raft-kv";
 import { Member, until } from "../contenders/cluster.ts";
-import { valuesOf } from "../contenders/contender.ts";
 import { freePorts } from "../contenders/peers.ts";
 import { operationsOf, registers } from "../contenders/raft-kv.ts";
+import { fillKeys } from "../many.ts";
 import type { Workload } from "../suite.ts";
 
 const KEYSPACE = "large";
 const MIB: number = 2 ** 20;
 const VALUE_BYTES: number = 10 * 1024;
 const KEYS_DIVISOR = 10;
-const BATCH = 100;
-
-async function fill(node: RaftKVNode, keys: number): Promise<void> {
-  const keyspace = await node.kv.openKeyspace(KEYSPACE, registers, null, { maxShards: 1 });
-  const [{ set }, value] = [operationsOf(keyspace), valuesOf(VALUE_BYTES)];
-  for (let at = 0; at < keys; at += BATCH) {
-    await Promise.all(Array.from({ length: BATCH }, (_, next) => set(`key-${at + next}`, value())));
-  }
-}
 
 /** Resolves once both vote, and one of them has answered as the leader. */
 async function serve({ fleet, kv }: RaftKVNode, members: readonly Member[], key: string) {
@@ -56,7 +47,8 @@ export const replicas: Workload = {
     try {
       await node.fleet.activate("bench");
       await node.kv.init();
-      await fill(node, keys);
+      const keyspace = await node.kv.openKeyspace(KEYSPACE, registers, null, { maxShards: 1 });
+      await fillKeys(operationsOf(keyspace), keys, (turn) => turn, VALUE_BYTES);
       const bytes = keys * VALUE_BYTES;
       const disk = secondsToWrite(join(directory, "plain"), members.length * bytes);
       const before = performance.eventLoopUtilization();

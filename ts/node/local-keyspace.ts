@@ -4,6 +4,7 @@ import { type Key, keyIdentity, writeKey } from "../codec/key.ts";
 import { Writer } from "../codec/writer.ts";
 import type { Core } from "../core/core.ts";
 import type { RaftKVError } from "../errors.ts";
+import type { Tidying } from "../host/tidying.ts";
 import { LedShard } from "../leader/led-shard.ts";
 import { LiveKey } from "../leader/live-key.ts";
 import type { NativeEngine } from "../native/engine.ts";
@@ -49,7 +50,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** Why it cannot be called here, if so. */
   readonly absence: () => RaftKVError | undefined;
   private readonly engine: NativeEngine;
-  private readonly tidying: Core["host"]["tidying"];
+  private readonly tidying: Tidying;
   private readonly writer = new Writer();
 
   constructor(

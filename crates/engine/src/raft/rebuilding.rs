@@ -4,11 +4,10 @@
 use std::io;
 
 use raft_kv_journal::JournalError;
-use raft_kv_state::Shard;
 
 use crate::error::io_error;
 use crate::raft::replica::Replica;
-use crate::raft::resting::{catch_up, follow};
+use crate::raft::resting::catch_up;
 use crate::raft::shard_snapshot::read_whole;
 use crate::raft::snapshot_failures::journal_error;
 
@@ -52,10 +51,8 @@ impl Replica {
             }
             read => read?,
         };
-        let rebuilt = catch_up(&self.log, shard, &mut state, index + 1).and_then(|next| {
-            let follow = |state: &mut Shard, last| follow(&self.log, state, next..last + 1);
-            shard.rebuild(index, state, follow)
-        });
+        let rebuilt = catch_up(&self.log, shard, &mut state, index + 1)
+            .and_then(|follow_rest| shard.rebuild(index, state, follow_rest));
         // The log has given way to a snapshot from the leader.
         Ok(rebuilt.unwrap_or(false))
     }

@@ -90,25 +90,24 @@ fn read_again_now(
     let meta = decode_snapshot_meta(stored.info.meta.clone())?;
     let (mut state, _room) = read_state(replica, shard, stored, keys)?;
     let first = meta.last_log_id.map_or(0, |log_id| log_id.index) + 1;
-    let next = catch_up(log, shard, &mut state, first)?;
-    let follow = |state: &mut Shard, last| follow(log, state, next..last + 1);
-    shard.replace(number, state, follow)
+    let follow_rest = catch_up(log, shard, &mut state, first)?;
+    shard.replace(number, state, follow_rest)
 }
 
 /// Has a state take in the log from an index on, until it lacks little of what the shard has, or comes no nearer.
-/// Returns the first index that it lacks.
-pub(super) fn catch_up(
-    log: &GroupLog,
+/// Returns what has it take in the rest, up to an index.
+pub(super) fn catch_up<'log>(
+    log: &'log GroupLog,
     shard: &KeptShard,
     state: &mut Shard,
     mut next: u64,
-) -> io::Result<u64> {
+) -> io::Result<impl FnOnce(&mut Shard, u64) -> io::Result<()> + use<'log>> {
     let mut lacked = u64::MAX;
     loop {
         let end = shard.applied() + 1;
         let lacks = end.saturating_sub(next);
         if lacks <= ENTRIES_TAKEN_LAST_MAX || lacks >= lacked {
-            return Ok(next);
+            return Ok(move |state: &mut Shard, last| follow(log, state, next..last + 1));
         }
         follow(log, state, next..end)?;
         (next, lacked) = (end, lacks);
@@ -116,7 +115,7 @@ pub(super) fn catch_up(
 }
 
 /// Applies entries of the log to a state.
-pub(super) fn follow(log: &GroupLog, state: &mut Shard, indices: Range<u64>) -> io::Result<()> {
+fn follow(log: &GroupLog, state: &mut Shard, indices: Range<u64>) -> io::Result<()> {
     let mut next = indices.start;
     while next < indices.end {
         let stored = log.entries(next..indices.end, LOG_READ_BYTES_MAX as usize);
