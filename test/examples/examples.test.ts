@@ -6,14 +6,15 @@ import { startCommand } from "../process/support/programs.ts";
 
 const EXAMPLES = fileURLToPath(new URL("../../examples", import.meta.url));
 
-/** What a node says while another one is slow to answer, or an example is slow to end after a kill, as on a busy machine. */
-const LATE =
-  /^.* \[WARN\] (transport: no connection to a node .* has not answered yet"|node-\w+ does not answer)\n/gm;
+/** What a node says while another one is slow to answer, as on a busy machine. */
+const LATE = /^.* \[WARN\] transport: no connection to a node .* has not answered yet"\n/gm;
+/** What nodes say of one that was killed, if they run for long enough. */
+const KILLED = /^.* \[WARN\] node-\w+ does not answer\n/gm;
 
-async function outputOf(example: string): Promise<string> {
+async function outputOf(example: string, expected: RegExp | "" = ""): Promise<string> {
   const running = startCommand(process.execPath, [join(EXAMPLES, example, "main.mjs")]);
   const { code, output, errors } = await running.ended;
-  expect(errors.replace(LATE, "")).toBe("");
+  expect(errors.replace(LATE, "").replace(expected, "")).toBe("");
   expect(code).toBe(0);
   return output;
 }
@@ -53,7 +54,7 @@ it("migration: nothing is lost, nothing comes back", async () => {
 });
 
 it("http-service: counts on when a process is killed", async () => {
-  expect(await outputOf("http-service")).toBe(
+  expect(await outputOf("http-service", KILLED)).toBe(
     [
       "three processes serve",
       "30 requests later: 30",

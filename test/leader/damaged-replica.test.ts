@@ -20,6 +20,13 @@ function engineOf(node: RaftKVNode) {
   return coreOf(node).engine;
 }
 
+async function rolesIn(nodes: readonly RaftKVNode[]) {
+  const group = coreOf(nodes[0] as RaftKVNode).group("kv_0")?.id as number;
+  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading;
+  const leader = await eventually("a leader", () => nodes.find(leads));
+  return { group, leader, follower: nodes.find((node) => node !== leader) as RaftKVNode };
+}
+
 /** Gives a node's replica the state that the leader had before. */
 async function damage(node: RaftKVNode, group: number, former: readonly Uint8Array[]) {
   const since = engineOf(node).beginRebuild(group) as number;
@@ -54,9 +61,7 @@ it("is found, told of, and made what its leader's is, while commands go on", asy
   for (const node of nodes) node.kv.events.on("replicaDivergence", (event) => told.push(event));
 
   for (let key = 0; key < 500; key++) await first.kv.command("kv", key, key);
-  const group = coreOf(first).group("kv_0")?.id as number;
-  const leader = nodes.find((node) => coreOf(node).host.replica(group)?.leading) as RaftKVNode;
-  const follower = nodes.find((node) => node !== leader) as RaftKVNode;
+  const { group, leader, follower } = await rolesIn(nodes);
   expect((await first.fleet.admin.verify()).verified).toBe(true);
   expect(told).toEqual([]);
 
@@ -91,14 +96,12 @@ it("takes over a state that is larger than its memory, and all that came while t
   await Promise.all(nodes.map((node) => node.kv.init()));
   for (const node of nodes) await node.kv.openKeyspace("kv", texts, null, { maxShards: 1 });
   await inPlace(nodes);
-  const group = coreOf(first).group("kv_0")?.id as number;
-  const leader = nodes.find((node) => coreOf(node).host.replica(group)?.leading) as RaftKVNode;
-  const follower = nodes.find((node) => node !== leader) as RaftKVNode;
-  const engine = engineOf(follower);
   let length = 100_000;
-  const set = (key: number) => leader.kv.command("kv", key, ++length);
+  const set = (key: number) => first.kv.command("kv", key, ++length);
   const fill = (count: number) => Promise.all(Array.from({ length: count }, (_, key) => set(key)));
   await fill(400);
+  const { group, leader, follower } = await rolesIn(nodes);
+  const engine = engineOf(follower);
   engine.beginRebuild(group);
   await set(400);
   const { index } = engineOf(leader).shardState(group) as { index: number };
@@ -108,8 +111,15 @@ it("takes over a state that is larger than its memory, and all that came while t
   while (engine.statistics().snapshots < snapshots + 2) await fill(50);
   await set(401);
 
-  const cut = rebuild(follower, group, index, pieces.slice(0, -1));
-  await expect(cut).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  const flipped = pieces.with(
+    0,
+    (pieces[0] as Uint8Array).map((byte, at) => (at === 9 ? byte ^ 1 : byte)),
+  );
+  for (const damaged of [pieces.slice(0, -1), flipped]) {
+    const refused = rebuild(follower, group, index, damaged);
+    await expect(refused).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+    expect((await first.fleet.admin.verify()).verified).toBe(true);
+  }
   expect(await rebuild(follower, group, index, pieces)).toBe(true);
   expect(engine.statistics().shardBytes).toBeLessThan(2 * memory);
   await set(402);
