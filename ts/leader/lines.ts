@@ -311,7 +311,7 @@ export class Lines {
     since: number,
     effects: ReadonlyMap<number, Effect>,
   ): void {
-    const { parts, first } = this.written.take(number);
+    const { parts, first, onTold } = this.written.take(number);
     this.pace.arrived(parts.length);
     let version = since;
     let place = first;
@@ -327,7 +327,7 @@ export class Lines {
       else this.refused(part, answersIn(effects, place, end));
       place = end;
     }
-    this.written.tell(number);
+    onTold?.();
     this.tellIdle();
   }
 
@@ -469,7 +469,7 @@ export class Lines {
     }
     const isAll = end - from === parts.length;
     this.pace.wrote(end - from);
-    const number = this.written.add({ parts: isAll ? parts : parts.slice(from, end), first });
+    const number = this.written.add(isAll ? parts : parts.slice(from, end), first);
     engine.propose(group, number, writer.bytes, writer.length);
     return end;
   }

@@ -68,6 +68,8 @@ export class LiveKey extends ParticularKey {
   lastSent = -1;
   /** The last one that came without being sent. */
   lastHere = -1;
+  /** About how many bytes the value has, encoded, as `LiveKeys` counts them. */
+  bytes = 0;
   /** The load of these commands. */
   load = 0;
   /** May the value be another by them? */

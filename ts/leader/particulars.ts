@@ -16,7 +16,6 @@ class Particulars {
   parts: PartedValue | null = null;
   view: PartedValue | null = null;
   former: Committed | null = null;
-  bytes: number = 0;
   sections: number = 1;
   isShown: boolean = false;
   hasIds: boolean = false;
@@ -95,15 +94,6 @@ export class ParticularKey extends ShardEntry {
 
   set former(former: Committed | null) {
     if (former !== this.former) this.own.former = former;
-  }
-
-  /** About how many bytes the value has, encoded, as `LiveKeys` counts them. */
-  get bytes(): number {
-    return this.particulars.bytes;
-  }
-
-  set bytes(bytes: number) {
-    if (bytes !== this.bytes) this.own.bytes = bytes;
   }
 
   /** How many sections of its entry the line has. */

@@ -14,59 +14,67 @@ export interface Sent {
 }
 
 /** What was written in one entry. */
-export interface WrittenEntry {
+export class WrittenEntry {
+  readonly number: number;
   readonly parts: readonly (LiveKey | Sent)[];
   /** The place of the first one among its sections. */
   readonly first: number;
+  /** To be called once all that it brought has been told of. */
+  onTold: (() => void) | null = null;
+
+  constructor(number: number, parts: readonly (LiveKey | Sent)[], first: number) {
+    this.number = number;
+    this.parts = parts;
+    this.first = first;
+  }
 }
 
-const NOTHING: WrittenEntry = { parts: [], first: 0 };
+const NOTHING = new WrittenEntry(0, [], 0);
 
 /** See the head of this file. */
 export class Written {
-  private readonly entries = new Map<number, WrittenEntry>();
-  private readonly waiting = new Map<number, () => void>();
+  // Not a Map: each table that it has outworn points to the next one, and has V8 move all that was in any of them
+  // among the old objects.
+  private entries: WrittenEntry[] = [];
   private last = 0;
 
   /** How many there are. */
   get size(): number {
-    return this.entries.size;
+    return this.entries.length;
   }
 
   /** Is one of this number on its way, as far as is known here? */
   has(number: number): boolean {
-    return this.entries.has(number);
+    return this.placeOf(number) >= 0;
   }
 
   /** Adds one, and returns its number. */
-  add(entry: WrittenEntry): number {
-    this.entries.set(++this.last, entry);
+  add(parts: readonly (LiveKey | Sent)[], first: number): number {
+    this.entries.push(new WrittenEntry(++this.last, parts, first));
     return this.last;
   }
 
   /** It was applied: what was written in it. */
   take(number: number): WrittenEntry {
-    const entry = this.entries.get(number) ?? NOTHING;
-    this.entries.delete(number);
-    return entry;
+    const at = this.placeOf(number);
+    if (at < 0) return NOTHING;
+    return (at === 0 ? this.entries.shift() : this.entries.splice(at, 1)[0]) as WrittenEntry;
   }
 
   /** Has `callback` called once the last one was applied; `false`: that was before. */
   await(callback: () => void): boolean {
-    const isOnItsWay = this.entries.has(this.last);
-    if (isOnItsWay) this.waiting.set(this.last, callback);
-    return isOnItsWay;
-  }
-
-  /** All that an entry brought has been told of: whoever waits for it hears so. */
-  tell(number: number): void {
-    this.waiting.get(number)?.();
-    this.waiting.delete(number);
+    const entry = this.entries.at(-1);
+    if (entry?.number !== this.last) return false;
+    entry.onTold = callback;
+    return true;
   }
 
   /** Forgets all. */
   clear(): void {
-    this.entries.clear();
-    this.waiting.clear();
+    this.entries = [];
+  }
+
+  private placeOf(number: number): number {
+    return this.entries.findIndex((entry) => entry.number === number);
   }
 }
