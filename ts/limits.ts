@@ -51,7 +51,7 @@ export const DRAIN_BYTES_MAX = 1024 * 1024;
 export const EVENT_QUEUE_BYTES_MAX = 32 * 1024 * 1024;
 /** Milliseconds that closing waits for the host to handle the last events. */
 export const CLOSE_PULL_MS_MAX = 10_000;
-/** Milliseconds of the event loop that applying entries takes at a time. */
+/** Milliseconds of the event loop that the engine's events take at a time. */
 export const DRAIN_SLICE_MS_MAX = 4;
 /** Milliseconds of the event loop that writing a snapshot takes at a time. */
 export const SNAPSHOT_SLICE_MS_MAX = 2;

@@ -4,8 +4,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test } from "vitest";
 import { ERROR_CODES, RaftKVError } from "../../ts/errors.ts";
+import { DRAIN_SLICE_MS_MAX } from "../../ts/limits.ts";
 import { type NativeEngine, openEngine } from "../../ts/native/engine.ts";
 import { EVENT_TYPE, LEASE_FOREVER } from "../../ts/native/frames.ts";
+import { eventually } from "../node/support/waiting.ts";
 import { Collector, carries, OPTIONS, open, record } from "./support.ts";
 
 const cleanups: (() => unknown)[] = [];
@@ -165,6 +167,43 @@ test("no event is lost or doubled between pushing, pulling and holding", async (
   }
   await finished;
   expect(seen).toEqual(Array.from({ length: count }, (_, at) => at + 1));
+});
+
+test("the event loop has its turns although events wait each time that the last ones were taken", async () => {
+  const count = 200;
+  let engine: NativeEngine | undefined;
+  let [taken, sinceTurn, most] = [0, 0, 0];
+  const turns = setInterval(() => {
+    sinceTurn = 0;
+  }, 1);
+  cleanups.push(() => clearInterval(turns));
+  const submit = (to: NativeEngine) => {
+    const command = record(2, taken + 1, bytes("next"));
+    to.submit(command, command.length, 0);
+  };
+  const take = (buffer: Buffer | null) => {
+    if (engine === undefined || !buffer?.includes("next") || ++taken === count) return;
+    most = Math.max(most, ++sinceTurn);
+    // As callers do, once the buffer is handled.
+    queueMicrotask(() => {
+      if (engine === undefined) return;
+      const end = performance.now() + 1;
+      submit(engine);
+      while (engine.statistics().eventBytes === 0 || performance.now() < end);
+    });
+  };
+  engine = await openEngine(OPTIONS, (buffer, more) => {
+    for (let next: Buffer | null = buffer; next !== null; ) {
+      take(next);
+      next = (more && engine?.drain(512)) || null;
+    }
+  });
+  cleanups.push(() => engine?.close());
+  await engine.createGroup(2, bytes("d"));
+  submit(engine);
+  await eventually("all commands", () => taken === count);
+  // Each takes a millisecond at least.
+  expect(most).toBeLessThanOrEqual(DRAIN_SLICE_MS_MAX + 3);
 });
 
 test("close is idempotent, and a closed engine says so", async () => {

@@ -49,7 +49,7 @@ export class Host {
   /** Answers for groups without a replica here: their senders are asked to come again. */
   private readonly nothing: ForeignResults;
   private readonly replicas = new Map<number, Hosted>();
-  private readonly touched = new Set<Replica>();
+  private touched = new Set<Replica>();
   private readonly leaderWaits = new Map<number, Set<() => void>>();
   private current: Drained | undefined;
   /** The engine delivers nothing until `drain` has said that nothing is left. */
@@ -213,9 +213,9 @@ export class Host {
   }
 
   private notify(): void {
-    if (this.touched.size === 0) return;
-    const touched = [...this.touched];
-    this.touched.clear();
+    const { touched } = this;
+    if (touched.size === 0) return;
+    this.touched = new Set();
     for (const replica of touched) {
       try {
         replica.kept?.flush();

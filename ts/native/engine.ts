@@ -1,10 +1,11 @@
 /**
  * The native engine with its types, as the rest of ts/ uses it. It adds to the addon that errors
- * are `RaftKVError`s and that closing delivers the last events; it changes nothing else.
+ * are `RaftKVError`s, that events leave the event loop its turns, and that closing delivers the last ones.
  */
 import { RaftKVError } from "../errors.ts";
 import { CLOSE_PULL_MS_MAX, DRAIN_BYTES_MAX, EVENT_QUEUE_BYTES_MAX } from "../limits.ts";
 import { type Binding, loadBinding } from "./binding.ts";
+import { Delivery } from "./delivery.ts";
 import type {
   AddressAnswer,
   EngineOptions,
@@ -41,7 +42,7 @@ export async function openEngine(
     throw new RaftKVError("INVALID_ARGUMENT", "onEvents must be a function");
   }
   const { NativeEngine: Native } = loadBinding();
-  const taker: Taker = { onEvents, pulling: false };
+  const delivery = new Delivery(onEvents);
   const { dataDir, durability, clusterName, heartbeatInterval, electionTimeout } = options;
   const { logLevel, memory: memoryBytes } = options;
   const native = await typedAsync(() =>
@@ -52,32 +53,24 @@ export async function openEngine(
         ...{ heartbeatIntervalMs: heartbeatInterval, electionTimeoutMs: electionTimeout },
         ...{ eventQueueBytesMax: EVENT_QUEUE_BYTES_MAX, eventBatchBytesMax: DRAIN_BYTES_MAX },
       },
-      (events, more) => {
-        taker.pulling ||= more;
-        if (events !== null) onEvents(events, more);
-      },
+      delivery.woken,
     ),
   );
-  return new OpenEngine(native, taker);
-}
-
-/** Who takes events, and whether it is pulling. */
-interface Taker {
-  readonly onEvents: OnEvents;
-  pulling: boolean;
+  delivery.attach(native);
+  return new OpenEngine(native, delivery);
 }
 
 class OpenEngine extends KeyCalls implements TestableEngine {
   readonly #native: Binding.NativeEngine;
-  readonly #taker: Taker;
+  readonly #delivery: Delivery;
   #closing: Promise<void> | undefined;
   /** The addon's own function: each read calls it, and it cannot fail. */
   readonly leaseClock: () => number = loadBinding().leaseClock;
 
-  constructor(native: Binding.NativeEngine, taker: Taker) {
+  constructor(native: Binding.NativeEngine, delivery: Delivery) {
     super(native);
     this.#native = native;
-    this.#taker = taker;
+    this.#delivery = delivery;
   }
 
   identity(): Identity {
@@ -329,18 +322,11 @@ class OpenEngine extends KeyCalls implements TestableEngine {
   }
 
   drain(maxBytes: number): Buffer | null {
-    try {
-      const events = this.#native.drain(maxBytes);
-      this.#taker.pulling = events !== null;
-      return events;
-    } catch (error) {
-      throw typedError(error);
-    }
+    return this.#delivery.drain(maxBytes);
   }
 
   hold(): void {
-    this.#native.hold();
-    this.#taker.pulling = true;
+    this.#delivery.hold();
   }
 
   setRoutes(keyspace: number, name: string, starts: Uint32Array, groups: Uint32Array): void {
@@ -412,7 +398,7 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     } finally {
       await this.#pulled();
       const rest = this.#native.release();
-      if (rest !== null) this.#taker.onEvents(rest, false);
+      if (rest !== null) this.#delivery.onEvents(rest, false);
       await this.#pulled();
     }
   }
@@ -420,7 +406,7 @@ class OpenEngine extends KeyCalls implements TestableEngine {
   /** Waits, within limits, until the taker has handled what it was given. */
   async #pulled(): Promise<void> {
     const end = performance.now() + CLOSE_PULL_MS_MAX;
-    while (this.#taker.pulling && performance.now() < end) {
+    while (this.#delivery.isPulling && performance.now() < end) {
       await new Promise((resolve) => setImmediate(resolve));
     }
   }

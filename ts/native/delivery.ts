@@ -1,0 +1,67 @@
+/**
+ * Gives an engine's events to whoever takes them, and the event loop its turns meanwhile.
+ *
+ * Node.js makes up to a thousand wake-ups in a row where the next one is there before the last is over, and on a busy
+ * node it always is: the program's timers and sockets would wait for most of a second.
+ */
+import { DRAIN_BYTES_MAX, DRAIN_SLICE_MS_MAX } from "../limits.ts";
+import type { Binding } from "./binding.ts";
+import type { OnEvents } from "./engine-types.ts";
+import { typedError } from "./failures.ts";
+
+/** Taken now: a test may fake timers. */
+const { setImmediate } = globalThis;
+
+/** See the head of this file. */
+export class Delivery {
+  readonly onEvents: OnEvents;
+  /** Is it the taker's business to ask for the next events? */
+  isPulling = false;
+  /** Until the engine is open there are no turns to see to. */
+  private native: Binding.NativeEngine | undefined;
+  /** When the event loop is to have its next turn. */
+  private turnDue = 0;
+
+  constructor(onEvents: OnEvents) {
+    this.onEvents = onEvents;
+  }
+
+  /** The engine is open. */
+  attach(native: Binding.NativeEngine): void {
+    this.native = native;
+  }
+
+  /** What the engine's wake-ups call. */
+  readonly woken = (events: Buffer | null, more: boolean): void => {
+    this.isPulling ||= more;
+    if (events === null) return;
+    this.onEvents(events, more);
+    if (this.isPulling || performance.now() < this.turnDue) return;
+    this.native?.hold();
+    setImmediate(this.goOn);
+  };
+
+  /** See `NativeEngine.drain`. */
+  drain(maxBytes: number): Buffer | null {
+    try {
+      const events = this.native?.drain(maxBytes) ?? null;
+      this.isPulling = events !== null;
+      return events;
+    } catch (error) {
+      throw typedError(error);
+    }
+  }
+
+  /** See `NativeEngine.hold`. */
+  hold(): void {
+    this.native?.hold();
+    this.isPulling = true;
+  }
+
+  private readonly goOn = (): void => {
+    this.turnDue = performance.now() + DRAIN_SLICE_MS_MAX;
+    if (this.isPulling) return;
+    const events = this.drain(DRAIN_BYTES_MAX);
+    if (events !== null) this.onEvents(events, true);
+  };
+}
