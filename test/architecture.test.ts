@@ -198,6 +198,13 @@ test("only the addon knows of JavaScript, and only it may hold unsafe code", () 
   expect(read("Cargo.toml")).toMatch(/^unsafe_code = "forbid"$/m);
 });
 
+// V8 gives each object that begins so, and gets further fields, a shape of its own. Functions that meet one for each
+// shard then look every field up by its name.
+test("no object on a command's way begins by spreading a literal", () => {
+  const files = ["ts/client", "ts/host", "ts/leader"].flatMap((it) => filesUnder(it, /\.ts$/));
+  expect(files.filter((file) => /\{\s*\.\.\.\{/.test(read(file)))).toEqual([]);
+});
+
 const SOURCES = [
   ...filesUnder("ts", /\.ts$/),
   ...filesUnder("test", /\.(ts|[cm]js|[cm]ts)$/),

@@ -194,7 +194,7 @@ export class SessionStore extends Store {
     lifetime: number,
   ): Promise<unknown> {
     if (before !== undefined && isSame(before, cookie)) return this.sessions.update(sid, changes);
-    return this.sessions.update(sid, { ...changes, cookie }, { lifetime });
+    return this.sessions.update(sid, { cookie, ...changes }, { lifetime });
   }
 
   private lifetimeOf({ cookie }: SessionData): number {

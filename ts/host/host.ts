@@ -79,8 +79,8 @@ export class Host {
     const { self, leases, rounds, checks } = this;
     const foreign = new ForeignResults(this.engine, sessions, this.waitingTickets);
     const replica = new Replica(group, name, build(sessions), sessions, {
-      ...{ self, leases, rounds, foreign, checks },
       settle: (request, result) => this.listener.settled(request, result),
+      ...{ self, leases, rounds, foreign, checks },
     });
     this.replicas.set(group, { replica, foreign });
     return replica;

@@ -26,8 +26,13 @@ export type CommittedKey = Pick<ShardEntry, "key" | "value" | "size"> & Pick<Com
 
 /** What is committed of a key that does not exist. */
 export const NOTHING: Committed = {
-  ...{ value: undefined, size: 0, version: 0, ends: 0, alarms: null },
-  ...{ parts: null, bytes: 0 },
+  value: undefined,
+  size: 0,
+  version: 0,
+  ends: 0,
+  alarms: null,
+  parts: null,
+  bytes: 0,
 };
 const HEAD_BYTES = 28;
 const PIECE_BYTES = 12;

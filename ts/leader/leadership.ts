@@ -99,8 +99,8 @@ export class Leadership {
     this.context = context;
     const { engine, group, node, runner, ringer, time, shard, keys } = context;
     this.lines = new Lines({
-      ...{ engine, group, node, runner, ringer, time },
       observer: () => shard.observer,
+      ...{ engine, group, node, runner, ringer, time },
       expiry: context.expiry,
       endComes: (due, isAlarm) => this.endings.expect(due, isAlarm),
       loaded: (load) => {
@@ -126,15 +126,15 @@ export class Leadership {
         ),
     });
     this.endings = new Endings({
-      ...{ engine, group, failed: context.failed },
       now: () => this.now(),
+      ...{ engine, group, failed: context.failed },
       isTold: () => shard.observer?.expired !== undefined,
       write: (sections, taken) => this.writeEnded(sections, taken),
       ring: (found, taken) => this.ringing.begin(found, taken),
     });
     this.sweeps = new Sweeps({
-      ...{ engine, group, keys, lines: this.lines },
       now: () => this.now(),
+      ...{ engine, group, keys, lines: this.lines },
       range: () => shard.range,
       outside: (hash) => context.outside(hash),
       settled: (call, result) => this.settled(call, result),
@@ -144,8 +144,8 @@ export class Leadership {
       },
     });
     this.ringing = new Ringing({
-      ...{ keys, heap: context.heap, lines: this.lines, sweeps: this.sweeps },
       tick: () => time.begin(engine.groupTime(group)),
+      ...{ keys, heap: context.heap, lines: this.lines, sweeps: this.sweeps },
       flush: () => this.flush(),
     });
   }

@@ -127,9 +127,9 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.copying = new Copying(engine, group);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
+      onlyKey: this.onlyKey,
       ...{ engine, group, node, incarnation, callers, heap, shard: this, keys: this.keys },
       ...{ runner: this.runner, ringer: this.ringer, time: new ReplicaContext(() => undefined) },
-      onlyKey: this.onlyKey,
       expiry: () => this.expiry,
       outside: (hash) => this.outside(hash),
       moved: () => this.moved(),

@@ -91,7 +91,9 @@ export class Lines {
     const refresh = (key: LiveKey) => this.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({
-      ...{ ...context, refresh, committed: (key) => this.read(key) },
+      refresh,
+      ...context,
+      committed: (key) => this.read(key),
       overfull: () => this.effects.refusal,
       known: (key, id) => id.find(context, key.encoded, this.senders),
     });

@@ -45,8 +45,10 @@ export class KeptEntries implements EntriesReading {
     const key = at + HEAD_BYTES;
     const end = key + read.readUInt32LE(at + 8) + read.readUInt32LE(at + 12);
     writeSavedHead(writer, {
-      ...{ hash: read.readUInt32LE(at), fingerprint: read.readInt32LE(at + 4) },
-      ...{ size: read.readDoubleLE(at + 16), ends: read.readDoubleLE(at + 24) },
+      hash: read.readUInt32LE(at),
+      fingerprint: read.readInt32LE(at + 4),
+      size: read.readDoubleLE(at + 16),
+      ends: read.readDoubleLE(at + 24),
     });
     writeBytes(writer, read.subarray(key, end));
     const bytes = writer.length - before;

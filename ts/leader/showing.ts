@@ -19,24 +19,19 @@ export function shownOf(
 ): Shown {
   const { parts, size: sizeAfter, value, checkpoint, endsAfter: ends, alarmsAfter: alarms } = key;
   const endsAfter = dueOf(ends, alarms);
-  const common = { before, sizeBefore, sizeAfter, endsAfter };
-  if (value === undefined) {
-    return { ...common, change: former === undefined ? "keep" : "delete", content: null };
-  }
+  const shown = (change: Shown["change"], content: Shown["content"] = null): Shown => {
+    return { before, sizeBefore, sizeAfter, endsAfter, change, content };
+  };
+  if (value === undefined) return shown(former === undefined ? "keep" : "delete");
   const areSame = alarms === alarmsBefore && (alarms === null || endsBefore === ends);
   if (isPrimitive(value) && Object.is(value, former) && sizeBefore === sizeAfter && areSame) {
-    const change = endsBefore === ends ? "keep" : "renew";
-    return { ...common, change, content: null };
+    return shown(endsBefore === ends ? "keep" : "renew");
   }
-  if (parts === null) {
-    const encoded = isPrimitive(value)
-      ? encodeValue(value)
-      : (checkpoint as Checkpoint).encoded.slice();
-    const content = alarms === null ? encoded : withAlarms(encoded, ends, alarms);
-    return { ...common, change: "set", content };
-  }
-  const pieces = parts.takeChanges();
-  return { ...common, change: "part", content: { isWhole: false, pieces } };
+  if (parts !== null) return shown("part", { isWhole: false, pieces: parts.takeChanges() });
+  const encoded = isPrimitive(value)
+    ? encodeValue(value)
+    : (checkpoint as Checkpoint).encoded.slice();
+  return shown("set", alarms === null ? encoded : withAlarms(encoded, ends, alarms));
 }
 
 /** How many commands of a line that the leader hook hears of have changed the key. */

@@ -5,7 +5,8 @@ import type { ShardStatus, StatusImage } from "../shard/status.ts";
 
 /** While the group is being opened. */
 export const NO_STANDING: KeptShardStanding = {
-  ...{ start: 0, end: 0, status: "uninitialised", keys: 0, size: 0 },
+  status: "uninitialised",
+  ...{ start: 0, end: 0, keys: 0, size: 0 },
   ...{ transfer: 0, movingStart: 0, movingEnd: 0, peer: 0, since: 0 },
   ...{ changes: 0, applied: 0, time: 0 },
 };

@@ -49,7 +49,7 @@ export function resolveCommandOptions(options: CommandOptions | undefined): Call
   if (options === undefined) return DEFAULT_CALL;
   return judged("INVALID_OPTION", "The options of a call", () => {
     const settings = complete(options, COMMAND_NAMES);
-    return options.id === undefined ? settings : { ...settings, id: checkedId(options.id) };
+    return options.id === undefined ? settings : { id: checkedId(options.id), ...settings };
   });
 }
 
