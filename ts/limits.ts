@@ -111,6 +111,10 @@ export const ENTRY_LINES_MAX = 512;
 export const ENTRY_LINES_MIN = 16;
 /** Where a turn of the event loop changes fewer, they go together: another entry costs more CPU than it brings speed. */
 export const TURN_LINES_MIN = 128;
+/** With so many entries of a node's leaders on their way, further ones wait for their turn, */
+export const CROWD_ENTRIES_MAX = 48;
+/** but only those count that were written within so many milliseconds. */
+export const CROWD_ROUND_MS = 4;
 /**
  * Bytes that a key's change and the results of its commands may take in the log: there is room for the
  * largest argument and for the one that it replaces.

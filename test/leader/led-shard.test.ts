@@ -3,6 +3,7 @@ import { expect, it } from "vitest";
 import { Reader, readByte } from "../../ts/codec/reader.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
+import { Crowd } from "../../ts/leader/crowd.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveHeap } from "../../ts/leader/live-heap.ts";
 import { NO_STANDING } from "../../ts/leader/standing.ts";
@@ -72,6 +73,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     incarnation: 1,
     callers,
     heap: new LiveHeap(2 ** 30),
+    crowd: new Crowd(),
     failed: (error: unknown) => void failures.push(error),
     whyEndless: () => null,
     whyAlarmless: () => null,

@@ -1,12 +1,14 @@
 /** In which order a leader writes what commands did, and commands that it could not run. */
-import { expect, it } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { keyIdentity } from "../../ts/codec/key.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
+import { Crowd } from "../../ts/leader/crowd.ts";
 import { Lines } from "../../ts/leader/lines.ts";
 import { LiveKey } from "../../ts/leader/live-key.ts";
 import { type Sender, Senders } from "../../ts/leader/senders.ts";
 import { Call } from "../../ts/leader/tickets.ts";
 import { notYet } from "../../ts/leader/told.ts";
+import { CROWD_ENTRIES_MAX } from "../../ts/limits.ts";
 import { ReplicaContext } from "../../ts/machine/context.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { CommandRunner } from "../../ts/shard/command.ts";
@@ -17,7 +19,7 @@ const numbers: ValuePerKey<number, string, number, number, null, number> = {
 };
 
 /** Lines of numbers: what they write, and what commands are told, goes into these lists. */
-function linesOf(written: string[], told: string[]) {
+function linesOf(written: string[], told: string[], crowd = new Crowd()) {
   const ignore = () => undefined;
   const shard = { group: 1, gate: null, owns: () => true, answer: ignore };
   const key = new LiveKey(shard, "key", keyIdentity("key"), 0, 0, 0);
@@ -29,7 +31,7 @@ function linesOf(written: string[], told: string[]) {
       ...{ findPiece: () => null, idStanding: () => null, untold: () => null },
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
-    ...{ group: 1, node: 1, time: new ReplicaContext(ignore) },
+    ...{ group: 1, node: 1, crowd, time: new ReplicaContext(ignore) },
     runner: new CommandRunner("numbers", numbers),
     ringer: new CommandRunner("numbers", numbers),
     settled: ({ request }, result) =>
@@ -64,6 +66,25 @@ it("writes a command that the shard did not own before those that run once it do
   expect(written).toEqual(["earlier", "entry 1"]);
   lines.flush();
   expect(written).toEqual(["earlier", "entry 1", "entry 2"]);
+});
+
+it("has commands gather in a crowd, but writes them before anything that cannot wait", () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const [written, crowd] = [[] as string[], new Crowd()];
+  for (let left = CROWD_ENTRIES_MAX; left > 0; left--) crowd.wrote();
+  const { lines, key } = linesOf(written, [], crowd);
+  const sender = new Senders().own(1, 1);
+  for (const request of [1, 2]) {
+    lines.take(key, callOf(sender, request));
+    lines.endTurn();
+  }
+  expect(written).toEqual([]);
+  lines.sendAlone({ call: null, write: () => void written.push("ends"), told: () => undefined });
+  expect(written).toEqual(["entry 1", "ends", "entry 2"]);
+  lines.send({ call: null, write: () => void written.push("step"), told: () => undefined });
+  lines.endTurn();
+  expect(written.slice(3)).toEqual(["step", "entry 3"]);
 });
 
 it("lets no command spoil a line that is behind one which was turned away", () => {

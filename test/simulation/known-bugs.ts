@@ -27,6 +27,7 @@ import { EngineCore } from "./engine-core.ts";
 import { made } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
 import { KeptEngine } from "./kept-engine.ts";
+import { patch } from "./patch.ts";
 
 /** A bug, what puts it there and what takes it back, and what the breach says. */
 export interface KnownBug {
@@ -37,19 +38,6 @@ export interface KnownBug {
   readonly isKept?: boolean;
   /** A seed that found it soon when this was written; later ones are tried too. */
   readonly seed: number;
-}
-
-type Methods = Record<string, (...rest: never[]) => unknown>;
-
-/** Replaces a method; the function that comes back puts the real one in its place again. */
-function patch(owner: object, name: string, patched: (real: never) => unknown): () => void {
-  const methods = owner as Methods;
-  const real = methods[name];
-  if (real === undefined) throw new Error(`there is no ${name} any more`);
-  methods[name] = patched(real as never) as never;
-  return () => {
-    methods[name] = real;
-  };
 }
 
 /** Opens with whatever the buffer holds: the certificate is made to say the same. */

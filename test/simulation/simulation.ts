@@ -21,6 +21,7 @@ import { Served } from "./invariants/served.ts";
 import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
+import { crowdEntries } from "./patch.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { Witness } from "./witness.ts";
@@ -62,6 +63,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const simulation = new Simulation(seed, options);
   const uninstall = simulation.time.install();
   makeEarlierShards(!options.isKept);
+  const uncrowd = seed % 3 === 0 ? crowdEntries() : undefined;
   const unhandled = (reason: unknown) =>
     simulation.time.fail(new Error(`unhandled: ${String(reason)}`, { cause: reason }));
   const others = process.listeners("unhandledRejection");
@@ -80,6 +82,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
     process.removeListener("unhandledRejection", unhandled);
     for (const listener of others) process.on("unhandledRejection", listener);
     makeEarlierShards(false);
+    uncrowd?.();
     uninstall();
   }
 }

@@ -27,6 +27,7 @@ import type { ShardObserver } from "../shard/observer.ts";
 import type { ShardCommand, ShardReply } from "../shard/requests.ts";
 import { unreadable } from "../shard/unreadable.ts";
 import type { CommittedKey } from "./committed.ts";
+import type { Crowd } from "./crowd.ts";
 import { Endings } from "./endings.ts";
 import { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
@@ -61,6 +62,7 @@ export interface LeadershipContext {
   readonly shard: HostedShard & { load: number };
   readonly keys: LiveKeys;
   readonly heap: LiveHeap;
+  readonly crowd: Crowd;
   /** That of commands without a key, if these are no commands to the shard. */
   readonly onlyKey: LiveKey | null;
   readonly runner: CommandRunner;
@@ -100,7 +102,7 @@ export class Leadership {
     const { engine, group, node, runner, ringer, time, shard, keys } = context;
     this.lines = new Lines({
       observer: () => shard.observer,
-      ...{ engine, group, node, runner, ringer, time },
+      ...{ engine, group, node, runner, ringer, time, crowd: context.crowd },
       expiry: context.expiry,
       endComes: (due, isAlarm) => this.endings.expect(due, isAlarm),
       loaded: (load) => {
@@ -146,7 +148,7 @@ export class Leadership {
     this.ringing = new Ringing({
       tick: () => time.begin(engine.groupTime(group)),
       ...{ keys, heap: context.heap, lines: this.lines, sweeps: this.sweeps },
-      flush: () => this.flush(),
+      flush: () => this.writeNow(),
     });
   }
 
@@ -269,7 +271,10 @@ export class Leadership {
   runHere(call: Call): void {
     call.sender = this.own ??= this.beginHere();
     this.take(call);
-    if (!this.lines.isFull) return;
+    if (this.lines.isFull) this.writeNow();
+  }
+
+  private writeNow(): void {
     this.own = null;
     this.lines.flush();
   }

@@ -33,6 +33,7 @@ import type { ShardRead, ShardReply, StatisticsReply } from "../shard/requests.t
 import type { HashRange } from "../shard/status.ts";
 import { type CommittedKey, committedOf, readCommitted } from "./committed.ts";
 import { Copying } from "./copying.ts";
+import type { Crowd } from "./crowd.ts";
 import { Leadership, noLeader } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
@@ -51,6 +52,7 @@ export interface LeaderPlace {
   readonly incarnation: number;
   readonly callers: Callers;
   readonly heap: LiveHeap;
+  readonly crowd: Crowd;
   /** Something failed that should not have. */
   readonly failed: (error: unknown) => void;
   readonly whyEndless: WhyEndless;
@@ -109,7 +111,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   constructor(options: LedShardOptions) {
     super();
     const { keyspace, group, module, index, place, hasOneKey = false } = options;
-    const { engine, node, incarnation, callers, heap } = place;
+    const { engine, node, incarnation, callers, heap, crowd } = place;
     this.heap = heap;
     this.callers = callers;
     this.failed = place.failed;
@@ -128,7 +130,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
       onlyKey: this.onlyKey,
-      ...{ engine, group, node, incarnation, callers, heap, shard: this, keys: this.keys },
+      ...{ engine, group, node, incarnation, callers, heap, crowd, shard: this, keys: this.keys },
       ...{ runner: this.runner, ringer: this.ringer, time: new ReplicaContext(() => undefined) },
       expiry: () => this.expiry,
       outside: (hash) => this.outside(hash),

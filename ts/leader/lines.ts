@@ -14,6 +14,7 @@ import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import { forgetIds } from "./command-id.ts";
 import { type Committed, type CommittedKey, readCommitted } from "./committed.ts";
+import type { Crowd, Member } from "./crowd.ts";
 import { Effects } from "./effects.ts";
 import { EntryWriter } from "./entry-writer.ts";
 import { HookMark } from "./hook-mark.ts";
@@ -35,6 +36,7 @@ export interface LinesContext
   readonly engine: LookupsContext["engine"] &
     Pick<NativeEngine, "findRecord" | "idStanding" | "propose" | "untold">;
   readonly group: number;
+  readonly crowd: Crowd;
   /** This node's id. */
   readonly node: number;
   /** A value is committed whose life ends then, or that has an alarm. */
@@ -70,6 +72,7 @@ export class Lines {
   private senders: Sender[] = [];
   private readonly written = new Written();
   private readonly pace = new Pace();
+  private readonly member: Member = { isInLine: false, write: () => this.writeInTurn() };
   private readonly running: Running;
   /** How far the leader hook was told, and what it is to do until that succeeds. */
   readonly mark: HookMark = new HookMark(() => this.write([], 0));
@@ -197,6 +200,7 @@ export class Lines {
 
   /** Writes an entry of its own with a part. */
   sendAlone(part: Sent): void {
+    this.flush();
     this.write([part], 0);
   }
 
@@ -287,10 +291,19 @@ export class Lines {
     return new Promise((resolve) => this.onceIdle(resolve));
   }
 
-  /** Writes what is left of the event loop's turn. */
+  /** Writes what is left of the event loop's turn; lines alone may wait for the shard's turn. */
   endTurn(): void {
-    this.flush();
+    const mayWait = this.sent.length === 0 && this.open.length > 0;
+    if (!mayWait || this.context.crowd.admits(this.member)) this.flush();
     this.pace.turnEnds();
+  }
+
+  private writeInTurn(): void {
+    try {
+      this.flush();
+    } catch (error) {
+      this.context.failed(error);
+    }
   }
 
   /** Writes what came since this was last called. */
@@ -313,7 +326,8 @@ export class Lines {
     since: number,
     effects: ReadonlyMap<number, Effect>,
   ): void {
-    const { parts, first, onTold } = this.written.take(number);
+    const { parts, first, round, onTold } = this.written.take(number);
+    this.context.crowd.arrived(round);
     this.pace.arrived(parts.length);
     let version = since;
     let place = first;
@@ -452,7 +466,7 @@ export class Lines {
     from: number,
     bytesMax: number = ENTRY_BYTES_MAX,
   ): number {
-    const { engine, group, node, time } = this.context;
+    const { engine, group, node, time, crowd } = this.context;
     const { writer } = this;
     writer.begin(node, time.now, this.senders);
     const first = this.mark.addTo(writer);
@@ -471,7 +485,7 @@ export class Lines {
     }
     const isAll = end - from === parts.length;
     this.pace.wrote(end - from);
-    const number = this.written.add(isAll ? parts : parts.slice(from, end), first);
+    const number = this.written.add(isAll ? parts : parts.slice(from, end), first, crowd.wrote());
     engine.propose(group, number, writer.bytes, writer.length);
     return end;
   }

@@ -19,17 +19,20 @@ export class WrittenEntry {
   readonly parts: readonly (LiveKey | Sent)[];
   /** The place of the first one among its sections. */
   readonly first: number;
+  /** In which round of the node's crowd it was written. */
+  readonly round: number;
   /** To be called once all that it brought has been told of. */
   onTold: (() => void) | null = null;
 
-  constructor(number: number, parts: readonly (LiveKey | Sent)[], first: number) {
+  constructor(number: number, parts: readonly (LiveKey | Sent)[], first: number, round: number) {
+    this.round = round;
     this.number = number;
     this.parts = parts;
     this.first = first;
   }
 }
 
-const NOTHING = new WrittenEntry(0, [], 0);
+const NOTHING = new WrittenEntry(0, [], 0, -1);
 
 /** See the head of this file. */
 export class Written {
@@ -49,8 +52,8 @@ export class Written {
   }
 
   /** Adds one, and returns its number. */
-  add(parts: readonly (LiveKey | Sent)[], first: number): number {
-    this.entries.push(new WrittenEntry(++this.last, parts, first));
+  add(parts: readonly (LiveKey | Sent)[], first: number, round: number): number {
+    this.entries.push(new WrittenEntry(++this.last, parts, first, round));
     return this.last;
   }
 

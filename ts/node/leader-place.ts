@@ -7,6 +7,7 @@ import {
   nodesWithoutAlarms,
   nodesWithoutEnds,
 } from "../fleet/state.ts";
+import { Crowd } from "../leader/crowd.ts";
 import type { LeaderPlace } from "../leader/led-shard.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
 
@@ -20,6 +21,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   };
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
+    crowd: crowdOf(core),
     whyEndless: faultOfOlder(core, nodesWithoutEnds, ENDLESS),
     whyAlarmless: faultOfOlder(core, nodesWithoutAlarms, ALARMLESS),
   };
@@ -32,6 +34,14 @@ export function heapOf(core: Core): LiveHeap {
   const heap = heaps.get(core) ?? new LiveHeap(core.settings.memory);
   heaps.set(core, heap);
   return heap;
+}
+
+const crowds = new WeakMap<Core, Crowd>();
+
+function crowdOf(core: Core): Crowd {
+  const crowd = crowds.get(core) ?? new Crowd();
+  crowds.set(core, crowd);
+  return crowd;
 }
 
 const ENDLESS = "no value can get an end yet (context.endsAt, or the option expiry)";

@@ -44,6 +44,7 @@ mod sessions;
 mod shard;
 mod small_bytes;
 mod snapshot;
+mod spread;
 mod table;
 mod tally;
 #[cfg(test)]

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::coding::{Malformed, Reader, put_bytes, put_number};
 use crate::limits::{BLOCK_BYTES, BLOCK_RECORDS};
+use crate::spread::place_of;
 use crate::table::Record;
 
 /// See the module. Keys of one hash are in one block.
@@ -17,6 +18,8 @@ pub(super) struct Blocks {
     start: u64,
     /// The last hash of each. By themselves they stay in the processor's caches.
     lasts: Vec<u32>,
+    /// The first hash of all, and the last one.
+    hashes: (u32, u32),
     blocks: Vec<Block>,
     /// A part of the fingerprint of each key.
     marks: Vec<u16>,
@@ -60,6 +63,7 @@ impl Blocks {
         self.newest = self.newest.max(record.version);
         let at = self.blocks.len() - 1;
         self.lasts[at] = hash;
+        self.hashes = (self.blocks[0].first, hash);
         let block = &mut self.blocks[at];
         block.end = end;
         block.checksum = summed(block.checksum, unit);
@@ -75,7 +79,7 @@ impl Blocks {
 
     /// The block that may have a key.
     pub(super) fn of_key(&self, hash: KeyHash) -> Option<Range<usize>> {
-        let at = self.lasts.partition_point(|last| *last < hash.hash);
+        let at = place_of(hash.hash, &self.lasts, self.hashes, |it| *it < hash.hash);
         let is_within = self.blocks.get(at)?.first <= hash.hash;
         (is_within && self.marks_of(at).contains(&mark_of(hash))).then_some(at..at + 1)
     }
@@ -132,7 +136,8 @@ impl Blocks {
                 checksum: reader.number()?,
                 first: reader.short_number()?,
             });
-            read.lasts.push(reader.short_number()?);
+            read.hashes = (read.blocks[0].first, reader.short_number()?);
+            read.lasts.push(read.hashes.1);
         }
         match marks_end as usize == marks.len() {
             true => Ok(read),

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raft_kv_routing::{HashRange, KeyHash};
 
 use crate::limits::{LEAF_RECORDS_MAX, RESTING_RECORDS_MAX};
+use crate::spread::place_of;
 
 use super::Record;
 use super::ends::NEVER;
@@ -227,7 +228,11 @@ impl Resting {
 
     fn search(&self, hash: KeyHash, key: &[u8]) -> Result<usize, usize> {
         let place = (hash.hash, hash.fingerprint, key);
-        self.changes
-            .binary_search_by(|change| change.record.place().cmp(&place))
+        let is_before = |change: &Change| change.record.place() < place;
+        let at = place_of(hash.hash, &self.changes, self.hashes, is_before);
+        match self.changes.get(at) {
+            Some(change) if change.record.place() == place => Ok(at),
+            _ => Err(at),
+        }
     }
 }

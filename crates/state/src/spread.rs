@@ -1,0 +1,40 @@
+//! Finds a place among things that are sorted by their hashes. Those are spread evenly, so it is near where it is
+//! to be expected: halving would look at several times as many, each of which is far from the processor.
+
+/// As [`slice::partition_point`], for the place of a hash among items with hashes from `lowest` to `highest`.
+pub(crate) fn place_of<T>(
+    hash: u32,
+    items: &[T],
+    (lowest, highest): (u32, u32),
+    is_before: impl Fn(&T) -> bool,
+) -> usize {
+    let behind = u64::from(hash.min(highest).saturating_sub(lowest)) * items.len() as u64;
+    let guess = (behind / (u64::from(highest.saturating_sub(lowest)) + 1)) as usize;
+    // The place is one of these, once neither loop goes on.
+    let (mut from, mut to, mut step) = (guess, guess, 1);
+    while to < items.len() && is_before(&items[to]) {
+        (from, to, step) = (to + 1, items.len().min(to + step), 2 * step);
+    }
+    while from > 0 && !is_before(&items[from - 1]) {
+        (from, to, step) = (from.saturating_sub(step), from - 1, 2 * step);
+    }
+    from + items[from..to].partition_point(is_before)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_place_is_found_however_hashes_are_spread() {
+        let spreads: [fn(u32) -> u32; 4] = [|at| 9 * at, |at| at * at, |at| at / 7, |_| 50];
+        for (spread, count) in spreads.iter().flat_map(|it| (0..30).map(move |n| (it, n))) {
+            let items: Vec<u32> = (0..count).map(spread).collect();
+            for (hash, bounds) in (0..900).zip([(0, 261), (0, 0), (40, 900)].iter().cycle()) {
+                let is_before = |item: &u32| *item < hash;
+                let place = place_of(hash, &items, *bounds, is_before);
+                assert_eq!(place, items.partition_point(is_before), "{hash} {items:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+/** When shards write where many entries of their node are on their way. */
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { Crowd, type Member } from "../../ts/leader/crowd.ts";
+import { CROWD_ENTRIES_MAX, CROWD_ROUND_MS } from "../../ts/limits.ts";
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "performance"] }));
+afterEach(() => void vi.useRealTimers());
+
+/** So many shards have something to write, each twice; those that did stand in `wrote`, with their rounds. */
+function crowded(count: number) {
+  const crowd = new Crowd();
+  const wrote: { readonly shard: number; readonly round: number }[] = [];
+  const ask = (member: Member) => crowd.admits(member) && member.write();
+  const members = Array.from({ length: count }, (_, shard) => ({
+    isInLine: false,
+    write: () => void wrote.push({ shard, round: crowd.wrote() }),
+  }));
+  for (const member of members) ask(member);
+  for (const member of members.slice(CROWD_ENTRIES_MAX)) ask(member);
+  const later = () => wrote.slice(CROWD_ENTRIES_MAX).map(({ shard }) => shard - CROWD_ENTRIES_MAX);
+  return { crowd, wrote, later };
+}
+
+it("has one shard write for each entry that arrives, in the order in which they came", async () => {
+  const { crowd, wrote, later } = crowded(CROWD_ENTRIES_MAX + 3);
+  expect(wrote).toHaveLength(CROWD_ENTRIES_MAX);
+  for (const { round } of wrote.slice(0, 2)) crowd.arrived(round);
+  // There is room, but for those that waited.
+  expect(crowd.admits({ isInLine: false, write: () => undefined })).toBe(false);
+  await vi.advanceTimersByTimeAsync(0);
+  expect(later()).toEqual([0, 1]);
+});
+
+it("lets no shard wait for entries that never arrive", async () => {
+  const { wrote } = crowded(2.5 * CROWD_ENTRIES_MAX);
+  await vi.advanceTimersByTimeAsync(CROWD_ROUND_MS);
+  expect(wrote).toHaveLength(2 * CROWD_ENTRIES_MAX);
+  await vi.advanceTimersByTimeAsync(CROWD_ROUND_MS);
+  expect(wrote).toHaveLength(2.5 * CROWD_ENTRIES_MAX);
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+it("gives the room of an entry that has ceased to count to nobody again", async () => {
+  const { crowd, wrote } = crowded(3 * CROWD_ENTRIES_MAX);
+  await vi.advanceTimersByTimeAsync(CROWD_ROUND_MS);
+  for (const { round } of wrote.slice(0, CROWD_ENTRIES_MAX)) crowd.arrived(round);
+  await vi.advanceTimersByTimeAsync(0);
+  expect(wrote).toHaveLength(2 * CROWD_ENTRIES_MAX);
+});
