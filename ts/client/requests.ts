@@ -10,13 +10,16 @@
 export type Resolve = (value: unknown) => void;
 
 const INITIAL_CAPACITY = 4096;
+const SLOW_RENEWED_AFTER = 1024;
 
 /** See the head of this file; `S` is what is kept for a slow request. */
 export class Requests<S> {
   /** Requests that need more than a slot. */
-  readonly slow = new Map<number, S>();
+  slow = new Map<number, S>();
   /** How many requests are in the ring and not settled. */
   fast = 0;
+  /** How many were added to `slow` since it was made. */
+  private added = 0;
   private nextRequest = 1;
   private tail = 1;
   /** No lower number is unsettled. */
@@ -38,6 +41,11 @@ export class Requests<S> {
 
   /** Numbers a request that is slow from the start. */
   addSlow(state: S): void {
+    // The tables that a Map has outworn point to one another: behind an old one V8 takes all that was in them for old.
+    if (++this.added > Math.max(SLOW_RENEWED_AFTER, 2 * this.slow.size)) {
+      this.slow = new Map(this.slow);
+      this.added = 0;
+    }
     this.slow.set(this.number(), state);
   }
 
