@@ -53,8 +53,11 @@ impl Replica {
         };
         let rebuilt = catch_up(&self.log, shard, &mut state, index + 1)
             .and_then(|follow_rest| shard.rebuild(index, state, follow_rest));
-        // The log has given way to a snapshot from the leader.
-        Ok(rebuilt.unwrap_or(false))
+        // Mostly the log has given way to a snapshot from the leader.
+        Ok(rebuilt.unwrap_or_else(|error| {
+            tracing::info!(group = self.id, %error, "the leader's state is asked for again");
+            false
+        }))
     }
 
     /// No state of the leader's is waited for any more.
