@@ -1,5 +1,5 @@
 /**
- * The entries that the leaders of a node have on their way. An entry costs as much CPU as five commands do, and busy callers
+ * The entries that the leaders of a node have on their way. An entry costs as much CPU as ten commands do, and busy callers
  * of a hundred shards would make one for every three. So where many are on their way, shards write in turns, and
  * their commands gather meanwhile.
  *
