@@ -12,6 +12,7 @@ mod clients;
 mod clock;
 mod facts;
 mod groups;
+mod held;
 mod host;
 mod invariants;
 mod kept;

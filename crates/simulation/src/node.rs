@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::clock::{MILLISECOND, NodeClock, Time};
+use crate::held::Holdings;
 use crate::host::{Bell, serve};
 use crate::kept::{KEYSPACE, is_kept};
 use crate::network::Place;
@@ -66,6 +67,7 @@ impl Running {
                 clock,
                 place,
                 boot,
+                holdings: Holdings::default(),
                 trace: common.trace.clone(),
             };
             let node = engine.identity().node;
@@ -142,6 +144,7 @@ impl Running {
     /// next one `torn` bytes.
     pub fn end(self, kept: usize, torn: usize) {
         self.disk.crash(kept, torn);
+        self.process.way.holdings.let_go();
     }
 
     /// Changes that an end may take away.

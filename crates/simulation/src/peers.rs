@@ -13,6 +13,7 @@ use raft_kv_engine::network::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::held::Held;
 use crate::network::{Place, Sent};
 use crate::process::{Directory, Process, Way, Work};
 
@@ -36,6 +37,12 @@ const PART_BYTES: usize = 700;
 const PART_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Way {
+    fn answer<T: Send + 'static>(&self, to: Place, asker: Held<oneshot::Sender<T>>, answer: T) {
+        if let Some(asker) = asker.take() {
+            self.send(to, Box::new(move |_| drop(asker.send(answer))));
+        }
+    }
+
     /// Ends once a place has been silent for so long that the stream to it counts as broken.
     async fn silent(&self, to: Place) {
         let mut unanswered = 0;
@@ -102,10 +109,11 @@ fn request_work(
     Box::new(move |process| {
         process.note(format_args!("request of {} to group {group}", from.0));
         let way = process.way.clone();
+        let answer = answer.map(|answer| way.holdings.hold(answer));
         let delivered = process.engine.deliver(from.1, group, request);
         take(delivered, move |response| {
             if let Some(answer) = answer {
-                way.send(from.0, Box::new(move |_| drop(answer.send(response))));
+                way.answer(from.0, answer, response);
             }
         });
     })
@@ -156,10 +164,11 @@ impl Peers for Link {
         let work: Work = Box::new(move |process| {
             let (sender, parts) = mpsc::unbounded_channel();
             let back = process.way.clone();
+            let answer = back.holdings.hold(answer);
             let incoming = Incoming {
                 back: back.clone(),
                 from: from.0,
-                start: Some((start, sender)),
+                start: Some((back.holdings.hold(start), sender)),
                 parts,
                 next: 0,
             };
@@ -167,7 +176,7 @@ impl Peers for Link {
             let engine = process.engine.clone();
             tokio::spawn(async move {
                 let taken = engine.deliver_snapshot(from.1, header, incoming).await;
-                back.send(from.0, Box::new(move |_| drop(answer.send(taken))));
+                back.answer(from.0, answer, taken);
             });
         });
         async move {
@@ -194,9 +203,8 @@ impl Peers for Link {
                 let answered = engine.answer_call(from.1, method, body).await;
                 answered.map_err(|error| PeerError::Refused(error.to_string()))
             };
-            take(answered, move |answer| {
-                way.send(from.0, Box::new(move |_| drop(sender.send(answer))));
-            });
+            let asker = way.holdings.hold(sender);
+            take(answered, move |answer| way.answer(from.0, asker, answer));
         });
         let sent = self.way.send(to, work);
         let answer = self.way.clone().answered(to, sent, receiver, CALL_WAIT);
@@ -220,8 +228,10 @@ async fn feed(
 ) -> Result<(), PeerError> {
     let mut number = 0;
     let broken = || PeerError::Unreachable("the stream broke".into());
+    let weak = parts.downgrade();
+    let _held = way.holdings.hold(parts);
     let send = |part| {
-        let parts = parts.clone();
+        let parts = weak.upgrade().ok_or_else(broken)?;
         let sent = way.send(to, Box::new(move |_| drop(parts.send(part))));
         if sent == Sent::UnderWay {
             Ok(())
@@ -243,11 +253,14 @@ async fn feed(
     send(Part::End(number))
 }
 
+/// Tells the sender of a snapshot from which byte on it is wanted, and where to.
+type Start = Held<oneshot::Sender<(u64, Parts)>>;
+
 /// A snapshot that comes in.
 struct Incoming {
     back: Way,
     from: Place,
-    start: Option<(oneshot::Sender<(u64, Parts)>, Parts)>,
+    start: Option<(Start, Parts)>,
     parts: mpsc::UnboundedReceiver<Part>,
     next: u64,
 }
@@ -255,8 +268,7 @@ struct Incoming {
 impl IncomingPieces for Incoming {
     fn start_at(&mut self, offset: u64) {
         if let Some((start, parts)) = self.start.take() {
-            let work = move |_: &Arc<Process>| drop(start.send((offset, parts)));
-            self.back.send(self.from, Box::new(work));
+            self.back.answer(self.from, start, (offset, parts));
         }
     }
 

@@ -17,6 +17,7 @@ use crate::calls::Calls;
 use crate::clock::{NodeClock, Time};
 use crate::facts::{Fact, SharedFacts};
 use crate::groups::Groups;
+use crate::held::Holdings;
 use crate::kept::lanes::Lanes;
 use crate::kept::{self, is_kept};
 use crate::machine::Machine;
@@ -36,6 +37,7 @@ pub struct Way {
     pub clock: NodeClock,
     pub place: Place,
     pub boot: u32,
+    pub holdings: Holdings,
     pub trace: Arc<Mutex<Trace>>,
 }
 

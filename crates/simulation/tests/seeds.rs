@@ -53,13 +53,19 @@ fn what_must_hold_holds_for_some_seeds() {
     });
 }
 
+/// Also beside others: tokio numbers the tasks of all runtimes with one counter. With the seeds 28 and 54 a front file
+/// is damaged; with the last one a process ends for which others wait.
 #[test]
 fn a_seed_gives_the_same_run_each_time() {
-    let long = |seed| simulate(Plan::new(seed));
-    let runs = [3, 5, 8].map(|seed| [long(seed), long(seed)]);
-    for [one, again] in &runs {
-        assert_eq!(one.trace_hash, again.trace_hash);
-        assert_eq!(one.counts, again.counts);
-    }
-    assert_ne!(runs[0][0].trace_hash, runs[1][0].trace_hash);
+    let runs = || {
+        [3, 28, 54, 43_400_779]
+            .map(|seed| simulate(Plan::new(seed)))
+            .map(|report| (report.trace_hash, report.counts))
+    };
+    let (one, again) = std::thread::scope(|scope| {
+        let again = scope.spawn(runs);
+        (runs(), again.join().unwrap())
+    });
+    assert_eq!(one, again);
+    assert_ne!(one[0].0, one[1].0);
 }

@@ -2,7 +2,7 @@
 //! there.
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::Semaphore;
 
 use crate::groups::queue::CommandQueue;
 use crate::network::Member;
@@ -12,7 +12,8 @@ pub(crate) struct RemoteGroup {
     /// Commands on their way to the leader.
     pub(crate) queue: CommandQueue,
     members: Mutex<Vec<Member>>,
-    ended: watch::Sender<bool>,
+    /// Has no permits, and is closed at the end: that wakes who waits in their order, which a watch does not.
+    ended: Semaphore,
 }
 
 impl RemoteGroup {
@@ -21,7 +22,7 @@ impl RemoteGroup {
         Self {
             queue,
             members: Mutex::new(members),
-            ended: watch::Sender::new(false),
+            ended: Semaphore::new(0),
         }
     }
 
@@ -37,12 +38,11 @@ impl RemoteGroup {
 
     /// The engine closes: no answer is waited for much longer.
     pub(crate) fn halt(&self) {
-        self.ended.send_replace(true);
+        self.ended.close();
     }
 
     /// Waits for that.
     pub(crate) async fn wait_until_halted(&self) {
-        // The sender lives as long as the group, which is borrowed here.
-        drop(self.ended.subscribe().wait_for(|ended| *ended).await);
+        drop(self.ended.acquire().await);
     }
 }

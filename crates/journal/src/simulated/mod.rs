@@ -306,6 +306,11 @@ pub(crate) struct SimulatedFile {
 }
 
 impl FrontFile for SimulatedFile {
+    /// Another for each epoch and opening, and the same in every run.
+    fn salt(&self, epoch: u64) -> u64 {
+        epoch.rotate_left(32) ^ self.opening
+    }
+
     fn read(&self) -> Result<Vec<u8>, JournalError> {
         Ok(self.disk.lock().visible.front.clone())
     }

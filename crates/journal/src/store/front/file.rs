@@ -1,6 +1,7 @@
 //! The file of a front: read whole at opening, overwritten in place, never longer or shorter.
 
 use std::fs::{File, OpenOptions};
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
@@ -26,6 +27,9 @@ pub(crate) trait FrontFile: Send + Sync {
 
     /// Makes all that was written durable.
     fn sync(&self) -> Result<(), JournalError>;
+
+    /// The salt of an epoch.
+    fn salt(&self, epoch: u64) -> u64;
 }
 
 /// A front's file on disk.
@@ -71,6 +75,11 @@ impl DiskFile {
 }
 
 impl FrontFile for DiskFile {
+    #[expect(clippy::disallowed_methods, reason = "this is the door to chance")]
+    fn salt(&self, epoch: u64) -> u64 {
+        RandomState::new().hash_one(epoch)
+    }
+
     fn read(&self) -> Result<Vec<u8>, JournalError> {
         let mut file = self.file.lock();
         let mut bytes = Vec::new();

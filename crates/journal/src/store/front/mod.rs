@@ -21,7 +21,6 @@ mod opening;
 mod record;
 mod way_home;
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -134,7 +133,7 @@ impl<H: RoundStore, F: FrontFile> FrontedStore<H, F> {
     /// Says durably that all rounds are at home and that the file is void.
     fn begin_epoch(&self, line: &mut Line) -> Result<(), JournalError> {
         line.header.epoch += 1;
-        line.header.salt = RandomState::new().hash_one(line.header.epoch);
+        line.header.salt = self.file.salt(line.header.epoch);
         line.header.home = self.way.durable();
         self.file
             .write(line.header.offset(), &line.header.encode())?;
