@@ -29,9 +29,12 @@ type StoredCookie = Readonly<Record<string, unknown>> & { readonly originalMaxAg
 /** A session as it was stored at some time. */
 interface Known {
   readonly cookie: StoredCookie;
-  /** Its other fields, each as JSON. */
-  readonly texts: ReadonlyMap<string, string>;
+  /** Its other fields. */
+  readonly fields: ReadonlyMap<string, Field>;
 }
+
+/** A field as JSON, unless that would give it back as it is. */
+type Field = string | number | boolean | { readonly json: string };
 
 /** What is called once a store has done what it was asked for. */
 export type Callback<Found = unknown> = (error: unknown, found?: Found) => void;
@@ -149,10 +152,10 @@ export class SessionStore extends Store {
     if (lifetime <= 0) return this.sessions.destroy(sid);
     if (known === undefined) return this.replace(sid, now, lifetime);
     const changes: Fields = {};
-    for (const [name, text] of now.texts) {
-      if (known.texts.get(name) !== text) changes[name] = JSON.parse(text);
+    for (const [name, field] of now.fields) {
+      if (!isSameField(known.fields.get(name), field)) changes[name] = contentOf(field);
     }
-    for (const name of known.texts.keys()) if (!now.texts.has(name)) changes[name] = undefined;
+    for (const name of known.fields.keys()) if (!now.fields.has(name)) changes[name] = undefined;
     return this.update(sid, changes, known.cookie, now.cookie, lifetime);
   }
 
@@ -173,9 +176,9 @@ export class SessionStore extends Store {
     return kept.then(nothing);
   }
 
-  private async create(sid: string, { cookie, texts }: Known, lifetime: number): Promise<boolean> {
-    const fields: Fields = { cookie };
-    for (const [name, text] of texts) fields[name] = JSON.parse(text);
+  private async create(sid: string, now: Known, lifetime: number): Promise<boolean> {
+    const fields: Fields = { cookie: now.cookie };
+    for (const [name, field] of now.fields) fields[name] = contentOf(field);
     try {
       await this.sessions.create(sid, fields, { lifetime });
       return true;
@@ -199,7 +202,7 @@ export class SessionStore extends Store {
 
   private lifetimeOf({ cookie }: SessionData): number {
     const { expires } = cookie ?? {};
-    const left = expires ? new Date(expires).getTime() - Date.now() : Number.NaN;
+    const left = expires ? timeOf(expires) - Date.now() : Number.NaN;
     return Number.isNaN(left) ? this.ttl : left;
   }
 }
@@ -224,17 +227,41 @@ function onceKnown(
   return known instanceof Promise ? known.then(work) : work(known);
 }
 
+function timeOf(date: Date | string): number {
+  return (date instanceof Date ? date : new Date(date)).getTime();
+}
+
 function nothing(): void {}
 
 /** As other stores do: what JSON makes of a session is kept of it. */
 function knownOf(session: SessionData): Known {
-  const texts = new Map<string, string>();
+  const fields = new Map<string, Field>();
   for (const name of Object.keys(session)) {
-    if (name === "cookie") continue;
-    const text: string | undefined = JSON.stringify(Reflect.get(session, name));
-    if (text !== undefined) texts.set(name, text);
+    const field = name === "cookie" ? undefined : fieldOf(Reflect.get(session, name));
+    if (field !== undefined) fields.set(name, field);
   }
-  return { cookie: cookieOf(session), texts };
+  return { cookie: cookieOf(session), fields };
+}
+
+/** `undefined`: JSON leaves it out. */
+function fieldOf(value: unknown): Field | undefined {
+  if (typeof value === "string" || typeof value === "boolean") return value;
+  // JSON knows one zero.
+  if (Number.isFinite(value)) return (value as number) + 0;
+  const json: string | undefined = JSON.stringify(value);
+  if (json === undefined) return undefined;
+  // What a Date or the like is written as, the next request finds as a text.
+  return /^[[{n]/.test(json) ? { json } : JSON.parse(json);
+}
+
+function contentOf(field: Field): unknown {
+  return typeof field === "object" ? JSON.parse(field.json) : field;
+}
+
+function isSameField(one: Field | undefined, other: Field): boolean {
+  return typeof one === "object" && typeof other === "object"
+    ? one.json === other.json
+    : one === other;
 }
 
 /** Field by field: JSON would take longer to write when it expires than the store takes for a request. */
@@ -243,18 +270,10 @@ function cookieOf({ cookie }: { readonly cookie?: object }): StoredCookie {
   const data: Fields = typeof given.toJSON === "function" ? given.toJSON() : given;
   const stored: Fields = { originalMaxAge: null };
   for (const name of Object.keys(data)) {
-    const value = name === "expires" || name === "__proto__" ? undefined : throughJson(data[name]);
-    if (value !== undefined) stored[name] = value;
+    const field = name === "expires" || name === "__proto__" ? undefined : fieldOf(data[name]);
+    if (field !== undefined) stored[name] = contentOf(field);
   }
   return stored as StoredCookie;
-}
-
-function throughJson(value: unknown): unknown {
-  const type = typeof value;
-  if (type === "undefined" || type === "string" || type === "boolean") return value;
-  if (Number.isFinite(value)) return value;
-  const text: string | undefined = JSON.stringify(value);
-  return text === undefined ? undefined : JSON.parse(text);
 }
 
 /** Makes fields that nobody else has a session. */
