@@ -6,8 +6,8 @@
  * (`crates/state/src/sessions/ids.rs`). It keeps the result there, behind a checksum that tells the command
  * from others with its id.
  */
-import { createHash } from "node:crypto";
-import { encodeValue } from "../codec/value.ts";
+import { createHash, hash } from "node:crypto";
+import { encodeValue, writtenValue } from "../codec/value.ts";
 import { ID_RESULT_BYTES_MAX } from "../limits.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
@@ -38,10 +38,10 @@ export class CommandId {
   private session: Sender | null = null;
 
   constructor(key: Uint8Array, id: string, argument: Uint8Array) {
-    const name = createHash("sha256").update(key).update(encodeValue(id)).digest();
+    const { bytes, length } = writtenValue(id);
+    const name = sha256(key, bytes.subarray(0, length));
     this.request = name.readUIntBE(0, 6) * 16 + ((name[6] as number) >> 4);
-    const whole = createHash("sha256").update(name).update(argument).digest();
-    this.checksum = whole.subarray(0, CHECKSUM_BYTES);
+    this.checksum = sha256(name, argument).subarray(0, CHECKSUM_BYTES);
   }
 
   /**
@@ -88,6 +88,13 @@ export class CommandId {
     const message = "another command on the key had this id: its argument was a different one";
     return new Refusal("REJECTED", message);
   }
+}
+
+/** By way of a text: an object of `createHash`, and a digest with memory of its own, cost several times what hashing does. */
+function sha256(first: Uint8Array, second: Uint8Array): Buffer {
+  // Node.js has it from 20.12 on.
+  if (hash === undefined) return createHash("sha256").update(first).update(second).digest();
+  return Buffer.from(hash("sha256", Buffer.concat([first, second]), "binary"), "latin1");
 }
 
 /**
