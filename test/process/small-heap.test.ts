@@ -2,8 +2,26 @@
 import { expect, it } from "vitest";
 import { run, scratchDirectory } from "./support/programs.ts";
 
+const SMALL_HEAP = { NODE_OPTIONS: "--max-old-space-size=64" };
+
 it("keeps more than V8's heap has room for", async () => {
-  const environment = { NODE_OPTIONS: "--max-old-space-size=64" };
-  const output = await run("larger-than-heap.mjs", [scratchDirectory()], environment);
+  const output = await run("larger-than-heap.mjs", [scratchDirectory()], SMALL_HEAP);
   expect(output).toBe("16000 of 16000 are right\n");
+});
+
+it.each([
+  ["a text that was cut from a long one", "text"],
+  ["such texts in a large Map", "entry"],
+  ["a large Map that has grown", "grown"],
+  ["many small arrays", "pairs"],
+  ["those in a large Map", "pairs in an entry"],
+])("is not ended by values that take more than they seem to: %s", async (_name, what) => {
+  const output = await run("larger-than-it-seems.mjs", [scratchDirectory(), what], SMALL_HEAP);
+  expect(output).toBe("100 of 100 are there\n");
+});
+
+it("keeps nothing for each shard of the large values that it had", async () => {
+  const environment = { NODE_OPTIONS: "--expose-gc" };
+  const output = await run("large-values.mjs", [scratchDirectory()], environment);
+  expect(Number.parseFloat(output)).toBeLessThan(40);
 });

@@ -13,6 +13,16 @@ import { ERRORS, VIEWS } from "./views.ts";
 /** Objects in the order in which they started; `null` when no reference follows. */
 type Earlier = object[] | null;
 
+/** An array that grows gets room for so many items at once. */
+const GROWN_ITEMS = 17;
+
+let objects = 0;
+
+/** How many objects were made so far: each takes many times the memory that its bytes do. */
+export function objectsDecoded(): number {
+  return objects;
+}
+
 /** Reads one value that stands by itself. */
 export function decode(r: Reader): unknown {
   const tag = readByte(r);
@@ -60,6 +70,7 @@ function decodeReference(r: Reader, earlier: Earlier): object {
 }
 
 function decodeObject(r: Reader, earlier: Earlier, depth: number): object {
+  objects++;
   const object: Record<string, unknown> = {};
   if (earlier !== null) earlier.push(object);
   decodeProperties(r, object, earlier, depth);
@@ -86,13 +97,16 @@ function define(object: object, name: string, value: unknown, enumerable: boolea
 
 function decodeArray(r: Reader, earlier: Earlier, depth: number): unknown[] {
   const count = readLength(r, 1);
-  const items: unknown[] = [];
+  objects++;
+  const items: unknown[] = count < GROWN_ITEMS ? new Array(count) : [];
   if (earlier !== null) earlier.push(items);
-  for (let i = 0; i < count; i++) items.push(next(r, earlier, depth));
+  for (let i = 0; i < count; i++) items[i] = next(r, earlier, depth);
   return items;
 }
 
 function decodeSpecial(r: Reader, tag: number, earlier: Earlier, depth: number): unknown {
+  // As large as that many plain ones.
+  objects += 3;
   switch (tag) {
     case TAG.looseArray:
       return decodeLooseArray(r, earlier, depth);

@@ -71,6 +71,8 @@ export function objectKind(value: object): ObjectKind {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return "plain";
   if (Array.isArray(value)) return "array";
+  // Each question leaves JavaScript: the prototype says which to ask first.
+  if (prototype === Date.prototype && types.isDate(value)) return "date";
   if (ArrayBuffer.isView(value)) {
     if (types.isSharedArrayBuffer(value.buffer)) return "unclonable";
     return types.isUint8Array(value) ? "bytes" : "view";

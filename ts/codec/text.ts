@@ -76,6 +76,19 @@ function writeWideText(w: Writer, text: string): void {
   w.length += length;
 }
 
+/** V8 copies shorter parts of a text. */
+const PART_LENGTH_MIN = 13;
+
+/**
+ * The same value for who keeps it. A text may be a part that was cut from a long one, a request's body for one, and
+ * would keep all of that in memory.
+ */
+export function toKeep<T>(value: T): T {
+  if (typeof value !== "string" || value.length < PART_LENGTH_MIN) return value;
+  // What is joined is copied before a part is cut from it.
+  return ` ${value}`.slice(1) as T;
+}
+
 /** Whether `readText` reads what starts with the tag. */
 export function isTextTag(tag: number): boolean {
   return tag >= SHORT_TEXT || (tag >= TAG.latin1 && tag <= TAG.utf16);

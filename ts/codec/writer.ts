@@ -80,6 +80,14 @@ export function writeByte(w: Writer, value: number): void {
 /** Writes bytes as they are. */
 export function writeBytes(w: Writer, bytes: Uint8Array): void {
   w.reserve(bytes.length);
-  w.bytes.set(bytes, w.length);
+  copyBytes(bytes, bytes.length, w.bytes, w.length);
   w.length += bytes.length;
+}
+
+/** Copies the first so many bytes to a place. */
+export function copyBytes(from: Uint8Array, length: number, to: Uint8Array, start: number): void {
+  const isAll = length === from.length;
+  // A loop is done sooner than a copy is called for, and much sooner than a part is made for that.
+  if (length >= (isAll ? 32 : 96)) to.set(isAll ? from : from.subarray(0, length), start);
+  else for (let at = 0; at < length; at++) to[start + at] = from[at] as number;
 }

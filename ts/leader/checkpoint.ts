@@ -7,6 +7,7 @@
  * V8, and costs more to collect than the command did to run.
  */
 import { decodeValue, writtenValue } from "../codec/value.ts";
+import { copyBytes } from "../codec/writer.ts";
 import type { Alarms } from "../shard/alarms.ts";
 
 /** What the commands of a line have made of a key so far, beside its value. */
@@ -33,45 +34,45 @@ export class Checkpoint {
   isChanged = false;
   endsAfter = 0;
   alarmsAfter: Alarms | null = null;
+  /** The value, encoded, until it is another. */
+  encoded: Uint8Array = NO_BYTES;
+  /** What that is the beginning of. */
   private room: Uint8Array = NO_BYTES;
-  private length = 0;
 
   /** Is the value here? If not, it is that which the parts have, or the engine. */
   get hasValue(): boolean {
-    return this.length > 0;
+    return this.encoded !== NO_BYTES;
   }
 
   /** Is it no loss to keep the value here while the key has it as an object too? */
   get isSmall(): boolean {
-    return this.length <= SMALL_BYTES_MAX;
-  }
-
-  /** The value, encoded, until it is another. */
-  get encoded(): Uint8Array {
-    const { room, length } = this;
-    return length === room.length ? room : room.subarray(0, length);
+    return this.encoded.length <= SMALL_BYTES_MAX;
   }
 
   /** The value, made anew. */
   decode(): unknown {
-    return decodeValue(this.room);
+    return decodeValue(this.encoded);
   }
 
   /** Takes a value in. @throws when it cannot be stored, and has the former one then */
   keep(value: unknown): void {
     const { bytes, length } = writtenValue(value);
+    if (length !== this.encoded.length) this.resize(length);
+    copyBytes(bytes, length, this.encoded, 0);
+  }
+
+  private resize(length: number): void {
     if (length > this.room.length || this.room.length > SMALL_BYTES_MAX + SPARE_BYTES) {
       const spare = this.hasValue && length <= SMALL_BYTES_MAX ? SPARE_BYTES : 0;
       this.room = new Uint8Array(length + spare);
     }
-    this.room.set(bytes.subarray(0, length));
-    this.length = length;
+    this.encoded = length === this.room.length ? this.room : this.room.subarray(0, length);
   }
 
   /** The value is not here any more. */
   drop(): void {
     this.room = NO_BYTES;
-    this.length = 0;
+    this.encoded = NO_BYTES;
   }
 
   /** Notes how far a line has come. */

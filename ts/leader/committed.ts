@@ -4,6 +4,7 @@ import type { NativeEngine } from "../native/engine-types.ts";
 import { type Alarms, readStored } from "../shard/alarms.ts";
 import type { ShardEntry } from "../shard/entry.ts";
 import { PartedValue } from "./parted-value.ts";
+import { decodedWeight } from "./weight.ts";
 
 /** A key's committed value. */
 export interface Committed {
@@ -17,7 +18,7 @@ export interface Committed {
   readonly alarms: Alarms | null;
   /** The same value, where the engine keeps it in pieces. */
   readonly parts: PartedValue | null;
-  /** About how many bytes the value has, encoded. */
+  /** What the value counts for, see `weight.ts`. */
   readonly bytes: number;
 }
 
@@ -58,15 +59,16 @@ export function committedOf(
   const [version, size] = [head.getFloat64(0, true), head.getFloat64(8, true)];
   const due = head.getFloat64(16, true);
   const count = head.getUint32(24, true);
-  const bytes = record.length;
   if (count === 0) {
+    const before = decodedWeight();
     const { value, alarms, ends } = readStored(new Reader(record, HEAD_BYTES));
+    const bytes = record.length + decodedWeight() - before;
     return { value, size, version, ends: ends ?? due, alarms, parts: null, bytes };
   }
   const encoded = key.encoded.slice();
   const find = (number: number) => engine.findPiece(group, encoded, number);
   const parts = new PartedValue(piecesIn(record, head, count), size, find);
-  return { value: parts.root, size, version, ends: due, alarms: null, parts, bytes };
+  return { value: parts.root, size, version, ends: due, alarms: null, parts, bytes: parts.bytes };
 }
 
 function* piecesIn(

@@ -6,12 +6,18 @@ import { writeIdentity } from "../codec/key.ts";
 import { TAG } from "../codec/tags.ts";
 import { encodeValue } from "../codec/value.ts";
 import { Writer, writeByte, writeBytes, writeVarint } from "../codec/writer.ts";
+import { ENTRY_BYTES_MAX } from "../limits.ts";
+import type { NativeEngine } from "../native/engine-types.ts";
 import { writeAmount, writeLong } from "../shard/numbers.ts";
 import { beginPart, endPart, writeOutcome, writeSized, writeSizedValue } from "../shard/parts.ts";
 import type { Piece } from "./parted-value.ts";
 import type { Sender } from "./senders.ts";
 import { type ChangedKey, type Outcome, writeShortLine } from "./short-line.ts";
 import { kindOfStep, type StepCommand, writeStep } from "./steps.ts";
+
+/** The room that each shard has for its entries at first, and that which it keeps at most. */
+const ROOM_BYTES = 16 * 1024;
+const ROOM_BYTES_MAX = 2 * ENTRY_BYTES_MAX;
 
 const FORMAT = 2;
 /** `renew`: only the end of the value's life is another. */
@@ -41,7 +47,7 @@ const NOTHING = new Uint8Array(0);
 
 /** Writes one entry after the other, see the head of this file. */
 export class EntryWriter {
-  private readonly entry = new Writer(64 * 1024);
+  private entry = new Writer(ROOM_BYTES);
 
   /** What was written since `begin`; it belongs to the writer. */
   get bytes(): Uint8Array {
@@ -75,13 +81,21 @@ export class EntryWriter {
     }
   }
 
-  /** Adds the line of one command, if it is short. */
+  /** Gives what was written to the engine, as the entry of this number. */
+  propose(engine: Pick<NativeEngine, "propose">, group: number, number: number): void {
+    const { bytes, length } = this.entry;
+    if (bytes.length > ROOM_BYTES_MAX) this.entry = new Writer(ROOM_BYTES);
+    engine.propose(group, number, bytes, length);
+  }
+
+  /** Adds the line of one command, if it is the usual one. */
   addShortLine(
     key: ChangedKey,
     change: Exclude<Change, "part" | "renew">,
     outcome: Outcome,
+    content: Uint8Array | null,
   ): boolean {
-    return writeShortLine(this.entry, LINE[change], change === "set", key, outcome);
+    return writeShortLine(this.entry, LINE[change], change === "set", key, outcome, content);
   }
 
   /** Adds a line. `content`: `null` for the key's value as it is. */

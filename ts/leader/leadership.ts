@@ -154,7 +154,11 @@ export class Leadership {
 
   /** A key as it is committed. */
   committed(key: LiveKey): CommittedKey {
-    return this.lines.committedKey(key);
+    const { isFresh } = key;
+    const committed = this.lines.committedKey(key);
+    // A value that is made anew takes more room than its bytes did.
+    if (!isFresh) this.context.heap.trim();
+    return committed;
   }
 
   /** The shard's time. The engine is only asked for it where the system's clock may be behind. */
@@ -396,7 +400,7 @@ export class Leadership {
       else if (keyEnd === keyStart) this.takeKeyless(call);
       else this.take(call);
       // The engine takes them in while the next ones run.
-      if (this.lines.isFull) this.lines.flush();
+      if (this.lines.isFull) this.writeNow();
       record += (words[record + RECORD.length] as number) >> 2;
     }
   }

@@ -6,7 +6,14 @@
  * nothing, whatever it did to the value in place. What an entry held that was not taken runs again, or
  * is given back to whoever sent it, who sends it again.
  */
-import { decodeValue, encodeValue, isPrimitive, Reader, readKey } from "../codec/index.ts";
+import {
+  decodeValue,
+  encodeValue,
+  isPrimitive,
+  keyIdentity,
+  Reader,
+  readKey,
+} from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
 import { type EventBytes, KeptMachine } from "../machine/kept-machine.ts";
@@ -346,7 +353,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   lookUp(sought: SoughtKey, waits: boolean): ShardEntry | undefined | null {
-    const { key, identity, hash, fingerprint, encoded } = sought;
+    const { identity, hash, fingerprint, encoded } = sought;
     const known = this.keys.find(identity);
     if (known !== undefined) return known;
     const { engine, group } = this;
@@ -358,18 +365,12 @@ export class LedShard extends KeptMachine implements HostedShard {
     // Others are counted as they are taken into use.
     if (committed.value === undefined || this.known === null) this.heap.misses++;
     if (committed.value === undefined) return undefined;
-    const kept = isPrimitive(key) ? key : readKey(new Reader(encoded));
-    const found = new LiveKey(this, kept, identity, hash, fingerprint | 0, 0);
+    // The caller's may change, or be a part of a long text.
+    const key = readKey(new Reader(encoded));
+    const found = new LiveKey(this, key, keyIdentity(key), hash, fingerprint | 0, 0);
     found.become(committed);
     // Where others lead nobody says when it changes.
-    if (this.known !== null) {
-      this.keys.add(found);
-      found.isInUse = true;
-      this.heap.asked(found);
-      this.keys.weigh(found, committed.bytes);
-      // Queries alone may never let the event loop have its turn.
-      this.heap.trim();
-    }
+    if (this.known !== null) this.keys.addAsked(found, committed.bytes);
     return found;
   }
 

@@ -1,4 +1,5 @@
 /** How the line of a key, with what its commands did to it, is written into an entry. */
+import { toKeep } from "../codec/text.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import { LINE_BYTES_MAX, PARTED_VALUE_BYTES_MIN } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
@@ -14,6 +15,7 @@ export function writeLine(writer: EntryWriter, key: LiveKey): void {
   const start = writer.length;
   try {
     key.sections = 1;
+    if (key.isChanged) key.value = toKeep(key.value);
     if (key.isEnding) writeEnd(writer, key);
     else if (key.isShown) writeShown(writer, key);
     else if (key.alarmsAfter !== null && key.change === "set")
@@ -64,25 +66,39 @@ function writeEnd(writer: EntryWriter, key: LiveKey): void {
 }
 
 function writeSimple(writer: EntryWriter, key: LiveKey): void {
-  const { change, first } = key;
+  const { change } = key;
   if (change !== "keep" && change !== "renew") key.parts = null;
-  const isUsual = key.count === 1 && first !== null && !first.isSwept;
-  const isShort = isUsual && change !== "renew" && writer.addShortLine(key, change, first);
-  if (!isShort) writer.addLine(key, change, toldOf(key.line));
+  writeWhole(writer, key, change, null);
 }
 
 function writeObject(writer: EntryWriter, key: LiveKey): void {
   key.capture();
-  const commands = toldOf(key.line);
   if (key.parts !== null) {
     const pieces = key.parts.takeChanges();
-    writer.addLine(key, "part", commands, { isWhole: false, pieces });
+    writer.addLine(key, "part", toldOf(key.line), { isWhole: false, pieces });
     return;
   }
   const content = inPieces(key.checkpoint?.encoded as Uint8Array);
-  writer.addLine(key, content instanceof Uint8Array ? "set" : "part", commands, content);
+  if (content instanceof Uint8Array) {
+    writeWhole(writer, key, "set", content);
+    return;
+  }
+  writer.addLine(key, "part", toldOf(key.line), content);
   // The next command reads it in pieces.
-  if (!(content instanceof Uint8Array)) key.forget();
+  key.forget();
+}
+
+/** A line whose value is in one piece; `content`: that, if it is encoded already. */
+function writeWhole(
+  writer: EntryWriter,
+  key: LiveKey,
+  change: LiveKey["change"],
+  content: Uint8Array | null,
+): void {
+  const { first } = key;
+  const isUsual = key.count === 1 && first !== null && !first.isSwept && change !== "renew";
+  if (isUsual && writer.addShortLine(key, change, first, content)) return;
+  writer.addLine(key, change, toldOf(key.line), content);
 }
 
 /** The alarms of a key stand before its value, which is written as a whole. */

@@ -28,6 +28,7 @@ import { changesIn, showCommand, showEnd } from "./showing.ts";
 import { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet, PARKED, RUN_AGAIN } from "./told.ts";
 import { tellUntold } from "./untold.ts";
+import { decodedWeight } from "./weight.ts";
 import { type Sent, Written } from "./written.ts";
 
 /** What lines are run and written with. */
@@ -49,7 +50,7 @@ export interface LinesContext
   take(call: Call): void;
   /** Nothing runs or waits on a key any more. */
   rested(key: LiveKey): void;
-  /** A key's value has about so many bytes, encoded. */
+  /** A key's value counts for so many bytes, see `weight.ts`. */
   weighed(key: LiveKey, bytes: number): void;
   /** Commands ran that had waited for the values of their keys. */
   wentOn(): void;
@@ -129,7 +130,7 @@ export class Lines {
   /** Finds what is committed of a key, unless that is known, and has happen what is due of it. */
   private prepare(key: LiveKey): void {
     const isNew = !key.isClosed && key.first === null && !key.isFresh;
-    if (isNew && !key.renew()) {
+    if (isNew && !this.renew(key)) {
       const committed = this.lookups.find(key);
       if (committed === null) key.isClosed = true;
       else this.found(key, committed);
@@ -432,8 +433,15 @@ export class Lines {
 
   /** Reads the key's value, unless it is here. */
   refresh(key: LiveKey): LiveKey {
-    if (!key.isFresh && !key.renew()) this.found(key, this.read(key));
+    if (!key.isFresh && !this.renew(key)) this.found(key, this.read(key));
     return key;
+  }
+
+  private renew(key: LiveKey): boolean {
+    const [before, bytes] = [decodedWeight(), key.checkpoint?.encoded.length ?? 0];
+    if (!key.renew()) return false;
+    this.context.weighed(key, key.parts?.bytes ?? bytes + decodedWeight() - before);
+    return true;
   }
 
   private found(key: LiveKey, committed: Committed): void {
@@ -476,8 +484,7 @@ export class Lines {
       if (part instanceof LiveKey) {
         const before = writer.length;
         writeLine(writer, part);
-        // A value in pieces is known by what it had when it was read.
-        if (part.parts === null) this.context.weighed(part, writer.length - before);
+        this.context.weighed(part, part.parts?.bytes ?? writer.length - before);
       } else {
         part.write(writer);
         part.call?.written();
@@ -486,7 +493,7 @@ export class Lines {
     const isAll = end - from === parts.length;
     this.pace.wrote(end - from);
     const number = this.written.add(isAll ? parts : parts.slice(from, end), first, crowd.wrote());
-    engine.propose(group, number, writer.bytes, writer.length);
+    writer.propose(engine, group, number);
     return end;
   }
 }

@@ -9,7 +9,7 @@ import type { LiveKey } from "./live-key.ts";
 
 /** About what a key takes with a short value. */
 const KEY_BYTES = 600;
-/** A longer value takes this much for each byte that it has, encoded. */
+/** A longer value takes this much for each byte that it counts for, see `weight.ts`. */
 const VALUE_FACTOR = 2;
 /** What all may take, as a part of V8's heap and of what shards may take beside it. */
 const SHARE: number = 1 / 8;
@@ -87,7 +87,7 @@ export class LiveHeap {
     last.place = key.place;
   }
 
-  /** Values have so many bytes more, encoded, than they had. */
+  /** Values count for so many bytes more than they did. */
   weigh(bytes: number): void {
     this.valueBytes += bytes;
   }

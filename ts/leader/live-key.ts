@@ -68,7 +68,7 @@ export class LiveKey extends ParticularKey {
   lastSent = -1;
   /** The last one that came without being sent. */
   lastHere = -1;
-  /** About how many bytes the value has, encoded, as `LiveKeys` counts them. */
+  /** What it counts for with its value, see `weight.ts`. */
   bytes = 0;
   /** The load of these commands. */
   load = 0;
@@ -110,7 +110,7 @@ export class LiveKey extends ParticularKey {
 
   /** Nothing runs, waits or is on its way here. */
   get isIdle(): boolean {
-    return this.first === null && this.waiting.length === 0 && !this.isClosed;
+    return this.first === null && this.waiting.length === 0 && !this.isClosed && !this.isOpen;
   }
 
   /** Has the life ended by a time of the value that the next command would run on? */

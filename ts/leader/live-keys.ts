@@ -127,8 +127,20 @@ export class LiveKeys implements KeyHolder {
     this.heap.add(key);
   }
 
-  /** A key's value has about so many bytes by now. */
-  weigh(key: LiveKey, bytes: number): void {
+  /** The same for one that a query is about to be answered from, whose value counts for so many bytes. */
+  addAsked(key: LiveKey, bytes: number): void {
+    this.add(key);
+    key.isInUse = true;
+    this.heap.asked(key);
+    this.weigh(key, bytes);
+    // Queries alone may never let the event loop have its turn.
+    this.heap.trim();
+  }
+
+  /** A key's value counts for so many bytes by now. */
+  weigh(key: LiveKey, valueBytes: number): void {
+    const { identity } = key;
+    const bytes = valueBytes + (typeof identity === "string" ? identity.length : 0);
     if (key.holder === null || (bytes < BYTES_COUNTED_MIN && key.bytes === 0)) return;
     this.heap.weigh(bytes - key.bytes);
     key.bytes = bytes;
@@ -158,7 +170,8 @@ export class LiveKeys implements KeyHolder {
 
   private leave(key: LiveKey): void {
     if (key.holder === null) return;
-    this.weigh(key, 0);
+    this.heap.weigh(-key.bytes);
+    key.bytes = 0;
     key.holder = null;
     this.callers.forgot(key.lastSent);
     const last = this.keys.pop() as LiveKey;

@@ -10,6 +10,8 @@ import type { LiveKey } from "./live-key.ts";
 
 const LENGTH_BYTES = 4;
 
+const writer = new Writer();
+
 /** What they are done for. */
 export interface LookupsContext {
   readonly engine: Pick<NativeEngine, "findRecordNow" | "findRecords" | "findPiece">;
@@ -22,7 +24,6 @@ export interface LookupsContext {
 /** See the head of this file. */
 export class Lookups {
   private readonly context: LookupsContext;
-  private readonly writer = new Writer();
   private keys: LiveKey[] = [];
   private underWay = 0;
   /** Counts how often all were forgotten. */
@@ -64,7 +65,7 @@ export class Lookups {
   }
 
   private async read(): Promise<void> {
-    const { keys, epoch, context, writer } = this;
+    const { keys, epoch, context } = this;
     if (keys.length === 0) return;
     this.keys = [];
     this.underWay++;

@@ -6,9 +6,11 @@
  * After `capture` nothing of the value is an object of the program any more, but for what it left alone.
  */
 import { type MapPlace, PartsEncoding, readEntry, readRest } from "../codec/parts.ts";
+import { toKeep } from "../codec/text.ts";
 import { Writer } from "../codec/writer.ts";
 import { PARTED_MAP_ENTRIES_MIN, PARTED_MAPS_MAX, PARTED_REST_BYTES_MAX } from "../limits.ts";
 import { isObject, WatchedMap } from "./watched-map.ts";
+import { decodedWeight } from "./weight.ts";
 
 /** A piece by its number; `null`: there is none any more. */
 export type Piece = readonly [number: number, content: Uint8Array | null];
@@ -17,6 +19,9 @@ export type Piece = readonly [number: number, content: Uint8Array | null];
  * Of each Map the entries have numbers of their own, so many at most, and so has what stands before it.
  */
 const NUMBERS = 2 ** 32;
+
+/** What each entry counts for; its piece is not worth noting beside that unless it counts for more. */
+const ENTRY_BYTES = 64;
 
 const scratch = new Writer(16 * 1024);
 
@@ -74,6 +79,9 @@ export class PartedValue {
   private latest = new Map<number, Uint8Array | null>();
   /** Keys by the numbers of their entries, for each Map; only where another value is followed. */
   private keys: Map<number, unknown>[] | null = null;
+  /** What those entries count for that are worth noting, and the rest; and the sum of that. */
+  private readonly weights = new Map<number, number>();
+  private weight = 0;
   private readonly stored: (number: number) => Uint8Array | null;
 
   /** `pieces` are all that the engine has; `stored` asks it for one. */
@@ -99,11 +107,16 @@ export class PartedValue {
       }
       if (rest.length > this.maps.length) this.maps.push(new WatchedMap());
       const map = this.maps.at(-1) as WatchedMap;
-      WatchedMap.fill(map, number % NUMBERS, ...readEntry(content));
+      WatchedMap.fill(map, number % NUMBERS, ...this.readEntry(number, content));
     }
     this.rest = Buffer.concat(rest);
     this.places = places;
-    this.root = readRest(this.rest, places, this.maps);
+    this.readRest();
+  }
+
+  /** What the value counts for as it was last captured, see `weight.ts`. */
+  get bytes(): number {
+    return this.maps.reduce((sum, map) => sum + ENTRY_BYTES * map.size, this.weight);
   }
 
   /** How many bytes `takeChanges` would give. */
@@ -155,7 +168,7 @@ export class PartedValue {
       return length;
     });
     this.rest = Buffer.concat(rest);
-    this.root = readRest(this.rest, this.places, this.maps);
+    this.readRest();
   }
 
   /** A command begins, or has ended. */
@@ -184,7 +197,7 @@ export class PartedValue {
     const isOther = this.captureRest(scratch.copy(), places) || value !== this.root;
     if (encoding.hasReferences) return false;
     if (!places.every((place, at) => this.captureEntries(encoding, place, at))) return false;
-    if (isOther) this.root = readRest(this.rest, this.places, this.maps);
+    if (isOther) this.readRest();
     this.size = size;
     return true;
   }
@@ -206,7 +219,7 @@ export class PartedValue {
       touched.clear();
       if (!isSorted) WatchedMap.sort(map);
     }
-    this.root = readRest(this.rest, this.places, this.maps);
+    this.readRest();
     return this.root;
   }
 
@@ -242,6 +255,7 @@ export class PartedValue {
       const number = numbers.get(key);
       if (before !== undefined && before !== number) {
         this.change(numberOfEntry(at, before), null);
+        this.weigh(numberOfEntry(at, before), 0);
       }
       if (number === undefined) continue;
       const value = Map.prototype.get.call(map, key);
@@ -253,7 +267,10 @@ export class PartedValue {
       if (isObject(value)) {
         // Most objects that a command is given are only read.
         if (before === number && Buffer.compare(content, this.find(place)) === 0) continue;
-        Map.prototype.set.call(map, key, readEntry(content)[1]);
+        Map.prototype.set.call(map, key, this.readEntry(place, content)[1]);
+      } else {
+        if (typeof value === "string") Map.prototype.set.call(map, key, toKeep(value));
+        this.weigh(place, content.length);
       }
       this.change(place, content);
     }
@@ -264,6 +281,27 @@ export class PartedValue {
   private change(number: number, content: Uint8Array | null): void {
     this.changed.set(number, content);
     this.latest.set(number, content);
+  }
+
+  private readRest(): void {
+    const before = decodedWeight();
+    this.root = readRest(this.rest, this.places, this.maps);
+    this.weigh(numberOfRest(0), this.rest.length + decodedWeight() - before);
+  }
+
+  private readEntry(number: number, content: Uint8Array): ReturnType<typeof readEntry> {
+    const before = decodedWeight();
+    const entry = readEntry(content);
+    this.weigh(number, content.length + decodedWeight() - before);
+    return entry;
+  }
+
+  private weigh(number: number, weight: number): void {
+    const { weights } = this;
+    const noted = weight > ENTRY_BYTES ? weight : 0;
+    this.weight += noted - (weights.get(number) ?? 0);
+    if (noted > 0) weights.set(number, noted);
+    else weights.delete(number);
   }
 
   private find(number: number): Uint8Array {

@@ -75,6 +75,8 @@ export class Running {
     if (call.id !== null && this.isRepeated(key, call, call.id)) return;
     parts?.watch(true);
     const refusal = (observer?.effect && this.context.overfull()) ?? this.called(key, call);
+    const { next, result } = runner;
+    runner.forget();
     parts?.watch(false);
     time.nextCommand();
     key.add(call);
@@ -84,7 +86,6 @@ export class Running {
       if (!isPrimitive(value)) this.goBack(key);
       return;
     }
-    const { next, result } = runner;
     const nextSize = next === undefined ? 0 : runner.nextSize;
     const isSame = isPrimitive(next) && Object.is(next, value) && nextSize === size;
     const isOther = next !== value && parts === null && !isPrimitive(next);

@@ -1,14 +1,13 @@
 /**
- * Writes the usual line in one go: one command on a key that is a short text, which left a short value, or
- * the one from before, and has a short result. It has the bytes that the parts have one by one, in half the
- * time.
+ * Writes the usual line in one go: one command on a key that is a short text. It has the bytes that the parts have one
+ * by one, in half the time where value and result are short as well.
  */
 import type { KeyIdentity } from "../codec/key.ts";
-import { SHORT_TEXT, TAG, TINY_INTEGER_MAX } from "../codec/tags.ts";
+import { SHORT_TEXT, SHORT_TEXT_MAX, TAG, TINY_INTEGER_MAX } from "../codec/tags.ts";
 import { NATIVE_FROM } from "../codec/text.ts";
 import type { Writer } from "../codec/writer.ts";
 import type { Result } from "../machine/machine.ts";
-import { endPart } from "../shard/parts.ts";
+import { endPart, writeOutcome, writeSized, writeSizedValue } from "../shard/parts.ts";
 import type { Sender } from "./senders.ts";
 
 /** What came of one command. */
@@ -31,10 +30,8 @@ export interface ChangedKey {
   readonly endsAfter: number;
 }
 
-/** Its length, and what stands for that, take a byte each. */
-const TEXT_LENGTH_MAX = 126;
-/** More than what is written before it is known that it is too much. */
-const ROOM = 512;
+/** More than a key, or a short value, takes with the numbers around it. */
+const ROOM = 256;
 
 /** Whole numbers below 256 as `writeAmount` has them. */
 const AMOUNTS: readonly number[] = Array.from({ length: 256 }, (_, amount) => {
@@ -43,64 +40,75 @@ const AMOUNTS: readonly number[] = Array.from({ length: 256 }, (_, amount) => {
   return float.getUint32(0, true);
 });
 
-/** Writes a line as a section of this kind; `false`: it is not short, and nothing was written. */
+/**
+ * Writes a line as a section of this kind; `false`: it is not the usual one, and nothing was written. `content`: the
+ * value, if it is encoded already.
+ */
 export function writeShortLine(
   w: Writer,
   kind: number,
   isSet: boolean,
   { identity, version, load, value, size, endsAfter }: ChangedKey,
   { sender, request, result }: Outcome,
+  content: Uint8Array | null,
 ): boolean {
   const [loadNumber, sizeNumber] = [AMOUNTS[load], AMOUNTS[size]];
   if (loadNumber === undefined || sizeNumber === undefined || typeof identity !== "string")
     return false;
-  if (isSet && typeof value === "string" && value.length >= NATIVE_FROM) return false;
   // What begins like this is no text.
   if (identity.charCodeAt(0) === 0) return false;
-  w.reserve(ROOM);
-  const { bytes, length: start } = w;
-  let at = putShort(bytes, start + 2, identity);
+  w.reserve(2 * ROOM);
+  let { bytes } = w;
+  const { length: start } = w;
+  let at = putText(bytes, start + 2, identity, SHORT_TEXT_MAX - 1);
   if (at < 0) return false;
+  bytes[start] = kind;
   at = putNumber(bytes, at, version);
   at = putNumber(bytes, at, loadNumber);
   if (isSet) {
-    at = putNumber(bytes, at, sizeNumber);
-    at = putNumber(bytes, at, endsAfter);
-    at = putShort(bytes, at, value);
-    if (at < 0) return false;
+    w.length = putNumber(bytes, putNumber(bytes, at, sizeNumber), endsAfter);
+    at = content === null ? putShort(bytes, w.length, value) : -1;
+    if (at < 0) {
+      if (content === null) writeSizedValue(w, value);
+      else writeSized(w, content);
+      w.reserve(ROOM);
+      ({ bytes, length: at } = w);
+    }
   }
-  at = putNumber(bytes, at, sender.position);
-  at = putNumber(bytes, at, request);
-  bytes[at++] = 0;
-  at = putShort(bytes, at, result);
-  if (at < 0) return false;
-  bytes[start] = kind;
-  w.length = at;
+  w.length = putNumber(bytes, putNumber(bytes, at, sender.position), request);
+  bytes[w.length] = 0;
+  at = putShort(bytes, w.length + 1, result);
+  if (at < 0) writeOutcome(w, result);
+  else w.length = at;
   endPart(w, start + 2);
   return true;
 }
 
 /** Puts a value behind its length and returns the place behind it; below 0: it is not short. */
-function putShort(bytes: Uint8Array, start: number, value: unknown): number {
-  let at = start;
-  if (typeof value === "string") {
-    const { length } = value;
-    if (length > TEXT_LENGTH_MAX) return -1;
-    bytes[at++] = length + 1;
-    bytes[at++] = SHORT_TEXT | length;
-    for (let place = 0; place < length; place++) {
-      const code = value.charCodeAt(place);
-      if (code > 0xff) return -1;
-      bytes[at++] = code;
-    }
-    return at;
-  }
-  bytes[at++] = 1;
-  if (value === undefined) bytes[at++] = TAG.undefined;
-  else if (value === null) bytes[at++] = TAG.null;
+function putShort(bytes: Uint8Array, at: number, value: unknown): number {
+  if (typeof value === "string") return putText(bytes, at, value, NATIVE_FROM - 1);
+  bytes[at] = 1;
+  if (value === undefined) bytes[at + 1] = TAG.undefined;
+  else if (value === null) bytes[at + 1] = TAG.null;
+  else if (typeof value === "boolean") bytes[at + 1] = value ? TAG.true : TAG.false;
   else if (typeof value === "number" && value > 0 && value <= TINY_INTEGER_MAX && value % 1 === 0)
-    bytes[at++] = value;
+    bytes[at + 1] = value;
   else return -1;
+  return at + 2;
+}
+
+/** The same for a text of so many characters at most. */
+function putText(bytes: Uint8Array, start: number, text: string, lengthMax: number): number {
+  const { length } = text;
+  if (length > lengthMax) return -1;
+  let at = start;
+  bytes[at++] = length + 1;
+  bytes[at++] = SHORT_TEXT | length;
+  for (let place = 0; place < length; place++) {
+    const code = text.charCodeAt(place);
+    if (code > 0xff) return -1;
+    bytes[at++] = code;
+  }
   return at;
 }
 

@@ -2,6 +2,7 @@
  * A Map of a large value that notes which of its entries a command may have changed: those that it put
  * in, took out, or was given an object of. To a program it is a Map like any other.
  */
+import { toKeep } from "../codec/text.ts";
 
 /** What is known of a Map's entries. */
 export class MapNotes {
@@ -57,10 +58,12 @@ export class WatchedMap extends Map<unknown, unknown> {
     return value;
   }
 
-  override set(key: unknown, value: unknown): this {
+  override set(given: unknown, value: unknown): this {
     const notes = this.#notes;
+    const isNew = !this.has(given);
+    const key = isNew ? toKeep(given) : given;
     notes.touch(key);
-    if (!this.has(key)) notes.numbers.set(key, notes.next++);
+    if (isNew) notes.numbers.set(key, notes.next++);
     this.#note(key, value);
     return super.set(key, value);
   }

@@ -1,4 +1,5 @@
 /** What the engine is asked for each key that is not in use; `crates/addon/src/key_calls.rs` says how, and why so. */
+import { copyBytes } from "../codec/writer.ts";
 import { RaftKVError } from "../errors.ts";
 import { KEY_BYTES_MAX } from "../limits.ts";
 import type { Binding } from "./binding.ts";
@@ -24,7 +25,7 @@ function ask<Answer>(call: KeyCall<Answer>, number: number, key: Uint8Array): An
   if (key?.BYTES_PER_ELEMENT !== 1 || key.length > KEY_BYTES_MAX) {
     throw new RaftKVError("INVALID_ARGUMENT", `a key is up to ${KEY_BYTES_MAX} bytes`);
   }
-  bytes.set(key);
+  copyBytes(key, key.length, bytes, 0);
   try {
     return call(number, bytes, key.length);
   } catch (error) {

@@ -64,7 +64,7 @@ class CallTraces {
     };
     const made = start.runStores(trace, () => {
       try {
-        return make({ ...call, trace });
+        return make({ trace, ...call });
       } catch (reason) {
         return Promise.reject(reason);
       } finally {

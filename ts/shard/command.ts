@@ -165,6 +165,13 @@ export class CommandRunner {
     return commandFailed(this.keyspace, key, fault, cause);
   }
 
+  /** Lets go of the outcome: each shard would keep its last value in memory. */
+  forget(): void {
+    this.result = undefined;
+    this.ret = undefined;
+    this.next = undefined;
+  }
+
   private takeEnd(): string | null {
     const { isGiven, given } = this.context;
     if (isGiven) {

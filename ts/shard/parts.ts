@@ -29,16 +29,8 @@ export function endPart(w: Writer, start: number): void {
 
 /** Writes bytes behind their length. */
 export function writeSized(w: Writer, bytes: Uint8Array): void {
-  const { length } = bytes;
-  writeVarint(w, length);
-  if (length >= 32) {
-    writeBytes(w, bytes);
-    return;
-  }
-  // Shorter than it takes to call for a copy.
-  w.reserve(length);
-  for (let at = 0; at < length; at++) w.bytes[w.length + at] = bytes[at] as number;
-  w.length += length;
+  writeVarint(w, bytes.length);
+  writeBytes(w, bytes);
 }
 
 /** Writes a value behind its length. */

@@ -1,0 +1,38 @@
+// Keeps values that take much more of the heap than they did when they were first stored, or than their bytes say.
+import { createNode } from "raft-kv";
+
+const [dataDir, what] = process.argv.slice(2);
+const KEYS = 100;
+const numbers = (length) => Array.from({ length }, (_, at) => at);
+/** Twenty characters of a long text. */
+const cut = (key) => Buffer.alloc(1_000_000, `${key}-`).toString("latin1").slice(0, 20);
+const pairs = () => numbers(10_000).map(() => [1, 2]);
+const large = (map) => map ?? new Map(numbers(1_000).map((at) => [at, "small"]));
+
+/** What each command makes of a value. */
+const CHANGES = {
+  text: (_former, key) => cut(key),
+  entry: (map, key) => large(map).set(cut(key), cut(`of ${key}`)),
+  grown: (map) => large(map).set(map?.size, map && Buffer.alloc(1_000_000, "x").toString()),
+  pairs,
+  "pairs in an entry": (map) => large(map).set(map?.size, map && pairs()),
+};
+const module = {
+  command: (value, _size, key) => [null, 1, CHANGES[what](value, key), 1],
+  query: () => [1, 1],
+};
+
+let found = 0;
+// The second time the keys are read, and are parts of long texts as well.
+for (const commands of [2, 0]) {
+  const node = createNode({ dataDir, memory: "32 MiB", durability: "buffered" });
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  const keyspace = await node.kv.openKeyspace("values", module, null, { maxShards: 1 });
+  for (const key of numbers(KEYS)) {
+    for (const _ of numbers(commands)) await keyspace.command(cut(key), null);
+  }
+  for (const key of numbers(KEYS)) found += await keyspace.query(cut(key), null);
+  await node.close();
+}
+console.log(`${found / 2} of ${KEYS} are there`);
