@@ -1,7 +1,7 @@
 /** Large snapshots get layers, and keys rest in all of them. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { evict, usedBytes } from "../../bench/disk.ts";
 import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
@@ -147,4 +147,27 @@ it("slows callers down that write faster than keys come to rest, and cuts its lo
   await former.close();
   expect(logBytesIn(dataDir)).toBeLessThan(200 * MIB);
   expect(await read(await open(dataDir), 300)).toBe("a".repeat(300));
+});
+
+it("slows a member down that has less memory than its leader", async () => {
+  const seeds = await freeAddresses(2);
+  const openOne = (at: number, memory: number) =>
+    open(scratchDirectory(), { ...QUICK_CLUSTER, seeds, listen: seeds[at], memory });
+  const [leader, member] = await Promise.all([openOne(0, 64 * MEMORY), openOne(1, MEMORY)]);
+  await leader.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
+  await leader.fleet.admin.transferLeader("kv_0", await leader.fleet.nodeName());
+  const { engine } = coreOf(member);
+  let most = 0;
+  const looks = setInterval(() => {
+    most = Math.max(most, engine.statistics().shardBytes);
+  }, 5);
+  onTestFinished(() => clearInterval(looks));
+  await Promise.all(
+    Array.from({ length: 10 }, (_, at) => write(leader, [20 * at, 20 * at + 20], "a")),
+  );
+  await eventually(
+    "equal replicas",
+    async () => (await leader.fleet.admin.verify("kv_0")).verified,
+  );
+  expect(most).toBeLessThan(2.5 * MEMORY);
 });
