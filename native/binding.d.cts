@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (2dd91b832e7df65d) by `npm run build`. Private.
+// Generated from crates/addon/src (b076dde42ecbc452) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -187,7 +187,7 @@ export declare class NativeEngine {
   findRecord(group: number, key: Uint8Array): Buffer | null
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
-   * records; the length 0 stands for null.
+   * records, of the first ones alone where they are much; the length 0 stands for null.
    */
   findRecords(group: number, keys: Uint8Array): Promise<Buffer>
   /** Resolves once `findRecord` is not likely to wait for the disk. */

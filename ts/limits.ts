@@ -111,6 +111,10 @@ export const ENTRY_LINES_MAX = 512;
 export const ENTRY_LINES_MIN = 16;
 /** Where a turn of the event loop changes fewer, they go together: another entry costs more CPU than it brings speed. */
 export const TURN_LINES_MIN = 128;
+/** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
+export const ADMITTED_BYTES_MIN: number = 256 * 1024;
+/** A value of up to so many bytes stays in the heap while its key waits for room there. */
+export const LIGHT_VALUE_BYTES_MAX = 1024;
 /** With so many entries of a node's leaders on their way, further ones wait for their turn, */
 export const CROWD_ENTRIES_MAX = 48;
 /** but only those count that were written within so many milliseconds. */

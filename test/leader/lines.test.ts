@@ -32,6 +32,7 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
     ...{ group: 1, node: 1, crowd, time: new ReplicaContext(ignore) },
+    heap: { isOverfull: false, trim: ignore },
     runner: new CommandRunner("numbers", numbers),
     ringer: new CommandRunner("numbers", numbers),
     settled: ({ request }, result) =>

@@ -13,6 +13,7 @@ it.each([
   ["a text that was cut from a long one", "text"],
   ["such texts in a large Map", "entry"],
   ["a large Map that has grown", "grown"],
+  ["a long text that a command has left as it was", "same"],
   ["many small arrays", "pairs"],
   ["those in a large Map", "pairs in an entry"],
 ])("is not ended by values that take more than they seem to: %s", async (_name, what) => {
@@ -24,4 +25,9 @@ it("keeps nothing for each shard of the large values that it had", async () => {
   const environment = { NODE_OPTIONS: "--expose-gc" };
   const output = await run("large-values.mjs", [scratchDirectory()], environment);
   expect(Number.parseFloat(output)).toBeLessThan(40);
+});
+
+it("has commands on more large values than the heap has room for wait, in their order", async () => {
+  const output = await run("many-large-at-once.mjs", [scratchDirectory()], SMALL_HEAP);
+  expect(output).toBe("a ab\nabc abcd\n");
 });

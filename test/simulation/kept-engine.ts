@@ -120,7 +120,8 @@ export class KeptEngine extends EngineCore implements NativeShards {
     await this.fetchRecord();
     const found: Uint8Array[] = [];
     const sought = Buffer.from(keys);
-    for (let at = 0; at < sought.length; ) {
+    // As if three were much.
+    for (let at = 0; at < sought.length && found.length < 2 * 3; ) {
       const length = sought.readUInt32LE(at);
       const record = this.findRecord(group, sought.subarray(at + 4, at + 4 + length));
       const bytes = Buffer.alloc(4);

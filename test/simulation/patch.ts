@@ -1,6 +1,10 @@
 /** Other methods in place of the product's, for a while. */
+import { Admission } from "../../ts/leader/admission.ts";
 import { Crowd } from "../../ts/leader/crowd.ts";
-import { CROWD_ENTRIES_MAX } from "../../ts/limits.ts";
+import { LiveHeap } from "../../ts/leader/live-heap.ts";
+import type { LiveKey } from "../../ts/leader/live-key.ts";
+import type { LiveKeys } from "../../ts/leader/live-keys.ts";
+import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
 
@@ -24,5 +28,22 @@ export function crowdEntries(): () => void {
   const patches = ["wrote", "arrived"].map((name) => patch(Crowd.prototype, name, often));
   return () => {
     for (const takeBack of patches) takeBack();
+  };
+}
+
+/** Has the heap be overfull and each value heavy, so that keys wait for room as those with large values do. */
+export function fillHeaps(): () => void {
+  const overfull = Object.getOwnPropertyDescriptor(LiveHeap.prototype, "isOverfull");
+  Object.defineProperty(LiveHeap.prototype, "isOverfull", { get: () => true });
+  const heavily = (real: (key: LiveKey) => void) =>
+    function (this: Admission, key: LiveKey) {
+      (key.holder as LiveKeys | null)?.weigh(key, 2 * LIGHT_VALUE_BYTES_MAX);
+      real.call(this, key);
+      this.wrote(ADMITTED_BYTES_MIN / 2);
+    };
+  const takeBack = patch(Admission.prototype, "ran", heavily);
+  return () => {
+    takeBack();
+    Object.defineProperty(LiveHeap.prototype, "isOverfull", overfull as PropertyDescriptor);
   };
 }

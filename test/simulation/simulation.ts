@@ -21,7 +21,7 @@ import { Served } from "./invariants/served.ts";
 import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
-import { crowdEntries } from "./patch.ts";
+import { crowdEntries, fillHeaps } from "./patch.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { Witness } from "./witness.ts";
@@ -64,6 +64,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const uninstall = simulation.time.install();
   makeEarlierShards(!options.isKept);
   const uncrowd = seed % 3 === 0 ? crowdEntries() : undefined;
+  const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
   const unhandled = (reason: unknown) =>
     simulation.time.fail(new Error(`unhandled: ${String(reason)}`, { cause: reason }));
   const others = process.listeners("unhandledRejection");
@@ -83,6 +84,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
     for (const listener of others) process.on("unhandledRejection", listener);
     makeEarlierShards(false);
     uncrowd?.();
+    unfill?.();
     uninstall();
   }
 }

@@ -9,6 +9,7 @@ import { RaftKVError } from "../errors.ts";
 import type { ReplicaContext } from "../machine/context.ts";
 import type { EventBytes } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
+import { isFinal } from "../machine/sessions.ts";
 import { readLong } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import {
@@ -102,7 +103,7 @@ export class Leadership {
     const { engine, group, node, runner, ringer, time, shard, keys } = context;
     this.lines = new Lines({
       observer: () => shard.observer,
-      ...{ engine, group, node, runner, ringer, time, crowd: context.crowd },
+      ...{ engine, group, node, runner, ringer, time, crowd: context.crowd, heap: context.heap },
       expiry: context.expiry,
       endComes: (due, isAlarm) => this.endings.expect(due, isAlarm),
       loaded: (load) => {
@@ -478,6 +479,8 @@ export class Leadership {
     this.context.heap.calls++;
     if (ticket === null) {
       this.context.callers.settled(call.request, result);
+      // The call stays until all that were made with it are settled, and would keep the value.
+      if (isFinal(result)) call.key = null;
       if (result instanceof Refusal) result.thrown = undefined;
       return;
     }

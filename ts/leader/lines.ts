@@ -7,26 +7,27 @@
  */
 import { ENTRY_BYTES_MAX, SWEPT_BYTES_MAX } from "../limits.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
-import { isFinal } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import { nextOf, postponed, without } from "../shard/alarms.ts";
 import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
+import { Admission, type AdmissionContext } from "./admission.ts";
 import { forgetIds } from "./command-id.ts";
 import { type Committed, type CommittedKey, readCommitted } from "./committed.ts";
 import type { Crowd, Member } from "./crowd.ts";
 import { Effects } from "./effects.ts";
 import { EntryWriter } from "./entry-writer.ts";
 import { HookMark } from "./hook-mark.ts";
-import { isLate, toldOf, writeLine } from "./line.ts";
+import { isLate, writeLine } from "./line.ts";
 import { LiveKey } from "./live-key.ts";
 import { Lookups, type LookupsContext } from "./lookups.ts";
 import { Pace } from "./pace.ts";
+import { settleRefused } from "./refused-line.ts";
 import { Running, type RunningContext } from "./running.ts";
 import type { Sender } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
 import { Call } from "./tickets.ts";
-import { type Answer, answersIn, type Effect, notYet, PARKED, RUN_AGAIN } from "./told.ts";
+import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
 import { tellUntold } from "./untold.ts";
 import { decodedWeight } from "./weight.ts";
 import { type Sent, Written } from "./written.ts";
@@ -38,6 +39,7 @@ export interface LinesContext
     Pick<NativeEngine, "findRecord" | "idStanding" | "propose" | "untold">;
   readonly group: number;
   readonly crowd: Crowd;
+  readonly heap: AdmissionContext["heap"];
   /** This node's id. */
   readonly node: number;
   /** A value is committed whose life ends then, or that has an alarm. */
@@ -66,6 +68,7 @@ export class Lines {
   private readonly context: LinesContext;
   private readonly writer = new EntryWriter();
   private readonly lookups: Lookups;
+  private readonly admission: Admission;
   /** Keys whose lines are to be written. */
   private open: LiveKey[] = [];
   private sent: Sent[] = [];
@@ -82,16 +85,17 @@ export class Lines {
 
   constructor(context: LinesContext) {
     this.context = context;
-    const { engine, group, failed } = context;
+    const { engine, group, failed, heap, weighed } = context;
     const found = (keys: readonly LiveKey[], committed: readonly Committed[]) => {
       for (const [at, key] of keys.entries()) {
-        if (!key.isFresh) this.found(key, committed[at] as Committed);
+        if (!key.isFresh && at < committed.length) this.found(key, committed[at] as Committed);
         this.goOn(key, NOTHING);
       }
       this.tellIdle();
       context.wentOn();
     };
     this.lookups = new Lookups({ engine, group, found, failed });
+    this.admission = new Admission({ heap, weighed, goOn: (key) => this.goOn(key, NOTHING) });
     const refresh = (key: LiveKey) => this.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({
@@ -117,6 +121,7 @@ export class Lines {
     // The shard may own the key since a moment: a command that it did not, and was sent, comes first.
     if (this.sent.length > 0) this.flush();
     if (key.first !== null && isLate(key, call)) key.isClosed = true;
+    if (!key.isClosed && !key.isOpen && !this.admission.admits(key)) key.isClosed = true;
     this.prepare(key);
     if (key.isClosed) key.wait(call);
     else this.run(key, call);
@@ -213,7 +218,7 @@ export class Lines {
   /** Is nothing to be written, or on its way? */
   get isIdle(): boolean {
     const isWritten = this.open.length + this.sent.length + this.written.size === 0;
-    return isWritten && this.lookups.isIdle;
+    return isWritten && this.lookups.isIdle && this.admission.isIdle;
   }
 
   /** Is an entry of this number on its way, as far as is known here? */
@@ -344,6 +349,7 @@ export class Lines {
       else this.refused(part, answersIn(effects, place, end));
       place = end;
     }
+    this.admission.committed();
     onTold?.();
     this.tellIdle();
   }
@@ -359,6 +365,7 @@ export class Lines {
     this.senders = [];
     this.idle = [];
     this.lookups.clear();
+    this.admission.clear();
     this.written.clear();
     this.pace.clear();
     this.mark.clear();
@@ -396,24 +403,7 @@ export class Lines {
   }
 
   private refused(key: LiveKey, answers: readonly Answer[]): void {
-    const again: Call[] = [];
-    /** Of each sender, what the first command was told that is to come again. */
-    const turned = new Map<Sender, Result>();
-    for (const [at, call] of toldOf(key.line).entries()) {
-      const before = turned.get(call.sender);
-      const answer = answers[at] === RUN_AGAIN ? (before ?? RUN_AGAIN) : answers[at];
-      if (answer === RUN_AGAIN || answer === PARKED) {
-        again.push(call);
-        continue;
-      }
-      // The shard would not have what was called behind it either.
-      if (!isFinal(answer) && before === undefined) {
-        turned.set(call.sender, answer);
-      }
-      // Later ones would have the next lines refused as well, with what others have in them.
-      if (answer instanceof Refusal && answer.code === "NOT_YET") key.turnAway(call);
-      this.context.settled(call, answer);
-    }
+    const again = settleRefused(key, answers, this.context.settled);
     key.forget();
     this.goOn(key, again);
   }
@@ -466,6 +456,7 @@ export class Lines {
     this.heard(call);
     this.openLine(key);
     this.running.run(this.refresh(key), call);
+    this.admission.ran(key);
   }
 
   /** Writes one entry of the parts from a place on, and returns the place behind them. */
@@ -484,7 +475,8 @@ export class Lines {
       if (part instanceof LiveKey) {
         const before = writer.length;
         writeLine(writer, part);
-        this.context.weighed(part, part.parts?.bytes ?? writer.length - before);
+        const bytes = part.parts?.bytes ?? writer.length - before;
+        if (part.change === "set") this.context.weighed(part, bytes);
       } else {
         part.write(writer);
         part.call?.written();
@@ -492,6 +484,7 @@ export class Lines {
     }
     const isAll = end - from === parts.length;
     this.pace.wrote(end - from);
+    this.admission.wrote(writer.length);
     const number = this.written.add(isAll ? parts : parts.slice(from, end), first, crowd.wrote());
     writer.propose(engine, group, number);
     return end;

@@ -92,6 +92,11 @@ export class LiveHeap {
     this.valueBytes += bytes;
   }
 
+  /** Do values take twice what all keys may? Then many of them are waited for, and cannot be forgotten. */
+  get isOverfull(): boolean {
+    return this.valueBytes * VALUE_FACTOR > 2 * this.bytesMax;
+  }
+
   /** Has keys forgotten until the rest take no more than they may. */
   trim(): void {
     const { keys } = this;

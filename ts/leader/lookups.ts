@@ -16,7 +16,7 @@ const writer = new Writer();
 export interface LookupsContext {
   readonly engine: Pick<NativeEngine, "findRecordNow" | "findRecords" | "findPiece">;
   readonly group: number;
-  /** What is committed of some keys. */
+  /** What is committed of some keys: of the first ones, where that is much. */
   found(keys: readonly LiveKey[], committed: readonly Committed[]): void;
   failed(error: unknown): void;
 }
@@ -82,13 +82,13 @@ export class Lookups {
       const found = await engine.findRecords(group, writer.copy());
       if (epoch !== this.epoch) return;
       this.underWay--;
-      let at = 0;
-      const committed = keys.map((key) => {
+      const committed: Committed[] = [];
+      for (let at = 0; at < found.length; ) {
         const length = found.readUInt32LE(at);
         at += LENGTH_BYTES + length;
         const record = length === 0 ? null : found.subarray(at - length, at);
-        return committedOf(engine, group, key, record);
-      });
+        committed.push(committedOf(engine, group, keys[committed.length] as LiveKey, record));
+      }
       context.found(keys, committed);
     } catch (error) {
       if (epoch === this.epoch) context.failed(error);

@@ -274,7 +274,7 @@ export interface NativeShards {
   fetchRecord(group: number, key: Uint8Array): Promise<void>;
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
-   * records; the length 0 stands for null.
+   * records, of the first ones alone where they are much; the length 0 stands for null.
    */
   findRecords(group: number, keys: Uint8Array): Promise<Buffer>;
   /** The time that commands of a group see which its leader runs now, in milliseconds since 1970. */

@@ -63,7 +63,7 @@ impl NativeEngine {
     }
 
     /// The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
-    /// records; the length 0 stands for null.
+    /// records, of the first ones alone where they are much; the length 0 stands for null.
     #[napi(catch_unwind, ts_return_type = "Promise<Buffer>")]
     pub fn find_records<'env>(
         &self,

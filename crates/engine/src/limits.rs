@@ -130,6 +130,9 @@ pub const STOP_WAIT: Duration = Duration::from_secs(5);
 /// Keys that one engine fetches from the disk at the same time for queries.
 pub const FETCHES_AT_ONCE_MAX: usize = 8;
 
+/// Bytes of values from which on no further one of the keys is read that a leader has asked for together.
+pub const FOUND_BYTES_MAX: usize = 1024 * 1024;
+
 /// How long a query waits for an entry that is being applied before it lets others go first.
 pub const QUERY_WAIT: Duration = Duration::from_millis(1);
 

@@ -14,6 +14,7 @@ const CHANGES = {
   text: (_former, key) => cut(key),
   entry: (map, key) => large(map).set(cut(key), cut(`of ${key}`)),
   grown: (map) => large(map).set(map?.size, map && Buffer.alloc(1_000_000, "x").toString()),
+  same: (text) => text ?? Buffer.alloc(800_000, "x").toString(),
   pairs,
   "pairs in an entry": (map) => large(map).set(map?.size, map && pairs()),
 };

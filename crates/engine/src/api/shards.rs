@@ -74,7 +74,8 @@ impl Engine {
         found.unwrap_or(Some(None))
     }
 
-    /// The same of some keys, each of which stands behind its length, 4 little-endian bytes.
+    /// The same of some keys, each of which stands behind its length, 4 little-endian bytes: of the first ones
+    /// alone where they are much.
     pub async fn find_records(
         &self,
         group: u32,

@@ -20,10 +20,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_kv_state::{
     Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Origin, Outcome, Record,
-    Restoring, Shard, Snapshot, Sought, Walk,
+    Restoring, Shard, Snapshot, Walk,
 };
 
-use crate::limits::QUERY_WAIT;
+use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
 
 use checks::Checks;
 pub use feed::{Feed, feed_page};
@@ -194,13 +194,19 @@ impl KeptShard {
         sought.record_at_hand()
     }
 
-    /// The records of some keys, as they are at one moment.
+    /// The records of some keys, as they are at one moment: of the first ones, until they have [`FOUND_BYTES_MAX`].
     pub(crate) fn find_all(&self, keys: &[&[u8]]) -> Result<Vec<Option<Record>>, Unreadable> {
         let state = self.state.lock();
         let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
         let damage = state.shard.damage().clone();
         drop(state);
-        let records = sought.iter().map(Sought::record).collect();
+        let mut bytes = 0;
+        let records = sought.iter().map_while(|sought| {
+            let record = (bytes < FOUND_BYTES_MAX).then(|| sought.record())?;
+            bytes += record.as_ref().map_or(0, |it| it.value.length());
+            Some(record)
+        });
+        let records = records.collect();
         if damage.is_there() {
             return Err(Unreadable);
         }
