@@ -121,7 +121,6 @@ export class Lines {
     // The shard may own the key since a moment: a command that it did not, and was sent, comes first.
     if (this.sent.length > 0) this.flush();
     if (key.first !== null && isLate(key, call)) key.isClosed = true;
-    if (!key.isClosed && !key.isOpen && !this.admission.admits(key)) key.isClosed = true;
     this.prepare(key);
     if (key.isClosed) key.wait(call);
     else this.run(key, call);
@@ -132,8 +131,9 @@ export class Lines {
     if (!key.isClosed && key.first === null) this.prepare(key);
   }
 
-  /** Finds what is committed of a key, unless that is known, and has happen what is due of it. */
+  /** Finds what is committed of a key, unless that is known or has no room, and has happen what is due of it. */
   private prepare(key: LiveKey): void {
+    if (!key.isClosed && !key.isOpen && !this.admission.admits(key)) key.isClosed = true;
     const isNew = !key.isClosed && key.first === null && !key.isFresh;
     if (isNew && !this.renew(key)) {
       const committed = this.lookups.find(key);
@@ -176,6 +176,7 @@ export class Lines {
     key.alarmsAfter = without(alarms, alarm);
     key.isChanged = true;
     this.running.ring(key, call);
+    this.admission.ran(key);
     if (call.result instanceof Refusal) {
       // It changes nothing but the alarm, which comes again.
       this.refresh(key);
