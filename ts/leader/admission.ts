@@ -36,6 +36,11 @@ export class Admission {
     return this.waiting.length === 0;
   }
 
+  /** Has the shard used its room up? */
+  get isTight(): boolean {
+    return this.bytes > ADMITTED_BYTES_MIN && this.context.heap.isOverfull;
+  }
+
   /** May a line begin on a key? If not, the key goes on in its turn. */
   admits(key: LiveKey): boolean {
     if (this.waiting.length === 0 && !this.isTight) return true;
@@ -79,9 +84,5 @@ export class Admission {
     this.bytes = 0;
     this.hasHeavy = false;
     if (this.waiting.length > 0) this.waiting = [];
-  }
-
-  private get isTight(): boolean {
-    return this.bytes > ADMITTED_BYTES_MIN && this.context.heap.isOverfull;
   }
 }

@@ -252,7 +252,9 @@ export class Lines {
     let next: number | undefined;
     let bytes = 0;
     for (const key of keys) {
-      if (bytes > SWEPT_BYTES_MAX && key.hash !== done.at(-1)?.hash) {
+      // Only commands that have run here can have used the heap's room up: none before the first key.
+      const isMuch = bytes > SWEPT_BYTES_MAX || this.admission.isTight;
+      if (isMuch && key.hash !== done.at(-1)?.hash) {
         next = key.hash;
         break;
       }

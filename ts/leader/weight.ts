@@ -1,7 +1,7 @@
 /** What values count for among the keys in use: their bytes, encoded, and more for each object that was made of these. */
 import { objectsDecoded } from "../codec/decoder.ts";
 
-/** A pair of small numbers has four bytes, and takes twenty times as many as an array. */
+/** A pair of small numbers has four bytes, and takes some sixteen times as many as an array. */
 const OBJECT_BYTES = 32;
 
 /** What all objects count for that were decoded so far; it is looked at before and after some are. */

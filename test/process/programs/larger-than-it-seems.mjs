@@ -19,7 +19,7 @@ const CHANGES = {
   "pairs in an entry": (map) => large(map).set(map?.size, map && pairs()),
 };
 const module = {
-  command: (value, _size, key) => [null, 1, CHANGES[what](value, key), 1],
+  command: (value, _size, key, keeps) => [null, 1, keeps ? value : CHANGES[what](value, key), 1],
   query: () => [1, 1],
 };
 
@@ -31,9 +31,10 @@ for (const commands of [2, 0]) {
   await node.kv.init();
   const keyspace = await node.kv.openKeyspace("values", module, null, { maxShards: 1 });
   for (const key of numbers(KEYS)) {
-    for (const _ of numbers(commands)) await keyspace.command(cut(key), null);
+    for (const _ of numbers(commands)) await keyspace.command(cut(key), false);
   }
   for (const key of numbers(KEYS)) found += await keyspace.query(cut(key), null);
+  if (commands === 0) await keyspace.commandOnAllKeys(true, { timeout: 60_000 });
   await node.close();
 }
 console.log(`${found / 2} of ${KEYS} are there`);
