@@ -93,6 +93,19 @@ it("counts long values by their length", () => {
   expect(index.size).toBeLessThan(10);
 });
 
+it("keeps one value that is more than all may be, and the others beside it", () => {
+  const heap = new LiveHeap(MEMORY);
+  const { index, keys, add } = keysOf(1, heap);
+  add("light");
+  keys.weigh(add("heavy"), MEMORY);
+  heap.trim();
+  expect([index.size, heap.isOverfull]).toEqual([2, false]);
+  keys.weigh(add("another"), MEMORY);
+  expect(heap.isOverfull).toBe(true);
+  heap.trim();
+  expect(index.has("heavy") && index.has("another")).toBe(false);
+});
+
 it("holds nothing of keys that are gone", async () => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;

@@ -46,7 +46,7 @@ export class Admission {
     if (this.waiting.length === 0 && !this.isTight) return true;
     this.waiting.push(key);
     if (key.bytes <= LIGHT_VALUE_BYTES_MAX) return false;
-    // One may be so heavy that others wait for its sake alone: it is not read again each time.
+    // The first is likely to be the next that runs: it is not read again.
     if (this.hasHeavy) {
       key.forget();
       key.value = undefined;

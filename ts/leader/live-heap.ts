@@ -45,6 +45,8 @@ export class LiveHeap {
   /** The fingerprints of keys that were forgotten without another use. */
   private readonly left = new Int32Array(LEFT_KEYS);
   private valueBytes = 0;
+  /** One value takes no room from the others: were it more than all may be, it would be read anew for each call. */
+  private heaviest: LiveKey | null = null;
 
   /** `memory`: the bytes that shards may take beside V8's heap. */
   constructor(memory: number) {
@@ -87,14 +89,17 @@ export class LiveHeap {
     last.place = key.place;
   }
 
-  /** Values count for so many bytes more than they did. */
-  weigh(bytes: number): void {
-    this.valueBytes += bytes;
+  /** A key counts for so many bytes from now on. */
+  weigh(key: LiveKey, bytes: number): void {
+    this.valueBytes += bytes - key.bytes;
+    key.bytes = bytes;
+    if (bytes > (this.heaviest?.bytes ?? 0)) this.heaviest = key;
+    else if (bytes === 0 && key === this.heaviest) this.heaviest = null;
   }
 
   /** Do values take twice what all keys may? Then many of them are waited for, and cannot be forgotten. */
   get isOverfull(): boolean {
-    return this.valueBytes * VALUE_FACTOR > 2 * this.bytesMax;
+    return this.valuesTake > 2 * this.bytesMax;
   }
 
   /** Has keys forgotten until the rest take no more than they may. */
@@ -146,7 +151,11 @@ export class LiveHeap {
 
   private get isFull(): boolean {
     const count = this.keys.length + this.newCount;
-    return count * KEY_BYTES + this.valueBytes * VALUE_FACTOR > this.bytesMax;
+    return count * KEY_BYTES + this.valuesTake > this.bytesMax;
+  }
+
+  private get valuesTake(): number {
+    return (this.valueBytes - (this.heaviest?.bytes ?? 0)) * VALUE_FACTOR;
   }
 
   private next(): LiveKey {

@@ -142,8 +142,7 @@ export class LiveKeys implements KeyHolder {
     const { identity } = key;
     const bytes = valueBytes + (typeof identity === "string" ? identity.length : 0);
     if (key.holder === null || (bytes < BYTES_COUNTED_MIN && key.bytes === 0)) return;
-    this.heap.weigh(bytes - key.bytes);
-    key.bytes = bytes;
+    this.heap.weigh(key, bytes);
   }
 
   /** The key that a command is on, if it is here. */
@@ -170,8 +169,7 @@ export class LiveKeys implements KeyHolder {
 
   private leave(key: LiveKey): void {
     if (key.holder === null) return;
-    this.heap.weigh(-key.bytes);
-    key.bytes = 0;
+    this.heap.weigh(key, 0);
     key.holder = null;
     this.callers.forgot(key.lastSent);
     const last = this.keys.pop() as LiveKey;
