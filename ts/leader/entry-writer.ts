@@ -49,12 +49,7 @@ const NOTHING = new Uint8Array(0);
 export class EntryWriter {
   private entry = new Writer(ROOM_BYTES);
 
-  /** What was written since `begin`; it belongs to the writer. */
-  get bytes(): Uint8Array {
-    return this.entry.bytes;
-  }
-
-  /** How many bytes. */
+  /** How many bytes were written since `begin`. */
   get length(): number {
     return this.entry.length;
   }
