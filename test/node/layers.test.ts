@@ -1,7 +1,7 @@
 /** Large snapshots get layers, and keys rest in all of them. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it, onTestFinished, vi } from "vitest";
+import { expect, it, vi } from "vitest";
 import { evict, usedBytes } from "../../bench/disk.ts";
 import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
@@ -133,17 +133,29 @@ it("tells how many calls found their key in use", async () => {
   expect(await node.fleet.metrics()).toContain("\nraftkv_cache_misses_total 1\n");
 });
 
-it("slows callers down that write faster than keys come to rest, and cuts its log all the same", async () => {
-  const dataDir = scratchDirectory();
-  const former = await open(dataDir);
-  const { engine } = coreOf(former);
+/** The most memory that the shards of a node take while something is done. */
+async function mostBytesDuring(node: RaftKVNode, work: Promise<unknown>): Promise<number> {
+  const { engine } = coreOf(node);
   let most = 0;
   const looks = setInterval(() => {
     most = Math.max(most, engine.statistics().shardBytes);
   }, 5);
-  const parts = Array.from({ length: 10 }, (_, at) => write(former, [30 * at, 30 * at + 30], "a"));
-  await Promise.all(parts).finally(() => clearInterval(looks));
-  expect(most).toBeLessThan(2.5 * MEMORY);
+  await work.finally(() => clearInterval(looks));
+  return most;
+}
+
+/** Ten callers at once give so many MiB a letter. */
+function flood(node: RaftKVNode, mib: number): Promise<unknown> {
+  const each = mib / 10;
+  return Promise.all(
+    Array.from({ length: 10 }, (_, at) => write(node, [each * at, each * (at + 1)], "a")),
+  );
+}
+
+it("slows callers down that write faster than keys come to rest, and cuts its log all the same", async () => {
+  const dataDir = scratchDirectory();
+  const former = await open(dataDir);
+  expect(await mostBytesDuring(former, flood(former, 300))).toBeLessThan(2.5 * MEMORY);
   await former.close();
   expect(logBytesIn(dataDir)).toBeLessThan(200 * MIB);
   expect(await read(await open(dataDir), 300)).toBe("a".repeat(300));
@@ -156,18 +168,7 @@ it("slows a member down that has less memory than its leader", async () => {
   const [leader, member] = await Promise.all([openOne(0, 64 * MEMORY), openOne(1, MEMORY)]);
   await leader.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
   await leader.fleet.admin.transferLeader("kv_0", await leader.fleet.nodeName());
-  const { engine } = coreOf(member);
-  let most = 0;
-  const looks = setInterval(() => {
-    most = Math.max(most, engine.statistics().shardBytes);
-  }, 5);
-  onTestFinished(() => clearInterval(looks));
-  await Promise.all(
-    Array.from({ length: 10 }, (_, at) => write(leader, [20 * at, 20 * at + 20], "a")),
-  );
-  await eventually(
-    "equal replicas",
-    async () => (await leader.fleet.admin.verify("kv_0")).verified,
-  );
-  expect(most).toBeLessThan(2.5 * MEMORY);
+  const areEqual = async () => (await leader.fleet.admin.verify("kv_0")).verified;
+  const replicated = flood(leader, 200).then(() => eventually("equal replicas", areEqual));
+  expect(await mostBytesDuring(member, replicated)).toBeLessThan(2.5 * MEMORY);
 });
