@@ -11,7 +11,7 @@ use raft_kv_engine::Engine;
 use crate::arguments::{id, integer};
 use crate::engine::NativeEngine;
 use crate::errors::{Result, from_napi, invalid, rejection};
-use crate::shard_bytes::record_content;
+use crate::shard_bytes::{put_record, record_bytes};
 
 #[napi]
 impl NativeEngine {
@@ -51,13 +51,9 @@ impl NativeEngine {
                 Some(None) => return Ok(Either::A(0)),
                 None => return Ok(Either::A(-1)),
             };
-            let content = record_content(&record);
-            Ok(match bytes.get_mut(..content.len()) {
-                Some(room) if record.value.whole().is_some() => {
-                    room.copy_from_slice(&content);
-                    Either::A(content.len() as i32)
-                }
-                _ => Either::B(content.into()),
+            Ok(match put_record(&record, bytes) {
+                Some(length) => Either::A(length as i32),
+                None => Either::B(record_bytes(&record)),
             })
         })
     }

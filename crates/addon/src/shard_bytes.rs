@@ -6,6 +6,8 @@ use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
 use raft_kv_state::{Copied, Ended, IdStanding};
 
+const RECORD_HEAD_BYTES: usize = 28;
+
 /// A record as `findRecord` gives it.
 pub fn record_bytes(record: &Record) -> Buffer {
     record_content(record).into()
@@ -13,23 +15,38 @@ pub fn record_bytes(record: &Record) -> Buffer {
 
 /// The same, for one of several.
 pub fn record_content(record: &Record) -> Vec<u8> {
-    let head = [
-        record.version as f64,
-        record.size.get(),
-        record.ends_ms as f64,
-    ];
     let whole = record.value.whole();
-    let mut bytes = Vec::with_capacity(28 + whole.map_or(0, <[u8]>::len));
-    head.iter()
-        .for_each(|part| bytes.extend(part.to_le_bytes()));
     let count = whole.map_or_else(|| record.value.pieces().count(), |_| 0);
-    bytes.extend((count as u32).to_le_bytes());
+    let mut bytes = Vec::with_capacity(RECORD_HEAD_BYTES + whole.map_or(0, <[u8]>::len));
+    bytes.extend(record_head(record, count));
     for (number, piece) in record.value.pieces().take(count) {
         bytes.extend((number as f64).to_le_bytes());
         bytes.extend((piece.len() as u32).to_le_bytes());
     }
     record.value.append_to(&mut bytes);
     bytes
+}
+
+/// Puts the same where there is room, and returns its length; `None`: there is none, or the value is in pieces.
+pub fn put_record(record: &Record, room: &mut [u8]) -> Option<usize> {
+    let whole = record.value.whole()?;
+    let length = RECORD_HEAD_BYTES + whole.len();
+    let (head, value) = room.get_mut(..length)?.split_at_mut(RECORD_HEAD_BYTES);
+    head.copy_from_slice(&record_head(record, 0));
+    value.copy_from_slice(whole);
+    Some(length)
+}
+
+fn record_head(record: &Record, pieces: usize) -> [u8; RECORD_HEAD_BYTES] {
+    let numbers = [
+        record.version as f64,
+        record.size.get(),
+        record.ends_ms as f64,
+    ];
+    let mut head = [0; RECORD_HEAD_BYTES];
+    head[..24].copy_from_slice(numbers.map(f64::to_le_bytes).as_flattened());
+    head[24..].copy_from_slice(&(pieces as u32).to_le_bytes());
+    head
 }
 
 /// An outcome as `findOutcome` gives it.

@@ -26,6 +26,9 @@ pub(crate) const RECORD_SPARE_BYTES: usize = 80;
 pub(crate) const BLOCK_RECORDS: usize = 32;
 pub(crate) const BLOCK_BYTES: u64 = 4096;
 
+/// Keys that share 8 KiB of a sieve: it takes one in sixteen of all others for one of them.
+pub(crate) const SIEVE_PART_KEYS: usize = 4096;
+
 /// Pieces of a value that are kept together: what is copied when one of them changes while a frozen state
 /// has them as well.
 pub(crate) const PIECES_TOGETHER_MAX: usize = 128;

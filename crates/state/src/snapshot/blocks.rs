@@ -90,6 +90,12 @@ impl Blocks {
         from..from + self.blocks[from..].partition_point(|block| block.first <= highest)
     }
 
+    /// Of each its first and its last hash, and the marks of its keys.
+    pub(super) fn marked(&self) -> impl Iterator<Item = ((u32, u32), &[u16])> + Clone {
+        let blocks = self.blocks.iter().enumerate();
+        blocks.map(|(at, block)| ((block.first, self.lasts[at]), self.marks_of(at)))
+    }
+
     /// Where some blocks stand in the stream.
     pub(super) fn place(&self, blocks: &Range<usize>) -> Range<u64> {
         self.start_of(blocks.start)..self.start_of(blocks.end)
@@ -155,6 +161,7 @@ impl Blocks {
     }
 }
 
-fn mark_of(hash: KeyHash) -> u16 {
+/// What blocks keep of a key's fingerprint.
+pub(super) fn mark_of(hash: KeyHash) -> u16 {
     hash.fingerprint as u16
 }

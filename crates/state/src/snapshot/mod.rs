@@ -9,6 +9,7 @@
 mod blocks;
 mod restoring;
 mod shelf;
+mod sieve;
 
 use raft_kv_routing::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

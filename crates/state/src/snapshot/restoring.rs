@@ -149,11 +149,8 @@ impl Restoring {
     fn end(mut self) -> Result<(Shard, Arc<Blocks>), SnapshotError> {
         let (mut shard, blocks) = self.end_layer()?;
         if !self.layers.is_empty() {
-            let shelf: Arc<dyn Shelf> = Arc::new(SnapshotShelf {
-                layers: self.layers,
-                hasher: shard.hasher,
-                damage: shard.damage.clone(),
-            });
+            let shelf = SnapshotShelf::of(self.layers, shard.hasher, shard.damage.clone());
+            let shelf: Arc<dyn Shelf> = Arc::new(shelf);
             let runs = self.runs.as_deref().map(runs_in).transpose()?;
             shard.table = Table::resting(runs, &shelf);
         }

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use raft_kv_routing::{KeyHash, KeyspaceHasher};
 
 use crate::coding::{Malformed, Reader};
-use crate::limits::{PIECE_BYTES, RESTING_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, PIECE_BYTES, RESTING_BYTES_MAX};
 use crate::table::{Damage, Disk, Record, Shelf, overlaid};
 
 use super::blocks::{Blocks, summed};
+use super::sieve::Sieve;
 use super::{CHECKSUM_BYTES, unit};
 
 /// The pieces of a layer of a finished snapshot, read anywhere.
@@ -33,9 +34,11 @@ pub(super) struct Layer {
 #[derive(Debug)]
 pub(super) struct SnapshotShelf {
     /// From the lowest one up.
-    pub(super) layers: Vec<Layer>,
-    pub(super) hasher: KeyspaceHasher,
-    pub(super) damage: Damage,
+    layers: Vec<Layer>,
+    /// Of all but the lowest one, which has most keys.
+    above: Sieve,
+    hasher: KeyspaceHasher,
+    damage: Damage,
 }
 
 impl Shelf for SnapshotShelf {
@@ -60,18 +63,34 @@ impl Shelf for SnapshotShelf {
 }
 
 impl SnapshotShelf {
+    /// Of one layer or more. `damage` hears when they cannot be read.
+    pub(super) fn of(layers: Vec<Layer>, hasher: KeyspaceHasher, damage: Damage) -> Self {
+        Self {
+            above: Sieve::of(layers[1..].iter().map(|layer| &*layer.blocks)),
+            layers,
+            hasher,
+            damage,
+        }
+    }
+
     fn or_damage<T: Default>(&self, read: io::Result<T>) -> T {
         read.inspect_err(|_| self.damage.happened())
             .unwrap_or_default()
     }
 
     fn read_one(&self, hash: KeyHash, key: &[u8], disk: Disk) -> io::Result<Option<Record>> {
-        for layer in self.layers.iter().rev() {
+        let layers = match self.above.may_have(hash) {
+            true => &self.layers[..],
+            false => &self.layers[..1],
+        };
+        for layer in layers.iter().rev() {
             let Some(block) = layer.blocks.of_key(hash) else {
                 continue;
             };
-            let mut found = layer.read(block, disk, self.hasher, |other| other == key)?;
-            if let Some((record, is_gone)) = found.pop() {
+            let mut found = None;
+            let take = |change| found = Some(change);
+            layer.read(block, disk, self.hasher, |other| other == key, take)?;
+            if let Some((record, is_gone)) = found {
                 return Ok((!is_gone).then_some(record));
             }
         }
@@ -87,7 +106,9 @@ impl SnapshotShelf {
             .skip_while(|it| it.blocks.newest <= after)
         {
             let blocks = layer.blocks.within(hashes);
-            let changes = layer.read(blocks, Disk::WaitedFor, self.hasher, is_within)?;
+            let mut changes = Vec::new();
+            let take = |change| changes.push(change);
+            layer.read(blocks, Disk::WaitedFor, self.hasher, is_within, take)?;
             records = overlaid(records, changes.into_iter());
         }
         Ok(records)
@@ -95,27 +116,33 @@ impl SnapshotShelf {
 }
 
 impl Layer {
-    /// The records of the keys in some blocks that are wanted, and of each whether it is gone.
+    /// Has the records of the keys in some blocks taken that are wanted, and of each whether it is gone. After an
+    /// error they are of no use.
     fn read(
         &self,
         blocks: Range<usize>,
         disk: Disk,
         hasher: KeyspaceHasher,
         is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> io::Result<Vec<(Record, bool)>> {
-        let bytes = self.bytes(self.blocks.place(&blocks), disk)?;
-        let (records, checksum) =
-            records_in(&bytes, hasher, is_wanted).map_err(io::Error::other)?;
+        take: impl FnMut((Record, bool)),
+    ) -> io::Result<()> {
+        let place = self.blocks.place(&blocks);
+        let length = (place.end - place.start) as usize;
+        // The stack is in the processor's cache; what the allocator gives mostly is not.
+        let (mut short, mut long) = ([0; BLOCK_BYTES as usize], Vec::new());
+        let bytes = short.get_mut(..length).unwrap_or_else(|| {
+            long.resize(length, 0);
+            &mut long
+        });
+        self.fill(bytes, place.start, disk)?;
+        let checksum = records_in(bytes, hasher, is_wanted, take).map_err(io::Error::other)?;
         match checksum == self.blocks.checksum(blocks) {
-            true => Ok(records),
+            true => Ok(()),
             false => Err(io::Error::other("their checksum does not fit")),
         }
     }
 
-    fn bytes(&self, place: Range<u64>, disk: Disk) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; (place.end - place.start) as usize];
-        let mut position = place.start;
-        let mut rest = &mut bytes[..];
+    fn fill(&self, mut rest: &mut [u8], mut position: u64, disk: Disk) -> io::Result<()> {
         while !rest.is_empty() {
             let from = position as usize % PIECE_BYTES;
             let length = rest.len().min(PIECE_BYTES - from);
@@ -125,16 +152,18 @@ impl Layer {
             position += length as u64;
             rest = behind;
         }
-        Ok(bytes)
+        Ok(())
     }
 }
 
+/// Returns the sum of the checksums of all units.
 fn records_in(
     mut bytes: &[u8],
     hasher: KeyspaceHasher,
     is_wanted: impl Fn(&[u8]) -> bool,
-) -> Result<(Vec<(Record, bool)>, u64), Malformed> {
-    let (mut records, mut checksum) = (Vec::new(), 0);
+    mut take: impl FnMut((Record, bool)),
+) -> Result<u64, Malformed> {
+    let mut checksum = 0;
     while !bytes.is_empty() {
         let mut reader = Reader::new(bytes);
         let (kind, content) = (reader.number()?, reader.bytes()?);
@@ -142,9 +171,9 @@ fn records_in(
         checksum = summed(checksum, unit);
         if is_wanted(Reader::new(content).bytes()?) {
             let record = Record::read(&mut Reader::new(content), hasher)?;
-            records.push((record, kind == unit::GONE));
+            take((record, kind == unit::GONE));
         }
         bytes = behind;
     }
-    Ok((records, checksum))
+    Ok(checksum)
 }
