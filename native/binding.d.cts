@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (b076dde42ecbc452) by `npm run build`. Private.
+// Generated from crates/addon/src (3d9d6752bd2e84c8) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -210,6 +210,8 @@ export declare class NativeEngine {
    * the command came to when it was first applied, as `findOutcome` gives it, if anything.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null
+  /** About how many bytes of results, and of what a hook is to be told, would go along with the keys of a range. */
+  luggage(group: number, start: number, end: number): number
   /**
    * Keys of a range that a shard moves away, for the step "install": those that changed after a
    * version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
@@ -266,6 +268,8 @@ export declare class NativeKeptShard {
   findOutcome(node: number, incarnation: number, request: number): Buffer | null
   /** What is known of the id of a command. `group` is that of the shard. */
   idStanding(group: number, key: Uint8Array, request: number): Buffer
+  /** About how many bytes would go along with the keys of a range. */
+  luggage(start: number, end: number): number
   /** The time of the state, in milliseconds since 1970: the latest that an entry had. */
   get time(): number
   /** How the shard stands. */

@@ -83,6 +83,11 @@ export const CALLS_ANSWERED_AT_ONCE_MAX = 10_000;
 export const READS_PER_CALL_MAX = 256;
 /** Bytes of the reads that one call takes to another node; a single read may be longer. */
 export const READ_BYTES_PER_CALL = 64 * 1024;
+/** With so many bytes of results a message to another node takes no further one. */
+export const ANSWER_BYTES: number = 4 * 1024 * 1024;
+/** How long such a message with results of commands is tried, and the pause where it finds no room, in milliseconds. */
+export const RESULTS_AHEAD_MS = 5_000;
+export const RESULTS_AHEAD_PAUSE_MS = 20;
 /** Reads of this node's callers that other nodes are asked for, at a time. */
 export const REMOTE_READS_MAX = 100_000;
 /** Groups whose leader a node without a replica keeps in mind. */
@@ -124,6 +129,14 @@ export const CROWD_ROUND_MS = 4;
  * largest argument and for the one that it replaces.
  */
 export const LINE_BYTES_MAX: number = 2 * ARGUMENT_BYTES_MAX + 1024 * 1024;
+/** A line whose commands have brought so many bytes beside its value takes no further one. */
+export const LINE_FULL_BYTES: number = 1024 * 1024;
+/**
+ * Bytes of results and of calls of a hook that go along with a range, and of keys that go together while it is copied.
+ * Nodes send 66 MiB at once.
+ */
+export const LUGGAGE_BYTES_MAX: number = 32 * 1024 * 1024;
+export const COPIED_BYTES_MAX: number = LINE_BYTES_MAX + 1024 * 1024;
 /** Bytes from which on a value may be kept in pieces. */
 export const PARTED_VALUE_BYTES_MIN: number = 4 * 1024;
 /** Entries from which on a Map of such a value is: each of them is a piece. */
@@ -143,6 +156,9 @@ export const HOOK_TOLD_MS_MAX = 500;
 export const EFFECTS_TOGETHER_MAX = 64;
 export const EFFECTS_READ_MAX = 1_000;
 export const EFFECTS_WAITING_MAX = 50_000;
+/** The same two in bytes of arguments, results and values before and after. */
+export const EFFECTS_READ_BYTES_MAX: number = 8 * 1024 * 1024;
+export const EFFECTS_WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
 /** Milliseconds after which one that failed is called again, at first and at most. */
 export const HOOK_RETRY_MS_MIN = 100;
 export const HOOK_RETRY_MS_MAX = 60_000;

@@ -77,6 +77,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     failed: (error: unknown) => void failures.push(error),
     whyEndless: () => null,
     whyAlarmless: () => null,
+    sendResults: () => Promise.reject(),
   };
   const shard = new LedShard({
     ...{ keyspace: "times", group: 1, module: module as never, index: new Map(), place },

@@ -31,3 +31,12 @@ it("has commands on more large values than the heap has room for wait, in their 
   const output = await run("many-large-at-once.mjs", [scratchDirectory()], SMALL_HEAP);
   expect(output).toBe("a ab\nabc abcd\n");
 });
+
+it("keeps no more results of commands than the heap has room for", async () => {
+  const output = await run("large-results.mjs", [scratchDirectory()], SMALL_HEAP);
+  expect(output).toBe("300 are answered\n300 are answered\n");
+});
+
+it("reads no more of what a hook has yet to do than the heap has room for", async () => {
+  expect(await run("hook-behind.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("told of 300\n");
+});

@@ -150,6 +150,10 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.idStanding(group, key, request) ?? null;
   }
 
+  luggage(group: number, start: number, end: number): number {
+    return this.shard(group)?.luggage(start, end) ?? 0;
+  }
+
   groupTime(group: number): number {
     return this.open.get(group)?.time.now ?? 0;
   }

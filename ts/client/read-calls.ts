@@ -1,12 +1,13 @@
 /**
  * Reads as they cross between hosts: those of one tick for one node share a call, and the node that
- * answers does for each what it would do for a read of its own, or says who leads.
+ * answers does for each what it would do for a read of its own, or says who leads. Once its answers are
+ * as much as a message should take, it puts the others off.
  */
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { READ_BYTES_PER_CALL, READS_PER_CALL_MAX } from "../limits.ts";
-import type { Result } from "../machine/machine.ts";
+import { ANSWER_BYTES, READ_BYTES_PER_CALL, READS_PER_CALL_MAX } from "../limits.ts";
+import { bytesOf, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
 
 /** Type of the calls. */
@@ -18,13 +19,18 @@ export const READ_KIND = { linearizable: 0, stale: 1, leader: 2 } as const;
 /** One of `READ_KIND`. */
 export type ReadKind = (typeof READ_KIND)[keyof typeof READ_KIND];
 
-/** A result, or who leads as far as the node knows that was asked (0: nobody, or not known). */
-export type ReadAnswer = { readonly result: Result } | { readonly leader: number };
+/** A result, who leads as far as the node knows that was asked (0: nobody, or not known), or to be asked again at once. */
+export type ReadAnswer = { readonly result: Result } | { readonly leader: number } | "put off";
 
 /** Group, kind, request. */
 type WireRead = readonly [number, ReadKind, Uint8Array];
-/** A result, or a leader. */
-type WireAnswer = readonly [0, PackedAnswer] | readonly [1, number];
+/** A result, a leader, or put off. */
+type WireAnswer = readonly [0, PackedAnswer] | readonly [1, number] | readonly [2];
+
+/** How many bytes of results the answer to a call may still take. */
+interface Room {
+  left: number;
+}
 
 /** The calls between hosts, as far as reads need them. */
 export interface NodeCalls {
@@ -95,7 +101,7 @@ export class ReadCalls {
     if (this.open.get(name) !== batch) return;
     this.open.delete(name);
     if (this.last === batch) this.last = undefined;
-    const message = { type: READ_CALL, reads };
+    const message = { type: READ_CALL, reads, mayPutOff: true };
     this.calls
       .call(node, message, timeoutMs)
       .then((reply) => {
@@ -138,18 +144,21 @@ function answersIn(reply: unknown, count: number): ReadAnswer[] {
   if (!Array.isArray(reply) || reply.length !== count) {
     throw new RaftKVError("INTERNAL", "another node's answer to reads cannot be read");
   }
-  return (reply as WireAnswer[]).map((answer) =>
-    answer[0] === 0 ? { result: unpackAnswer(answer[1]) } : { leader: Number(answer[1]) || 0 },
-  );
+  return (reply as WireAnswer[]).map((answer) => {
+    if (answer[0] === 0) return { result: unpackAnswer(answer[1]) };
+    return answer[0] === 2 ? "put off" : { leader: Number(answer[1]) || 0 };
+  });
 }
 
 /** Answers a call of another node's `ReadCalls`. @throws `INVALID_ARGUMENT` when it is none */
 export async function answerReads(host: Host, message: object): Promise<WireAnswer[]> {
-  const { reads } = message as { readonly reads?: unknown };
+  const { reads, mayPutOff } = message as Readonly<Record<string, unknown>>;
   if (!Array.isArray(reads) || !reads.every(isRead)) {
     throw new RaftKVError("INVALID_ARGUMENT", "the reads cannot be read");
   }
-  return Promise.all(reads.map((read) => answerRead(host, read)));
+  // Earlier releases would take it for an answer of a node that does not lead.
+  const room = { left: mayPutOff === true ? ANSWER_BYTES : Number.POSITIVE_INFINITY };
+  return Promise.all(reads.map((read) => answerRead(host, read, room)));
 }
 
 function isRead(read: unknown): read is WireRead {
@@ -173,6 +182,7 @@ export function queried(
 function answerRead(
   host: Host,
   read: WireRead,
+  room: Room,
   isFetched = false,
 ): WireAnswer | Promise<WireAnswer> {
   const [group, kind, request] = read;
@@ -180,10 +190,14 @@ function answerRead(
   if (replica === undefined) return [1, 0];
   if (kind === READ_KIND.leader) return [1, replica.leader];
   const answer = (): WireAnswer | Promise<WireAnswer> => {
+    if (room.left <= 0) return [2];
     const result = queried(replica, request, isFetched);
-    if (!(result instanceof Promise)) return [0, packAnswer(result)];
-    const again = () => answerRead(host, read, true);
-    return result.then(again, again);
+    if (result instanceof Promise) {
+      const again = () => answerRead(host, read, room, true);
+      return result.then(again, again);
+    }
+    room.left -= bytesOf(result);
+    return [0, packAnswer(result)];
   };
   if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);
   if (replica.canRead()) return answer();

@@ -268,6 +268,10 @@ export class Reads {
           this.remember(group, node);
           return answer;
         }
+        if (answer === "put off") {
+          [miss, hint] = ["no answer", node];
+          continue;
+        }
         if (answer === "no answer") miss = answer;
         asked ??= new Set([this.context.node]);
         asked.add(node);

@@ -20,6 +20,7 @@ import {
   groupById,
   isForgotten,
 } from "../fleet/state.ts";
+import { RESULTS_CALL } from "../host/foreign-results.ts";
 import {
   type Difference,
   Host,
@@ -140,6 +141,7 @@ export class Core implements CoreView, HostListener {
       absence: (route) => this.absence(route),
     });
     this.calls = new HostCalls(engine);
+    this.calls.handle(RESULTS_CALL, ({ results }) => this.host.takeResults(results as Uint8Array));
     this.reads = new Reads(this.host, this.calls, {
       node: identity.node,
       members: (group) => this.membersOf(group),

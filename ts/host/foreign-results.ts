@@ -21,6 +21,9 @@ import { BATCH, ENTRY, RECORD } from "../native/frames.ts";
 /** Version of what crosses. */
 const FORMAT = 1;
 
+/** Type of the calls that bring results ahead of the others of their entry. */
+export const RESULTS_CALL = "results";
+
 /** Answers a command whose batch came too late, or of which nothing is known any more. */
 export const LATE = new Refusal(
   "STALE",

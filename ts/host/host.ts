@@ -421,13 +421,17 @@ export class Host {
     }
   }
 
+  /** Takes results of this node's commands that a leader has sent. @throws when they cannot be read */
+  takeResults(bytes: Uint8Array): void {
+    settleResults(bytes, this.self, (request, result) => this.listener.settled(request, result));
+  }
+
   private results(group: number, bytes: Uint8Array): void {
-    const { self, listener } = this;
     try {
-      settleResults(bytes, self, (request, result) => listener.settled(request, result));
+      this.takeResults(bytes);
     } catch (error) {
       // Their senders learn by their time limits that the outcome is unknown.
-      listener.logged(
+      this.listener.logged(
         LINE_LEVEL.error,
         `results of group ${group} cannot be read: ${String(error)}`,
       );

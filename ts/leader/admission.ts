@@ -1,5 +1,5 @@
 /**
- * Has commands on further keys of a shard wait while values take twice the room that they have in the heap: those that
+ * Has commands on further keys of a shard wait while values and results take twice the room that they have in the heap: those that
  * commands have run on cannot be forgotten until they are committed.
  *
  * A shard waits only for its own entries, and behind each it has a little room of its own. So it always goes on, whatever
@@ -58,8 +58,9 @@ export class Admission {
 
   /** A command has run on a key. */
   ran(key: LiveKey): void {
-    const { value, checkpoint } = key;
-    const left = typeof value === "string" ? value.length : (checkpoint?.encoded.length ?? 0);
+    const { value, checkpoint, brought } = key;
+    const kept = typeof value === "string" ? value.length : (checkpoint?.encoded.length ?? 0);
+    const left = kept + brought;
     if (left > LIGHT_VALUE_BYTES_MAX && left > key.bytes) this.context.weighed(key, left);
     this.bytes += key.bytes;
   }

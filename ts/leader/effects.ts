@@ -7,8 +7,10 @@
 import type { Key, KeyIdentity } from "../codec/key.ts";
 import { keyIdentity } from "../codec/key.ts";
 import {
+  EFFECTS_READ_BYTES_MAX,
   EFFECTS_READ_MAX,
   EFFECTS_TOGETHER_MAX,
+  EFFECTS_WAITING_BYTES_MAX,
   EFFECTS_WAITING_MAX,
   HOOK_RETRY_MS_MAX,
   HOOK_RETRY_MS_MIN,
@@ -32,6 +34,8 @@ interface Effect {
   readonly index: number;
   /** `null`: it has succeeded. */
   call: Untold | null;
+  /** Its share of the bytes that it was read with. */
+  readonly bytes: number;
   failures: number;
 }
 
@@ -50,6 +54,9 @@ export class Effects {
   private running = 0;
   /** Lines that are committed and were not read. */
   private unread = 0;
+  /** About how many bytes those take that were read and have not succeeded, and those that were not read. */
+  private openBytes = 0;
+  private unreadBytes = 0;
   private mayBeMore = false;
   /** Is `advance` about to be called? */
   private isAwake = false;
@@ -69,16 +76,18 @@ export class Effects {
 
   /** What commands are told if there are too many. */
   get refusal(): Refusal | null {
-    if (this.waiting < EFFECTS_WAITING_MAX) return null;
+    const bytes = this.openBytes + this.unreadBytes;
+    if (this.waiting < EFFECTS_WAITING_MAX && bytes < EFFECTS_WAITING_BYTES_MAX) return null;
     const message =
       `${this.waiting} calls of the keyspace's hook wait until earlier ones succeed: see the events "warning", ` +
       "and call again once they do";
     return new Refusal("COMMAND_FAILED", message);
   }
 
-  /** Further lines are committed. */
-  come(lines: number): void {
+  /** Further lines are committed, which have brought so many bytes. */
+  come(lines: number, bytes = 0): void {
     this.unread += lines;
+    this.unreadBytes += bytes;
     this.mayBeMore = true;
     if (this.isAwake) return;
     this.isAwake = true;
@@ -105,11 +114,14 @@ export class Effects {
     this.open = 0;
     this.running = 0;
     this.unread = 0;
+    this.openBytes = 0;
+    this.unreadBytes = 0;
     this.mayBeMore = false;
   }
 
   private advance(): void {
-    while (this.mayBeMore && this.open < EFFECTS_READ_MAX) this.read();
+    const hasRoom = () => this.open < EFFECTS_READ_MAX && this.openBytes < EFFECTS_READ_BYTES_MAX;
+    while (this.mayBeMore && hasRoom()) this.read();
     while (this.ready.length > 0 && this.running < EFFECTS_TOGETHER_MAX) {
       void this.run(this.ready.shift() as Effect);
     }
@@ -122,9 +134,17 @@ export class Effects {
     const calls = bytes === null ? [] : readUntold(bytes);
     this.mayBeMore = calls.length > 0;
     this.unread = this.mayBeMore ? Math.max(0, this.unread - calls.length) : 0;
+    const length = bytes?.length ?? 0;
+    this.unreadBytes = this.mayBeMore ? Math.max(0, this.unreadBytes - length) : 0;
     this.open += calls.length;
     for (const call of calls) {
-      const effect = { index: call.index, call, failures: 0 };
+      const effect = {
+        index: call.index,
+        call,
+        bytes: Math.ceil(length / calls.length),
+        failures: 0,
+      };
+      this.openBytes += effect.bytes;
       this.all.push(effect);
       const identity = keyIdentity(call.key as Key);
       const others = this.byKey.get(identity);
@@ -159,6 +179,7 @@ export class Effects {
     if (epoch !== this.epoch) return;
     this.running--;
     this.open--;
+    this.openBytes -= effect.bytes;
     effect.call = null;
     const others = this.byKey.get(identity) as Effect[];
     others.shift();

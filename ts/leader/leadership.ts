@@ -3,7 +3,6 @@
  * shard owns run, the others and the steps of transfers go into the log as they are.
  */
 
-import { TAG } from "../codec/tags.ts";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import type { ReplicaContext } from "../machine/context.ts";
@@ -12,15 +11,7 @@ import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import { readLong } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
-import {
-  BATCH,
-  ENTRY,
-  FLAG_HOST,
-  FLAG_RETRY,
-  KEY_LENGTH_MASK,
-  RECORD,
-  RUN,
-} from "../native/frames.ts";
+import { BATCH, ENTRY, FLAG_HOST, RECORD, RUN } from "../native/frames.ts";
 import type { CommandRunner } from "../shard/command.ts";
 import type { Expiry } from "../shard/expiry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
@@ -34,6 +25,7 @@ import { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
 import type { LiveKeys } from "./live-keys.ts";
+import { luggageFault } from "./luggage.ts";
 import { OpenTickets } from "./open-tickets.ts";
 import { ParkedCalls } from "./parked-calls.ts";
 import { beingMoved } from "./reads.ts";
@@ -41,13 +33,14 @@ import { Ringing } from "./ringing.ts";
 import { type Sender, Senders } from "./senders.ts";
 import { isStep, type StepCommand } from "./steps.ts";
 import { Sweeps } from "./sweeps.ts";
+import type { SendResults } from "./ticket-results.ts";
 import {
-  Call,
+  type Call,
   type Callers,
   encodedKey,
   parkedArgument,
   readArgument,
-  readId,
+  readCall,
   Ticket,
 } from "./tickets.ts";
 import { type Answer, PARKED, RUN_AGAIN, readTold } from "./told.ts";
@@ -60,6 +53,7 @@ export interface LeadershipContext {
   readonly node: number;
   readonly incarnation: number;
   readonly callers: Callers;
+  readonly sendResults: SendResults;
   readonly shard: HostedShard & { load: number };
   readonly keys: LiveKeys;
   readonly heap: LiveHeap;
@@ -89,7 +83,7 @@ export class Leadership {
   private readonly endings: Endings;
   private readonly ringing: Ringing;
   private readonly senders = new Senders();
-  private readonly tickets = new OpenTickets();
+  private readonly tickets: OpenTickets;
   private readonly parked = new ParkedCalls();
   /** Who waits for steps of transfers, and hears that nobody knows what came of them. */
   private readonly steps = new Set<() => void>();
@@ -100,6 +94,7 @@ export class Leadership {
 
   constructor(context: LeadershipContext) {
     this.context = context;
+    this.tickets = new OpenTickets(context.sendResults);
     const { engine, group, node, runner, ringer, time, shard, keys } = context;
     this.lines = new Lines({
       observer: () => shard.observer,
@@ -285,10 +280,16 @@ export class Leadership {
   }
 
   private beginHere(): Sender {
-    const { engine, group, callers, node, incarnation, time } = this.context;
+    const { engine, group, time } = this.context;
+    time.begin(engine.groupTime(group));
+    return this.ownSender();
+  }
+
+  /** This node, as far as its callers are settled by now. */
+  private ownSender(): Sender {
+    const { callers, node, incarnation } = this.context;
     const sender = this.senders.own(node, incarnation);
     sender.settled = Math.max(sender.settled, callers.acknowledged());
-    time.begin(engine.groupTime(group));
     return sender;
   }
 
@@ -315,6 +316,8 @@ export class Leadership {
     for (const command of released) {
       for (const call of this.parked.take(command)) this.answered(call, command.answer);
     }
+    // Commands that have waited go on: the results of those before need not be kept until further ones are made.
+    if (!this.lines.isIdle) this.ownSender();
     this.sweeps.advance();
   }
 
@@ -328,14 +331,22 @@ export class Leadership {
         resolve(effect as ShardReply | Refusal);
       };
       const send = () => {
+        const fault = luggageFault(this.context, step, () => this.context.keys.busy());
+        if (fault !== null && step.type === "begin") return told(fault);
+        // Behind that the hand-over finds its transfer given up, unless an earlier one was on its way.
+        if (fault !== null) this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
         if (step.type === "begin") this.lines.forgetIds();
         this.now();
-        this.lines.send({ call: null, write: (writer) => writer.addStep(step), told });
+        this.sendStep(step, told);
       };
       this.steps.add(giveUp);
       if (this.sweeps.isHolding) this.sweeps.hold(send);
       else send();
     });
+  }
+
+  private sendStep(step: StepCommand, told: (effect: unknown) => void): void {
+    this.lines.send({ call: null, write: (writer) => writer.addStep(step), told });
   }
 
   get hookCallsWaiting(): number {
@@ -385,20 +396,9 @@ export class Leadership {
     sender.settled = Math.max(sender.settled, settled);
     let record = at + BATCH.headerBytes / 4;
     for (let left = words[at + BATCH.records] as number; left > 0; left--) {
-      const request = settled + ((words[record + RECORD.request] as number) >>> 0);
-      const hash = words[record + RECORD.hash] as number;
-      const fingerprint = words[record + RECORD.fingerprint] as number;
-      const keyStart = record * 4 + RECORD.headerBytes;
-      const key = words[record + RECORD.key] as number;
-      const keyEnd = keyStart + (key & KEY_LENGTH_MASK);
-      const isRetry = (key & FLAG_RETRY) !== 0;
-      const call = new Call(ticket, sender, request, isRetry, hash, fingerprint);
-      call.keyStart = keyStart;
-      call.keyEnd = keyEnd;
-      call.argumentStart = keyEnd;
-      if (ticket.bytes[keyEnd] === TAG.commandId) readId(call, ticket.bytes);
-      if ((key & FLAG_HOST) !== 0) this.sendCheck(call);
-      else if (keyEnd === keyStart) this.takeKeyless(call);
+      const call = readCall(ticket, sender, settled, words, record);
+      if (((words[record + RECORD.key] as number) & FLAG_HOST) !== 0) this.sendCheck(call);
+      else if (call.keyEnd === call.keyStart) this.takeKeyless(call);
       else this.take(call);
       // The engine takes them in while the next ones run.
       if (this.lines.isFull) this.writeNow();
@@ -477,9 +477,10 @@ export class Leadership {
   private settled(call: Call, result: Result): void {
     const { ticket } = call;
     this.context.heap.calls++;
+    // The call stays until all that were made with it are settled, and would keep its result and the value.
+    call.result = undefined;
     if (ticket === null) {
       this.context.callers.settled(call.request, result);
-      // The call stays until all that were made with it are settled, and would keep the value.
       if (isFinal(result)) call.key = null;
       if (result instanceof Refusal) result.thrown = undefined;
       return;

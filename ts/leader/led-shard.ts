@@ -49,6 +49,7 @@ import { answerRead, beingEnded, beingMoved } from "./reads.ts";
 import { KeptEntries } from "./saving.ts";
 import { NO_STANDING, ownershipOf, statusOf } from "./standing.ts";
 import type { StepCommand } from "./steps.ts";
+import type { SendResults } from "./ticket-results.ts";
 import type { Call, Callers } from "./tickets.ts";
 
 /** Where commands of a led shard run. */
@@ -58,6 +59,7 @@ export interface LeaderPlace {
   readonly node: number;
   readonly incarnation: number;
   readonly callers: Callers;
+  readonly sendResults: SendResults;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
   /** Something failed that should not have. */
@@ -144,6 +146,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       moved: () => this.moved(),
       missed: () => this.tellHook(),
       failed: place.failed,
+      sendResults: place.sendResults,
     });
   }
 

@@ -8,9 +8,9 @@ import { describeThrown } from "../shard/describe.ts";
 import { type ChangedPieces, type EntryWriter, LINE_BEFORE } from "./entry-writer.ts";
 import type { LiveKey } from "./live-key.ts";
 import { piecesOf } from "./parted-value.ts";
-import { type Call, encodedArgument, readArgument } from "./tickets.ts";
+import type { Call } from "./tickets.ts";
 
-/** Writes a key's line. Of what is too large for the log nothing takes effect. */
+/** Writes a key's line. Of one that cannot be stored, or is too large for the log, nothing takes effect. */
 export function writeLine(writer: EntryWriter, key: LiveKey): void {
   const start = writer.length;
   try {
@@ -27,6 +27,7 @@ export function writeLine(writer: EntryWriter, key: LiveKey): void {
     if (bytes > LINE_BYTES_MAX) {
       throw new RangeError(`it and what is returned take ${bytes} bytes of ${LINE_BYTES_MAX}`);
     }
+    key.countMax *= 2;
   } catch (thrown) {
     writer.length = start;
     writeRefused(writer, key, unstorable(thrown));
@@ -131,7 +132,7 @@ function writeShown(writer: EntryWriter, key: LiveKey): void {
     load = 0;
     if (shown === null) continue;
     if (key.rung !== null) writer.addHookOfAlarm(key.rung);
-    else writer.addHook(call.isSwept ? encodeValue(readArgument(call)) : encodedArgument(call));
+    else writer.addHook(shown.argument);
     key.sections++;
     if (written !== content) key.forget();
   }
@@ -149,13 +150,16 @@ function writeIds(writer: EntryWriter, key: LiveKey): void {
   key.sections++;
 }
 
-/** Nobody knows which command left what cannot be stored: none takes effect. */
+/** A command alone is refused. Of several nobody knows which one left it: they run again, in shorter lines. */
 function writeRefused(writer: EntryWriter, key: LiveKey, result: Refusal): void {
-  for (const call of key.line) {
-    if (call.result instanceof Refusal) continue;
-    call.result = result;
-    call.shown = null;
+  const { first } = key;
+  if (key.count > 1 && !first?.isSwept) {
+    key.startOver();
+  } else if (first !== null) {
+    first.result = result;
+    first.shown = null;
   }
+  key.endsAfter = key.ends;
   key.isChanged = false;
   key.isShown = false;
   key.sections = 1;

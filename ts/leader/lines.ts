@@ -259,7 +259,7 @@ export class Lines {
         break;
       }
       change(key, call.swept());
-      bytes += key.measure();
+      bytes += key.measure() + key.brought;
       done.push(key);
     }
     call.result = resultOf(next);
@@ -391,7 +391,7 @@ export class Lines {
       if (next !== 0) this.context.endComes(next, key.alarmsAfter !== null);
     }
     this.context.loaded(key.load);
-    if (observer?.effect !== undefined) this.effects.come(key.count || 1);
+    if (observer?.effect !== undefined) this.effects.come(key.count || 1, key.brought);
     else if (isShown) this.mark.toldHook(index);
     if (key.count === 1) this.told(key, key.first as Call, observer);
     else for (const call of key.line) this.told(key, call, observer);
@@ -460,6 +460,7 @@ export class Lines {
     this.openLine(key);
     this.running.run(this.refresh(key), call);
     this.admission.ran(key);
+    if (key.isFull) key.isClosed = true;
   }
 
   /** Writes one entry of the parts from a place on, and returns the place behind them. */
@@ -478,7 +479,8 @@ export class Lines {
       if (part instanceof LiveKey) {
         const before = writer.length;
         writeLine(writer, part);
-        const bytes = part.parts?.bytes ?? writer.length - before;
+        const bytes =
+          part.parts === null ? writer.length - before : part.parts.bytes + part.brought;
         if (part.change === "set") this.context.weighed(part, bytes);
       } else {
         part.write(writer);

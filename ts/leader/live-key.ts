@@ -7,6 +7,7 @@
 import { writeIdentity } from "../codec/key.ts";
 import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
+import { LINE_FULL_BYTES } from "../limits.ts";
 import { Awaited } from "./awaited.ts";
 import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
@@ -72,6 +73,8 @@ export class LiveKey extends ParticularKey {
   bytes = 0;
   /** The load of these commands. */
   load = 0;
+  /** About how many bytes they have brought beside the value: results, and what a hook is shown. */
+  brought = 0;
   /** May the value be another by them? */
   isChanged = false;
   /** Is the line among those that are to be written? */
@@ -111,6 +114,11 @@ export class LiveKey extends ParticularKey {
   /** Nothing runs, waits or is on its way here. */
   get isIdle(): boolean {
     return this.first === null && this.waiting.length === 0 && !this.isClosed && !this.isOpen;
+  }
+
+  /** Is the line to take no further command? */
+  get isFull(): boolean {
+    return this.brought > LINE_FULL_BYTES || this.count >= this.countMax;
   }
 
   /** Has the life ended by a time of the value that the next command would run on? */
@@ -229,6 +237,13 @@ export class LiveKey extends ParticularKey {
     return line.slice(at);
   }
 
+  /** The commands of the line are to run again, before all that wait, and half as many together. */
+  startOver(): void {
+    this.countMax = this.count >> 1;
+    this.forget();
+    this.waiting = [...this.goBack(), ...this.waiting];
+  }
+
   /** What this node's leadership had of the value may be another than what is committed. */
   forget(): void {
     this.isFresh = false;
@@ -299,6 +314,7 @@ export class LiveKey extends ParticularKey {
   begin(): void {
     this.empty();
     this.load = 0;
+    this.brought = 0;
     this.isChanged = false;
     this.isClosed = false;
     this.isEnding = false;

@@ -55,6 +55,11 @@ export class LiveKeys implements KeyHolder {
     return calls.sort((a, b) => a.request - b.request);
   }
 
+  /** Those on which commands have run that are not committed. */
+  busy(): LiveKey[] {
+    return this.keys.filter(({ first }) => first !== null);
+  }
+
   /** The key that a command is on; one that is not here yet is added, without its value. */
   get(call: Call): LiveKey {
     if (call.key !== null) return this.known(call.key as LiveKey);

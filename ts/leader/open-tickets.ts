@@ -3,11 +3,17 @@
  * that is to come again would overtake what an earlier ticket asks for.
  */
 import type { Result } from "../machine/machine.ts";
+import type { SendResults } from "./ticket-results.ts";
 import type { Call, Ticket } from "./tickets.ts";
 
 /** See the head of this file. */
 export class OpenTickets {
   private readonly tickets = new Set<Ticket>();
+  private readonly send: SendResults;
+
+  constructor(send: SendResults) {
+    this.send = send;
+  }
 
   /** Adds a ticket behind the others. */
   add(ticket: Ticket): void {
@@ -17,7 +23,7 @@ export class OpenTickets {
   /** A command of a ticket has its outcome. */
   settled(ticket: Ticket, call: Call, result: Result): void {
     ticket.settled(call, result);
-    if (ticket.isDone) this.answer(ticket);
+    this.advance(ticket);
   }
 
   /** What has no outcome will have none here. */
@@ -25,6 +31,11 @@ export class OpenTickets {
     const tickets = [...this.tickets];
     this.tickets.clear();
     for (const ticket of tickets) ticket.giveUp();
+  }
+
+  private advance(ticket: Ticket): void {
+    ticket.results?.sendAhead(this.send, () => this.tickets.has(ticket) && this.advance(ticket));
+    if (ticket.isDone) this.answer(ticket);
   }
 
   private answer(ticket: Ticket): void {

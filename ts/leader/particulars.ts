@@ -2,6 +2,7 @@
  * What few keys in use have. All others share one that has nothing: so each takes little room, and more of them
  * stay in the processor's caches, where commands on many keys otherwise spend their time.
  */
+import { REQUESTS_IN_FLIGHT_MAX } from "../limits.ts";
 import type { Alarms } from "../shard/alarms.ts";
 import { ShardEntry } from "../shard/entry.ts";
 import type { Awaited } from "./awaited.ts";
@@ -20,6 +21,7 @@ class Particulars {
   isShown: boolean = false;
   hasIds: boolean = false;
   awaited: Awaited | null = null;
+  countMax: number = REQUESTS_IN_FLIGHT_MAX;
 }
 
 const USUAL = new Particulars();
@@ -121,6 +123,16 @@ export class ParticularKey extends ShardEntry {
 
   set hasIds(hasIds: boolean) {
     if (hasIds !== this.hasIds) this.own.hasIds = hasIds;
+  }
+
+  /** How many commands a line takes: fewer while one is sought that leaves what cannot be stored. */
+  get countMax(): number {
+    return this.particulars.countMax;
+  }
+
+  set countMax(wanted: number) {
+    const countMax = Math.min(wanted, REQUESTS_IN_FLIGHT_MAX);
+    if (countMax !== this.countMax) this.own.countMax = countMax;
   }
 
   /** Commands that were turned away, if any were. */

@@ -5,7 +5,7 @@
 import { encodeValue, isPrimitive } from "../codec/value.ts";
 import { REVERT_MS_MAX } from "../limits.ts";
 import type { ReplicaContext } from "../machine/context.ts";
-import { Refusal, type Result } from "../machine/machine.ts";
+import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import type { CommandRunner } from "../shard/command.ts";
 import { type Expiry, endOf } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
@@ -15,6 +15,7 @@ import type { Committed } from "./committed.ts";
 import { unstorable } from "./line.ts";
 import type { LiveKey } from "./live-key.ts";
 import { shownOf } from "./showing.ts";
+import { bytesShown } from "./shown.ts";
 import { type Call, readArgument } from "./tickets.ts";
 import { RUN_AGAIN } from "./told.ts";
 
@@ -90,6 +91,7 @@ export class Running {
     const isSame = isPrimitive(next) && Object.is(next, value) && nextSize === size;
     const isOther = next !== value && parts === null && !isPrimitive(next);
     call.result = result;
+    key.brought += bytesOf(result);
     key.load += runner.load;
     key.endsAfter = next === undefined ? 0 : runner.ends;
     const alarms = next === undefined ? null : runner.alarms;
@@ -105,7 +107,9 @@ export class Running {
       // What a command returned becomes the key's own.
       if (!isSame) key.capture();
       key.isShown ||= isShown;
-      if (isShown) call.shown = shownOf(key, before, value, size, endsBefore, alarmsBefore);
+      if (!isShown) return;
+      call.shown = shownOf(key, call, before, value, size, endsBefore, alarmsBefore);
+      key.brought += bytesShown(call.shown);
     } catch (thrown) {
       call.result = unstorable(thrown);
       this.goBack(key);

@@ -6,11 +6,12 @@ import type { ShardObserver } from "../shard/observer.ts";
 import type { Checkpoint } from "./checkpoint.ts";
 import type { LiveKey } from "./live-key.ts";
 import { type Shown, valuesOf } from "./shown.ts";
-import { type Call, readArgument } from "./tickets.ts";
+import { type Call, encodedArgument, readArgument } from "./tickets.ts";
 
 /** What the leader hook is shown of the command that ran last; the key's value was noted since. */
 export function shownOf(
   key: LiveKey,
+  call: Call,
   before: Uint8Array | null,
   former: unknown,
   sizeBefore: number,
@@ -19,8 +20,9 @@ export function shownOf(
 ): Shown {
   const { parts, size: sizeAfter, value, checkpoint, endsAfter: ends, alarmsAfter: alarms } = key;
   const endsAfter = dueOf(ends, alarms);
+  const argument = shownArgument(call);
   const shown = (change: Shown["change"], content: Shown["content"] = null): Shown => {
-    return { before, sizeBefore, sizeAfter, endsAfter, change, content };
+    return { argument, before, sizeBefore, sizeAfter, endsAfter, change, content };
   };
   if (value === undefined) return shown(former === undefined ? "keep" : "delete");
   const areSame = alarms === alarmsBefore && (alarms === null || endsBefore === ends);
@@ -32,6 +34,11 @@ export function shownOf(
     ? encodeValue(value)
     : (checkpoint as Checkpoint).encoded.slice();
   return shown("set", alarms === null ? encoded : withAlarms(encoded, ends, alarms));
+}
+
+/** Of a command on all keys it is that which each key gets. */
+function shownArgument(call: Call): Uint8Array {
+  return call.isSwept ? encodeValue(readArgument(call)) : encodedArgument(call);
 }
 
 /** How many commands of a line that the leader hook hears of have changed the key. */

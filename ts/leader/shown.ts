@@ -9,6 +9,8 @@ import type { PartedValue } from "./parted-value.ts";
 
 /** See the head of this file. */
 export interface Shown {
+  /** The command's argument, encoded. */
+  readonly argument: Uint8Array;
   /** The value before, encoded; `null` where the engine keeps it in pieces. */
   readonly before: Uint8Array | null;
   readonly sizeBefore: number;
@@ -18,6 +20,12 @@ export interface Shown {
   readonly sizeAfter: number;
   /** When the life of that ends. */
   readonly endsAfter: number;
+}
+
+/** About how many bytes all of it takes. */
+export function bytesShown({ argument, before, content }: Shown): number {
+  const after = content instanceof Uint8Array ? [content] : content?.pieces.map(([, it]) => it);
+  return [argument, before, ...(after ?? [])].reduce((sum, part) => sum + (part?.length ?? 0), 0);
 }
 
 /**

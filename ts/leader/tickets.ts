@@ -4,19 +4,18 @@
  */
 import { readCommandId } from "../codec/command-id.ts";
 import { Reader } from "../codec/reader.ts";
-import { copyHeld, encodeHeld, encodeValue, readValue } from "../codec/value.ts";
+import { TAG } from "../codec/tags.ts";
+import { copyHeld, encodeHeld, readValue } from "../codec/value.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
-import { type PackedAnswer, packAnswer } from "../machine/result.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
-import { RAN } from "../native/frames.ts";
+import { FLAG_RETRY, KEY_LENGTH_MASK, RAN, RECORD } from "../native/frames.ts";
 import type { ShardEntry } from "../shard/entry.ts";
 import { CommandId } from "./command-id.ts";
 import { NOBODY, type Sender } from "./senders.ts";
 import type { Shown } from "./shown.ts";
+import { TicketResults } from "./ticket-results.ts";
 
-/** Version of results as they cross to other hosts, see `foreign-results.ts`. */
-const FORMAT = 1;
 const NOTHING = new Uint8Array(0);
 
 /** The callers of this node, whose commands come without a ticket. */
@@ -118,13 +117,12 @@ export class Ticket {
   readonly bytes: Uint8Array;
   /** Is any of them in an entry that was proposed? */
   isWritten = false;
+  /** What another node waits for, once there is any. */
+  results: TicketResults | null = null;
   private readonly number: number;
   private readonly engine: Pick<NativeEngine, "ran">;
   private readonly callers: Callers | null;
-  /** What another node waits for, by its request numbers. */
-  private readonly results: Map<number, PackedAnswer> | null;
   private left = 0;
-  private sender: Sender | null = null;
   /** Hashes of keys on which another node is to send commands again. */
   private again: Set<number> | null = null;
 
@@ -139,7 +137,6 @@ export class Ticket {
     this.bytes = bytes;
     this.engine = engine;
     this.callers = callers;
-    this.results = callers === null ? new Map() : null;
   }
 
   /** So many more commands came with the ticket. */
@@ -147,17 +144,20 @@ export class Ticket {
     this.left += commands;
   }
 
-  /** Have all commands their outcome? */
+  /** Have all commands their outcome, and can that be told? */
   get isDone(): boolean {
-    return this.left === 0;
+    return this.left === 0 && this.results?.isSending !== true;
   }
 
   /** A command has its outcome. */
   settled({ request, hash, sender }: Call, result: Result): void {
-    this.sender = sender;
-    this.callers?.settled(request, result);
-    this.results?.set(request, packAnswer(result));
-    if (this.results !== null && !isFinal(result)) this.again = (this.again ?? new Set()).add(hash);
+    if (this.callers === null) {
+      this.results ??= new TicketResults(sender);
+      this.results.add(request, result);
+      if (!isFinal(result)) this.again = (this.again ?? new Set()).add(hash);
+    } else {
+      this.callers.settled(request, result);
+    }
     if (result instanceof Refusal) result.thrown = undefined;
     this.left--;
   }
@@ -175,19 +175,12 @@ export class Ticket {
 
   /** Tells what came of the commands. */
   answer(): void {
-    this.engine.ran(this.number, RAN.done, this.answers());
+    this.engine.ran(this.number, RAN.done, this.results?.encoded() ?? NOTHING);
   }
 
   /** The commands that are left will have no outcome here. */
   giveUp(): void {
     this.engine.ran(this.number, this.isWritten ? RAN.unknown : RAN.notRun, NOTHING);
-  }
-
-  private answers(): Uint8Array {
-    const { results, sender } = this;
-    if (results === null || sender === null) return NOTHING;
-    const batch = [sender.node, sender.incarnation, [...results.keys()], [...results.values()]];
-    return encodeValue([FORMAT, [batch]]);
   }
 }
 
@@ -220,8 +213,28 @@ export function readArgument({ ticket, argumentStart, isSwept, argument }: Call)
   return isSwept ? (read as { readonly argument: unknown }).argument : read;
 }
 
+/** The command whose record begins at a word of a ticket's bytes; its request number counts from `base`. */
+export function readCall(
+  ticket: Ticket,
+  sender: Sender,
+  base: number,
+  words: Int32Array,
+  record: number,
+): Call {
+  const request = base + ((words[record + RECORD.request] as number) >>> 0);
+  const hash = words[record + RECORD.hash] as number;
+  const fingerprint = words[record + RECORD.fingerprint] as number;
+  const key = words[record + RECORD.key] as number;
+  const call = new Call(ticket, sender, request, (key & FLAG_RETRY) !== 0, hash, fingerprint);
+  call.keyStart = record * 4 + RECORD.headerBytes;
+  call.keyEnd = call.keyStart + (key & KEY_LENGTH_MASK);
+  call.argumentStart = call.keyEnd;
+  if (ticket.bytes[call.keyEnd] === TAG.commandId) readId(call, ticket.bytes);
+  return call;
+}
+
 /** Reads the id that stands before a command's argument. */
-export function readId(call: Call, bytes: Uint8Array): void {
+function readId(call: Call, bytes: Uint8Array): void {
   const reader = new Reader(bytes, call.keyEnd);
   try {
     const id = readCommandId(reader);

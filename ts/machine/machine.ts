@@ -95,6 +95,12 @@ export class EncodedResult {
   }
 }
 
+/** About how many bytes a result takes on its way. */
+export function bytesOf(result: Result): number {
+  if (typeof result === "string") return result.length;
+  return result instanceof EncodedResult ? result.bytes.length : 0;
+}
+
 /** Returned by `apply` when the answer comes later, by `EntryContext.settle`. */
 export const PARKED: unique symbol = Symbol("parked");
 

@@ -297,6 +297,8 @@ export interface NativeShards {
    * command came to when it was first applied, as `findOutcome` gives it, if anything.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null;
+  /** About how many bytes of results, and of what a hook is to be told, would go along with the keys of a range. */
+  luggage(group: number, start: number, end: number): number;
   /**
    * Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them; null if
    * the shard does not own that hash. Before them stand, as 4 little-endian bytes each, the hash to go on

@@ -271,6 +271,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.idStanding(group, key, request));
   }
 
+  luggage(group: number, start: number, end: number): number {
+    return typed(() => this.#native.luggage(group, start, end));
+  }
+
   listen(options: ListenOptions): Promise<string> {
     const { listen, advertise = null, tls = null } = options;
     const files = tls && { ...tls, serverName: tls.serverName ?? null };

@@ -91,7 +91,7 @@ export class ClusterView implements GroupFinder {
     for (const seed of settings.seeds) {
       const reading = readAt(calls, seed, FLEET_GROUP, STATE, DEFAULT_CALL.timeout);
       const answer = await reading.catch(() => undefined);
-      const state = answer && "result" in answer ? answer.result : undefined;
+      const state = typeof answer === "object" && "result" in answer ? answer.result : undefined;
       if (state instanceof EncodedResult) return state.bytes;
     }
     return undefined;

@@ -10,6 +10,7 @@ import {
 import { Crowd } from "../leader/crowd.ts";
 import type { LeaderPlace } from "../leader/led-shard.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
+import { sendResults } from "./results-ahead.ts";
 
 /** Where the commands of a group run. */
 export function placeOfLeader(core: Core, group: string): LeaderPlace {
@@ -22,27 +23,27 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
     crowd: crowdOf(core),
+    sendResults: (to, results) => sendResults(core.calls, to, results),
     whyEndless: faultOfOlder(core, nodesWithoutEnds, ENDLESS),
     whyAlarmless: faultOfOlder(core, nodesWithoutAlarms, ALARMLESS),
   };
 }
 
-const heaps = new WeakMap<Core, LiveHeap>();
+/** Makes one of something for each node, when that is first asked for. */
+function perNode<T>(make: (core: Core) => T): (core: Core) => T {
+  const made = new WeakMap<Core, T>();
+  return (core) => {
+    const one = made.get(core) ?? make(core);
+    made.set(core, one);
+    return one;
+  };
+}
 
 /** The keys in use of all groups that a node leads. */
-export function heapOf(core: Core): LiveHeap {
-  const heap = heaps.get(core) ?? new LiveHeap(core.settings.memory);
-  heaps.set(core, heap);
-  return heap;
-}
-
-const crowds = new WeakMap<Core, Crowd>();
-
-function crowdOf(core: Core): Crowd {
-  const crowd = crowds.get(core) ?? new Crowd();
-  crowds.set(core, crowd);
-  return crowd;
-}
+export const heapOf: (core: Core) => LiveHeap = perNode(
+  ({ settings }) => new LiveHeap(settings.memory),
+);
+const crowdOf = perNode(() => new Crowd());
 
 const ENDLESS = "no value can get an end yet (context.endsAt, or the option expiry)";
 const ALARMLESS = "no key can get an alarm yet (context.alarms)";

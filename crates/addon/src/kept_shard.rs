@@ -106,6 +106,12 @@ impl NativeKeptShard {
         Ok(id_bytes(&self.shard.id_standing(group, key, request)))
     }
 
+    /// About how many bytes would go along with the keys of a range.
+    #[napi(catch_unwind)]
+    pub fn luggage(&self, start: u32, end: u32) -> f64 {
+        HashRange::new(start, end).map_or(0, |range| self.shard.luggage(range)) as f64
+    }
+
     /// The time of the state, in milliseconds since 1970: the latest that an entry had.
     #[napi(getter)]
     pub fn time(&self) -> f64 {

@@ -40,6 +40,9 @@ pub(crate) const BRANCH_RECORDS_MIN: u64 = 16;
 /// frozen state has them as well.
 pub(crate) const RESULTS_TOGETHER: u64 = 256;
 
+/// Bytes of a session's results up to which those that are settled wait for the others of their chunk.
+pub(crate) const RESULTS_LIGHT_BYTES_MAX: u64 = 512 * 1024;
+
 /// Bytes that a result takes beside its own.
 pub(crate) const RESULT_BYTES: u64 = 48;
 

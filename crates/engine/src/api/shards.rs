@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use raft_kv_routing::HashRange;
 use raft_kv_state::{Copied, Ended, IdStanding, Origin, Outcome, Record, Snapshot};
 
 use crate::api::engine::Engine;
@@ -160,6 +161,15 @@ impl Engine {
     #[must_use]
     pub fn id_standing(&self, group: u32, key: &[u8], request: u64) -> Option<IdStanding> {
         self.shard(group, |shard| shard.id_standing(group, key, request))
+    }
+
+    /// About how many bytes would go along with the keys from one hash up to before another; see
+    /// [`raft_kv_state::Shard::luggage`].
+    #[must_use]
+    pub fn luggage(&self, group: u32, start: u32, end: u32) -> u64 {
+        let range = HashRange::new(start, end).ok();
+        let bytes = range.and_then(|range| self.shard(group, |shard| shard.luggage(range)));
+        bytes.unwrap_or(0)
     }
 
     /// What the program's hook is to be told of commands that entries behind an index brought: from the one

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Origin, Outcome, Record,
     Restoring, Shard, Snapshot, Walk,
@@ -304,6 +305,11 @@ impl KeptShard {
         let shard = self.state.lock().shard.clone();
         let copied = shard.copy(transfer, after, from, bytes);
         copied.filter(|_| !shard.damage().is_there())
+    }
+
+    /// See [`Shard::luggage`].
+    pub(crate) fn luggage(&self, range: HashRange) -> u64 {
+        self.state.lock().shard.luggage(range)
     }
 
     /// Keys whose life has ended by a time; see [`Shard::ended`].

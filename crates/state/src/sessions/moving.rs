@@ -32,6 +32,16 @@ impl Sessions {
         marks.collect()
     }
 
+    /// About how many bytes [`within`](Self::within) would give.
+    pub(crate) fn bytes_within(&self, range: HashRange) -> u64 {
+        let of = |session: &Session| -> u64 {
+            let kept = session.results.all();
+            let kept = kept.filter(|it| it.request >= session.settled && range.contains(it.hash));
+            kept.map(Kept::bytes).sum()
+        };
+        self.by_node.values().map(of).sum()
+    }
+
     /// What is kept of requests on keys with a hash in the range.
     pub(crate) fn within(&self, range: HashRange) -> Vec<Retained> {
         let mut retained = Vec::new();

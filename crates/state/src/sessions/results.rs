@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::entry::Outcome;
-use crate::limits::{RESULT_BYTES, RESULTS_TOGETHER};
+use crate::limits::{RESULT_BYTES, RESULTS_LIGHT_BYTES_MAX, RESULTS_TOGETHER};
 use crate::small_bytes::SmallBytes;
 
 /// A result that is kept for retries.
@@ -21,7 +21,7 @@ pub(crate) struct Kept {
 
 impl Kept {
     /// About how many bytes it takes.
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         RESULT_BYTES + self.outcome.bytes().len() as u64
     }
 }
@@ -75,7 +75,7 @@ impl Results {
         }
     }
 
-    /// Forgets chunks of which all requests are below `settled`.
+    /// Forgets chunks of which all requests are below `settled`, and single results too where they take much.
     pub(super) fn settle(&mut self, settled: u64) {
         let end = settled / RESULTS_TOGETHER;
         while self
@@ -86,6 +86,13 @@ impl Results {
         {
             self.bytes -= chunk.iter().map(Kept::bytes).sum::<u64>();
         }
+        if self.bytes > RESULTS_LIGHT_BYTES_MAX
+            && let Some(chunk) = Arc::make_mut(&mut self.chunks).get_mut(&end)
+        {
+            let count = chunk.partition_point(|kept| kept.request < settled);
+            let over = Arc::make_mut(chunk).drain(..count);
+            self.bytes -= over.map(|kept| kept.bytes()).sum::<u64>();
+        }
     }
 }
 
@@ -94,5 +101,28 @@ fn search(chunk: &[Kept], request: u64) -> Result<usize, usize> {
     match chunk.last() {
         Some(last) if last.request < request => Err(chunk.len()),
         _ => chunk.binary_search_by_key(&request, |kept| kept.request),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_ones_go_as_soon_as_they_are_settled() {
+        let large = vec![0; RESULTS_LIGHT_BYTES_MAX as usize];
+        let mut results = Results::default();
+        for request in 1..=10 {
+            let outcome = Outcome::Value(SmallBytes::from(&large[..]));
+            results.keep(Kept {
+                request,
+                hash: 0,
+                outcome,
+            });
+        }
+        results.settle(9);
+        let left: Vec<_> = results.all().map(|kept| kept.request).collect();
+        assert_eq!(left, [9, 10]);
+        assert_eq!(results.bytes(), results.all().map(Kept::bytes).sum::<u64>());
     }
 }

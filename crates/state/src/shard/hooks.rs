@@ -163,7 +163,20 @@ impl Hooks {
         out
     }
 
-    /// Takes over what `within` gave, as if the entry at this index had brought it.
+    /// About how many bytes `take` would give.
+    pub(super) fn bytes_within(&self, range: HashRange, hasher: KeyspaceHasher) -> u64 {
+        let moves = |key: &[u8]| range.contains(hasher.hash(key).hash);
+        let before = self.before.iter().filter(|(key, _)| moves(key));
+        let before = before.map(|(key, (held, _))| {
+            key.len() + held.as_ref().map_or(0, |held| held.value.length())
+        });
+        let waiting = self.waiting.iter().filter(|hooked| moves(&hooked.key));
+        before
+            .chain(waiting.map(|hooked| hooked.bytes()))
+            .sum::<usize>() as u64
+    }
+
+    /// Takes over what `take` gave, as if the entry at this index had brought it.
     pub(super) fn adopt(&mut self, index: u64, given: &[u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(given);
         while !reader.is_empty() {
@@ -300,6 +313,17 @@ impl Held {
 }
 
 impl Hooked {
+    /// Of its parts, without the few numbers between them.
+    fn bytes(&self) -> usize {
+        let left = match &self.left {
+            Left::Same | Left::Nothing => 0,
+            Left::Another(held) => held.value.length(),
+            Left::Pieces(_, bytes, _) => bytes.len(),
+        };
+        let outcome = self.outcome.as_ref().map_or(0, |it| it.bytes().len());
+        self.key.len() + self.argument.len() + outcome + left
+    }
+
     fn put_outcome(&self, out: &mut Vec<u8>) {
         put_number(out, self.outcome.is_some().into());
         if let Some(outcome) = &self.outcome {

@@ -66,6 +66,12 @@ impl Shard {
         Some(copied)
     }
 
+    /// About how many bytes would go along with the keys of a range, in its certificate.
+    #[must_use]
+    pub fn luggage(&self, range: HashRange) -> u64 {
+        self.sessions.bytes_within(range) + self.hooks.bytes_within(range, self.hasher)
+    }
+
     pub(super) fn begin(&mut self, transfer: Transfer) -> Reply {
         match &self.status {
             Status::Copying {

@@ -1,0 +1,116 @@
+/** A limit is that of one call, however many others are made with it. */
+import { expect, it } from "vitest";
+import type { LeaderHook, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import { LINE_BYTES_MAX } from "../../ts/limits.ts";
+import { startCluster } from "../node/support/cluster.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+const KIB = 1024;
+const PATIENT = { timeout: 20_000 };
+
+interface Count {
+  readonly count: number;
+  readonly ballast: Uint8Array;
+}
+
+/** Bytes that a command keeps with its count and returns with it, and bytes that it only brings. */
+interface Sizes {
+  readonly keep?: number;
+  readonly give?: number;
+  readonly bring?: Uint8Array;
+}
+
+let runs = 0;
+const counts: ValuePerKey<Count, number, Sizes, Count, number, Count> = {
+  command(before, _size, _key, { keep = 0, give = 0 }) {
+    runs++;
+    const count = (before?.count ?? 0) + 1;
+    const [given, kept] = [give, keep].map((bytes) => ({ count, ballast: new Uint8Array(bytes) }));
+    return [given as Count, 1, kept, 1];
+  },
+  query: ({ count }, _size, _key, bytes) => [{ count, ballast: new Uint8Array(bytes) }, 1],
+};
+
+function openCounts(
+  { kv }: RaftKVNode,
+  hook: LeaderHook<Count, number, Sizes, Count, number, Count> | null = null,
+) {
+  return kv.openKeyspace("counts", counts, hook, { maxShards: 1 });
+}
+
+/** What so many calls at once come to: counts, or the codes of errors. */
+function atOnce(length: number, call: (at: number) => Promise<Count | undefined>) {
+  const outcome = (at: number) =>
+    call(at).then(
+      (result) => result?.count,
+      ({ code }) => code,
+    );
+  return Promise.all(Array.from({ length }, (_, at) => outcome(at)));
+}
+
+function upTo(length: number): number[] {
+  return Array.from({ length }, (_, at) => at + 1);
+}
+
+it("runs each command on a key once, although their results together are too large for the log", async () => {
+  const keyspace = await openCounts(await openNode());
+  runs = 0;
+  expect(await atOnce(200, () => keyspace.command(0, { give: 256 * KIB }))).toEqual(upTo(200));
+  expect(runs).toBe(200);
+});
+
+it.each([
+  ["values", { keep: 256 * KIB }],
+  ["arguments", { bring: new Uint8Array(256 * KIB) }],
+])("does so although the %s are that a hook is shown", async (_what, sizes) => {
+  let told = 0;
+  const hook = { onCommandCommitted: () => void told++ };
+  const keyspace = await openCounts(await openNode(), hook);
+  runs = 0;
+  expect(await atOnce(200, () => keyspace.command(0, sizes))).toEqual(upTo(200));
+  expect([runs, told]).toEqual([200, 200]);
+});
+
+it("refuses only those among many commands on a key that are too large themselves", async () => {
+  const keyspace = await openCounts(await openNode());
+  const sizes: Record<number, Sizes> = {
+    40: { give: LINE_BYTES_MAX },
+    99: { keep: LINE_BYTES_MAX },
+  };
+  const outcomes = await atOnce(100, (at) => keyspace.command(0, sizes[at] ?? {}, PATIENT));
+  const counted = upTo(98);
+  const failed = "COMMAND_FAILED";
+  expect(outcomes).toEqual([...counted.slice(0, 40), failed, ...counted.slice(40), failed]);
+  expect((await keyspace.query(0, 0))?.count).toBe(98);
+});
+
+it("has a command on all keys go past any key of which it makes too much", async () => {
+  const node = await openNode({ logger: null });
+  const keyspace = await openCounts(node);
+  await keyspace.command(0, {});
+  await keyspace.commandOnAllKeys({ keep: LINE_BYTES_MAX });
+  expect((await keyspace.query(0, 0))?.count).toBe(1);
+});
+
+it("answers another node's calls although all answers are more than nodes send at once", async () => {
+  const { nodes } = await startCluster(2, { electionTimeout: 10_000 });
+  const [leader, caller] = nodes as [RaftKVNode, RaftKVNode];
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  await openCounts(leader);
+  const keyspace = await openCounts(caller);
+  const name = await leader.fleet.nodeName();
+  await eventually("the leader", () =>
+    leader.fleet.admin.transferLeader("counts_0", name).then(
+      () => true,
+      () => false,
+    ),
+  );
+  const once = { ...PATIENT, retry: 0 };
+  runs = 0;
+  const commanded = atOnce(250, (at) => keyspace.command(at % 2, { give: 300 * KIB }, once));
+  expect(await commanded).toEqual(upTo(125).flatMap((count) => [count, count]));
+  expect(runs).toBe(250);
+  const asked = atOnce(250, (at) => keyspace.query(at % 2, 300 * KIB, once));
+  expect(await asked).toEqual(new Array(250).fill(125));
+});

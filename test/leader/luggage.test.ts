@@ -1,0 +1,113 @@
+/** A range stays where it is, and is served, while its keys or what goes along with them could not arrive. */
+import { expect, it, onTestFinished, vi } from "vitest";
+import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { LedShard } from "../../ts/leader/led-shard.ts";
+import { EFFECTS_WAITING_BYTES_MAX } from "../../ts/limits.ts";
+import { expectCode } from "../node/support/errors.ts";
+import { openNode, QUICK } from "../node/support/nodes.ts";
+import { eventually, shardsServing } from "../node/support/waiting.ts";
+
+const MIB = 2 ** 20;
+const KEYS = 100;
+const BALLAST = new Uint8Array(MIB);
+
+type Bags = Map<number, Uint8Array>;
+/** Bytes that a command only brings, that it adds to the key's bags, and whether it returns many. */
+type Command = { readonly bring?: Uint8Array; readonly add?: Uint8Array; readonly gives?: boolean };
+
+const bags: ValuePerKey<Bags, number, Command, Uint8Array | null, null, number> = {
+  command(before = new Map(), _size, _key, { add, gives }) {
+    before.set(before.size, add ?? new Uint8Array(0));
+    return [gives ? BALLAST : null, 1, before, 1];
+  },
+  query: ({ size }) => [size, 1],
+};
+
+async function open(
+  hook: LeaderHook<Bags, number, Command, Uint8Array | null, null, number> | null,
+) {
+  const node = await openNode({ ...QUICK, logger: null });
+  const keyspace = await node.kv.openKeyspace("bags", bags, hook, { maxShards: 1 });
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => void warnings.push(message));
+  const onAll = <T>(call: (key: number) => Promise<T>) =>
+    Promise.all(Array.from({ length: KEYS }, (_, key) => call(key)));
+  return {
+    node,
+    keyspace,
+    commandAll: (command: Command) => onAll((key) => keyspace.command(key, command)),
+    split: () => node.kv.setKeyspacePolicy("bags", { maxShards: 2, maxKeysPerShard: 1 }),
+    warned: (words: RegExp) => eventually(`${words}`, () => warnings.some((it) => words.test(it))),
+    sizes: async () => [...new Set(await onAll((key) => keyspace.query(key, null)))],
+  };
+}
+
+it("does not begin to split while a hook is far behind, and does once it has caught up", async () => {
+  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const { node, commandAll, split, warned, sizes } = await open({
+    untilDone: true,
+    onCommandCommitted: () => isUp,
+  });
+  await commandAll({ bring: BALLAST });
+  await split();
+  await warned(/given up in step begin: results of commands and calls of a hook/);
+  expect(await sizes()).toEqual([1]);
+  comeUp();
+  await shardsServing(node, "bags", 2);
+  expect(await sizes()).toEqual([1]);
+});
+
+it.each([
+  ["are kept for their caller", true],
+  ["are on their way into the log", false],
+])("gives a split up at the last moment for results that %s", async (_what, isAwaited) => {
+  const { node, commandAll, split, warned, sizes } = await open(null);
+  await commandAll({});
+  let commanded: Promise<unknown> | undefined;
+  const { step } = LedShard.prototype;
+  const spy = vi.spyOn(LedShard.prototype, "step");
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(async function (this: LedShard, taken) {
+    if (taken.type === "handOver" && commanded === undefined) {
+      commanded = commandAll({ gives: true });
+      if (isAwaited) await commanded;
+    }
+    return step.call(this, taken);
+  });
+  await split();
+  await warned(/given up in step handOver/);
+  await commanded;
+  await commandAll({});
+  await shardsServing(node, "bags", 2);
+  expect(await sizes()).toEqual([3]);
+});
+
+it("does not move a value that has grown beyond what nodes send at once", async () => {
+  const { keyspace, commandAll, split, warned } = await open(null);
+  for (let left = 70; left > 0; left--) await commandAll({});
+  // One of them is in the half that would move.
+  for (const key of [0, 1, 2]) {
+    for (let left = 35; left > 0; left--) await keyspace.command(key, { add: BALLAST });
+  }
+  await split();
+  await warned(/given up in step copy: a value takes about \d+ bytes/);
+  expect(await keyspace.query(2, null)).toBe(105);
+});
+
+it("refuses commands while the calls of a hook that wait take too many bytes", async () => {
+  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const { keyspace } = await open({ untilDone: true, onCommandCommitted: () => isUp });
+  const bring = new Uint8Array(EFFECTS_WAITING_BYTES_MAX / 32);
+  for (let key = 0; key < 32; key++) await keyspace.command(key, { bring });
+  await expectCode(() => keyspace.command(0, {}), "COMMAND_FAILED");
+  comeUp();
+  await eventually("room", () => keyspace.command(0, {}).catch(() => false));
+});
+
+function withResolvers(): { promise: Promise<void>; resolve: () => void } {
+  let resolve = () => {};
+  const promise = new Promise<void>((given) => {
+    resolve = given;
+  });
+  return { promise, resolve };
+}
