@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (3d9d6752bd2e84c8) by `npm run build`. Private.
+// Generated from crates/addon/src (9a2e67963c7f37d2) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -63,14 +63,15 @@ export declare class NativeEngine {
   leases(): ArrayBuffer
   /**
    * The latest changes of a shard's keys behind an entry, about so many bytes, or null; `after` below 0: only
-   * where to go on from. First stand a byte, 1 = some of that is gone; the entry to go on behind, a double;
+   * where to go on from. First stand a byte, 1 = some of that is gone, 2 = the last entry has more; the entry to go on behind, a double;
    * and first and end of the owned range, 4 bytes each. Then items: a byte, and the index of an entry, a
    * double. 0: a key has changed. Which change it was, a double; its hash; the key behind its length; and the value
    * before and after: a byte, 1 = it is there, and then its size, a double, and its bytes behind their
    * length. 1, 2: the shard gave a range away, or took one: number of the transfer, a double, and the
-   * other group. All numbers are little-endian, and lengths and groups have 4 bytes.
+   * other group. All numbers are little-endian, and lengths and groups have 4 bytes. `known`: the last change that the
+   * reader has of an entry that had more, or 0; below 0 it gets whole entries.
    */
-  changes(group: number, after: number, maxBytes: number): Buffer | null
+  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null
   /**
    * The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
    * entry; null if the shard does not own that hash. First stand the index of the entry, a double, and the
@@ -285,7 +286,7 @@ export declare class NativeKeptShard {
   /** What the program's hook is to be told of commands that entries behind an index brought. */
   untold(after: number, from: number, maxBytes: number): Buffer
   /** The latest changes behind an entry. */
-  changes(after: number, maxBytes: number): Buffer
+  changes(after: number, known: number, maxBytes: number): Buffer
   /** The keys that live at a time, from a hash on; null if the shard does not own that. */
   presentKeys(from: number, now: number, maxBytes: number): Buffer | null
   /** The state as it is now, in pieces. */

@@ -85,7 +85,9 @@ export const READS_PER_CALL_MAX = 256;
 export const READ_BYTES_PER_CALL = 64 * 1024;
 /** With so many bytes of results a message to another node takes no further one. */
 export const ANSWER_BYTES: number = 4 * 1024 * 1024;
-/** How long such a message with results of commands is tried, and the pause where it finds no room, in milliseconds. */
+/** Bytes of one answer to a query: with those before it it is no more than nodes send at once. */
+export const ANSWER_BYTES_MAX: number = 60 * 1024 * 1024;
+/** How long a message with results of commands is tried, and the pause where it finds no room, in milliseconds. */
 export const RESULTS_AHEAD_MS = 5_000;
 export const RESULTS_AHEAD_PAUSE_MS = 20;
 /** Reads of this node's callers that other nodes are asked for, at a time. */

@@ -1,8 +1,9 @@
 /** A limit is that of one call, however many others are made with it. */
 import { expect, it } from "vitest";
 import type { LeaderHook, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
-import { LINE_BYTES_MAX } from "../../ts/limits.ts";
+import { ANSWER_BYTES_MAX, LINE_BYTES_MAX } from "../../ts/limits.ts";
 import { startCluster } from "../node/support/cluster.ts";
+import { expectCode } from "../node/support/errors.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 
@@ -113,4 +114,5 @@ it("answers another node's calls although all answers are more than nodes send a
   expect(runs).toBe(250);
   const asked = atOnce(250, (at) => keyspace.query(at % 2, 300 * KIB, once));
   expect(await asked).toEqual(new Array(250).fill(125));
+  await expectCode(() => keyspace.query(0, ANSWER_BYTES_MAX, once), "QUERY_FAILED");
 });

@@ -40,3 +40,12 @@ it("keeps no more results of commands than the heap has room for", async () => {
 it("reads no more of what a hook has yet to do than the heap has room for", async () => {
   expect(await run("hook-behind.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("told of 300\n");
 });
+
+it("restores short values over long ones", async () => {
+  const output = await run("restore-over-large.mjs", [scratchDirectory()], SMALL_HEAP);
+  expect(output).toBe("300 have 3 letters again\n");
+});
+
+it("goes through long keys", async () => {
+  expect(await run("long-keys.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("the sum is 2200\n");
+});

@@ -180,15 +180,15 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.untold(after, from, maxBytes) ?? null;
   }
 
-  changes(group: number, after: number, maxBytes: number): Buffer | null {
-    return this.shard(group)?.changes(after, maxBytes) ?? null;
+  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {
+    return this.shard(group)?.changes(after, known, maxBytes) ?? null;
   }
 
   async changesCome(group: number, after: number, wait: number): Promise<boolean> {
     const { time } = this.world;
     for (const end = time.now + wait; time.now < end && this.open.has(group); ) {
       // The entry to go on behind stands there.
-      if ((this.changes(group, after, 0)?.readDoubleLE(1) ?? after) > after) return true;
+      if ((this.changes(group, after, 0, 0)?.readDoubleLE(1) ?? after) > after) return true;
       await time.pause(this.owner, time.between(1, LOOKUP_MS_MAX));
     }
     return false;

@@ -6,8 +6,13 @@
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { ANSWER_BYTES, READ_BYTES_PER_CALL, READS_PER_CALL_MAX } from "../limits.ts";
-import { bytesOf, type Result } from "../machine/machine.ts";
+import {
+  ANSWER_BYTES,
+  ANSWER_BYTES_MAX,
+  READ_BYTES_PER_CALL,
+  READS_PER_CALL_MAX,
+} from "../limits.ts";
+import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
 
 /** Type of the calls. */
@@ -196,8 +201,9 @@ function answerRead(
       const again = () => answerRead(host, read, room, true);
       return result.then(again, again);
     }
-    room.left -= bytesOf(result);
-    return [0, packAnswer(result)];
+    const bytes = bytesOf(result);
+    room.left -= bytes;
+    return [0, packAnswer(bytes > ANSWER_BYTES_MAX ? tooLong(bytes) : result)];
   };
   if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);
   if (replica.canRead()) return answer();
@@ -210,6 +216,11 @@ function answerRead(
     },
     () => elsewhere(replica),
   );
+}
+
+function tooLong(bytes: number): Refusal {
+  const most = `at most ${ANSWER_BYTES_MAX} reach another node: have the query return a part`;
+  return new Refusal("QUERY_FAILED", `the answer takes ${bytes} bytes, and ${most}`);
 }
 
 /** Has the replica a state that is worth to be told, even if it is behind? */

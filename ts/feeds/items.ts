@@ -31,6 +31,8 @@ export type FeedItem = ChangedKey | MovedKeys;
 export class FeedBatch {
   /** Some of that is gone. */
   readonly isGone: boolean;
+  /** The entry behind `next` has more than is here. */
+  readonly isCut: boolean;
   /** The entry to go on behind. */
   readonly next: number;
   /** What the shard owns: nothing where both are the same. */
@@ -51,6 +53,7 @@ export class FeedBatch {
     this.bytes = bytes;
     this.view = view;
     this.isGone = view.getUint8(0) === 1;
+    this.isCut = view.getUint8(0) === 2;
     this.next = view.getFloat64(1, true);
     this.start = view.getUint32(9, true);
     this.end = view.getUint32(13, true);
@@ -73,6 +76,11 @@ export class FeedBatch {
   /** Index of the entry that brought the item at a place. */
   indexAt(place: number): number {
     return this.view.getFloat64((this.starts[place] as number) + 1, true);
+  }
+
+  /** Which of the shard's changes the last item is, where the batch is cut behind it. */
+  get lastChange(): number {
+    return this.view.getFloat64((this.starts.at(-1) as number) + 9, true);
   }
 
   /** The item at a place. */

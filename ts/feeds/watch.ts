@@ -22,8 +22,11 @@ export interface FeedPorts {
   groups(): readonly number[];
   /** Where a group's changes stand now; `null`: nobody says. */
   head(group: number): Promise<FeedBatch | null>;
-  /** What a group brought behind an entry, once there is anything, or after a while; `null`: nobody says. */
-  changes(group: number, after: number): Promise<FeedBatch | null>;
+  /**
+   * What a group brought behind an entry, once there is anything, or after a while; `null`: nobody says. `known`: the last
+   * change of the batch before if that was cut, else 0. Up to there items may lack their values.
+   */
+  changes(group: number, after: number, known: number): Promise<FeedBatch | null>;
   /** Was a group removed, and with it what nobody has read? */
   isForgotten(group: number): boolean;
   /** Keys of a group from a hash on, of about so many bytes; `null`: it does not own that, or nobody says. */
@@ -273,16 +276,16 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     return page.group === group ? index <= page.index : !page.heirs.has(group);
   }
 
-  private async fetch(cursor: Cursor): Promise<void> {
+  private async fetch(cursor: Cursor, known = 0): Promise<void> {
     const { group, after } = cursor;
     const end = performance.now() + SETTLE_MS;
     try {
-      let batch = await this.ports.changes(group, after);
+      let batch = await this.ports.changes(group, after, known);
       while (batch === null && !this.isOver) {
         // Its members may be on their way.
         if (this.ports.isForgotten(group) || performance.now() > end) throw historyGone();
         await new Promise((resolve) => setTimeout(resolve, LOOK_AGAIN_MS));
-        batch = await this.ports.changes(group, after);
+        batch = await this.ports.changes(group, after, known);
       }
       if (this.isOver || batch === null) return;
       if (batch.isGone) throw historyGone();
@@ -311,15 +314,17 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         if (!this.isIncluded(cursor.group, item)) yield new Change(item, false);
       }
     }
+    // A token may say that more of an entry was given than is here.
+    const givenBefore = batch.isCut && batch.indexAt(first) > batch.next ? cursor.given : 0;
     cursor.after = batch.next;
-    cursor.given = 0;
+    cursor.given = Math.max(givenBefore, batch.length - batch.firstBehind(batch.next));
     // By then also those who had the keys before have nothing to say that is in there.
     this.pages = this.pages.filter(
       ({ group, index }) => group !== cursor.group || index > cursor.after,
     );
     // Who has given everything away has no more to say.
     if (batch.start === batch.end && batch.hasGiven) this.cursors.delete(cursor.group);
-    else void this.fetch(cursor);
+    else void this.fetch(cursor, batch.isCut ? batch.lastChange : 0);
   }
 
   /** Has a receiver to wait until what its sender did to the keys was given? */

@@ -47,11 +47,7 @@ export class Admission {
     this.waiting.push(key);
     if (key.bytes <= LIGHT_VALUE_BYTES_MAX) return false;
     // The first is likely to be the next that runs: it is not read again.
-    if (this.hasHeavy) {
-      key.forget();
-      key.value = undefined;
-      this.context.weighed(key, 0);
-    }
+    if (this.hasHeavy) key.unload();
     this.hasHeavy = true;
     return false;
   }

@@ -334,7 +334,8 @@ export class Leadership {
         const fault = luggageFault(this.context, step, () => this.context.keys.busy());
         if (fault !== null && step.type === "begin") return told(fault);
         // Behind that the hand-over finds its transfer given up, unless an earlier one was on its way.
-        if (fault !== null) this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
+        if (fault !== null)
+          this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
         if (step.type === "begin") this.lines.forgetIds();
         this.now();
         this.sendStep(step, told);

@@ -19,6 +19,8 @@ import type { Call } from "./tickets.ts";
 export interface KeyHolder {
   /** Forgets a key on which nothing runs or waits. */
   drop(key: LiveKey): void;
+  /** A key's value counts for so many bytes by now. */
+  weigh(key: LiveKey, valueBytes: number): void;
 }
 
 // Nearly all keys have none: arrays of their own would grow old, and be garbage with the next command.
@@ -250,6 +252,13 @@ export class LiveKey extends ParticularKey {
     this.parts = null;
     this.checkpoint = null;
     this.view = null;
+  }
+
+  /** Lets go of a value on which nothing has run. */
+  unload(): void {
+    this.forget();
+    this.value = undefined;
+    this.holder?.weigh(this, 0);
   }
 
   /** The log says that the life has ended. */

@@ -56,7 +56,8 @@ export function answerRead(
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
     case "feed":
-      return feed(engine.changes(shard.group, read.after, FEED_BATCH_BYTES));
+      // Earlier releases take no parts of entries.
+      return feed(engine.changes(shard.group, read.after, read.known ?? -1, FEED_BATCH_BYTES));
     case "present":
       return feed(engine.presentKeys(shard.group, read.from, shard.now, read.maxBytes));
     case "chunk":

@@ -4,7 +4,7 @@
  * that it can be repeated. Meanwhile nothing else of the shard is on its way; what comes waits.
  */
 import { encodeValue } from "../codec/value.ts";
-import { KEYS_SWEPT_AT_ONCE } from "../limits.ts";
+import { KEYS_SWEPT_AT_ONCE, LIGHT_VALUE_BYTES_MAX } from "../limits.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { EntryImage } from "../shard/entry-bytes.ts";
@@ -133,7 +133,10 @@ export class Sweeps {
     const find = (image: EntryImage) => {
       const key = lines.refresh(keys.ofImage(image));
       if (key.hasEnded(now)) ended.add(key);
-      return key;
+      const { value, size, ends, alarms } = key;
+      // Short entries may meet long values, and there are many of them.
+      if (key.bytes > LIGHT_VALUE_BYTES_MAX) key.unload();
+      return { value, size, ends, alarms };
     };
     const judged = judge(command, range(), now, find);
     if (judged === null) {
@@ -145,7 +148,7 @@ export class Sweeps {
       lines.flush();
       return false;
     }
-    const images = new Map(judged.taken.map((image) => [find(image), image]));
+    const images = new Map(judged.taken.map((image) => [keys.ofImage(image), image]));
     const result = resultOf(judged.reply);
     if (images.size === 0) {
       settled(call, result);
@@ -160,6 +163,7 @@ export class Sweeps {
         const { value, size, ends, alarms } = images.get(key) as EntryImage;
         key.add(swept);
         key.set(value, size);
+        key.isFresh = true;
         key.endsAfter = ends;
         key.alarmsAfter = alarms;
       },

@@ -7,7 +7,7 @@
 import { DRAIN_BYTES_MAX, DRAIN_SLICE_MS_MAX } from "../limits.ts";
 import type { Binding } from "./binding.ts";
 import type { OnEvents } from "./engine-types.ts";
-import { typedError } from "./failures.ts";
+import { typed } from "./failures.ts";
 
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
@@ -43,13 +43,9 @@ export class Delivery {
 
   /** See `NativeEngine.drain`. */
   drain(maxBytes: number): Buffer | null {
-    try {
-      const events = this.native?.drain(maxBytes) ?? null;
-      this.isPulling = events !== null;
-      return events;
-    } catch (error) {
-      throw typedError(error);
-    }
+    const events = typed(() => this.native?.drain(maxBytes) ?? null);
+    this.isPulling = events !== null;
+    return events;
   }
 
   /** See `NativeEngine.hold`. */

@@ -193,8 +193,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.endedKeys(group, now, isTold));
   }
 
-  changes(group: number, after: number, maxBytes: number): Buffer | null {
-    return typed(() => this.#native.changes(group, after, maxBytes));
+  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {
+    return typed(() => this.#native.changes(group, after, known, maxBytes));
   }
 
   changesCome(group: number, after: number, wait: number): Promise<boolean> {

@@ -55,10 +55,10 @@ class NodeFeeds {
       keyspace,
       groups: () => this.groups(keyspace),
       head: async (group) => {
-        const bytes = this.core.engine.changes(group, -1, 0);
+        const bytes = this.core.engine.changes(group, -1, 0, 0);
         return bytes === null ? this.ask(group, shardRead.feed(-1), readBatch) : readBatch(bytes);
       },
-      changes: (group, after) => this.batch(group, after),
+      changes: (group, after, known) => this.batch(group, after, known),
       isForgotten: (group) => isForgotten(this.core.fleet, group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,
       present: async (group, from, maxBytes) => {
@@ -83,11 +83,11 @@ class NodeFeeds {
     });
   }
 
-  private batch(group: number, after: number): Promise<FeedBatch | null> {
-    const name = `${group}:${after}`;
-    const known = this.shared.get(name);
-    if (known !== undefined) return known;
-    const reading = this.read(group, after);
+  private batch(group: number, after: number, known: number): Promise<FeedBatch | null> {
+    const name = `${group}:${after}:${known}`;
+    const begun = this.shared.get(name);
+    if (begun !== undefined) return begun;
+    const reading = this.read(group, after, known);
     this.shared.set(name, reading);
     const [oldest] = this.shared.keys();
     if (this.shared.size > SHARED_MAX) this.shared.delete(oldest as string);
@@ -97,29 +97,35 @@ class NodeFeeds {
     return reading;
   }
 
-  private async read(group: number, after: number): Promise<FeedBatch | null> {
+  private async read(group: number, after: number, known: number): Promise<FeedBatch | null> {
     const { engine } = this.core;
     const rest = (this.readAt.get(group) ?? 0) + TOGETHER_MS - performance.now();
     if (rest > 0) await pause(rest);
     const end = performance.now() + WAIT_MS;
     for (let at = after; ; ) {
       this.readAt.set(group, performance.now());
-      const bytes = engine.changes(group, at, FEED_BATCH_BYTES);
-      if (bytes === null) return this.readThere(group, at, end);
+      const bytes = engine.changes(group, at, known, FEED_BATCH_BYTES);
+      if (bytes === null) return this.readThere(group, at, known, end);
       const batch = readBatch(bytes);
       // Nobody reads a shard for long that has given everything away.
       if (batch.start === batch.end) this.readAt.delete(group);
       // Another member may have been there for longer.
-      if (batch.isGone) return (await this.ask(group, shardRead.feed(at), readBatch)) ?? batch;
+      if (batch.isGone)
+        return (await this.ask(group, shardRead.feed(at, known), readBatch)) ?? batch;
       if (batch.length > 0 || performance.now() > end) return batch;
       at = batch.next;
       await engine.changesCome(group, at, WAIT_MS);
     }
   }
 
-  private async readThere(group: number, after: number, end: number): Promise<FeedBatch | null> {
+  private async readThere(
+    group: number,
+    after: number,
+    known: number,
+    end: number,
+  ): Promise<FeedBatch | null> {
     for (let at = after; ; ) {
-      const batch = await this.ask(group, shardRead.feed(at), readBatch);
+      const batch = await this.ask(group, shardRead.feed(at, known), readBatch);
       if (batch === null || batch.isGone || batch.length > 0) return batch;
       if (performance.now() > end) return batch;
       at = batch.next;

@@ -154,7 +154,7 @@ export type ShardRead =
   | { readonly type: "status" }
   | { readonly type: "statistics" }
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
-  | { readonly type: "feed"; readonly after: number }
+  | { readonly type: "feed"; readonly after: number; readonly known?: number }
   | { readonly type: "present"; readonly from: number; readonly maxBytes: number }
   | ChunkRead
   | ChangesRead
@@ -273,7 +273,7 @@ export type ShardReadReply =
 /** Builders of reads; the caller encodes what they return with `writeValue`. */
 export const shardRead = {
   /** What keys changed behind an entry, for who follows them: see `changes` of the engine. */
-  feed: (after: number): ShardRead => ({ type: "feed", after }),
+  feed: (after: number, known = 0): ShardRead => ({ type: "feed", after, known }),
   /** Keys from a hash on, for the same: see `presentKeys` of the engine. */
   present: (from: number, maxBytes: number): ShardRead => ({ type: "present", from, maxBytes }),
   /** Status, owned range and statistics. */

@@ -5,6 +5,7 @@ use std::time::Duration;
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, Object};
 use napi_derive::napi;
+use raft_kv_engine::Wanted;
 
 use crate::{
     arguments::{id, integer, number},
@@ -17,19 +18,24 @@ use crate::{
 #[napi]
 impl NativeEngine {
     /// The latest changes of a shard's keys behind an entry, about so many bytes, or null; `after` below 0: only
-    /// where to go on from. First stand a byte, 1 = some of that is gone; the entry to go on behind, a double;
+    /// where to go on from. First stand a byte, 1 = some of that is gone, 2 = the last entry has more; the entry to go on behind, a double;
     /// and first and end of the owned range, 4 bytes each. Then items: a byte, and the index of an entry, a
     /// double. 0: a key has changed. Which change it was, a double; its hash; the key behind its length; and the value
     /// before and after: a byte, 1 = it is there, and then its size, a double, and its bytes behind their
     /// length. 1, 2: the shard gave a range away, or took one: number of the transfer, a double, and the
-    /// other group. All numbers are little-endian, and lengths and groups have 4 bytes.
+    /// other group. All numbers are little-endian, and lengths and groups have 4 bytes. `known`: the last change that the
+    /// reader has of an entry that had more, or 0; below 0 it gets whole entries.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn changes(&self, group: f64, after: f64, max_bytes: f64) -> Result<Option<Buffer>> {
-        let group = id("group", group)?;
-        let after = (after >= 0.0).then(|| number("after", after)).transpose()?;
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
+    pub fn changes(
+        &self,
+        group: f64,
+        after: f64,
+        known: f64,
+        max_bytes: f64,
+    ) -> Result<Option<Buffer>> {
+        let (group, wanted) = (id("group", group)?, wanted(after, known, max_bytes)?);
         self.delivery
-            .with_engine(|engine| Ok(engine.changes(group, after, bytes_max).map(Into::into)))
+            .with_engine(|engine| Ok(engine.changes(group, wanted).map(Into::into)))
     }
 
     /// The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
@@ -69,4 +75,15 @@ impl NativeEngine {
             Ok(asked.changes_come(group, after, wait).await)
         })
     }
+}
+
+/// What the arguments of `changes` ask for.
+pub fn wanted(after: f64, known: f64, max_bytes: f64) -> Result<Wanted> {
+    let unless_negative =
+        |name, given: f64| (given >= 0.0).then(|| number(name, given)).transpose();
+    Ok(Wanted {
+        after: unless_negative("after", after)?,
+        known: unless_negative("known", known)?,
+        bytes: integer("maxBytes", max_bytes, ID_MAX)? as usize,
+    })
 }

@@ -11,6 +11,7 @@ use raft_kv_state::{Restoring, Shard, Snapshot};
 use crate::{
     arguments::{id, integer, number},
     errors::{Failure, Result, invalid},
+    feeds::wanted,
     limits::{HASH_MAX, ID_MAX},
     rebuilds::NativeShardState,
     shard_bytes::{copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes},
@@ -171,10 +172,8 @@ impl NativeKeptShard {
 
     /// The latest changes behind an entry.
     #[napi(catch_unwind)]
-    pub fn changes(&self, after: f64, max_bytes: f64) -> Result<Buffer> {
-        let after = (after >= 0.0).then(|| number("after", after)).transpose()?;
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        Ok(self.feed.read(after, bytes_max).into())
+    pub fn changes(&self, after: f64, known: f64, max_bytes: f64) -> Result<Buffer> {
+        Ok(self.feed.read(wanted(after, known, max_bytes)?).into())
     }
 
     /// The keys that live at a time, from a hash on; null if the shard does not own that.

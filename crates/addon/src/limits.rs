@@ -18,3 +18,6 @@ pub const INTEGER_MAX: u64 = (1 << 53) - 1;
 pub const NODE_MAX: u64 = (1 << 52) - 1;
 /// Longest time in milliseconds that a call to another node's host may wait.
 pub const CALL_WAIT_MS_MAX: u64 = 300_000;
+
+/// Bytes with which a page of keys takes no further one, however many were asked for.
+pub const KEYS_PAGE_BYTES: usize = 1024 * 1024;

@@ -6,6 +6,8 @@ use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
 use raft_kv_state::{Copied, Ended, IdStanding};
 
+use crate::limits::KEYS_PAGE_BYTES;
+
 const RECORD_HEAD_BYTES: usize = 28;
 
 /// A record as `findRecord` gives it.
@@ -105,7 +107,7 @@ pub fn keys_page(OwnedRecords { end, walk, .. }: OwnedRecords, limit: u32) -> Bu
     let (mut next, mut count, mut last) = (end, 0_u32, None);
     for record in walk {
         let hash = record.hash.hash;
-        if count >= limit && last != Some(hash) {
+        if (count >= limit || bytes.len() >= KEYS_PAGE_BYTES) && last != Some(hash) {
             next = hash;
             break;
         }

@@ -1,7 +1,9 @@
 /** Those who follow the changes of a keyspace get all of them, each once and in order, whatever happens. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { createNode, type ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
 const counter: ValuePerKey<number, string, "add" | "remove", number, null, number> = {
@@ -206,4 +208,40 @@ it("are told when what comes next is not kept any more, and by nodes that have n
     for await (const _ of keyspace.watch({ from: token }));
   })();
   await expect(reading).rejects.toMatchObject({ code: "HISTORY_GONE" });
+});
+
+it("get in parts what one entry did to many large values, and go on in the middle of it", async () => {
+  const [KEYS, PIECES] = [40, 64];
+  type Pieces = Map<number, Uint8Array>;
+  const pieces: ValuePerKey<Pieces, number, number, null, null, null> = {
+    command(before = new Map(), _size, _key, count) {
+      for (let left = count; left > 0; left--) before.set(before.size, new Uint8Array(4096));
+      return [null, 1, before, 1];
+    },
+    query: () => [null, 1],
+  };
+  const node = await openNode();
+  const keyspace = await node.kv.openKeyspace("kv", pieces, null, { maxShards: 1 });
+  const addToAll = (count: number) =>
+    Promise.all(Array.from({ length: KEYS }, (_, key) => keyspace.command(key, count)));
+  await addToAll(PIECES);
+  const read = vi.spyOn(coreOf(node).engine, "changes");
+  const seen: string[] = [];
+  let changes = keyspace.watch<Pieces>({ present: true });
+  let there = 0;
+  for await (const _ of changes) if (++there === KEYS) break;
+  await addToAll(1);
+  await addToAll(1);
+  // Each watch goes on behind the one before, and further than one part has.
+  for (const upTo of [3, 25, 50, 2 * KEYS]) {
+    changes = keyspace.watch<Pieces>({ from: changes.token });
+    for await (const { key, before, after } of changes) {
+      if (seen.push(`${key}: ${before?.size} to ${after?.size}`) === upTo) break;
+    }
+  }
+  const each = (size: number) =>
+    Array.from({ length: KEYS }, (_, key) => `${key}: ${size} to ${size + 1}`);
+  expect(seen).toEqual([...each(PIECES), ...each(PIECES + 1)]);
+  const longest = Math.max(...read.mock.results.map(({ value }) => value.length));
+  expect(longest).toBeLessThan(5 * 2 ** 20);
 });

@@ -13,7 +13,7 @@ use crate::entries::STORED_HEADER_BYTES;
 use crate::error::EngineError;
 use crate::groups::{Destination, Written};
 use crate::host::Event;
-use crate::shards::{KeptShard, OwnedRecords, ShardStanding};
+use crate::shards::{KeptShard, OwnedRecords, ShardStanding, Wanted};
 use crate::world;
 
 /// What became of commands that the host was to run.
@@ -179,11 +179,10 @@ impl Engine {
         self.shard(group, |shard| shard.untold(after, from, bytes_max))
     }
 
-    /// The latest changes of a shard's keys behind an entry, for those who follow them; `None` for `after`: only
-    /// where to go on from. `crates/engine/src/shards/feed.rs` has the layout.
+    /// The latest changes of a shard's keys, for those who follow them. `crates/engine/src/shards/feed.rs` has the layout.
     #[must_use]
-    pub fn changes(&self, group: u32, after: Option<u64>, bytes_max: usize) -> Option<Vec<u8>> {
-        self.shard(group, |shard| shard.changes(after, bytes_max))
+    pub fn changes(&self, group: u32, wanted: Wanted) -> Option<Vec<u8>> {
+        self.shard(group, |shard| shard.changes(wanted))
     }
 
     /// The keys of a shard from a hash on that live at a time, as they are behind one entry. `None`: the shard does

@@ -18,6 +18,14 @@ const CHANGED: u8 = 0;
 const GAVE: u8 = 1;
 const TOOK: u8 = 2;
 
+/// What stands before all of them.
+const WHOLE: u8 = 0;
+const GONE: u8 = 1;
+const CUT: u8 = 2;
+
+/// With so many bytes a reader that takes parts of entries gets no further large value. A short entry can change
+/// very many of these, in pieces.
+const PART_BYTES: usize = 4 * 1024 * 1024;
 /// What an item takes beside its keys and values.
 const ITEM_BYTES: u64 = 400;
 /// What of a value in pieces is taken to be its own: most of them are shared with the next ones.
@@ -29,6 +37,17 @@ const COPIED_BYTES_MAX: usize = 256;
 /// room before they come.
 const ENCODED_FACTOR: usize = 2;
 const ENCODED_BYTES_AT_FIRST: usize = 32 * 1024;
+
+/// What a reader asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    /// What came behind this entry; `None`: nothing, but where to go on from.
+    pub after: Option<u64>,
+    /// It takes parts of entries, and has the changes up to this version from earlier ones.
+    pub known: Option<u64>,
+    /// About so many bytes.
+    pub bytes: usize,
+}
 
 /// See the module.
 pub struct Feed {
@@ -90,10 +109,23 @@ impl Item {
         ITEM_BYTES + before.iter().chain(after).map(of).sum::<u64>()
     }
 
-    fn put(&self, index: u64, out: &mut Vec<u8>) {
+    /// Of a change up to the version `known` a large value is left out: it only keeps its place.
+    fn put(&self, index: u64, known: u64, out: &mut Vec<u8>) {
         match self {
             Self::Encoded(bytes) => out.extend_from_slice(bytes),
-            Self::Large(large) => put_changed(out, index, &large.changed()),
+            Self::Large(large) if large.version > known => {
+                put_changed(out, index, &large.changed())
+            }
+            Self::Large(Large {
+                version,
+                before,
+                after,
+            }) => {
+                put_head(out, CHANGED, index, *version);
+                put_key(out, before.as_ref().or(after.as_ref()));
+                put_record(out, None);
+                put_record(out, None);
+            }
         }
     }
 }
@@ -135,29 +167,41 @@ impl Feed {
         self.upto.send_replace(index);
     }
 
-    /// What entries behind this one brought, of about so many bytes and whole entries; `None` for `after`: nothing,
-    /// but where to go on from. Before it stand whether some of that is gone, a byte; the entry to go on
-    /// behind, a double; and first and end of the range that is owned behind it, as far as that is known: while
-    /// more is to come, all hashes.
-    pub fn read(&self, after: Option<u64>, bytes_max: usize) -> Vec<u8> {
+    /// What is wanted. Before it stand a byte, which says whether some of that is gone, or the last entry has more; the
+    /// entry to go on behind, a double; and first and end of the range that is owned behind it, as far as that is known:
+    /// while more is to come, all hashes.
+    pub fn read(
+        &self,
+        Wanted {
+            after,
+            known,
+            bytes,
+        }: Wanted,
+    ) -> Vec<u8> {
         let kept = self.kept.lock();
         let after = after.unwrap_or(kept.upto);
         let is_gone = after < kept.since;
+        let mut extent = if is_gone { GONE } else { WHOLE };
         let mut items = Vec::new();
         let (mut next, mut last) = (kept.upto.max(after), after);
-        let mut range = kept.range;
+        let (mut range, mut has_new) = (kept.range, false);
         let first = kept.items.partition_point(|(index, _)| *index <= after);
         for (index, item) in kept.items.range(first..).filter(|_| !is_gone) {
-            if items.len() >= bytes_max && *index != last {
-                next = last;
-                range = Some(HashRange::FULL);
+            if items.len() >= bytes && *index != last {
+                (next, range) = (last, Some(HashRange::FULL));
                 break;
             }
-            last = *index;
-            item.put(*index, &mut items);
+            let is_new =
+                matches!((item, known), (Item::Large(it), Some(known)) if it.version > known);
+            if is_new && has_new && *index == last && items.len() >= PART_BYTES {
+                (next, range, extent) = (last - 1, Some(HashRange::FULL), CUT);
+                break;
+            }
+            (last, has_new) = (*index, has_new || is_new);
+            item.put(*index, known.unwrap_or(0), &mut items);
         }
         let (start, end) = range.map_or((0, 0), |own| (own.start(), own.end()));
-        let mut out = vec![u8::from(is_gone)];
+        let mut out = vec![extent];
         out.extend((next as f64).to_le_bytes());
         out.extend(start.to_le_bytes());
         out.extend(end.to_le_bytes());
@@ -294,11 +338,14 @@ fn put_changed(out: &mut Vec<u8>, index: u64, changed: &Changed<'_>) {
         after,
     } = changed;
     put_head(out, CHANGED, index, *version);
-    let record = before.or(*after);
-    out.extend(record.map_or(0, |record| record.hash.hash).to_le_bytes());
-    put_bytes(out, record.map_or(&[], |record| &record.key));
+    put_key(out, before.or(*after));
     put_record(out, *before);
     put_record(out, *after);
+}
+
+fn put_key(out: &mut Vec<u8>, record: Option<&Record>) {
+    out.extend(record.map_or(0, |record| record.hash.hash).to_le_bytes());
+    put_bytes(out, record.map_or(&[], |record| &record.key));
 }
 
 /// The shard owns another range, by this transfer.

@@ -27,7 +27,7 @@ use raft_kv_state::{
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
 
 use checks::Checks;
-pub use feed::{Feed, feed_page};
+pub use feed::{Feed, Wanted, feed_page};
 pub use standing::ShardStanding;
 
 pub(crate) use memory::{Memory, Room};
@@ -353,8 +353,8 @@ impl KeptShard {
     }
 
     /// The latest changes of keys behind an entry; see [`Feed::read`].
-    pub(crate) fn changes(&self, after: Option<u64>, bytes_max: usize) -> Vec<u8> {
-        self.feed.read(after, bytes_max)
+    pub(crate) fn changes(&self, wanted: Wanted) -> Vec<u8> {
+        self.feed.read(wanted)
     }
 
     /// The owned keys from a hash on that live at a time, as they are behind one entry; see [`feed_page`].

@@ -188,7 +188,11 @@ fn who_follows_changes_hears_of_a_range_that_was_given_away_once_all_before_is_r
     let mut after = 0;
     while after < 7 {
         // One entry at a time.
-        let read = shard.changes(Some(after), 1);
+        let read = shard.changes(Wanted {
+            after: Some(after),
+            known: None,
+            bytes: 1,
+        });
         let next = f64::from_le_bytes(read[1..9].try_into().unwrap()) as u64;
         let owns_any = read[9..13] != read[13..17];
         assert!(next > after && owns_any == (next < 7), "{after} to {next}");
