@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (9a2e67963c7f37d2) by `npm run build`. Private.
+// Generated from crates/addon/src (5a66c31aabd1b3fb) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -243,9 +243,9 @@ export declare class NativeEngine {
   endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer>
   /**
    * What the program's hook is to be told of commands that entries behind an index brought: from the one
-   * at a position on, about so many bytes; null: there is no such shard.
+   * at a position on, about so many bytes; null: there is no such shard. `docs/internals/state.md` has the layout.
    */
-  untold(group: number, after: number, from: number, maxBytes: number): Buffer | null
+  untold(group: number, after: number, from: number, maxBytes: number, hasViews: boolean): Buffer | null
   /**
    * The checksum of a shard's state behind an entry that asks for it, once this node has come there;
    * null if it does not, or another was asked for since.
@@ -284,7 +284,7 @@ export declare class NativeKeptShard {
   /** Keys whose life has ended by a time. */
   ended(now: number, isTold: boolean): Buffer
   /** What the program's hook is to be told of commands that entries behind an index brought. */
-  untold(after: number, from: number, maxBytes: number): Buffer
+  untold(after: number, from: number, maxBytes: number, hasViews: boolean): Buffer
   /** The latest changes behind an entry. */
   changes(after: number, known: number, maxBytes: number): Buffer
   /** The keys that live at a time, from a hash on; null if the shard does not own that. */

@@ -158,9 +158,13 @@ export const HOOK_TOLD_MS_MAX = 500;
 export const EFFECTS_TOGETHER_MAX = 64;
 export const EFFECTS_READ_MAX = 1_000;
 export const EFFECTS_WAITING_MAX = 50_000;
-/** The same two in bytes of arguments, results and values before and after. */
+/** The last two in bytes of arguments, results and values. */
 export const EFFECTS_READ_BYTES_MAX: number = 8 * 1024 * 1024;
 export const EFFECTS_WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
+/** After reading them for so many milliseconds the event loop has a turn. */
+export const EFFECTS_SLICE_MS = 5;
+/** For so many milliseconds a command on all keys waits until such a hook has room for further calls. */
+export const EFFECTS_ROOM_WAIT_MS = 30_000;
 /** Milliseconds after which one that failed is called again, at first and at most. */
 export const HOOK_RETRY_MS_MIN = 100;
 export const HOOK_RETRY_MS_MAX = 60_000;

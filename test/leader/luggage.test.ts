@@ -57,6 +57,22 @@ it("does not begin to split while a hook is far behind, and does once it has cau
   expect(await sizes()).toEqual([1]);
 });
 
+it("has a hook go on where it is when a split is refused", async () => {
+  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const told: number[] = [];
+  const { node, commandAll, split, warned } = await open({
+    untilDone: true,
+    onCommandCommitted: (_before, _size, key) => isUp.then(() => told.push(key)),
+  });
+  await commandAll({ bring: BALLAST });
+  await split();
+  await warned(/given up in step begin/);
+  await node.kv.setKeyspacePolicy("bags", { maxShards: 1 });
+  comeUp();
+  await eventually("all keys", () => new Set(told).size === KEYS);
+  expect(told).toHaveLength(KEYS);
+});
+
 it.each([
   ["are kept for their caller", true],
   ["are on their way into the log", false],

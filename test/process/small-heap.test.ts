@@ -47,5 +47,5 @@ it("restores short values over long ones", async () => {
 });
 
 it("goes through long keys", async () => {
-  expect(await run("long-keys.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("the sum is 2200\n");
+  expect(await run("long-keys.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("the sum is 3300\n");
 });

@@ -176,8 +176,14 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.copy(transfer, after, from, maxBytes) ?? null;
   }
 
-  untold(group: number, after: number, from: number, maxBytes: number): Buffer | null {
-    return this.shard(group)?.untold(after, from, maxBytes) ?? null;
+  untold(
+    group: number,
+    after: number,
+    from: number,
+    maxBytes: number,
+    hasViews: boolean,
+  ): Buffer | null {
+    return this.shard(group)?.untold(after, from, maxBytes, hasViews) ?? null;
   }
 
   changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {

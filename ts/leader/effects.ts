@@ -1,7 +1,7 @@
 /**
  * Calls a leader hook that wants to be called until it succeeds: in the order of the log for each key, ever later
- * after a failure. The log keeps what is left to be done; only a part of it is read here. What a leader that
- * dies had not noted as done the next one does again.
+ * after a failure. The log keeps what is left to be done; only a part of it is in the heap, and nothing of keys whose
+ * calls fail. What a leader that dies had not noted as done the next one does again.
  */
 
 import type { Key, KeyIdentity } from "../codec/key.ts";
@@ -9,6 +9,7 @@ import { keyIdentity } from "../codec/key.ts";
 import {
   EFFECTS_READ_BYTES_MAX,
   EFFECTS_READ_MAX,
+  EFFECTS_SLICE_MS,
   EFFECTS_TOGETHER_MAX,
   EFFECTS_WAITING_BYTES_MAX,
   EFFECTS_WAITING_MAX,
@@ -18,7 +19,7 @@ import {
 import { Refusal } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { ShardObserver } from "../shard/observer.ts";
-import { type HookTold, readUntold, type Untold } from "./untold.ts";
+import { type HookTold, type Untold, UntoldPage } from "./untold.ts";
 
 const READ_BYTES: number = 256 * 1024;
 
@@ -32,10 +33,13 @@ export interface EffectsContext {
 
 interface Effect {
   readonly index: number;
-  /** `null`: it has succeeded. */
-  call: Untold | null;
+  /** How many were read before it. */
+  readonly place: number;
   /** Its share of the bytes that it was read with. */
   readonly bytes: number;
+  /** `null`: only the engine has it. */
+  call: Untold | null;
+  isDone: boolean;
   failures: number;
 }
 
@@ -44,22 +48,31 @@ export class Effects {
   private readonly context: EffectsContext;
   /** Those behind the last entry that is noted as done, as far as they were read: as in the log. */
   private all: Effect[] = [];
-  /** How many of the first of them have succeeded. */
+  /** How many were before them, and how many of the first of them have succeeded. */
+  private noted = 0;
   private done = 0;
   /** Those of each key that have not succeeded; the first is under way, waits to be, or comes again. */
   private readonly byKey = new Map<KeyIdentity, Effect[]>();
   private ready: Effect[] = [];
-  /** How many were read that have not succeeded, and how many of these are under way. */
+  /** How many were read that have not succeeded; how many of these are under way, and how many have failed. */
   private open = 0;
   private running = 0;
-  /** Lines that are committed and were not read. */
+  private failing = 0;
+  /** How many are in the heap, and their bytes. */
+  private held = 0;
+  private heldBytes = 0;
+  /** How many are committed and were not read. */
   private unread = 0;
-  /** About how many bytes those take that were read and have not succeeded, and those that were not read. */
-  private openBytes = 0;
-  private unreadBytes = 0;
-  private mayBeMore = false;
+  /** What the engine keeps for them, also for those that have succeeded behind one that has not. */
+  private keptBytes = 0;
+  /** Has the engine to be asked how many there are? */
+  private isBehind = false;
+  /** How many hashes the shard owned when it last was. */
+  private hashes: number | undefined;
   /** Is `advance` about to be called? */
   private isAwake = false;
+  /** Milliseconds that reading took since the event loop was last given a turn. */
+  private spent = 0;
   /** Calls under way, also of what was forgotten since: on the same keys others wait for them. */
   private readonly calls = new Map<KeyIdentity, Promise<unknown>>();
   /** Counts how often all was forgotten. */
@@ -76,19 +89,26 @@ export class Effects {
 
   /** What commands are told if there are too many. */
   get refusal(): Refusal | null {
-    const bytes = this.openBytes + this.unreadBytes;
-    if (this.waiting < EFFECTS_WAITING_MAX && bytes < EFFECTS_WAITING_BYTES_MAX) return null;
+    if (!this.fills(1)) return null;
     const message =
-      `${this.waiting} calls of the keyspace's hook wait until earlier ones succeed: see the events "warning", ` +
-      "and call again once they do";
+      `${this.waiting} calls of the keyspace's hook wait until earlier ones succeed, and ${this.keptBytes} bytes are kept ` +
+      'for them: see the events "warning", and call again once they do';
     return new Refusal("COMMAND_FAILED", message);
   }
 
-  /** Further lines are committed, which have brought so many bytes. */
-  come(lines: number, bytes = 0): void {
+  /** Are they a share of as many as may be? */
+  fills(share: number): boolean {
+    if (this.waiting >= share * EFFECTS_WAITING_MAX) return true;
+    const bytesMax = share * EFFECTS_WAITING_BYTES_MAX;
+    // Some may have succeeded since.
+    if (this.keptBytes >= bytesMax) this.ask(0, 0);
+    return this.keptBytes >= bytesMax;
+  }
+
+  /** Further lines are committed. */
+  come(lines: number): void {
     this.unread += lines;
-    this.unreadBytes += bytes;
-    this.mayBeMore = true;
+    this.isBehind = true;
     if (this.isAwake) return;
     this.isAwake = true;
     // Those of one entry are read together.
@@ -107,47 +127,74 @@ export class Effects {
   /** Calls nothing any more. */
   stop(): void {
     this.epoch++;
-    this.all = [];
-    this.done = 0;
+    [this.all, this.ready] = [[], []];
     this.byKey.clear();
-    this.ready = [];
-    this.open = 0;
-    this.running = 0;
-    this.unread = 0;
-    this.openBytes = 0;
-    this.unreadBytes = 0;
-    this.mayBeMore = false;
+    [this.noted, this.done, this.open, this.running, this.failing] = [0, 0, 0, 0, 0];
+    [this.held, this.heldBytes, this.unread, this.keptBytes] = [0, 0, 0, 0];
+    this.isBehind = false;
+    this.hashes = undefined;
   }
 
   private advance(): void {
-    const hasRoom = () => this.open < EFFECTS_READ_MAX && this.openBytes < EFFECTS_READ_BYTES_MAX;
-    while (this.mayBeMore && hasRoom()) this.read();
-    while (this.ready.length > 0 && this.running < EFFECTS_TOGETHER_MAX) {
+    if (this.isBehind && !this.mayRead) this.ask(0, 0);
+    while ((this.isBehind || this.unread > 0) && this.mayRead) if (!this.read()) return;
+    while (this.running < EFFECTS_TOGETHER_MAX && this.prepare(this.ready[0])) {
       void this.run(this.ready.shift() as Effect);
     }
     this.note();
   }
 
-  private read(): void {
+  private get mayRead(): boolean {
+    const hasRoom = this.held + this.failing < EFFECTS_READ_MAX;
+    return hasRoom && this.heldBytes < EFFECTS_READ_BYTES_MAX && this.spent < EFFECTS_SLICE_MS;
+  }
+
+  /** Has the engine give some from a position on; `null`: all begins anew. */
+  private ask(from: number, bytes: number): UntoldPage | null {
     const { engine, group, told } = this.context;
-    const bytes = engine.untold(group, told.hookedUpTo, this.all.length, READ_BYTES);
-    const calls = bytes === null ? [] : readUntold(bytes);
-    this.mayBeMore = calls.length > 0;
-    this.unread = this.mayBeMore ? Math.max(0, this.unread - calls.length) : 0;
-    const length = bytes?.length ?? 0;
-    this.unreadBytes = this.mayBeMore ? Math.max(0, this.unreadBytes - length) : 0;
+    const page = new UntoldPage(engine.untold(group, told.hookedUpTo, from, bytes, false));
+    this.hashes ??= page.hashes;
+    // Some have left with their keys, and those that stay are at other positions.
+    if (page.hashes !== this.hashes) {
+      this.begin();
+      return null;
+    }
+    this.isBehind = false;
+    this.unread = Math.max(0, page.count - this.all.length);
+    this.keptBytes = page.keptBytes;
+    return page;
+  }
+
+  /** Large values take long: all of them are made twice for each call. */
+  private decode(page: UntoldPage): Untold[] {
+    const [begun, hadTime] = [performance.now(), this.spent < EFFECTS_SLICE_MS];
+    const calls = [...page.calls()];
+    this.spent += performance.now() - begun;
+    if (hadTime && this.spent >= EFFECTS_SLICE_MS) {
+      setImmediate(() => {
+        this.spent = 0;
+        this.advance();
+      });
+    }
+    return calls;
+  }
+
+  private read(): boolean {
+    const page = this.ask(this.all.length, READ_BYTES);
+    if (page === null) return false;
+    const calls = this.decode(page);
+    const bytes = Math.ceil(page.length / calls.length);
+    this.unread -= calls.length;
     this.open += calls.length;
     for (const call of calls) {
-      const effect = {
-        index: call.index,
-        call,
-        bytes: Math.ceil(length / calls.length),
-        failures: 0,
-      };
-      this.openBytes += effect.bytes;
+      const place = this.noted + this.all.length;
+      const effect = { index: call.index, place, bytes, call: null, isDone: false, failures: 0 };
       this.all.push(effect);
       const identity = keyIdentity(call.key as Key);
       const others = this.byKey.get(identity);
+      const last = others?.at(-1);
+      if (last === undefined || (last.call !== null && last.failures === 0))
+        this.hold(effect, call);
       if (others !== undefined) {
         others.push(effect);
         continue;
@@ -155,12 +202,37 @@ export class Effects {
       this.byKey.set(identity, [effect]);
       this.ready.push(effect);
     }
+    return true;
+  }
+
+  /** Whether one is there that can be called now. */
+  private prepare(effect: Effect | undefined): boolean {
+    if (effect === undefined || effect.call !== null) return effect !== undefined;
+    const isFull = this.running > 0 && this.heldBytes > 2 * EFFECTS_READ_BYTES_MAX;
+    if (isFull || this.spent >= EFFECTS_SLICE_MS) return false;
+    const page = this.ask(effect.place - this.noted, 1);
+    const [call] = page === null ? [] : this.decode(page);
+    if (call !== undefined) this.hold(effect, call);
+    return call !== undefined;
+  }
+
+  private hold(effect: Effect, call: Untold): void {
+    effect.call = call;
+    this.held++;
+    this.heldBytes += effect.bytes;
+  }
+
+  private release(effect: Effect): void {
+    effect.call = null;
+    this.held--;
+    this.heldBytes -= effect.bytes;
   }
 
   private async run(effect: Effect): Promise<void> {
     const { epoch } = this;
     const call = effect.call as Untold;
     const identity = keyIdentity(call.key as Key);
+    const others = this.byKey.get(identity) as Effect[];
     this.running++;
     await this.calls.get(identity)?.catch(() => undefined);
     if (epoch !== this.epoch) return;
@@ -171,7 +243,7 @@ export class Effects {
       await calling;
     } catch (error) {
       observer?.hookFailed(error);
-      if (epoch === this.epoch) this.repeat(effect);
+      if (epoch === this.epoch) this.repeat(effect, others);
       return;
     } finally {
       if (this.calls.get(identity) === calling) this.calls.delete(identity);
@@ -179,19 +251,21 @@ export class Effects {
     if (epoch !== this.epoch) return;
     this.running--;
     this.open--;
-    this.openBytes -= effect.bytes;
-    effect.call = null;
-    const others = this.byKey.get(identity) as Effect[];
+    if (effect.failures > 0) this.failing--;
+    this.release(effect);
+    effect.isDone = true;
     others.shift();
     if (others[0] === undefined) this.byKey.delete(identity);
     else this.ready.push(others[0]);
     this.advance();
   }
 
-  /** What is on other keys goes on meanwhile. */
-  private repeat(effect: Effect): void {
+  /** What is on other keys goes on meanwhile: all those of its own make room. */
+  private repeat(effect: Effect, ofKey: readonly Effect[]): void {
     const { epoch } = this;
     this.running--;
+    if (effect.failures === 0) this.failing++;
+    for (let at = 0; ofKey[at]?.call; at++) this.release(ofKey[at] as Effect);
     const pause = Math.min(HOOK_RETRY_MS_MIN * 2 ** effect.failures++, HOOK_RETRY_MS_MAX);
     setTimeout(() => {
       if (epoch !== this.epoch) return;
@@ -204,15 +278,16 @@ export class Effects {
   /** Has the log say up to which entry all have succeeded. */
   private note(): void {
     const { all } = this;
-    while (all[this.done]?.call === null) this.done++;
+    while (all[this.done]?.isDone) this.done++;
     const next = all[this.done];
     // Of the last entry there may be more.
-    if (this.done === 0 || (next === undefined && this.mayBeMore)) return;
+    if (this.done === 0 || (next === undefined && this.unread > 0)) return;
     const upTo = next === undefined ? (all.at(-1) as Effect).index : next.index - 1;
     let count = this.done;
     while (count > 0 && (all[count - 1] as Effect).index > upTo) count--;
     if (count === 0) return;
     all.splice(0, count);
+    this.noted += count;
     this.done -= count;
     this.context.told.toldHook(upTo);
   }

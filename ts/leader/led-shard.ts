@@ -472,10 +472,11 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   /** A step of a transfer was applied: the shard may own other hashes now. */
   private moved(): void {
+    const hashes = this.ownedTo - this.ownedFrom;
     this.know();
     this.keys.dropMoved();
     this.leadership.lookForEnds();
-    this.tellHookSoon();
+    if (this.ownedTo - this.ownedFrom !== hashes) this.tellHookSoon();
   }
 
   /** The hook hears of what nobody has told it, before whatever comes next. */

@@ -158,6 +158,7 @@ function writeRefused(writer: EntryWriter, key: LiveKey, result: Refusal): void 
   } else if (first !== null) {
     first.result = result;
     first.shown = null;
+    if (key.rung !== null) key.unstored = result;
   }
   key.endsAfter = key.ends;
   key.isChanged = false;

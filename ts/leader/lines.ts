@@ -6,12 +6,13 @@
  * and are the next one.
  */
 import { ENTRY_BYTES_MAX, SWEPT_BYTES_MAX } from "../limits.ts";
-import { Refusal, type Result } from "../machine/machine.ts";
+import type { Result } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
-import { nextOf, postponed, without } from "../shard/alarms.ts";
+import { nextOf } from "../shard/alarms.ts";
 import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import { Admission, type AdmissionContext } from "./admission.ts";
+import { type AlarmContext, ring } from "./alarm.ts";
 import { forgetIds } from "./command-id.ts";
 import { type Committed, type CommittedKey, readCommitted } from "./committed.ts";
 import type { Crowd, Member } from "./crowd.ts";
@@ -26,7 +27,7 @@ import { settleRefused } from "./refused-line.ts";
 import { Running, type RunningContext } from "./running.ts";
 import type { Sender } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
-import { Call } from "./tickets.ts";
+import type { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
 import { tellUntold } from "./untold.ts";
 import { decodedWeight } from "./weight.ts";
@@ -57,8 +58,7 @@ export interface LinesContext
   /** Commands ran that had waited for the values of their keys. */
   wentOn(): void;
   failed(error: unknown): void;
-  /** The program's function for an alarm has failed; it will be called again. */
-  alarmFailed(refusal: Refusal): void;
+  readonly alarmFailed: AlarmContext["alarmFailed"];
 }
 
 const NOTHING: readonly Call[] = [];
@@ -78,6 +78,7 @@ export class Lines {
   private readonly pace = new Pace();
   private readonly member: Member = { isInLine: false, write: () => this.writeInTurn() };
   private readonly running: Running;
+  private readonly alarms: AlarmContext;
   /** How far the leader hook was told, and what it is to do until that succeeds. */
   readonly mark: HookMark = new HookMark(() => this.write([], 0));
   readonly effects: Effects;
@@ -105,6 +106,7 @@ export class Lines {
       overfull: () => this.effects.refusal,
       known: (key, id) => id.find(context, key.encoded, this.senders),
     });
+    this.alarms = { running: this.running, refresh, alarmFailed: context.alarmFailed };
   }
 
   /** Does the program's function run? */
@@ -156,35 +158,15 @@ export class Lines {
         return;
       }
       this.refresh(key);
-      if (!this.ring(key)) {
+      if (ring(this.alarms, key, this.context.time.now)) {
+        this.admission.ran(key);
+      } else {
         key.isEnding = true;
         key.isShown = this.context.observer()?.expired !== undefined;
       }
       this.openLine(key);
     }
     key.isClosed = true;
-  }
-
-  /** Has the key's first alarm do what it does, if it is due. */
-  private ring(key: LiveKey): boolean {
-    const { now } = this.context.time;
-    const { alarmsAfter: alarms } = key;
-    if (alarms === null || !key.isRinging(now)) return false;
-    const [alarm] = alarms;
-    const call = Call.rung(key, alarm.name);
-    key.rung = alarm.name;
-    key.alarmsAfter = without(alarms, alarm);
-    key.isChanged = true;
-    this.running.ring(key, call);
-    this.admission.ran(key);
-    if (call.result instanceof Refusal) {
-      // It changes nothing but the alarm, which comes again.
-      this.refresh(key);
-      key.alarmsAfter = postponed(alarms, alarm, now);
-      key.isChanged = true;
-      this.context.alarmFailed(call.result);
-    }
-    return true;
   }
 
   /** A query was answered from a key's value at this time. Whether that lives longer for it. */
@@ -391,11 +373,12 @@ export class Lines {
       if (next !== 0) this.context.endComes(next, key.alarmsAfter !== null);
     }
     this.context.loaded(key.load);
-    if (observer?.effect !== undefined) this.effects.come(key.count || 1, key.brought);
+    if (observer?.effect !== undefined) this.effects.come(key.count || 1);
     else if (isShown) this.mark.toldHook(index);
     if (key.count === 1) this.told(key, key.first as Call, observer);
     else for (const call of key.line) this.told(key, call, observer);
     this.goOn(key, NOTHING);
+    if (key.unstored !== null) this.catchUp(key);
     return version;
   }
 

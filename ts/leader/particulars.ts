@@ -3,6 +3,7 @@
  * stay in the processor's caches, where commands on many keys otherwise spend their time.
  */
 import { REQUESTS_IN_FLIGHT_MAX } from "../limits.ts";
+import type { Refusal } from "../machine/machine.ts";
 import type { Alarms } from "../shard/alarms.ts";
 import { ShardEntry } from "../shard/entry.ts";
 import type { Awaited } from "./awaited.ts";
@@ -13,6 +14,7 @@ class Particulars {
   alarms: Alarms | null = null;
   alarmsAfter: Alarms | null = null;
   rung: string | null = null;
+  unstored: Refusal | null = null;
   isEnding: boolean = false;
   parts: PartedValue | null = null;
   view: PartedValue | null = null;
@@ -60,6 +62,15 @@ export class ParticularKey extends ShardEntry {
 
   set rung(rung: string | null) {
     if (rung !== this.rung) this.own.rung = rung;
+  }
+
+  /** Why that could not be stored which the alarm left that is due: it is to come again later. */
+  get unstored(): Refusal | null {
+    return this.particulars.unstored;
+  }
+
+  set unstored(unstored: Refusal | null) {
+    if (unstored !== this.unstored) this.own.unstored = unstored;
   }
 
   /** Does the line only say that the life has ended? */

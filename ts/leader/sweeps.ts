@@ -112,6 +112,11 @@ export class Sweeps {
       settled(call, page ?? beingMoved());
       return;
     }
+    // A hook that is far behind would have some keys refused, and other callers too: none is covered for now.
+    if (lines.effects.fills(0.5)) {
+      settled(call, resultOf({ type: "covered", end: command.start }));
+      return;
+    }
     const found = keys.ofPage(page, command.end);
     const covered = (next = Math.min(command.end, page.readUInt32LE(0))) =>
       resultOf({ type: "covered", end: next });

@@ -1,13 +1,24 @@
 /** Commands that the leader hook has not been told of, see docs/internals/state.md. */
-import { decodeValue, Reader, readKey } from "../codec/index.ts";
+import {
+  decodeValue,
+  type Key,
+  type KeyIdentity,
+  keyIdentity,
+  Reader,
+  readKey,
+} from "../codec/index.ts";
 import { readLength, readVarint } from "../codec/reader.ts";
 import { TAG } from "../codec/tags.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import { valueIn } from "../shard/alarms.ts";
 import { readAmount, readLong } from "../shard/numbers.ts";
 import type { HookCall, ShardObserver } from "../shard/observer.ts";
+import { PartedValue, type Piece } from "./parted-value.ts";
 
-const NOTHING = new Uint8Array(0);
+const HEAD_BYTES = 24;
+const NOTHING = Buffer.alloc(HEAD_BYTES);
+/** Stands where the mark of the value before would: the change is one of pieces. */
+const IN_PIECES = 2;
 /** Bytes that are read together. */
 const READ_BYTES: number = 1024 * 1024;
 
@@ -33,10 +44,10 @@ export function tellUntold(
 ): void {
   const after = told.hookedUpTo;
   for (let from = 0; ; ) {
-    const untold = readUntold(engine.untold(group, after, from, READ_BYTES) ?? NOTHING);
-    if (untold.length === 0) return;
-    from += untold.length;
-    for (const it of untold) {
+    const page = new UntoldPage(engine.untold(group, after, from, READ_BYTES, true));
+    if (page.length === 0) return;
+    for (const it of page.calls()) {
+      from++;
       const { before, sizeBefore, key, argument, ret, left, sizeAfter, index } = it;
       if (index > upTo) return;
       try {
@@ -52,29 +63,76 @@ export function tellUntold(
   }
 }
 
-/** Reads what the engine gave. */
-export function readUntold(bytes: Uint8Array): Untold[] {
-  const r = new Reader(bytes);
-  const all: Untold[] = [];
-  while (r.at < bytes.length) {
-    const index = readLong(r);
-    const key = readKey(new Reader(part(r)));
-    const encoded = part(r);
-    const hasEnded = encoded.length === 0;
-    const isAlarm = encoded[0] === TAG.alarms;
-    const argument = hasEnded ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
-    const alarm = isAlarm ? String(argument) : null;
-    let ret: unknown;
-    if (readVarint(r) === 1) {
-      // Failures are not told of: it is a result.
-      readVarint(r);
-      ret = decodeValue(part(r));
-    }
-    const [before, sizeBefore] = readSized(r);
-    const [left, sizeAfter] = readSized(r);
-    all.push({ index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm });
+/** What the engine gave. */
+export class UntoldPage {
+  /** How many commands there are in all, and about how much memory the engine needs for them. */
+  readonly count: number;
+  readonly keptBytes: number;
+  /** How many hashes the shard owns. */
+  readonly hashes: number;
+  /** Bytes of those that are here. */
+  readonly length: number;
+  private readonly reader: Reader;
+  private readonly views = new Map<KeyIdentity, PartedValue>();
+
+  /** `null`: there is no such shard. */
+  constructor(given: Buffer | null) {
+    const bytes = given ?? NOTHING;
+    this.count = bytes.readDoubleLE(0);
+    this.keptBytes = bytes.readDoubleLE(8);
+    this.hashes = bytes.readDoubleLE(16);
+    this.length = bytes.length - HEAD_BYTES;
+    this.reader = new Reader(bytes, HEAD_BYTES);
   }
-  return all;
+
+  /** Those that are here. A view of a value in pieces changes with the next one, as in `shown.ts`. */
+  *calls(): Generator<Untold, void> {
+    const { reader: r } = this;
+    while (r.at < r.bytes.length) {
+      const index = readLong(r);
+      const key = readKey(new Reader(part(r)));
+      const encoded = part(r);
+      const hasEnded = encoded.length === 0;
+      const isAlarm = encoded[0] === TAG.alarms;
+      const argument = hasEnded ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
+      const alarm = isAlarm ? String(argument) : null;
+      let ret: unknown;
+      if (readVarint(r) === 1) {
+        // Failures are not told of: it is a result.
+        readVarint(r);
+        ret = decodeValue(part(r));
+      }
+      const [before, sizeBefore, left, sizeAfter] =
+        r.bytes[r.at] === IN_PIECES ? this.follow(key) : [...readSized(r), ...readSized(r)];
+      yield { index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
+    }
+  }
+
+  private follow(key: unknown): [unknown, number, unknown, number] {
+    const { reader: r, views } = this;
+    const identity = keyIdentity(key as Key);
+    r.at++;
+    if (readVarint(r) === 1) {
+      const size = readAmount(r);
+      const pieces = readPieces(part(r)) as [number, Uint8Array][];
+      views.set(identity, new PartedValue(pieces, size, () => null));
+    }
+    const view = views.get(identity) as PartedValue;
+    const sizeBefore = view.size;
+    view.follow(readPieces(part(r)));
+    view.size = readAmount(r);
+    return [view.root, sizeBefore, view.root, view.size];
+  }
+}
+
+function readPieces(bytes: Uint8Array): Piece[] {
+  const r = new Reader(bytes);
+  const pieces: Piece[] = [];
+  while (r.at < bytes.length) {
+    const twice = readLong(r);
+    pieces.push([Math.floor(twice / 2), twice % 2 === 0 ? null : part(r)]);
+  }
+  return pieces;
 }
 
 function readSized(r: Reader): [value: unknown, size: number] {

@@ -348,7 +348,13 @@ export interface NativeShards {
    * What the leader hook is to be told of commands that entries behind an index brought: from the one at a
    * position on, about so many bytes; null: there is no such shard. docs/internals/state.md has the layout.
    */
-  untold(group: number, after: number, from: number, maxBytes: number): Buffer | null;
+  untold(
+    group: number,
+    after: number,
+    from: number,
+    maxBytes: number,
+    hasViews: boolean,
+  ): Buffer | null;
   /**
    * The checksum of a shard's state behind an entry that asks for it, once this node has come there; null
    * if it does not, or another was asked for since.

@@ -235,8 +235,14 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.copyShard(group, transfer, after, from, maxBytes));
   }
 
-  untold(group: number, after: number, from: number, maxBytes: number): Buffer | null {
-    return typed(() => this.#native.untold(group, after, from, maxBytes));
+  untold(
+    group: number,
+    after: number,
+    from: number,
+    maxBytes: number,
+    hasViews: boolean,
+  ): Buffer | null {
+    return typed(() => this.#native.untold(group, after, from, maxBytes, hasViews));
   }
 
   shardChecksum(group: number, index: number): Promise<string | null> {

@@ -21,7 +21,7 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { KEYS_PAGE } from "../limits.ts";
+import { EFFECTS_ROOM_WAIT_MS, KEYS_PAGE } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
@@ -44,6 +44,8 @@ import { NodePorts } from "./workflow-ports.ts";
 const REPLICAS_DEFAULT = 3;
 /** How long to wait before a shard that moved is looked for again, in milliseconds. */
 const SHARD_POLL_MS = 2;
+/** How often a command on all keys looks whether a hook has room again, in milliseconds. */
+const HOOK_POLL_MS = 20;
 /** How long after a command the figures of its shard are looked at, in milliseconds. */
 const SHARD_LOOK_MS = 20;
 /** How long a page of keys is waited for while its shard moves, in milliseconds. */
@@ -279,6 +281,7 @@ export class KeyspaceService {
     call: CallSettings,
   ): Promise<void> {
     const { engine, client } = this.core;
+    let wentOnAt = performance.now();
     for (let from = start; from < end; ) {
       const hash = from;
       const route = () => {
@@ -292,7 +295,9 @@ export class KeyspaceService {
       try {
         const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
-        from = reply.end;
+        // Its hook is far behind.
+        if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
+        else [from, wentOnAt] = [reply.end, performance.now()];
       } catch (error) {
         throw partly(asError(error), from > start);
       }
@@ -452,6 +457,13 @@ const DONE: Readonly<Record<TransferEvent["type"], string>> = {
   merge: "merged two shards",
   convert: "moved a shard into a new one",
 };
+
+/** Gives a hook a moment, unless it has had long enough since a time. @throws `OVERLOADED` */
+function waitForHook(keyspace: string, since: number, signal?: AbortSignal): Promise<void> {
+  if (performance.now() - since < EFFECTS_ROOM_WAIT_MS) return pause(HOOK_POLL_MS, signal);
+  const message = `too many calls of the hook of keyspace ${keyspace} wait: see the events "warning", and call again once they succeed`;
+  throw new RaftKVError("OVERLOADED", message, { keyspace, outcome: "not applied" });
+}
 
 /** The error of a command that may have taken effect on other keys before. */
 function partly(error: RaftKVError, begun: boolean): RaftKVError {

@@ -14,8 +14,10 @@ use crate::{
     feeds::wanted,
     limits::{HASH_MAX, ID_MAX},
     rebuilds::NativeShardState,
-    shard_bytes::{copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes},
-    shards::{NativeShardReading, NativeShardStanding, origin},
+    shard_bytes::{
+        copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes, untold_bytes,
+    },
+    shards::{NativeShardReading, NativeShardStanding, origin, untold_wanted},
 };
 
 /// See the module. What it gives is laid out as by the functions of `NativeEngine` with these names.
@@ -164,10 +166,9 @@ impl NativeKeptShard {
 
     /// What the program's hook is to be told of commands that entries behind an index brought.
     #[napi(catch_unwind)]
-    pub fn untold(&self, after: f64, from: f64, max_bytes: f64) -> Result<Buffer> {
-        let (after, from) = (number("after", after)?, integer("from", from, ID_MAX)?);
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        Ok(self.shard.untold(after, from as usize, bytes_max).into())
+    pub fn untold(&self, after: f64, from: f64, max_bytes: f64, has_views: bool) -> Result<Buffer> {
+        let wanted = untold_wanted(after, from, max_bytes, has_views)?;
+        Ok(untold_bytes(&self.shard.untold(wanted)))
     }
 
     /// The latest changes behind an entry.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
-use raft_kv_state::{Copied, Ended, IdStanding};
+use raft_kv_state::{Copied, Ended, IdStanding, Untold};
 
 use crate::limits::KEYS_PAGE_BYTES;
 
@@ -99,6 +99,18 @@ pub fn ended_bytes(ended: &Ended) -> Buffer {
     bytes.extend_from_slice(&ended.sections);
     bytes.extend_from_slice(&ended.alarms);
     bytes.into()
+}
+
+/// What a hook is to be told as `untold` gives it.
+pub fn untold_bytes(untold: &Untold) -> Buffer {
+    let head = [
+        untold.count as f64,
+        untold.bytes as f64,
+        untold.hashes.into(),
+    ];
+    [head.map(f64::to_le_bytes).as_flattened(), &untold.commands]
+        .concat()
+        .into()
 }
 
 /// Keys as `shardKeys` gives them.

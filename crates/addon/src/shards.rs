@@ -6,6 +6,7 @@ use napi::bindgen_prelude::{Buffer, Object};
 use napi_derive::napi;
 use raft_kv_engine::{EngineError, Origin, OwnedRecords, Ran, Record, ShardStanding, Walk};
 use raft_kv_state::Damage;
+use raft_kv_state::UntoldWanted;
 
 use crate::{
     arguments::{id, integer, node, number},
@@ -14,7 +15,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     promise::promise,
     shard_bytes::{
-        copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes, record_content,
+        copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes,
+        record_content, untold_bytes,
     },
 };
 
@@ -259,7 +261,7 @@ impl NativeEngine {
     }
 
     /// What the program's hook is to be told of commands that entries behind an index brought: from the one
-    /// at a position on, about so many bytes; null: there is no such shard.
+    /// at a position on, about so many bytes; null: there is no such shard. `docs/internals/state.md` has the layout.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn untold(
         &self,
@@ -267,14 +269,12 @@ impl NativeEngine {
         after: f64,
         from: f64,
         max_bytes: f64,
+        has_views: bool,
     ) -> Result<Option<Buffer>> {
-        let (group, after) = (id("group", group)?, number("after", after)?);
-        let from = integer("from", from, ID_MAX)? as usize;
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        self.delivery.with_engine(|engine| {
-            let untold = engine.untold(group, after, from, bytes_max);
-            Ok(untold.map(Into::into))
-        })
+        let group = id("group", group)?;
+        let wanted = untold_wanted(after, from, max_bytes, has_views)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.untold(group, wanted).as_ref().map(untold_bytes)))
     }
 
     /// The checksum of a shard's state behind an entry that asks for it, once this node has come there;
@@ -307,6 +307,21 @@ fn whole<T>(value: T, damage: &Damage) -> Result<T> {
         return found(Err(EngineError::DataCorrupted(what.into())));
     }
     Ok(value)
+}
+
+/// What the arguments of `untold` ask for.
+pub fn untold_wanted(
+    after: f64,
+    from: f64,
+    max_bytes: f64,
+    has_views: bool,
+) -> Result<UntoldWanted> {
+    Ok(UntoldWanted {
+        after: number("after", after)?,
+        from: integer("from", from, ID_MAX)? as usize,
+        bytes: integer("maxBytes", max_bytes, ID_MAX)? as usize,
+        has_views,
+    })
 }
 
 /// Whom a command is of.

@@ -61,7 +61,7 @@ pub use guards::{Guard, without};
 pub use sessions::IdStanding;
 pub use shard::{
     Answer, Applied, Changed, Copied, Effect, Ended, Ending, Parked, Rejection, Reply, Shard,
-    Status,
+    Status, Untold, UntoldWanted,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};

@@ -81,11 +81,17 @@ pub(crate) const REMOVED_KEYS_MAX: u64 = if cfg!(test) { 100 } else { 100_000 };
 /// Keys that go to another shard together: what is taken in without a stop.
 pub(crate) const KEYS_TOGETHER: u64 = 512;
 
+/// What a command that a hook is to be told of takes beside its bytes.
+pub(crate) const HOOKED_SPARE_BYTES: usize = 200;
+
+/// Bytes of values in pieces from which on the host is given no further one together with them.
+pub(crate) const UNTOLD_VIEW_BYTES: usize = 4 * 1024 * 1024;
+
 /// Keys of which an alarm is due that a leader is given at once.
 pub(crate) const ALARMS_TOGETHER: usize = 10_000;
 
 /// Keys whose life has ended that go with one entry: applying it holds nothing up for long.
 pub(crate) const ENDED_TOGETHER: u64 = 1_000;
 
-/// Bytes of these keys from which on no further one goes with them.
+/// Bytes of keys of either kind from which on no further one goes with them.
 pub(crate) const ENDED_BYTES: usize = 256 * 1024;

@@ -2,10 +2,10 @@
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { defineValue, type LeaderHook, type ValuePerKey } from "../../../ts/index.ts";
-import { KEYS_RUNG_AT_ONCE } from "../../../ts/limits.ts";
+import { KEYS_RUNG_AT_ONCE, LINE_BYTES_MAX } from "../../../ts/limits.ts";
 import type { AlarmTimes } from "../../../ts/shard/alarms.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
-import { scratchDirectory } from "../support/nodes.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
 const MINUTE_MS = 60_000;
@@ -212,4 +212,31 @@ it("that are none are refused, and change nothing", async () => {
   await node.kv.openKeyspace("deaf", { command, query }, null, { maxShards: 1 });
   const planned = node.kv.command("deaf", "a", { plan: { in: { one: 1 } } });
   await expect(planned).rejects.toMatchObject(message(/the module has no function alarm/));
+});
+
+it.each([
+  ["a part far inside that is no data", (list: unknown[]) => list.push(() => undefined)],
+  ["too much", (list: unknown[]) => list.push("x".repeat(LINE_BYTES_MAX))],
+])("that leave %s come again later, and their key is served meanwhile", async (_what, spoil) => {
+  let rung = 0;
+  const lists: ValuePerKey<unknown[], string, null, number, null, number> = {
+    command(list, _size, _key, _arg, context) {
+      if (list === undefined) context.alarms = { soon: context.now };
+      return [list?.length ?? 0, 1, list ?? new Array(1_000).fill(0), 1];
+    },
+    query: ({ length }) => [length, 1],
+    alarm(list) {
+      rung++;
+      spoil(list);
+      return [null, 1, list, 1];
+    },
+  };
+  const node = await openNode({ logger: null });
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
+  const keyspace = await node.kv.openKeyspace("lists", lists, null, { maxShards: 1 });
+  await keyspace.command("a", null);
+  expect(await keyspace.command("a", null)).toBe(1_000);
+  expect(warnings[0]).toContain("an alarm: nextValue cannot be stored");
+  await eventually("another attempt", () => rung > 1);
 });

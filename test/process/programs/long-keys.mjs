@@ -1,9 +1,15 @@
-// Goes through keys of which a usual page would be more than the heap has room for.
+// Goes through keys, and has their alarms come, of which a usual page would be more than the heap has room for.
 import { createNode } from "raft-kv";
 
 const [dataDir] = process.argv.slice(2);
+const KEYS = 1_100;
+let rung = 0;
 const counts = {
-  command: (count = 0) => [null, 1, count + 1, 1],
+  command(count = 0, _size, _key, at, context) {
+    if (at !== null) context.alarms = { due: at };
+    return [null, 1, count + 1, 1];
+  },
+  alarm: (count) => [rung++, 1, count + 1, 1],
   query: (count) => [count, 1],
 };
 
@@ -11,8 +17,9 @@ const node = createNode({ dataDir, memory: "32 MiB", durability: "buffered" });
 await node.fleet.activate("zone");
 await node.kv.init();
 const keyspace = await node.kv.openKeyspace("counts", counts, null, { maxShards: 1 });
-for (let key = 0; key < 1_100; key++) await keyspace.command(`${key}`.padEnd(65_000), null);
-await keyspace.commandOnAllKeys(null);
+for (let key = 0; key < KEYS; key++) await keyspace.command(`${key}`.padEnd(65_000), null);
+await keyspace.commandOnAllKeys(Date.now() + 2_000);
+while (rung < KEYS) await new Promise((resolve) => setTimeout(resolve, 10));
 let sum = 0;
 for await (const key of keyspace.keys()) sum += await keyspace.query(key, null);
 console.log(`the sum is ${sum}`);

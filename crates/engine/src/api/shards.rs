@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
-use raft_kv_state::{Copied, Ended, IdStanding, Origin, Outcome, Record, Snapshot};
+use raft_kv_state::{
+    Copied, Ended, IdStanding, Origin, Outcome, Record, Snapshot, Untold, UntoldWanted,
+};
 
 use crate::api::engine::Engine;
 use crate::commands;
@@ -172,11 +174,10 @@ impl Engine {
         bytes.unwrap_or(0)
     }
 
-    /// What the program's hook is to be told of commands that entries behind an index brought: from the one
-    /// at a position on, about so many bytes.
+    /// What the program's hook is to be told.
     #[must_use]
-    pub fn untold(&self, group: u32, after: u64, from: usize, bytes_max: usize) -> Option<Vec<u8>> {
-        self.shard(group, |shard| shard.untold(after, from, bytes_max))
+    pub fn untold(&self, group: u32, wanted: UntoldWanted) -> Option<Untold> {
+        self.shard(group, |shard| shard.untold(wanted))
     }
 
     /// The latest changes of a shard's keys, for those who follow them. `crates/engine/src/shards/feed.rs` has the layout.

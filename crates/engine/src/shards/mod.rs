@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Origin, Outcome, Record,
-    Restoring, Shard, Snapshot, Walk,
+    Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
@@ -346,10 +346,10 @@ impl KeptShard {
     }
 
     /// What the program's hook is to be told; see [`Shard::untold`].
-    pub(crate) fn untold(&self, after: u64, from: usize, bytes_max: usize) -> Vec<u8> {
+    pub(crate) fn untold(&self, wanted: UntoldWanted) -> Untold {
         // The values are put together while the shard goes on.
         let shard = self.state.lock().shard.clone();
-        shard.untold(after, from, bytes_max)
+        shard.untold(wanted)
     }
 
     /// The latest changes of keys behind an entry; see [`Feed::read`].

@@ -39,7 +39,7 @@ impl Shard {
                 ended.alarms.extend(fingerprint.to_le_bytes());
                 ended.alarms.extend_from_slice(&record.key);
                 alarms += 1;
-                if alarms == ALARMS_TOGETHER {
+                if alarms == ALARMS_TOGETHER || ended.alarms.len() > ENDED_BYTES {
                     break;
                 }
                 continue;

@@ -6,13 +6,15 @@
 //! changes of a large value cost little more than one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Bound;
+use std::sync::{Arc, Weak};
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
 use crate::amount::Amount;
 use crate::coding::{Malformed, Reader, put_bytes, put_number};
 use crate::entry::{Change, Line, Outcome, Pieces, check_key};
+use crate::limits::HOOKED_SPARE_BYTES;
 use crate::table::{Record, Value};
 
 /// See the module. A clone takes no time.
@@ -20,38 +22,56 @@ use crate::table::{Record, Value};
 pub(crate) struct Hooks {
     waiting: Arc<Vec<Arc<Hooked>>>,
     before: Arc<BTreeMap<Arc<[u8]>, Beginning>>,
+    /// Of all that wait.
+    bytes: usize,
 }
 
-/// A key's value before the first command that waits, and how many do.
-type Beginning = (Option<Held>, usize);
+/// What is kept of a key on which commands wait.
+#[derive(Clone, Debug, Default)]
+struct Beginning {
+    /// Its value before the first of them.
+    held: Option<Held>,
+    count: usize,
+    last: Weak<Hooked>,
+}
 
 /// A key's value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Held {
-    value: Value,
-    size: Amount,
+#[derive(Clone, Debug)]
+pub(super) struct Held {
+    pub(super) value: Value,
+    pub(super) size: Amount,
 }
 
 /// A command that the hook is to be told of.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Hooked {
+#[derive(Debug)]
+pub(super) struct Hooked {
     /// Index of the entry that brought it, or its key, to the shard.
-    index: u64,
-    key: Arc<[u8]>,
-    argument: Arc<[u8]>,
+    pub(super) index: u64,
+    pub(super) key: Arc<[u8]>,
+    pub(super) argument: Arc<[u8]>,
     /// `None` for one on all keys: what it gives is dropped.
     outcome: Option<Outcome<Arc<[u8]>>>,
-    left: Left,
+    pub(super) left: Left,
+    /// The one before it on the key, which may have been told of since.
+    earlier: Weak<Hooked>,
 }
 
 /// What a command made of the value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Left {
+#[derive(Debug)]
+pub(super) enum Left {
     Same,
     Nothing,
     Another(Held),
     /// Whether all other pieces go, and the pieces as an entry has them.
     Pieces(bool, Arc<[u8]>, Amount),
+}
+
+/// How far a snapshot has come with them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HookPart {
+    /// The last key whose value before it has.
+    key: Option<Arc<[u8]>>,
+    commands: usize,
 }
 
 impl Left {
@@ -69,7 +89,8 @@ impl Left {
         }
     }
 
-    fn of_value(&self, before: Option<Held>) -> Option<Held> {
+    /// The value behind the command.
+    pub(super) fn of_value(&self, before: Option<Held>) -> Option<Held> {
         match self {
             Self::Same => before,
             Self::Nothing => None,
@@ -115,15 +136,28 @@ impl Hooks {
             argument: Arc::from(argument),
             outcome: command.map(|command| command.outcome.map(Arc::from)),
             left: Left::of(&line.change),
+            earlier: Weak::new(),
         };
         self.push(hooked, held);
     }
 
-    fn push(&mut self, hooked: Hooked, held: Option<Held>) {
-        let key = Arc::clone(&hooked.key);
-        let before = Arc::make_mut(&mut self.before).entry(key);
-        before.or_insert((held, 0)).1 += 1;
-        Arc::make_mut(&mut self.waiting).push(Arc::new(hooked));
+    fn push(&mut self, mut hooked: Hooked, held: Option<Held>) {
+        let beginning = self.beginning(Arc::clone(&hooked.key), held);
+        hooked.earlier = std::mem::take(&mut beginning.last);
+        let hooked = Arc::new(hooked);
+        beginning.last = Arc::downgrade(&hooked);
+        beginning.count += 1;
+        self.bytes += hooked.bytes();
+        Arc::make_mut(&mut self.waiting).push(hooked);
+    }
+
+    /// That of a key; a new one has this value.
+    fn beginning(&mut self, key: Arc<[u8]>, held: Option<Held>) -> &mut Beginning {
+        let new = Beginning {
+            held,
+            ..Beginning::default()
+        };
+        Arc::make_mut(&mut self.before).entry(key).or_insert(new)
     }
 
     /// The hook was told of all up to an entry.
@@ -134,11 +168,12 @@ impl Hooks {
         }
         let before = Arc::make_mut(&mut self.before);
         for hooked in Arc::make_mut(&mut self.waiting).drain(..count) {
-            let Some((held, left)) = before.get_mut(&hooked.key) else {
+            self.bytes -= hooked.bytes();
+            let Some(Beginning { held, count, .. }) = before.get_mut(&hooked.key) else {
                 continue;
             };
-            *left -= 1;
-            if *left == 0 {
+            *count -= 1;
+            if *count == 0 {
                 before.remove(&hooked.key);
             } else {
                 *held = hooked.left.of_value(held.take());
@@ -150,11 +185,12 @@ impl Hooks {
     pub(super) fn take(&mut self, range: HashRange, hasher: KeyspaceHasher) -> Vec<u8> {
         let mut out = Vec::new();
         let moves = |key: &[u8]| range.contains(hasher.hash(key).hash);
-        for (key, (held, _)) in self.before.iter().filter(|(key, _)| moves(key)) {
+        for (key, Beginning { held, .. }) in self.before.iter().filter(|(key, _)| moves(key)) {
             put_before(&mut out, key, held.as_ref());
         }
         for hooked in self.waiting.iter().filter(|hooked| moves(&hooked.key)) {
             hooked.put(&mut out);
+            self.bytes -= hooked.bytes();
         }
         if !out.is_empty() {
             Arc::make_mut(&mut self.waiting).retain(|hooked| !moves(&hooked.key));
@@ -167,7 +203,7 @@ impl Hooks {
     pub(super) fn bytes_within(&self, range: HashRange, hasher: KeyspaceHasher) -> u64 {
         let moves = |key: &[u8]| range.contains(hasher.hash(key).hash);
         let before = self.before.iter().filter(|(key, _)| moves(key));
-        let before = before.map(|(key, (held, _))| {
+        let before = before.map(|(key, Beginning { held, .. })| {
             key.len() + held.as_ref().map_or(0, |held| held.value.length())
         });
         let waiting = self.waiting.iter().filter(|hooked| moves(&hooked.key));
@@ -185,17 +221,21 @@ impl Hooks {
         self.settle()
     }
 
-    /// Appends the part at this position, for snapshots; whether there is one.
-    pub(crate) fn put_part(&self, at: usize, out: &mut Vec<u8>) -> bool {
-        if let Some((key, (held, _))) = self.before.iter().nth(at) {
+    /// Appends the next part, for snapshots; whether there is one.
+    pub(crate) fn put_part(&self, part: &mut HookPart, out: &mut Vec<u8>) -> bool {
+        let behind = part
+            .key
+            .as_deref()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let mut left = self.before.range::<[u8], _>((behind, Bound::Unbounded));
+        if let Some((key, Beginning { held, .. })) = left.next() {
             put_before(out, key, held.as_ref());
+            part.key = Some(Arc::clone(key));
             return true;
         }
-        let hooked = self.waiting.get(at - self.before.len());
-        if let Some(hooked) = hooked {
-            hooked.put(out);
-        }
-        hooked.is_some()
+        let hooked = self.waiting.get(part.commands);
+        part.commands += 1;
+        hooked.inspect(|hooked| hooked.put(out)).is_some()
     }
 
     /// Reads a part back. The value before a command comes before the command.
@@ -208,9 +248,7 @@ impl Hooks {
         let key = reader.bytes()?;
         check_key(key)?;
         if kind == BEFORE {
-            let held = read_held(reader)?;
-            let before = Arc::make_mut(&mut self.before);
-            before.entry(Arc::from(key)).or_insert((held, 0));
+            self.beginning(Arc::from(key), read_held(reader)?);
             return Ok(());
         }
         let mut hooked = Hooked::read(kind, key, reader)?;
@@ -229,39 +267,34 @@ impl Hooks {
 
     /// All parts were read.
     pub(crate) fn settle(&self) -> Result<(), Malformed> {
-        match self.before.values().any(|(_, waiting)| *waiting == 0) {
+        match self.before.values().any(|beginning| beginning.count == 0) {
             true => Err(Malformed("a value is kept for no command")),
             false => Ok(()),
         }
     }
 
-    /// What the hook is to be told of commands behind an entry, for the host: from the one at a position
-    /// on, about so many bytes. `docs/internals/state.md` has the layout.
-    pub(super) fn untold(&self, after: u64, from: usize, bytes_max: usize) -> Vec<u8> {
-        let mut out = Vec::new();
-        let mut at = 0;
-        let mut values = BTreeMap::new();
-        for hooked in self.waiting.iter() {
-            let first = self.before.get(&hooked.key);
-            let before = values
-                .remove(&hooked.key)
-                .unwrap_or_else(|| first.and_then(|(held, _)| held.clone()));
-            let left = hooked.left.of_value(before.clone());
-            at += usize::from(hooked.index > after);
-            if hooked.index > after && at > from {
-                put_number(&mut out, hooked.index);
-                put_bytes(&mut out, &hooked.key);
-                put_bytes(&mut out, &hooked.argument);
-                hooked.put_outcome(&mut out);
-                put_whole(&mut out, before.as_ref());
-                put_whole(&mut out, left.as_ref());
-            }
-            values.insert(Arc::clone(&hooked.key), left);
-            if out.len() >= bytes_max {
-                break;
-            }
-        }
-        out
+    /// Those that entries behind this one brought, and about how much memory they take.
+    pub(super) fn behind(&self, after: u64) -> (&[Arc<Hooked>], usize) {
+        let count = self.waiting.partition_point(|hooked| hooked.index <= after);
+        let (told, behind) = self.waiting.split_at(count);
+        let told: usize = told.iter().map(|hooked| hooked.bytes()).sum();
+        (behind, self.bytes - told)
+    }
+
+    /// The value that a command ran on.
+    pub(super) fn before(&self, hooked: &Hooked) -> Option<Held> {
+        let first = self.waiting.first()?.index;
+        // A clone may keep those alive that were told of.
+        let earlier = |hooked: &Hooked| hooked.earlier.upgrade().filter(|it| it.index >= first);
+        let builds_on = |it: &&Arc<Hooked>| matches!(it.left, Left::Same | Left::Pieces(false, ..));
+        let needed = std::iter::successors(earlier(hooked), |it| {
+            Some(it).filter(builds_on).and_then(|it| earlier(it))
+        });
+        let beginning = self.before.get(&hooked.key)?.held.clone();
+        let needed: Vec<_> = needed.collect();
+        needed
+            .iter()
+            .rfold(beginning, |held, it| it.left.of_value(held))
     }
 }
 
@@ -288,16 +321,6 @@ fn read_held(reader: &mut Reader<'_>) -> Result<Option<Held>, Malformed> {
     }
 }
 
-/// A value in one piece, behind its size; 0 where there is none.
-fn put_whole(out: &mut Vec<u8>, held: Option<&Held>) {
-    put_number(out, held.is_some().into());
-    if let Some(held) = held {
-        held.size.put(out);
-        put_number(out, held.value.length() as u64);
-        held.value.append_to(out);
-    }
-}
-
 impl Held {
     fn put(&self, out: &mut Vec<u8>) {
         self.size.put(out);
@@ -313,7 +336,7 @@ impl Held {
 }
 
 impl Hooked {
-    /// Of its parts, without the few numbers between them.
+    /// About how much memory it takes.
     fn bytes(&self) -> usize {
         let left = match &self.left {
             Left::Same | Left::Nothing => 0,
@@ -321,10 +344,11 @@ impl Hooked {
             Left::Pieces(_, bytes, _) => bytes.len(),
         };
         let outcome = self.outcome.as_ref().map_or(0, |it| it.bytes().len());
-        self.key.len() + self.argument.len() + outcome + left
+        HOOKED_SPARE_BYTES + self.key.len() + self.argument.len() + outcome + left
     }
 
-    fn put_outcome(&self, out: &mut Vec<u8>) {
+    /// Appends whether it has one, and that.
+    pub(super) fn put_outcome(&self, out: &mut Vec<u8>) {
         put_number(out, self.outcome.is_some().into());
         if let Some(outcome) = &self.outcome {
             outcome.put(out);
@@ -379,6 +403,7 @@ impl Hooked {
             argument,
             outcome,
             left,
+            earlier: Weak::new(),
         })
     }
 }

@@ -11,6 +11,7 @@ mod sending;
 mod status;
 mod steps;
 mod unsaved;
+mod untold;
 
 use std::sync::Arc;
 
@@ -26,11 +27,13 @@ use lines::Taking;
 
 pub use answer::{Answer, Applied, Changed, Effect, Rejection, Reply};
 pub use ended::Ended;
+pub(crate) use hooks::HookPart;
 pub use parking::Parked;
 pub(crate) use parking::Parking;
 pub use sending::Copied;
 pub use status::{Ending, Status};
 pub(crate) use unsaved::Unsaved;
+pub use untold::{Untold, UntoldWanted};
 
 /// The state of a shard. All replicas that applied the same entries have the same one, but for the
 /// load, which each counts for itself.
@@ -175,13 +178,6 @@ impl Shard {
         };
         let hash = self.hasher.hash(key).hash;
         self.sessions.id_standing(group, transfer, hash, request)
-    }
-
-    /// What the program's hook is to be told of commands that entries behind an index brought, for the
-    /// host: from the one at a position on, about so many bytes.
-    #[must_use]
-    pub fn untold(&self, after: u64, from: usize, bytes_max: usize) -> Vec<u8> {
-        self.hooks.untold(after, from, bytes_max)
     }
 
     /// The record of a key that the shard owns.

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::coding::{put_bytes, put_number};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
-use crate::shard::{Shard, Unsaved};
+use crate::shard::{HookPart, Shard, Unsaved};
 use crate::table::{Table, Walk, Walks};
 
 use blocks::Blocks;
@@ -63,8 +63,8 @@ enum Next {
     Result(u64, u64),
     /// The parked command at this position.
     Parked(usize),
-    /// What the hook is to be told, from the part at this position on.
-    Hook(usize),
+    /// What the hook is to be told, from this part on.
+    Hook(HookPart),
     Record(Box<Walks>),
     Removed(Walk),
     Nothing,
@@ -241,11 +241,10 @@ impl Snapshot {
                     *at += 1;
                     return Some(unit::PARKED);
                 }
-                self.next = Next::Hook(0);
+                self.next = Next::Hook(HookPart::default());
             }
-            Next::Hook(at) => {
-                if hooks.put_part(*at, content) {
-                    *at += 1;
+            Next::Hook(part) => {
+                if hooks.put_part(part, content) {
                     return Some(unit::HOOK);
                 }
                 self.next = match self.keys.take() {

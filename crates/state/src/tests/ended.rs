@@ -117,7 +117,13 @@ fn the_hook_is_to_be_told_with_the_value_that_was_there() {
         bytes
     };
     let expected = [&[2, 8][..], &key, &[0, 0, 1], &size, &[8], &key, &[0]].concat();
-    assert_eq!(shard.untold(0, 0, 1_000), expected);
+    let all = crate::UntoldWanted {
+        after: 0,
+        from: 0,
+        bytes: 1_000,
+        has_views: false,
+    };
+    assert_eq!(shard.untold(all).commands, expected);
 }
 
 #[test]

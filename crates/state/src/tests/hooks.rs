@@ -10,7 +10,7 @@ use raft_kv_routing::HashRange;
 use crate::coding::Reader;
 use crate::{
     Amount, Answer, Change, Command, Effect, Entry, LINE_BEFORE, Line, Outcome, Pieces, Reply,
-    Section, SessionMark, Shard, Step, Transfer, put_piece,
+    Section, SessionMark, Shard, Step, Transfer, UntoldWanted, put_piece,
 };
 
 use super::program::KEYSPACE;
@@ -29,7 +29,14 @@ type Told = (
 fn untold(shard: &Shard, after: u64) -> Vec<Told> {
     let mut all = Vec::new();
     loop {
-        let bytes = shard.untold(after, all.len(), 30);
+        let bytes = shard
+            .untold(UntoldWanted {
+                after,
+                from: all.len(),
+                bytes: 30,
+                has_views: false,
+            })
+            .commands;
         if bytes.is_empty() {
             return all;
         }

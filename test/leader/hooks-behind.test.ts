@@ -1,0 +1,146 @@
+/** Hooks with much to do: all that does not depend on it goes on, and what waits stays within its limits. */
+import { expect, it } from "vitest";
+import { objectsDecoded } from "../../ts/codec/decoder.ts";
+import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { EFFECTS_READ_MAX, EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { expectCode } from "../node/support/errors.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+
+const ONE_SHARD = { maxShards: 1 };
+const PATIENT = { timeout: 20_000 };
+
+type Hook = LeaderHook<number, number, Uint8Array | null, number, null, number>;
+const counts: ValuePerKey<number, number, Uint8Array | null, number, null, number> = {
+  command: (count = 0) => [count + 1, 1, count + 1, 1],
+  query: (count) => [count, 1],
+};
+
+async function open(onCommandCommitted: Hook["onCommandCommitted"] & {}, dataDir = ":memory:") {
+  const node = await openNode({ dataDir, logger: null });
+  const hook = { untilDone: true, onCommandCommitted };
+  return { node, keyspace: await node.kv.openKeyspace("counts", counts, hook, ONE_SHARD) };
+}
+
+function times<T>(length: number, call: (at: number) => Promise<T>): Promise<T[]> {
+  return Promise.all(Array.from({ length }, (_, at) => call(at)));
+}
+
+it.each([
+  ["many", 2 * EFFECTS_READ_MAX, null],
+  ["large", 100, new Uint8Array(200_000)],
+])(
+  "tells of other keys while %s calls wait on one that fails, and of those later",
+  async (_what, length, argument) => {
+    let isDown = true;
+    const told: [number, number | undefined, number | undefined][] = [];
+    const { keyspace } = await open((before, _size, key, _argument, _ret, after) => {
+      if (key === 0 && isDown) throw new Error("down");
+      told.push([key, before, after]);
+    });
+    await times(length, () => keyspace.command(0, argument));
+    await keyspace.command(1, null);
+    await eventually("the other key", () => told.length === 1);
+    isDown = false;
+    await eventually("all", () => told.length === 1 + length);
+    const inOrder = Array.from({ length }, (_, at) => [0, at || undefined, at + 1]);
+    expect(told).toEqual([[1, undefined, 1], ...inOrder]);
+  },
+);
+
+it("knows after a start that too many calls wait, and has snapshots with all of them", async () => {
+  const dataDir = scratchDirectory();
+  const never = () => new Promise(() => undefined);
+  const former = await open(never, dataDir);
+  await times(EFFECTS_WAITING_MAX, (key) => former.keyspace.command(key, null));
+  await former.node.close();
+  const { node, keyspace } = await open(never, dataDir);
+  await expect
+    .poll(async () => (await node.fleet.admin.status()).hookCallsWaiting)
+    .toEqual({ counts: EFFECTS_WAITING_MAX });
+  await expectCode(() => keyspace.command(0, null), "COMMAND_FAILED");
+  expect((await node.fleet.admin.verify("counts_0")).verified).toBe(true);
+});
+
+it("has a command on all keys wait for the hook, and meet every key", async () => {
+  const KEYS = EFFECTS_WAITING_MAX + 2_000;
+  let [told, gate, letGo] = [0, Promise.resolve(), () => {}];
+  const { node, keyspace } = await open(() => gate.then(() => told++));
+  for (const first of [0, KEYS / 2]) {
+    await times(KEYS / 2, (at) => keyspace.command(first + at, null));
+    await eventually("the hook", () => told === first + KEYS / 2);
+  }
+  gate = new Promise((resolve) => {
+    letGo = resolve;
+  });
+  const swept = keyspace.commandOnAllKeys(null, PATIENT);
+  const waiting = async () => (await node.fleet.admin.status()).hookCallsWaiting.counts ?? 0;
+  await eventually("many calls", async () => (await waiting()) >= EFFECTS_WAITING_MAX / 2);
+  expect(await Promise.race([swept, sleep(500).then(() => "waits")])).toBe("waits");
+  expect(await keyspace.command(-1, null)).toBe(1);
+  letGo();
+  await swept;
+  expect(new Set(await times(KEYS, (key) => keyspace.query(key, null)))).toEqual(new Set([2]));
+});
+
+type Scores = Map<number, { readonly score: number }>;
+const PLAYERS = 2_000;
+const scores: ValuePerKey<Scores, number, number, null, null, number> = {
+  command(before, _size, _key, score) {
+    const players = before ?? new Map(Array.from({ length: PLAYERS }, (_, at) => [at, { score }]));
+    return [null, 1, players.set(7, { score }), score];
+  },
+  query: ({ size }) => [size, 1],
+};
+type ScoresHook = LeaderHook<Scores, number, number, null, null, number>;
+
+it("makes a large Map only once for all that a new leader tells again", async () => {
+  const COMMANDS = 300;
+  const told = new Map<TestNode, string[]>();
+  const start = (node: TestNode) => {
+    told.set(node, []);
+    const hook: ScoresHook = {
+      onCommandCommitted: (_before, sizeBefore, _key, score, _ret, after, size) =>
+        told
+          .get(node)
+          ?.push(`${score}: ${after?.get(7)?.score} of ${after?.size}, ${sizeBefore} to ${size}`),
+    };
+    return node.kv.openKeyspace("scores", scores, hook, ONE_SHARD);
+  };
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const former = await cluster.leaderOf("scores_0");
+  await former.kv.command("scores", 0, 0);
+  await times(COMMANDS, (at) => former.kv.command("scores", 0, at + 1));
+  const decoded = objectsDecoded();
+  await cluster.kill(former);
+  const line = (score: number) => `${score}: ${score} of ${PLAYERS}, ${score - 1} to ${score}`;
+  const heard = () =>
+    [...told].find(([node, lines]) => node !== former && lines.includes(line(COMMANDS)));
+  const [, lines] = await eventually("the next leader", heard);
+  expect(lines.slice(-100)).toEqual(
+    Array.from({ length: 100 }, (_, at) => line(COMMANDS - 99 + at)),
+  );
+  expect(objectsDecoded() - decoded).toBeLessThan(20 * PLAYERS);
+});
+
+it("gives the event loop its turns between calls with large values", async () => {
+  const COMMANDS = 400;
+  const node = await openNode();
+  let [told, sinceTurn, most] = [0, 0, 0];
+  const turned = () => {
+    sinceTurn = 0;
+  };
+  const onCommandCommitted = () => {
+    told++;
+    if (sinceTurn === 0) setImmediate(turned);
+    most = Math.max(most, ++sinceTurn);
+  };
+  const hook: ScoresHook = { untilDone: true, onCommandCommitted };
+  const keyspace = await node.kv.openKeyspace("scores", scores, hook, ONE_SHARD);
+  await keyspace.command(0, 0);
+  await times(COMMANDS, (at) => keyspace.command(0, at));
+  await eventually("all calls", () => told === 1 + COMMANDS);
+  expect(most).toBeLessThan(COMMANDS / 2);
+});
