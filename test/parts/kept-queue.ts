@@ -26,7 +26,7 @@ export interface Had {
 /** One queue as its shard keeps it. */
 export class Kept {
   now = START;
-  private state: QueueState | undefined;
+  state: QueueState | undefined;
 
   add(data: unknown, options?: JobOptions): number {
     const answer = this.send({

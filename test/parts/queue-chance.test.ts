@@ -113,13 +113,16 @@ class Chance {
 
   /** Has all jobs done that are left. */
   finish(): void {
-    while (this.pages.length > 0) this.bring();
     this.queue.now += 1_000;
     do {
       for (const one of this.had) this.queue.done(one);
       this.had = this.queue.take(100);
+      if (this.had.length === 0 && this.pages.length > 0) {
+        this.bring();
+        this.had = this.queue.take(100);
+      }
       for (const { job } of this.had) expect(this.waiting.delete(job)).toBe(true);
-    } while (this.had.length > 0);
+    } while (this.had.length > 0 || this.pages.length > 0);
     expect(this.waiting.size).toBe(0);
     expect(this.queue.left).toEqual([0, 0]);
   }

@@ -1,6 +1,15 @@
 /** What happens to the jobs of a queue, from when they are added until they are done or removed. */
 import { bury, exhume } from "./queue-dead.ts";
-import { at, isPlain, KIND, noteOf, numberAt, type QueueState, weightOf } from "./queue-entries.ts";
+import {
+  at,
+  BYTES_MAX,
+  isPlain,
+  KIND,
+  noteOf,
+  numberAt,
+  type QueueState,
+  weightOf,
+} from "./queue-entries.ts";
 import { type JobRecord, type NewJob, PRIORITY_MAX, readRecord } from "./queue-job.ts";
 import { enter, first, jobOf, leave, rankOf, standing } from "./queue-line.ts";
 import { pageOf } from "./queue-pages.ts";
@@ -11,8 +20,6 @@ export type TakenJob = readonly [job: number, failures: number, record: JobRecor
 /** What `add` gives in place of a number, where another job has the id. */
 export const DUPLICATE = 0;
 
-/** Backups take values of up to 16 MiB. Some room is left for what jobs die of. */
-const BYTES_MAX = 12 * 1024 * 1024;
 /** For how long the ids of jobs are remembered that are done, and how many bytes they take at most. */
 const DONE_MS = 3_600_000;
 const DONE_BYTES_MAX = 2 * 1024 * 1024;

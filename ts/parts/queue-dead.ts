@@ -16,7 +16,7 @@ const LIST_BYTES_MAX = 8 * 1024 * 1024;
 
 /** From so many bytes on a queue keeps little of what jobs died of. */
 const ERRORS_BYTES_MAX = 13 * 1024 * 1024;
-const ERROR_LENGTH_MIN = 20;
+const ERROR_BYTES_MIN = 22;
 
 /** The jobs that died first. */
 export function deadOf(state: QueueState, count: number): DeadRecord[] {
@@ -38,12 +38,19 @@ export function deadOf(state: QueueState, count: number): DeadRecord[] {
 /** Puts a job among the dead ones. */
 export function bury(state: QueueState, job: number, error: string, now: number): void {
   const { entries } = state;
-  const room = Math.max(ERROR_LENGTH_MIN, ERRORS_BYTES_MAX - state.bytes);
-  const grave = JSON.stringify([state.deadNext, now, error.slice(0, room)]);
+  const room = Math.max(ERROR_BYTES_MIN, ERRORS_BYTES_MAX - state.bytes);
+  const grave = JSON.stringify([state.deadNext, now, shortened(error, room)]);
   entries.set(at(KIND.dead, state.deadNext++), job);
   entries.set(at(KIND.grave, job), grave);
   state.bytes += bytesOf(grave);
   state.dead++;
+}
+
+/** The beginning of a text, which as JSON takes so many bytes at most. */
+function shortened(text: string, bytesMax: number): string {
+  let kept = text.slice(0, bytesMax - '""'.length);
+  while (bytesOf(JSON.stringify(kept)) > bytesMax) kept = kept.slice(0, kept.length >> 1);
+  return kept;
 }
 
 /** Takes a job from among the dead ones; whether it was there. */

@@ -86,6 +86,8 @@ export interface QueueState {
   pageNext: number;
   /** Until when somebody is expected to bring the first page back. */
   bringingUntil: number;
+  /** Until when nobody is told again that there is no room for it. */
+  crowdedUntil?: number;
   /** How many jobs were removed that waited by their numbers. */
   removals: number;
   /** That of the last lease. */
@@ -115,6 +117,12 @@ export function noteOf({ entries }: QueueState, job: number): Note {
 export function isPlain({ entries }: QueueState, job: number): boolean {
   return entries.has(at(KIND.record, job)) && !entries.has(at(KIND.note, job));
 }
+
+/**
+ * Up to so many bytes jobs are added. Backups take values of 16 MiB: the rest is for a page that is brought
+ * back, for the ids of jobs that are done, and for what jobs die of.
+ */
+export const BYTES_MAX: number = 12 * 1024 * 1024;
 
 /** What a job takes beside its record, wherever it stands. */
 const JOB_BYTES = 100;

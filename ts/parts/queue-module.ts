@@ -20,14 +20,16 @@ import type { NewJob } from "./queue-job.ts";
 import { countUpTo, first, rankOf } from "./queue-line.ts";
 import {
   bring,
+  isCrowded,
   isLarge,
   isLeft,
   type NewPage,
   needsPage,
   nextPage,
   type Page,
+  type PageTask,
   pageNames,
-  pageToBring,
+  pageTask,
   release,
   removeFrom,
   type WrittenPage,
@@ -94,12 +96,10 @@ export interface AddAnswer {
 }
 
 /** The jobs that a process got, all by one token, and after how many milliseconds to look for more. */
-export interface WorkAnswer {
+export interface WorkAnswer extends PageTask {
   readonly token: number;
   readonly jobs: readonly TakenJob[];
   readonly wait: number;
-  /** The page that the process is to bring back. */
-  readonly page: string | null;
 }
 
 /**
@@ -184,8 +184,8 @@ function carryOut(
       for (const end of failed) fail(state, end, now);
       for (const end of back) giveBack(state, end);
       const [token, jobs] = give(state, command.want, command.lease, now);
-      const page = pageToBring(state, now);
-      return { token, jobs, wait: waitOf(state, now), page } satisfies WorkAnswer;
+      const task = pageTask(state, now);
+      return { token, jobs, wait: waitOf(state, now), ...task } satisfies WorkAnswer;
     }
     case "renew":
       return renew(state, command.tokens, now + command.lease);
@@ -213,7 +213,7 @@ function waitOf(state: QueueState, now: number): number {
   const { isPaused, leases, addedAt, stop } = state;
   if (isPaused) return LOOK_MS_MAX;
   if (hasNext(state) || needsPage(state, now)) return 0;
-  if (stop > 0) return LOOK_MS_MIN;
+  if (stop > 0 && !isCrowded(state)) return LOOK_MS_MIN;
   const idle = (now - addedAt) / LOOKS_WHILE_IDLE;
   const due = first(state, "later");
   let next = due === undefined ? Number.POSITIVE_INFINITY : rankOf(due);

@@ -5,8 +5,10 @@
  * Only jobs come there that wait by their numbers alone. All pages together are one stretch of numbers. What
  * waits before that is given first, and what is added comes behind it. A page is written before the queue
  * lets go of its jobs, and read before it takes them back: whoever does that may die at any moment.
+ *
+ * Jobs that fail stay in the value. While they fill it no page is brought back, and the queue halts.
  */
-import { at, isPlain, KIND, type QueueState, weightOf } from "./queue-entries.ts";
+import { at, BYTES_MAX, isPlain, KIND, type QueueState, weightOf } from "./queue-entries.ts";
 import type { JobRecord } from "./queue-job.ts";
 
 /** The jobs of a page, by their numbers. */
@@ -28,6 +30,16 @@ export interface NewPage {
   readonly jobs: Page;
 }
 
+/** What a process is to do about the first page. */
+export interface PageTask {
+  /** It is to bring this one back. */
+  readonly page: string | null;
+  /** There is no room for that: it is to write other jobs into pages, or there are none and it is to warn. */
+  readonly noRoom?: "relieve" | "warn";
+}
+
+/** Beyond so many bytes no page is brought back: adding alone never halts a queue. */
+const CROWDED_BYTES = BYTES_MAX + 256 * 1024;
 /** From so many bytes on a queue is relieved of jobs. */
 const LARGE_BYTES = 6 * 1024 * 1024;
 /** So many bytes of jobs stay at hand for those who work on them. */
@@ -45,6 +57,11 @@ const BRINGS_MS = 1_000;
 /** Whether a queue is to be relieved. */
 export function isLarge({ bytes }: QueueState): boolean {
   return bytes > LARGE_BYTES;
+}
+
+/** Whether a queue has no room for a page. */
+export function isCrowded({ bytes }: QueueState): boolean {
+  return bytes > CROWDED_BYTES;
 }
 
 /** The jobs of which a queue can be relieved next; `null`: it has none that are worth it. */
@@ -92,24 +109,28 @@ export function release(
   return true;
 }
 
-/** Whether somebody is to bring the first page back. */
+/** Whether somebody is to see to the first page. */
 export function needsPage(state: QueueState, now: number): boolean {
-  const { stop, head, bringingUntil } = state;
-  if (stop === 0 || bringingUntil > now) return false;
+  const { stop, head, bringingUntil, crowdedUntil = 0 } = state;
+  if (stop === 0 || bringingUntil > now || (isCrowded(state) && crowdedUntil > now)) return false;
   return head === stop || (stop - head <= NEAR && !isLarge(state));
 }
 
-/** The page that a process is to bring back; others are not told then. */
-export function pageToBring(state: QueueState, now: number): string | null {
-  if (!needsPage(state, now)) return null;
+/** What a process is to do about the first page; others are not told then. */
+export function pageTask(state: QueueState, now: number): PageTask {
+  if (!needsPage(state, now)) return { page: null };
+  if (isCrowded(state)) {
+    state.crowdedUntil = now + BRINGS_MS;
+    return { page: null, noRoom: nextPage(state) === null ? "warn" : "relieve" };
+  }
   state.bringingUntil = now + BRINGS_MS;
-  return nameOf(state, state.pageFrom);
+  return { page: nameOf(state, state.pageFrom) };
 }
 
-/** Takes the jobs of the first page back; `false`: that is another one by now. */
+/** Takes the jobs of the first page back; `false`: that is another one by now, or there is no room. */
 export function bring(state: QueueState, name: string, page: Page): boolean {
   const { entries } = state;
-  if (nameOf(state, state.pageFrom) !== name) return false;
+  if (nameOf(state, state.pageFrom) !== name || isCrowded(state)) return false;
   for (const [job, record] of page) {
     if (entries.delete(at(KIND.gone, job))) continue;
     entries.set(at(KIND.record, job), record);

@@ -14,12 +14,15 @@ export type QueueKeyspace = Keyspace<string, QueueCommand, unknown, QueueQuery, 
 const KEY = "queue";
 /** After finding nothing of which it could relieve the queue it does not look again so soon. */
 const QUIET_MS = 1_000;
+/** So often at most a process says that the queue halts. */
+const WARNS_MS = 60_000;
 
 /** See the head of this file. */
 export class QueueStore {
   private readonly keyspace: QueueKeyspace;
   private relieving: Promise<boolean> | undefined;
   private quietUntil = 0;
+  private silentUntil = 0;
   private hasTidied = false;
   /** The last of those that wait for room. */
   private line: Promise<unknown> | undefined;
@@ -73,6 +76,21 @@ export class QueueStore {
       const details = { outcome: "not applied", keyspace: this.keyspace.name } as const;
       throw new RaftKVError("OVERLOADED", message, details);
     }
+  }
+
+  /** Writes all jobs into pages that can rest there. */
+  async makeRoom(): Promise<void> {
+    while (await this.relieve());
+  }
+
+  /** Says that jobs stay in their pages for lack of room. */
+  warn(): void {
+    if (performance.now() < this.silentUntil) return;
+    this.silentUntil = performance.now() + WARNS_MS;
+    const message =
+      `The queue ${this.keyspace.name} holds back jobs that wait: it is full of jobs that are dead, or ` +
+      "wait for another attempt. Mend what makes them fail, then retry or remove dead ones: see dead().";
+    process.emitWarning(message, "RaftKV");
   }
 
   /** Writes jobs that wait behind many others into a page; `false`: there are none. */

@@ -24,6 +24,10 @@ export interface WorkerPorts {
   wait(): Promise<number>;
   /** Brings jobs nearer that wait behind many others. */
   bring(page: string): Promise<void>;
+  /** Makes room for these. */
+  makeRoom(): Promise<void>;
+  /** Tells people that there is none to be made. */
+  warn(): void;
   /** It takes no jobs any more. */
   closed(worker: { wake(): void }): void;
 }
@@ -144,7 +148,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.asked -= want;
     if (answer !== undefined) {
       if (answer.jobs.length > 0) this.take(answer, askedAt);
-      if (answer.page !== null) void this.bring(answer.page);
+      if (answer.page !== null) void this.wakeAfter(this.ports.bring(answer.page));
+      if (answer.noRoom === "relieve") void this.wakeAfter(this.ports.makeRoom());
+      if (answer.noRoom === "warn") this.ports.warn();
       if (want > 0 && answer.jobs.length < want && answer.wait > 0 && wakes === this.wakes) {
         this.isHungry = false;
         this.rest(answer.wait);
@@ -163,9 +169,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.leaveLater();
   }
 
-  private async bring(page: string): Promise<void> {
+  private async wakeAfter(paging: Promise<void>): Promise<void> {
     try {
-      await this.ports.bring(page);
+      await paging;
       this.wake();
     } catch (error) {
       // Whoever asks next, in a second, is told of the page again.

@@ -169,6 +169,8 @@ export class Queue<Data = unknown> {
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       wait: async () => (await store.query<number>("wait")) ?? EMPTY_WAIT_MS,
       bring: (page: string) => store.bring(page),
+      makeRoom: () => store.makeRoom(),
+      warn: () => store.warn(),
       closed: (worker: { wake(): void }) => workers.delete(worker),
     };
     const worker = new QueueWorker(ports, handler, concurrency);

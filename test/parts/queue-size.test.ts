@@ -1,0 +1,114 @@
+/** How large the value of a queue gets, and how much of it a command costs. */
+import { expect, it, onTestFinished, vi } from "vitest";
+import { encodeValue } from "../../ts/codec/value.ts";
+import { openQueue, UnrecoverableError } from "../../ts/parts/index.ts";
+import { newJob } from "../../ts/parts/queue-job.ts";
+import type { AddAnswer } from "../../ts/parts/queue-module.ts";
+import type { NewPage, Page } from "../../ts/parts/queue-pages.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
+import { idle, NOTHING } from "./idle-queue.ts";
+import { Kept, NO_ENDS } from "./kept-queue.ts";
+
+const MIB = 1024 * 1024;
+const BACKUP_BYTES_MAX = 16 * MIB;
+const LARGE = "x".repeat(200 * 1024);
+
+/** A queue with its pages. */
+class Paged extends Kept {
+  private readonly pages = new Map<string, Page>();
+
+  /** Adds so many jobs, and has those rest in pages that can. */
+  fill(count: number): void {
+    for (let job = 0; job < count; job++) {
+      this.add(LARGE);
+      const page = this.ask("next page") as NewPage | null;
+      if (page === null || page.jobs.length < 3) continue;
+      const name = `from ${page.from}`;
+      this.pages.set(name, page.jobs);
+      this.send({ type: "release", name, page, writtenAt: this.now });
+    }
+  }
+
+  /** Takes jobs as long as there are any, and has each fail. Gives how many. */
+  failAll(delay: number | null): number {
+    let count = 0;
+    while (this.wait === 0) {
+      const { token, jobs, page } = this.work({ want: 1 });
+      if (page !== null) this.send({ type: "bring", name: page, jobs: this.pages.get(page)! });
+      const failed = jobs.map(([job]) => [job, token, "failed", delay] as const);
+      const next = this.work({ ends: { ...NO_ENDS, failed } }).page;
+      if (next !== null) this.send({ type: "bring", name: next, jobs: this.pages.get(next)! });
+      count += jobs.length;
+    }
+    return count;
+  }
+}
+
+it("halts before dead jobs outgrow a backup, and goes on when they are removed", () => {
+  const queue = new Paged();
+  queue.fill(100);
+  const died = queue.failAll(null);
+  expect(encodeValue(queue.state).length).toBeLessThan(BACKUP_BYTES_MAX);
+  expect(queue.counts).toMatchObject({ dead: died, waiting: 100 - died });
+  for (let job = 1; job <= died; job++) queue.send({ type: "remove", id: `${job}` });
+  expect(queue.failAll(null)).toBe(100 - died);
+});
+
+it("tries failed jobs again while those in pages wait for room", () => {
+  const queue = new Paged();
+  queue.fill(100);
+  const failed = queue.failAll(500);
+  expect(encodeValue(queue.state).length).toBeLessThan(BACKUP_BYTES_MAX);
+  queue.now += 500;
+  expect(queue.failAll(500)).toBe(failed);
+});
+
+it("has workers make room where jobs behind the pages take it", () => {
+  const queue = new Paged();
+  queue.fill(30);
+  const jobs = [newJob(LARGE, undefined)];
+  while ((queue.send({ type: "add", jobs, isAgain: true }) as AddAnswer).numbers !== null);
+  queue.failAll(null);
+  queue.now += 1_000;
+  expect(queue.work({ want: 1 })).toMatchObject({ jobs: [], page: null, noRoom: "relieve" });
+});
+
+it("stays small enough for backups when the smallest jobs die of long errors", () => {
+  const queue = new Kept();
+  const ids = Array.from({ length: 5_000 }, (_, at) => `id ${at}`.padEnd(200, "."));
+  queue.send({ type: "add", jobs: ids.map((id) => newJob(0, { id })), isAgain: false });
+  const done = queue.take(5_000).map(({ job, token }, at) => [job, token, ids[at]!] as const);
+  queue.work({ ends: { ...NO_ENDS, done } });
+  const jobs = Array.from({ length: 1_000 }, () => newJob(0, undefined));
+  while ((queue.send({ type: "add", jobs, isAgain: false }) as AddAnswer).numbers !== null);
+  const error = "误".repeat(1_000);
+  for (let had = queue.take(1_000); had.length > 0; had = queue.take(1_000)) {
+    const failed = had.map(({ job, token }) => [job, token, error, null] as const);
+    queue.work({ ends: { ...NO_ENDS, failed } });
+  }
+  expect(encodeValue(queue.state).length).toBeLessThan(BACKUP_BYTES_MAX);
+});
+
+it("halts only when no job can rest in a page, and says why", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  const { kv } = await openNode();
+  const queue = await openQueue<string>("jobs", { kv });
+  const jobs = Array.from({ length: 20 }, () => ({ data: LARGE }));
+  for (let round = 0; round < 5; round++) await queue.addMany(jobs);
+  let isBroken = true;
+  await using _worker = queue.work(() => {
+    if (isBroken) throw new UnrecoverableError("broken");
+  });
+  const isHalt = ([text]: unknown[]) => /queue jobs .*remove dead ones/.test(String(text));
+  await eventually("a warning", () => warn.mock.calls.some(isHalt));
+  await eventually("no job is worked on", async () => (await queue.counts()).active === 0);
+  const { dead, waiting } = await queue.counts();
+  expect(dead * LARGE.length).toBeGreaterThan(11 * MIB);
+  expect(waiting).toBeGreaterThan(30);
+  isBroken = false;
+  for (let job = 1; job <= dead; job++) await queue.retry(`${job}`);
+  await idle(queue);
+  expect(await queue.counts()).toEqual(NOTHING);
+});
