@@ -1,5 +1,6 @@
 /** A queue to which everything happens in whatever order, beside a list of what it should have. */
 import { expect, it } from "vitest";
+import { weightOf } from "../../ts/parts/queue-entries.ts";
 import type { NewPage } from "../../ts/parts/queue-pages.ts";
 import { type Had, Kept, LEASE } from "./kept-queue.ts";
 
@@ -37,7 +38,8 @@ class Chance {
     const want = this.random(6);
     const due = [...waiting].filter(([, { from }]) => from <= queue.now);
     due.sort(([a, x], [b, y]) => y.priority - x.priority || a - b);
-    const expected = due.slice(0, want);
+    const activeMax = Math.ceil((6 * 1024 * 1024) / weightOf(JSON.stringify([this.text])));
+    const expected = due.slice(0, Math.min(want, activeMax - this.had.length));
     // What would come behind a job in a page waits until that is brought back.
     const stop = this.pages[0]?.page.from ?? Number.POSITIVE_INFINITY;
     const isBehind = ([job, { priority }]: (typeof due)[0]) =>

@@ -8,7 +8,7 @@ import type { NewPage, Page } from "../../ts/parts/queue-pages.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { idle, NOTHING } from "./idle-queue.ts";
-import { Kept, NO_ENDS } from "./kept-queue.ts";
+import { type Had, Kept, NO_ENDS } from "./kept-queue.ts";
 
 const MIB = 1024 * 1024;
 const BACKUP_BYTES_MAX = 16 * MIB;
@@ -111,4 +111,60 @@ it("halts only when no job can rest in a page, and says why", async () => {
   for (let job = 1; job <= dead; job++) await queue.retry(`${job}`);
   await idle(queue);
   expect(await queue.counts()).toEqual(NOTHING);
+});
+
+/** Takes jobs until the queue gives no more. */
+function takeAll(queue: Kept): Had[] {
+  const had = queue.take(100);
+  return had.length === 0 ? had : [...had, ...takeAll(queue)];
+}
+
+it("has room for more jobs, however many workers want", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue<string>("jobs", { kv });
+  let end = () => {};
+  const ended = new Promise<void>((resolve) => {
+    end = resolve;
+  });
+  await using _worker = queue.work(() => ended, { concurrency: 100 });
+  try {
+    for (let job = 0; job < 70; job++) await queue.add(LARGE);
+    await queue.addMany(Array.from({ length: 20 }, () => ({ data: LARGE })));
+    expect(await queue.counts()).toMatchObject({ active: 31, waiting: 59 });
+  } finally {
+    end();
+  }
+  await idle(queue);
+});
+
+it("lets workers rest while it gives no more, and gives the next job when one ends", () => {
+  const queue = new Kept();
+  for (let job = 0; job < 40; job++) queue.add(LARGE, { delay: job === 39 ? 1 : 0 });
+  const had = takeAll(queue);
+  expect(had).toHaveLength(31);
+  queue.now += 1;
+  expect(queue.wait).toBeGreaterThan(0);
+  queue.done(had[0]!);
+  expect(queue.wait).toBe(0);
+  expect(takeAll(queue)).toHaveLength(1);
+});
+
+/** Does something as a release does that keeps no tally: it leaves that as it finds it. */
+function withoutTally<T>(queue: Kept, change: () => T): T {
+  const tally = structuredClone(queue.state!.tally!);
+  const result = change();
+  queue.state!.tally = tally;
+  return result;
+}
+
+it("counts what is worked on anew after a release that does not count it", () => {
+  const queue = new Kept();
+  for (let job = 0; job < 50; job++) queue.add(LARGE);
+  const had = withoutTally(queue, () => queue.take(20));
+  expect(takeAll(queue)).toHaveLength(11);
+  withoutTally(queue, () => had.slice(0, 5).map((job) => queue.done(job)));
+  expect(queue.wait).toBe(0);
+  expect(takeAll(queue)).toHaveLength(5);
+  delete queue.state!.tally;
+  expect(takeAll(queue)).toEqual([]);
 });

@@ -13,6 +13,7 @@ import {
 import { type JobRecord, type NewJob, PRIORITY_MAX, readRecord } from "./queue-job.ts";
 import { enter, first, jobOf, leave, rankOf, standing } from "./queue-line.ts";
 import { pageOf } from "./queue-pages.ts";
+import { activeRoom, countGiven, countReleased } from "./queue-tally.ts";
 
 /** A job that a process may work on. */
 export type TakenJob = readonly [job: number, failures: number, record: JobRecord];
@@ -89,18 +90,18 @@ export function give(
   arrive(state, now);
   const { entries } = state;
   const token = state.token + 1;
+  const room = Math.min(GIVEN_BYTES_MAX, activeRoom(state));
   let bytes = 0;
-  while (jobs.length < want && bytes < GIVEN_BYTES_MAX) {
+  while (jobs.length < want && bytes < room) {
     const job = next(state);
     if (job === undefined) break;
     const record = entries.get(at(KIND.record, job)) as JobRecord;
     entries.set(at(KIND.token, job), token);
     jobs.push([job, noteOf(state, job)[1], record]);
-    bytes += typeof record === "string" ? record.length : record.bytes;
+    bytes += weightOf(record);
   }
   if (jobs.length === 0) return [0, jobs];
-  state.token = token;
-  state.active += jobs.length;
+  countGiven(state, jobs.length, bytes);
   state.leases.set(token, [now + lease, jobs.length]);
   return [token, jobs];
 }
@@ -123,7 +124,7 @@ function next(state: QueueState): number | undefined {
 /** Whether there may be a job that `give` would give. */
 export function hasNext(state: QueueState): boolean {
   const { jobs, later, active, dead, paged, stop, head } = state;
-  if (jobs - later - active - dead - paged <= 0) return false;
+  if (jobs - later - active - dead - paged <= 0 || activeRoom(state) <= 0) return false;
   if (stop === 0 || head < stop) return true;
   // All others wait for the first page.
   const other = first(state, "ready");
@@ -190,7 +191,7 @@ function release(state: QueueState, job: number, token: number): boolean {
   const key = at(KIND.token, job);
   if (entries.get(key) !== token) return false;
   entries.delete(key);
-  state.active--;
+  countReleased(state, weightOf(entries.get(at(KIND.record, job)) as JobRecord));
   const [until, jobs] = leases.get(token) ?? [0, 0];
   if (jobs > 1) leases.set(token, [until, jobs - 1]);
   else leases.delete(token);

@@ -50,6 +50,15 @@ export function numberAt(kind: number, key: number | string): number | undefined
 /** For how long a process has the jobs that it took with one command, and how many it still has. */
 export type Lease = readonly [until: number, jobs: number];
 
+/** What is known of the jobs that are worked on; see `queue-tally.ts`. */
+export interface Tally {
+  /** What the queue had as these when it was last right. */
+  readonly token: number;
+  readonly active: number;
+  /** About how many bytes the jobs take. */
+  readonly bytes: number;
+}
+
 /** A queue as it is kept. Times are milliseconds since 1970. */
 export interface QueueState {
   readonly entries: Entries;
@@ -93,6 +102,7 @@ export interface QueueState {
   /** That of the last lease. */
   token: number;
   readonly leases: Map<number, Lease>;
+  tally?: Tally;
   isPaused: boolean;
   /** Somebody found no room, and is to come first when there is some. */
   isFull: boolean;

@@ -34,6 +34,7 @@ import {
   removeFrom,
   type WrittenPage,
 } from "./queue-pages.ts";
+import { activeRoom, updateTally } from "./queue-tally.ts";
 
 /** What became of the jobs that a process had; each is known by its number and the token of the process. */
 export interface Ends {
@@ -154,6 +155,7 @@ export const queueModule: ValuePerKey<
       return [!stays, 1, stays ? page : undefined, stays ? page.jobs.length : 0];
     }
     const state = (before as QueueState | undefined) ?? emptyQueue(now);
+    updateTally(state);
     tidy(state, now);
     return [carryOut(state, command, now), 1, state, state.jobs];
   },
@@ -213,9 +215,10 @@ function waitOf(state: QueueState, now: number): number {
   const { isPaused, leases, addedAt, stop } = state;
   if (isPaused) return LOOK_MS_MAX;
   if (hasNext(state) || needsPage(state, now)) return 0;
-  if (stop > 0 && !isCrowded(state)) return LOOK_MS_MIN;
+  const gives = activeRoom(state) > 0;
+  if (gives && stop > 0 && !isCrowded(state)) return LOOK_MS_MIN;
   const idle = (now - addedAt) / LOOKS_WHILE_IDLE;
-  const due = first(state, "later");
+  const due = gives ? first(state, "later") : undefined;
   let next = due === undefined ? Number.POSITIVE_INFINITY : rankOf(due);
   for (const [until] of leases.values()) next = Math.min(next, until);
   return Math.max(0, Math.min(next - now, LOOK_MS_MAX, Math.max(idle, LOOK_MS_MIN)));

@@ -10,6 +10,7 @@
  */
 import { at, BYTES_MAX, isPlain, KIND, type QueueState, weightOf } from "./queue-entries.ts";
 import type { JobRecord } from "./queue-job.ts";
+import { activeBytes } from "./queue-tally.ts";
 
 /** The jobs of a page, by their numbers. */
 export type Page = readonly (readonly [job: number, record: JobRecord])[];
@@ -42,7 +43,7 @@ export interface PageTask {
 const CROWDED_BYTES = BYTES_MAX + 256 * 1024;
 /** From so many bytes on a queue is relieved of jobs. */
 const LARGE_BYTES = 6 * 1024 * 1024;
-/** So many bytes of jobs stay at hand for those who work on them. */
+/** So many bytes of jobs stay at hand for those who work on them; fewer if these have many. */
 const KEPT_BYTES = 3 * 1024 * 1024;
 const PAGE_BYTES = 512 * 1024;
 const PAGE_BYTES_MIN = 64 * 1024;
@@ -67,7 +68,8 @@ export function isCrowded({ bytes }: QueueState): boolean {
 /** The jobs of which a queue can be relieved next; `null`: it has none that are worth it. */
 export function nextPage(state: QueueState): NewPage | null {
   const { head, stop, stopEnd, removals } = state;
-  const from = stop > 0 ? stopEnd : stretch(state, head, KEPT_BYTES).to;
+  const kept = Math.min(KEPT_BYTES, PAGE_BYTES + Math.max(0, LARGE_BYTES - activeBytes(state)));
+  const from = stop > 0 ? stopEnd : stretch(state, head, kept).to;
   const { to, bytes, jobs } = stretch(state, from, PAGE_BYTES);
   return bytes < PAGE_BYTES_MIN ? null : { from, to, removals, jobs };
 }
@@ -121,7 +123,10 @@ export function pageTask(state: QueueState, now: number): PageTask {
   if (!needsPage(state, now)) return { page: null };
   if (isCrowded(state)) {
     state.crowdedUntil = now + BRINGS_MS;
-    return { page: null, noRoom: nextPage(state) === null ? "warn" : "relieve" };
+    if (nextPage(state) !== null) return { page: null, noRoom: "relieve" };
+    // Jobs that are worked on may yet make room.
+    const isHalted = state.bytes - activeBytes(state) > CROWDED_BYTES;
+    return isHalted ? { page: null, noRoom: "warn" } : { page: null };
   }
   state.bringingUntil = now + BRINGS_MS;
   return { page: nameOf(state, state.pageFrom) };

@@ -71,7 +71,7 @@ export class QueueStore {
       if (numbers !== null) return numbers;
       if (await this.relieve()) continue;
       const message =
-        `The queue ${this.keyspace.name} has no room: too many of its jobs are dead, or have a delay, ` +
+        `The queue ${this.keyspace.name} has no room: too many of its jobs are active or dead, or have a delay, ` +
         "priority or id. Wait until some are done, remove dead ones, or have several queues.";
       const details = { outcome: "not applied", keyspace: this.keyspace.name } as const;
       throw new RaftKVError("OVERLOADED", message, details);
