@@ -8,7 +8,7 @@ import type { NewPage, Page } from "../../ts/parts/queue-pages.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { idle, NOTHING } from "./idle-queue.ts";
-import { type Had, Kept, NO_ENDS } from "./kept-queue.ts";
+import { type Had, Kept, LEASE, NO_ENDS } from "./kept-queue.ts";
 
 const MIB = 1024 * 1024;
 const BACKUP_BYTES_MAX = 16 * MIB;
@@ -167,4 +167,40 @@ it("counts what is worked on anew after a release that does not count it", () =>
   expect(takeAll(queue)).toHaveLength(5);
   delete queue.state!.tally;
   expect(takeAll(queue)).toEqual([]);
+});
+
+it("looks through its leases only when one may be over", () => {
+  const queue = new Kept();
+  const tokens = Array.from({ length: 100 }, (_, job) => {
+    queue.add(job);
+    return queue.take(1)[0]!.token;
+  });
+  const { leases } = queue.state!;
+  const walks = [vi.spyOn(leases, "values"), vi.spyOn(leases, Symbol.iterator)];
+  for (let step = 1; step <= 100; step++) {
+    queue.now += LEASE / 50;
+    if (step % 20 === 0) queue.send({ type: "renew", tokens, lease: LEASE });
+    queue.add(step);
+    queue.done(queue.take(1)[0]!);
+    expect(queue.wait).toBeGreaterThan(0);
+  }
+  expect(walks.reduce((sum, { mock }) => sum + mock.calls.length, 0)).toBeLessThan(5);
+  queue.now += LEASE;
+  expect(takeAll(queue)).toHaveLength(100);
+});
+
+it("ends a short lease in time, whichever release gave it", () => {
+  const queue = new Kept();
+  queue.add("long");
+  queue.take(1);
+  const take = () => queue.work({ want: 1, lease: 1_000 });
+  for (const give of [take, () => withoutTally(queue, take)]) {
+    queue.add("short");
+    give();
+    queue.now += 1_000;
+    expect(queue.wait).toBe(0);
+    const [again] = queue.take(1) as [Had];
+    expect(again.data).toBe("short");
+    queue.done(again);
+  }
 });

@@ -13,7 +13,7 @@ import {
 import { type JobRecord, type NewJob, PRIORITY_MAX, readRecord } from "./queue-job.ts";
 import { enter, first, jobOf, leave, rankOf, standing } from "./queue-line.ts";
 import { pageOf } from "./queue-pages.ts";
-import { activeRoom, countGiven, countReleased } from "./queue-tally.ts";
+import { activeRoom, countGiven, countReleased, endedLeases } from "./queue-tally.ts";
 
 /** A job that a process may work on. */
 export type TakenJob = readonly [job: number, failures: number, record: JobRecord];
@@ -101,7 +101,7 @@ export function give(
     bytes += weightOf(record);
   }
   if (jobs.length === 0) return [0, jobs];
-  countGiven(state, jobs.length, bytes);
+  countGiven(state, jobs.length, bytes, now + lease);
   state.leases.set(token, [now + lease, jobs.length]);
   return [token, jobs];
 }
@@ -210,7 +210,7 @@ export function renew(state: QueueState, tokens: readonly number[], until: numbe
 
 /** Does what time alone brings: jobs of processes that are not heard of wait again, and old ids are free. */
 export function tidy(state: QueueState, now: number): void {
-  const { entries, leases } = state;
+  const { entries } = state;
   for (let step = 0; step < STEPS_MAX && state.doneFrom < state.doneNext; step++) {
     const key = at(KIND.done, state.doneFrom);
     const id = entries.get(key) as string;
@@ -222,8 +222,7 @@ export function tidy(state: QueueState, now: number): void {
     state.doneFrom++;
     state.doneBytes -= weightOfId(id);
   }
-  const over = new Set<unknown>();
-  for (const [token, [until]] of leases) if (until <= now) over.add(token);
+  const over = endedLeases(state, now);
   if (over.size === 0) return;
   // This looks at all there is, but only when a process has died.
   const lost: number[] = [];

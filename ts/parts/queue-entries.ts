@@ -57,6 +57,8 @@ export interface Tally {
   readonly active: number;
   /** About how many bytes the jobs take. */
   readonly bytes: number;
+  /** No lease ends before then; none need end then. */
+  readonly until: number;
 }
 
 /** A queue as it is kept. Times are milliseconds since 1970. */

@@ -34,7 +34,7 @@ import {
   removeFrom,
   type WrittenPage,
 } from "./queue-pages.ts";
-import { activeRoom, updateTally } from "./queue-tally.ts";
+import { activeRoom, leasedUntil, updateTally } from "./queue-tally.ts";
 
 /** What became of the jobs that a process had; each is known by its number and the token of the process. */
 export interface Ends {
@@ -212,15 +212,15 @@ function carryOut(
 
 /** After how many milliseconds there may be work; 0: there is. */
 function waitOf(state: QueueState, now: number): number {
-  const { isPaused, leases, addedAt, stop } = state;
+  const { isPaused, addedAt, stop } = state;
   if (isPaused) return LOOK_MS_MAX;
   if (hasNext(state) || needsPage(state, now)) return 0;
   const gives = activeRoom(state) > 0;
   if (gives && stop > 0 && !isCrowded(state)) return LOOK_MS_MIN;
   const idle = (now - addedAt) / LOOKS_WHILE_IDLE;
   const due = gives ? first(state, "later") : undefined;
-  let next = due === undefined ? Number.POSITIVE_INFINITY : rankOf(due);
-  for (const [until] of leases.values()) next = Math.min(next, until);
+  const dueAt = due === undefined ? Number.POSITIVE_INFINITY : rankOf(due);
+  const next = Math.min(dueAt, leasedUntil(state, now));
   return Math.max(0, Math.min(next - now, LOOK_MS_MAX, Math.max(idle, LOOK_MS_MIN)));
 }
 

@@ -26,15 +26,20 @@ function count({ entries, token, active }: QueueState): Tally {
     const job = numberAt(KIND.token, key);
     if (job !== undefined) bytes += weightOf(entries.get(at(KIND.record, job)) as JobRecord);
   }
-  return { token, active, bytes };
+  return { token, active, bytes, until: 0 };
 }
 
-/** Notes that jobs of so many bytes were given by the next token. */
-export function countGiven(state: QueueState, jobs: number, bytes: number): void {
+/** Notes that jobs of so many bytes were given by the next token, and until when. */
+export function countGiven(state: QueueState, jobs: number, bytes: number, until: number): void {
   const tally = state.tally as Tally;
   state.token++;
   state.active += jobs;
-  state.tally = { token: state.token, active: state.active, bytes: tally.bytes + bytes };
+  state.tally = {
+    token: state.token,
+    active: state.active,
+    bytes: tally.bytes + bytes,
+    until: Math.min(tally.until, until),
+  };
 }
 
 /** Notes that a job of so many bytes is no longer worked on. */
@@ -52,4 +57,27 @@ export function activeBytes(state: QueueState): number {
 /** For how many more bytes jobs are given. The last one may pass that. */
 export function activeRoom(state: QueueState): number {
   return ACTIVE_BYTES_MAX - activeBytes(state);
+}
+
+/** The tokens of the leases that are over. It seldom looks: that has all of them encoded again. */
+export function endedLeases(state: QueueState, now: number): Set<unknown> {
+  const tally = state.tally as Tally;
+  const ended = new Set<unknown>();
+  if (now < tally.until) return ended;
+  let next = Number.POSITIVE_INFINITY;
+  for (const [token, [until]] of state.leases) {
+    if (until <= now) ended.add(token);
+    else next = Math.min(next, until);
+  }
+  state.tally = { ...tally, until: next };
+  return ended;
+}
+
+/** A time before which no lease ends. It has come only if one is over. */
+export function leasedUntil(state: QueueState, now: number): number {
+  const noted = known(state)?.until ?? 0;
+  if (now < noted) return noted;
+  let next = Number.POSITIVE_INFINITY;
+  for (const [until] of state.leases.values()) next = Math.min(next, until);
+  return next;
 }
