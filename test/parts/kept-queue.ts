@@ -1,6 +1,6 @@
 /** A queue without a cluster, on a clock that tests set. */
 import type { DeadRecord } from "../../ts/parts/queue-dead.ts";
-import type { QueueState } from "../../ts/parts/queue-entries.ts";
+import { KIND, numberAt, type QueueState } from "../../ts/parts/queue-entries.ts";
 import { type JobOptions, newJob, readRecord } from "../../ts/parts/queue-job.ts";
 import {
   type AddAnswer,
@@ -73,9 +73,11 @@ export class Kept {
     return this.ask({ dead: 10_000 }) as DeadRecord[];
   }
 
-  /** What the queue takes, in bytes and entries. */
+  /** What the queue takes, in bytes and in entries that are no padding. */
   get left(): [bytes: number, entries: number] {
-    return [this.state?.bytes ?? 0, this.state?.entries.size ?? 0];
+    const keys = [...(this.state?.entries.keys() ?? [])];
+    const used = keys.filter((key) => numberAt(KIND.padding, key) === undefined);
+    return [this.state?.bytes ?? 0, used.length];
   }
 
   send(command: QueueCommand): unknown {

@@ -1,6 +1,7 @@
 /** How large the value of a queue gets, and how much of it a command costs. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { encodeValue } from "../../ts/codec/value.ts";
+import { piecesOf } from "../../ts/leader/parted-value.ts";
 import { openQueue, UnrecoverableError } from "../../ts/parts/index.ts";
 import { newJob } from "../../ts/parts/queue-job.ts";
 import type { AddAnswer } from "../../ts/parts/queue-module.ts";
@@ -203,4 +204,14 @@ it("ends a short lease in time, whichever release gave it", () => {
     expect(again.data).toBe("short");
     queue.done(again);
   }
+});
+
+it("keeps even a few large jobs in pieces, so that commands for others do not write them", () => {
+  const queue = new Kept();
+  for (let job = 0; job < 3; job++) {
+    queue.add(LARGE);
+    queue.fail(queue.take(1)[0]!, null);
+  }
+  const pieces = piecesOf(queue.state) ?? [];
+  expect(pieces.filter(([, piece]) => piece!.length > LARGE.length)).toHaveLength(3);
 });

@@ -30,6 +30,8 @@ export const KIND = {
   page: 9,
   /** Jobs that were removed from a page. */
   gone: 10,
+  /** Entries that say nothing; see `pad`. */
+  padding: 11,
 } as const;
 
 /** A text is the id that a job was given: its number, or below 0 when it was done. */
@@ -142,6 +144,17 @@ const JOB_BYTES = 100;
 /** About how many bytes a job takes. */
 export function weightOf(record: JobRecord): number {
   return bytesOf(record) + JOB_BYTES;
+}
+
+/** A `Map` of fewer entries is written whole with each command. */
+const ENTRIES_MIN = 64;
+/** From so many bytes on that costs more than the padding does. */
+const PADDED_BYTES = 16 * 1024;
+
+/** Gives a queue of a few large jobs so many entries that each is written by itself. They stay. */
+export function pad({ entries, bytes }: QueueState): void {
+  if (entries.size >= ENTRIES_MIN || bytes < PADDED_BYTES) return;
+  for (let place = 0; place < ENTRIES_MIN; place++) entries.set(at(KIND.padding, place), 0);
 }
 
 /** A queue without jobs. */

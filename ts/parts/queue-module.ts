@@ -15,7 +15,7 @@ import {
   tidy,
 } from "./queue-changes.ts";
 import { deadOf } from "./queue-dead.ts";
-import { emptyQueue, type QueueState } from "./queue-entries.ts";
+import { emptyQueue, pad, type QueueState } from "./queue-entries.ts";
 import type { NewJob } from "./queue-job.ts";
 import { countUpTo, first, rankOf } from "./queue-line.ts";
 import {
@@ -157,7 +157,9 @@ export const queueModule: ValuePerKey<
     const state = (before as QueueState | undefined) ?? emptyQueue(now);
     updateTally(state);
     tidy(state, now);
-    return [carryOut(state, command, now), 1, state, state.jobs];
+    const answer = carryOut(state, command, now);
+    pad(state);
+    return [answer, 1, state, state.jobs];
   },
   query(value, _size, _key, query, { now }) {
     if (query === "page") return [(value as WrittenPage).jobs, 1];
