@@ -1,5 +1,6 @@
 /** Which entries the marks of tags let pass. */
 import { expect, it } from "vitest";
+import { WatchedMap } from "../../ts/leader/watched-map.ts";
 import {
   MARKS,
   type NextCacheCommand,
@@ -86,4 +87,24 @@ it("gives up old marks, and with them the entries that these may be about", () =
       [2, 0],
     ],
   ]);
+});
+
+it.each([
+  [100, ["new"]],
+  [50_000, ["new", "0"]],
+])("has of %i tags only those written that it marks or gives up", (count, written) => {
+  const tags = new WatchedMap();
+  for (let at = 0; at < count; at++) {
+    WatchedMap.fill(tags, at, `${at}`, { gone: at, stale: at, goesAt: Number.POSITIVE_INFINITY });
+  }
+  const notes = WatchedMap.notesOf(tags);
+  notes.isWatching = true;
+  const kept = { type: "marks", last: count, floor: 0, tags: tags as never } as const;
+  const context = { now: START, random: () => 0 };
+  const command = { type: "mark", tags: ["new"] } as const;
+  const [, , next] = nextCacheModule.command(kept, 1, MARKS, command, context);
+  // Another object would be checked as a whole.
+  expect(next === kept).toBe(true);
+  expect(notes.touched.size).toBe(written.length);
+  expect([...notes.touched.keys()]).toEqual(written);
 });

@@ -34,9 +34,9 @@ interface Mark {
 interface Marks {
   readonly type: "marks";
   /** The number of the last one. */
-  readonly last: number;
+  last: number;
   /** Stands for marks that are not kept any more: entries with a lower number are gone, whatever their tags. */
-  readonly floor: number;
+  floor: number;
   readonly tags: Map<string, Mark>;
 }
 
@@ -74,7 +74,8 @@ export const nextCacheModule: ValuePerKey<
       return [null, 1, command.entry, 1];
     }
     const marks = kept?.type === "marks" ? kept : newMarks();
-    return [null, 1, marked(marks, command.tags, command.after, context.now), 1];
+    addMark(marks, command.tags, command.after, context.now);
+    return [null, 1, marks, 1];
   },
   query(kept, _size, _key, names, { now }) {
     if (kept.type === "entry") return [kept, 1];
@@ -94,15 +95,15 @@ function markOf({ tags }: Marks, name: string, now: number): Mark {
   return mark.goesAt <= now ? { ...NO_MARK, gone: mark.stale, stale: mark.stale } : mark;
 }
 
-function marked(
+/** In place: of another object than a command was given, all is checked for whether it can be stored. */
+function addMark(
   marks: Marks,
   names: readonly string[],
   after: number | undefined,
   now: number,
-): Marks {
+): void {
   const { tags } = marks;
-  const last = marks.last + 1;
-  let { floor } = marks;
+  const last = ++marks.last;
   for (const name of names) {
     const { gone, goesAt } = markOf(marks, name, now);
     const later = { gone, stale: last, goesAt: Math.min(goesAt, now + (after ?? 0)) };
@@ -110,10 +111,10 @@ function marked(
     tags.delete(name);
     tags.set(name, after === undefined ? { ...NO_MARK, gone: last, stale: last } : later);
   }
-  for (const [name, { stale }] of tags) {
+  // By their names: every mark that a command gets hold of is written again.
+  for (const name of tags.keys()) {
     if (tags.size <= TAGS_MAX) break;
+    marks.floor = Math.max(marks.floor, markOf(marks, name, now).stale);
     tags.delete(name);
-    floor = Math.max(floor, stale);
   }
-  return { ...marks, last, floor };
 }
