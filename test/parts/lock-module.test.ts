@@ -129,6 +129,45 @@ it("has tokens that rise although nothing is kept of a free lock", () => {
   expect(lock.exists).toBe(false);
 });
 
+it.each([
+  ["held", { id: "a 1", process: "a", since: START, until: START + LEASE }, 500],
+  ["free", null, 20],
+])("answers who asks for a %s lock without a walk along the whole line", (_, holder, wait) => {
+  let steps = 0;
+  class Line extends Map<string, string> {
+    override *values(): MapIterator<string> {
+      for (const owner of super.values()) {
+        steps++;
+        yield owner;
+      }
+    }
+  }
+  const waiting = new Line(Array.from({ length: 1_000 }, (_, at) => [`b ${at}`, "b"]));
+  const state = { token: START, holder, freeSince: START, waiting };
+  const context = { now: START, random: Math.random };
+  const ask = (place: Ask["place"]) => {
+    const command = { type: "ask", id: "c 1", process: "c", lease: LEASE, place } as const;
+    return lockModule.command(state, 1, "key", command, context)[0];
+  };
+  expect(ask("none").token).toBeNull();
+  expect(ask("last")).toEqual({ token: null, wait });
+  expect(ask("next")).toEqual({ token: null, wait });
+  expect(steps).toBeLessThan(100);
+});
+
+it("tells a process that was passed by to ask again, however long the line is", () => {
+  const lock = new Kept();
+  lock.ask("a", "1", "last");
+  lock.ask("slow", "1", "last");
+  for (let call = 0; call < 100; call++) lock.ask("b", `${call}`, "last");
+  lock.end("a", "1");
+  lock.now += 3_000;
+  expect(lock.ask("b", "0", "next")).not.toBeNull();
+  expect(lock.look("slow")).toBe(0);
+  expect(lock.ask("slow", "1", "next")).toBeNull();
+  expect(lock.look("slow")).toBe(500);
+});
+
 it("is a sound module", () => {
   const ids = ["a 1", "a 2", "b 1", "b 2"] as const;
   assertValuePerKey(lockModule, {

@@ -51,7 +51,7 @@ export type LockCommand =
 export interface LockAnswer {
   /** The lock is the call's, by this token. */
   readonly token: number | null;
-  /** If it is not: after how many milliseconds to look whose turn it is; 0: ask again. */
+  /** If it stands in line: after how many milliseconds to look whose turn it is; 0: ask again. */
   readonly wait: number;
 }
 
@@ -62,6 +62,8 @@ const LINE_MS = 60_000;
 /** The first in line looks so often at least, and others as often for each that is before them. */
 const LOOK_MS = 20;
 const LOOK_MS_MAX = 500;
+/** More calls before one than these do not make it look less often. */
+const BEFORE_MAX = LOOK_MS_MAX / LOOK_MS;
 /** The longer somebody has the lock, the longer it may take: waiting may go on for a part of that. */
 const LOOKS_WHILE_HELD = 8;
 
@@ -83,8 +85,9 @@ export const lockModule: ValuePerKey<
       free(state, state.holder.until);
     }
     const token = carryOut(state, command, now);
-    const wait = token === null && command.type === "ask" ? waitOf(state, command, now) : 0;
     const { holder, waiting } = state;
+    const isInLine = token === null && command.type === "ask" && waiting.has(command.id);
+    const wait = isInLine ? waitOf(state, command, now, true) : 0;
     // Nothing is kept of a lock once the time itself gives greater tokens.
     if (holder === null && waiting.size === 0 && state.token < now) {
       return [{ token, wait }, 1, undefined, 0];
@@ -93,7 +96,7 @@ export const lockModule: ValuePerKey<
     context.endsAt = waiting.size === 0 ? over : over + LINE_MS;
     return [{ token, wait }, 1, state, 1];
   },
-  query: (state, _size, _key, asking, { now }) => [waitOf(state, asking, now), 1],
+  query: (state, _size, _key, asking, { now }) => [waitOf(state, asking, now, false), 1],
 };
 
 /** Returns the token of the call's lock, if it has it then. */
@@ -150,10 +153,12 @@ function free(state: LockState, since: number): void {
   state.freeSince = since;
 }
 
+/** Unless a process is known to stand in line, only the whole line tells that it does not. */
 function waitOf(
   { holder, freeSince, waiting }: LockState,
   { process }: { readonly process: string },
   now: number,
+  isInLine: boolean,
 ): number {
   const isFree = holder === null || holder.until <= now;
   // The next command will forget that process.
@@ -161,7 +166,7 @@ function waitOf(
   let before = 0;
   let isThere = false;
   for (const owner of waiting.values()) {
-    isThere = owner === process && owner !== lost;
+    isThere = (owner === process && owner !== lost) || (isInLine && before >= BEFORE_MAX);
     if (isThere) break;
     if (owner !== lost) before++;
   }
