@@ -1,6 +1,9 @@
 /** A cache that several processes share: who computes an entry, who gets it, and when it is missing. */
-import { expect, it } from "vitest";
-import { type Cache, type CacheOptions, openCache } from "../../ts/parts/index.ts";
+import { expect, it, vi } from "vitest";
+import { Cache } from "../../ts/parts/cache.ts";
+import { cacheModule } from "../../ts/parts/cache-module.ts";
+import { type CacheOptions, openCache } from "../../ts/parts/index.ts";
+import { openPart } from "../../ts/parts/part.ts";
 import { createTestCluster, type TestCluster } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 
@@ -86,6 +89,42 @@ it("has another one compute when a process dies, or throws", async () => {
   failing.end(Promise.reject(new Error("no stock")));
   await expect(failed).rejects.toThrow("no stock");
   expect(await Promise.all(waiting)).toEqual(["next", "next"]);
+});
+
+/** A cache whose queries are counted. */
+async function spiedOn({ kv }: TestCluster["nodes"][0]) {
+  const keyspace = await openPart("cache", cacheModule, { kv }, []);
+  return { query: vi.spyOn(keyspace, "query"), cache: new Cache(keyspace, LIFETIME, 10_000) };
+}
+
+it("has only the next asker look again when one throws, and all once there is a value", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const { cache, query } = await spiedOn(cluster.nodes[0] as TestCluster["nodes"][0]);
+  let computed = 0;
+  const askers = Array.from({ length: 100 }, (_, at) => {
+    const compute = () => (++computed > 80 ? "found" : Promise.reject(at));
+    return cache.wrap("lamp", compute).catch((error) => (error === at ? "own error" : error));
+  });
+  const ends = (await Promise.all(askers)).sort();
+  expect(ends).toEqual([...Array(20).fill("found"), ...Array(80).fill("own error")]);
+  expect(computed).toBe(81);
+  expect(query.mock.calls.length).toBeLessThan(4 * askers.length);
+});
+
+it("leaves nobody waiting when the next asker cannot look", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const { cache, query } = await spiedOn(cluster.nodes[0] as TestCluster["nodes"][0]);
+  const failing = held<string>();
+  const first = cache.wrap("lamp", failing.compute);
+  await failing.begun;
+  const askers = [first, ...[1, 2, 3].map(() => cache.wrap("lamp", never))];
+  await cache.get("lamp");
+  query.mockRejectedValue("out of reach");
+  failing.end(Promise.reject("no stock"));
+  const ends = await Promise.all(askers.map((asker) => asker.catch((error) => error)));
+  expect(ends).toEqual(["no stock", ...Array(3).fill("out of reach")]);
+  query.mockRestore();
+  expect(await cache.wrap("lamp", () => 1)).toBe(1);
 });
 
 it("does not wait for ever for a process that never finishes", async () => {

@@ -14,6 +14,7 @@ import {
   type Entry,
   type Found,
 } from "./cache-module.ts";
+import { type Turn, Turns } from "./cache-turns.ts";
 import { checkOptions, checkText, checkTime, invalid } from "./given.ts";
 import { openPart, type PartOptions } from "./part.ts";
 
@@ -60,8 +61,7 @@ export class Cache {
   private readonly keyspace: CacheKeyspace;
   private readonly lifetime: number;
   private readonly lease: number;
-  /** Entries that this process computes, or waits for: until another look is worth it. */
-  private readonly underWay = new Map<string, Promise<void>>();
+  private readonly turns = new Turns();
 
   /** @internal made by `openCache` */
   constructor(keyspace: CacheKeyspace, lifetime: number, lease: number) {
@@ -116,17 +116,26 @@ export class Cache {
     checkText("key", key);
     if (typeof compute !== "function") throw invalid("What computes", compute, "a function");
     const settings = this.judge(options);
-    for (;;) {
-      const { entry, stale } = await this.look(key);
-      if (entry !== undefined) return entry.value as Value;
-      const underWay = this.underWay.get(key);
-      if (underWay === undefined) {
-        const computed = await this.attempt(key, compute, settings, stale);
-        if (computed !== null) return computed.value;
-      } else {
-        // What it comes to may be out of date already: another look tells.
-        await underWay;
+    let turn: Turn | undefined;
+    try {
+      for (;;) {
+        const { entry, stale } = await this.look(key);
+        if (entry !== undefined) return entry.value as Value;
+        turn ??= this.turns.take(key);
+        if (turn === undefined) {
+          // What another call comes to may be out of date already: another look tells.
+          turn = await this.turns.wait(key);
+          continue;
+        }
+        const id = randomUUID();
+        const lease = { type: "lease", id, stale, lifetime: this.lease } as const;
+        if (await this.keyspace.command(key, lease)) {
+          return await this.compute(key, id, compute, settings, turn);
+        }
+        await this.wait(key);
       }
+    } finally {
+      turn?.end();
     }
   }
 
@@ -145,43 +154,14 @@ export class Cache {
     return versions.every(Boolean) ? { entry: kept, stale: null } : { stale: kept.id };
   }
 
-  /** Computes an entry, or waits while another process does: then `null`. */
-  private async attempt<Value>(
-    key: string,
-    compute: () => Value | Promise<Value>,
-    settings: EntrySettings,
-    stale: string | null,
-  ): Promise<{ readonly value: Value } | null> {
-    let resolve = () => {};
-    const underWay = new Promise<void>((resolved) => {
-      resolve = resolved;
-    });
-    this.underWay.set(key, underWay);
-    const over = () => {
-      if (this.underWay.get(key) === underWay) this.underWay.delete(key);
-      resolve();
-    };
-    try {
-      const id = randomUUID();
-      const lease = { type: "lease", id, stale, lifetime: this.lease } as const;
-      if (await this.keyspace.command(key, lease)) {
-        return { value: await this.compute(key, id, compute, settings, over) };
-      }
-      await this.wait(key);
-      return null;
-    } finally {
-      over();
-    }
-  }
-
   private async compute<Value>(
     key: string,
     id: string,
     compute: () => Value | Promise<Value>,
     { lifetime, tags }: EntrySettings,
-    lost: () => void,
+    turn: Turn,
   ): Promise<Value> {
-    const stop = this.hold(key, id, lost);
+    const stop = this.hold(key, id, turn.pass);
     try {
       // Before: a tag that is made missing meanwhile may be about what is read now.
       const versions = await this.versions(tags, lifetime);
@@ -192,6 +172,7 @@ export class Cache {
     } catch (error) {
       // Nobody waits for this: a lease that cannot be given back ends by itself.
       this.keyspace.command(key, { type: "release", id }).catch(() => undefined);
+      turn.pass();
       throw error;
     } finally {
       stop();
