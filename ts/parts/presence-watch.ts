@@ -2,9 +2,9 @@
  * Who is in a room, for all who watch it in this process: they share one look at its changes.
  *
  * Each compares what it gave last with how things stand, so one that is slow misses what came and went meanwhile,
- * and nothing is kept for it.
+ * and nothing is kept for it. No map of members is ever changed: so all who gave the same one share it, and
+ * what differs from it.
  */
-import { EventEmitter, once } from "node:events";
 import { isDeepStrictEqual } from "node:util";
 import { RaftKVError, type Watch } from "../index.ts";
 import { type Members, membersOf, type Room } from "./presence-module.ts";
@@ -23,11 +23,14 @@ export interface PresenceChange<Data extends object> extends Member<Data> {
 
 /** See the head of this file. Made by `Presence`. */
 export class RoomWatch {
-  private readonly news = new EventEmitter().setMaxListeners(0);
+  /** Wakes those who have given all. An `EventEmitter` would search its listeners for each that goes. */
+  private readonly waiting = new Set<() => void>();
   private readonly end: () => void;
   private readers = 0;
   /** `null` until something was heard of the room. Data that did not change stay the same object. */
   private members: Members | null = null;
+  /** What leads to `members` from earlier ones, as far as somebody has asked. */
+  private since = new WeakMap<Members, readonly PresenceChange<object>[]>();
   /** Was somebody there when this began? */
   private began = false;
   private failure: unknown;
@@ -43,7 +46,6 @@ export class RoomWatch {
     signal: AbortSignal | undefined,
   ): AsyncGenerator<PresenceChange<Data>, void, undefined> {
     const isLate = this.members !== null;
-    const given = new Map<string, Data>();
     let last: Members | null = null;
     this.readers++;
     try {
@@ -52,17 +54,37 @@ export class RoomWatch {
           throw new RaftKVError("ABORTED", "the caller's signal ended the watch");
         if (this.failure !== undefined) throw this.failure;
         const { members } = this;
-        if (members === last) {
-          await once(this.news, "change", { signal }).catch(() => undefined);
+        if (members === null || members === last) {
+          await this.news(signal);
           continue;
         }
-        const isFirst = last === null && (isLate || this.began);
-        yield* differences(given, members as ReadonlyMap<string, Data>, isFirst);
+        if (last === null) {
+          const type = isLate || this.began ? "present" : "came";
+          for (const [id, data] of members) yield { type, id, data: data as Data };
+        } else {
+          const changes: readonly PresenceChange<object>[] =
+            this.since.get(last) ?? differences(last, members);
+          this.since.set(last, changes);
+          for (const { type, id, data } of changes) yield { type, id, data: data as Data };
+        }
         last = members;
       }
     } finally {
       if (--this.readers === 0) this.end();
     }
+  }
+
+  /** Resolves when there is something new, or the signal is aborted. */
+  private news(signal: AbortSignal | undefined): Promise<void> {
+    return new Promise((resolve) => {
+      const wake = () => {
+        this.waiting.delete(wake);
+        signal?.removeEventListener("abort", wake);
+        resolve();
+      };
+      this.waiting.add(wake);
+      signal?.addEventListener("abort", wake);
+    });
   }
 
   private async read(changes: Watch<string, Room>): Promise<void> {
@@ -74,7 +96,7 @@ export class RoomWatch {
     } catch (error) {
       this.failure = error;
       this.end();
-      this.news.emit("change");
+      for (const wake of this.waiting) wake();
     }
   }
 
@@ -90,24 +112,17 @@ export class RoomWatch {
     }
     if (!isNew) return;
     this.members = next;
-    this.news.emit("change");
+    this.since = new WeakMap();
+    for (const wake of this.waiting) wake();
   }
 }
 
-/** What has changed since `given`, which follows. */
-function* differences<Data extends object>(
-  given: Map<string, Data>,
-  members: ReadonlyMap<string, Data>,
-  isFirst: boolean,
-): Generator<PresenceChange<Data>, void, undefined> {
-  for (const [id, data] of given) {
-    if (!members.has(id) && given.delete(id)) yield { type: "left", id, data };
-  }
+function differences(before: Members, members: Members): PresenceChange<object>[] {
+  const changes: PresenceChange<object>[] = [];
+  for (const [id, data] of before) if (!members.has(id)) changes.push({ type: "left", id, data });
   for (const [id, data] of members) {
-    const before = given.get(id);
-    if (before === data) continue;
-    given.set(id, data);
-    const type = isFirst ? "present" : before === undefined ? "came" : "changed";
-    yield { type, id, data };
+    const known = before.get(id);
+    if (known !== data) changes.push({ type: known === undefined ? "came" : "changed", id, data });
   }
+  return changes;
 }
