@@ -111,8 +111,7 @@ test.prop([fc.array(commands, { minLength: 1, maxLength: 5 })], { numRuns: 30 })
       }
       const changes = parts.takeChanges();
       store.take(changes);
-      parts.committed();
-      follower.follow(changes);
+      parts.committed(follower);
       expect(encodeValue(follower.root)).toEqual(encodeValue(expected));
       expect(encodeValue(store.value)).toEqual(encodeValue(expected));
     }

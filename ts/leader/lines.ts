@@ -359,12 +359,11 @@ export class Lines {
   /** A line was taken; returns how often keys have changed by now. */
   private taken(key: LiveKey, index: number, since: number): number {
     const { change, isShown, endsAfter } = key;
-    key.parts?.committed();
     const observer = isShown ? this.context.observer() : null;
     const isOne = !isShown || key.isEnding;
     const changes = isOne ? Number(change !== "keep") : changesIn(key.line);
     const version = since + changes;
-    if (changes > 0) key.version = key.value === undefined ? 0 : version;
+    key.taken(changes === 0 ? key.version : key.value === undefined ? 0 : version);
     if (key.isEnding) {
       showEnd(observer, key);
       key.gone();
@@ -462,8 +461,7 @@ export class Lines {
       if (part instanceof LiveKey) {
         const before = writer.length;
         writeLine(writer, part);
-        const bytes =
-          part.parts === null ? writer.length - before : part.parts.bytes + part.brought;
+        const bytes = (part.partsBytes ?? writer.length - before) + part.brought;
         if (part.change === "set") this.context.weighed(part, bytes);
       } else {
         part.write(writer);

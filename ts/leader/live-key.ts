@@ -200,9 +200,9 @@ export class LiveKey extends ParticularKey {
       this.check().drop();
       return;
     }
-    this.parts = null;
     const checkpoint = this.checkpoint ?? new Checkpoint();
     if (checkpoint.at !== count || !checkpoint.hasValue) checkpoint.keep(value);
+    this.parts = null;
     this.checkpoint = checkpoint;
     this.check();
     if (!isPrimitive(value)) this.value = ENCODED;
@@ -252,6 +252,7 @@ export class LiveKey extends ParticularKey {
     this.parts = null;
     this.checkpoint = null;
     this.view = null;
+    this.former = null;
   }
 
   /** Lets go of a value on which nothing has run. */
@@ -319,6 +320,25 @@ export class LiveKey extends ParticularKey {
     this.isChanged = true;
   }
 
+  /**
+   * The line was taken, and the key has this version by it. What queries saw meanwhile follows, if it is in pieces: else it would be
+   * made anew as a whole during each line.
+   */
+  taken(version: number): void {
+    const { parts, former, size, endsAfter: ends } = this;
+    // It may have been read when the engine had the line already.
+    const follower = parts !== null && former?.version === this.version ? former.parts : null;
+    parts?.committed(follower);
+    this.former = former && follower && { ...former, value: follower.root, size, ends, version };
+    this.version = version;
+  }
+
+  /** What its pieces count for, with all copies of them; `null`: it is in one piece. */
+  get partsBytes(): number | null {
+    const { parts } = this;
+    return parts && parts.bytes * (1 + Number(this.former !== null) + Number(this.view !== null));
+  }
+
   /** Begins a new line. */
   begin(): void {
     this.empty();
@@ -332,7 +352,6 @@ export class LiveKey extends ParticularKey {
     this.alarms = this.alarmsAfter;
     this.isShown = false;
     this.hasIds = false;
-    this.former = null;
     // Only objects are noted with each line: behind a primitive stands what came before it.
     if (this.checkpoint?.hasValue && !isPrimitive(this.value)) this.check();
     else this.checkpoint = null;

@@ -55,6 +55,27 @@ function isLarge(map: Map<unknown, unknown>): boolean {
   return true;
 }
 
+/** The entries of a Map that were touched and are there, encoded. */
+type Contents = readonly Uint8Array[];
+
+/** `null`: the Map cannot be kept in pieces any more. */
+function touchedIn(encoding: PartsEncoding, { map, depth }: MapPlace): Contents | null {
+  const { touched, numbers, next, hasObjectKeys } = WatchedMap.notesOf(map as WatchedMap);
+  if (hasObjectKeys || next >= NUMBERS) return null;
+  const contents: Uint8Array[] = [];
+  for (const key of touched.keys()) {
+    if (!numbers.has(key)) continue;
+    scratch.reset();
+    encoding.writeEntry(scratch, key, Map.prototype.get.call(map, key), depth);
+    contents.push(scratch.copy());
+  }
+  return contents;
+}
+
+function inOrder(pieces: ReadonlyMap<number, Uint8Array | null>): Piece[] {
+  return [...pieces].sort(([a], [b]) => a - b);
+}
+
 function numberOfRest(at: number): number {
   return 2 * at * NUMBERS;
 }
@@ -130,7 +151,7 @@ export class PartedValue {
   takeChanges(): Piece[] {
     const { latest } = this;
     this.latest = new Map();
-    return [...latest].sort(([a], [b]) => a - b);
+    return inOrder(latest);
   }
 
   /** Becomes what another one was that had captured these pieces: both began as the same value. */
@@ -178,7 +199,7 @@ export class PartedValue {
 
   /**
    * Notes what a command left as the value. `false`: that is to be written as a whole, and this is of no
-   * use any more. @throws `DATA_CLONE`
+   * use any more. @throws `DATA_CLONE`. In both cases nothing is noted.
    */
   capture(value: unknown, size: number): boolean {
     const encoding = new PartsEncoding();
@@ -194,9 +215,11 @@ export class PartedValue {
     if (!isSame || places.some(({ map }, at) => map !== this.maps[at])) return false;
     // By then it is worth it to part the others as well.
     if (hasOther && scratch.length > PARTED_REST_BYTES_MAX) return false;
-    const isOther = this.captureRest(scratch.copy(), places) || value !== this.root;
-    if (encoding.hasReferences) return false;
-    if (!places.every((place, at) => this.captureEntries(encoding, place, at))) return false;
+    const rest = scratch.copy();
+    const contents = places.map((place) => touchedIn(encoding, place));
+    if (encoding.hasReferences || contents.includes(null)) return false;
+    const isOther = this.captureRest(rest, places) || value !== this.root;
+    for (const [at, touched] of contents.entries()) this.captureEntries(at, touched as Contents);
     if (isOther) this.readRest();
     this.size = size;
     return true;
@@ -223,8 +246,9 @@ export class PartedValue {
     return this.root;
   }
 
-  /** The engine has all changes. */
-  committed(): void {
+  /** The engine has all changes. `follower`: the same value as it was before them. */
+  committed(follower: PartedValue | null): void {
+    follower?.follow(inOrder(this.changed));
     this.changed.clear();
   }
 
@@ -247,10 +271,10 @@ export class PartedValue {
     return isOther;
   }
 
-  private captureEntries(encoding: PartsEncoding, { depth }: MapPlace, at: number): boolean {
+  private captureEntries(at: number, contents: Contents): void {
     const map = this.maps[at] as WatchedMap;
-    const { touched, numbers, next, hasObjectKeys } = WatchedMap.notesOf(map);
-    if (hasObjectKeys || next >= NUMBERS) return false;
+    const { touched, numbers } = WatchedMap.notesOf(map);
+    let next = 0;
     for (const [key, before] of touched) {
       const number = numbers.get(key);
       if (before !== undefined && before !== number) {
@@ -259,10 +283,7 @@ export class PartedValue {
       }
       if (number === undefined) continue;
       const value = Map.prototype.get.call(map, key);
-      scratch.reset();
-      encoding.writeEntry(scratch, key, value, depth);
-      if (encoding.hasReferences) return false;
-      const content = scratch.copy();
+      const content = contents[next++] as Uint8Array;
       const place = numberOfEntry(at, number);
       if (isObject(value)) {
         // Most objects that a command is given are only read.
@@ -275,7 +296,6 @@ export class PartedValue {
       this.change(place, content);
     }
     touched.clear();
-    return true;
   }
 
   private change(number: number, content: Uint8Array | null): void {

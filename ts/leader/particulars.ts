@@ -100,7 +100,7 @@ export class ParticularKey extends ShardEntry {
     if (view !== this.view) this.own.view = view;
   }
 
-  /** What is committed while a line is on its way, if anybody has asked. */
+  /** What is committed, if anybody has asked while a line was on its way. */
   get former(): Committed | null {
     return this.particulars.former;
   }

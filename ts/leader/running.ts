@@ -50,6 +50,7 @@ export class Running {
   constructor(context: RunningContext) {
     this.context = context;
     this.runner = context.runner;
+    for (const runner of [context.runner, context.ringer]) runner.checksWhole = false;
   }
 
   /** Runs what an alarm does to its key, on which nothing else has run. */
@@ -99,8 +100,11 @@ export class Running {
       key.alarmsAfter = alarms;
       key.isChanged = true;
     }
-    // It is written as a whole.
-    if (alarms !== null) key.parts = null;
+    if (alarms !== null && parts !== null) {
+      // It is written as a whole. The way back to the checkpoint was in its pieces.
+      key.parts = null;
+      key.checkpoint = null;
+    }
     if (!isSame) key.set(next, nextSize);
     if (!isShown && !isOther) return;
     try {
@@ -169,8 +173,13 @@ export class Running {
       if (call.result instanceof Refusal) key.add(call);
       else this.run(this.context.refresh(key), call);
     }
-    if (key.isFresh) key.capture();
-    else key.check();
+    try {
+      if (key.isFresh) key.capture();
+      else key.check();
+    } catch {
+      // One of the others has left what cannot be stored: it is sought when the line is written.
+      key.isClosed = true;
+    }
     if (performance.now() - begun > REVERT_MS_MAX) key.isClosed = true;
   }
 }

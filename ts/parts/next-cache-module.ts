@@ -95,7 +95,6 @@ function markOf({ tags }: Marks, name: string, now: number): Mark {
   return mark.goesAt <= now ? { ...NO_MARK, gone: mark.stale, stale: mark.stale } : mark;
 }
 
-/** In place: of another object than a command was given, all is checked for whether it can be stored. */
 function addMark(
   marks: Marks,
   names: readonly string[],

@@ -106,6 +106,8 @@ export class CommandRunner {
   endDropped: (() => void) | null = null;
   /** Runs the callback in place of this, if set. */
   check: CommandCheck | null = null;
+  /** Is all of a new value looked at? Not where it is encoded before it counts. */
+  checksWhole = true;
   /** Whose callback is called. */
   module: ValuePerKey;
   private readonly keyspace: string;
@@ -209,7 +211,7 @@ export class CommandRunner {
     if (!isAmount(load)) return faultyAmount("load", load);
     if (!isAmount(nextSize)) return faultyAmount("nextSize", nextSize);
     if (!isPrimitive(next)) {
-      const fault = storableFault("nextValue", next, previous);
+      const fault = storableFault("nextValue", next, this.checksWhole ? previous : next);
       if (fault === HAS_METHODS) {
         next = copyValue(next);
       } else if (fault !== null) {

@@ -1,0 +1,100 @@
+/** A large Map costs what is touched of it, and a command that leaves what cannot be stored leaves nothing. */
+import { expect, it } from "vitest";
+import { objectsDecoded } from "../../ts/codec/decoder.ts";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { openNode } from "../node/support/nodes.ts";
+
+const ENTRIES = 1_000;
+
+interface Board {
+  readonly moves: number;
+  readonly fields: Map<number, unknown>;
+}
+
+/** What a command does beside setting a field: nothing, leave a function, throw, or set an alarm. */
+type Move = readonly [field: number, also?: "function" | "throw" | "alarm"];
+
+let looks = 0;
+const watched = {
+  get looks() {
+    return looks++;
+  },
+};
+
+const boards: ValuePerKey<Board, number, Move, number, "all" | "moves", unknown> = {
+  command(before, _size, _key, [field, also], context) {
+    const fields: Board["fields"] =
+      before?.fields ?? new Map(Array.from({ length: ENTRIES }, (_, at) => [at, { at }]));
+    const moves = (before?.moves ?? 0) + 1;
+    if (field < 0) fields.delete(-field);
+    else fields.set(field, field === 2 * ENTRIES ? watched : { moves });
+    if (also === "alarm") context.alarms = { late: context.now + 3_600_000 };
+    if (also === "throw") throw new Error("on purpose");
+    if (also === "function") fields.set(ENTRIES - 1, { undo: () => undefined });
+    const after = { moves, fields };
+    return [moves, 1, also === "alarm" ? Object.assign(before as Board, after) : after, 1];
+  },
+  alarm: (board) => [0, 1, board, 1],
+  query: (board, _size, _key, what) => [what === "all" ? board : board.moves, 1],
+};
+
+async function open(hasHook = false) {
+  const { kv } = await openNode();
+  const hook = hasHook ? { onCommandCommitted: () => undefined } : null;
+  const keyspace = await kv.openKeyspace("boards", boards, hook, { maxShards: 1 });
+  for (const field of [0, 1]) await keyspace.command(0, [field]);
+  return keyspace;
+}
+
+it("answers queries during each of many commands with what is committed, and makes the Map only once for that", async () => {
+  const keyspace = await open();
+  const decoded = objectsDecoded();
+  for (let moves = 2; moves < 50; moves++) {
+    const commanded = keyspace.command(0, [moves % 3 === 0 ? -moves : 20 * moves + 500]);
+    expect(await keyspace.query(0, "moves")).toBeOneOf([moves, moves + 1]);
+    await commanded;
+  }
+  expect(objectsDecoded() - decoded).toBeLessThan(4 * ENTRIES);
+  const committed = (await keyspace.query(0, "all")) as Board;
+  const [, meanwhile] = await Promise.all([keyspace.command(0, [0]), keyspace.query(0, "all")]);
+  expect([...(meanwhile as Board).fields]).toEqual([...committed.fields]);
+});
+
+it("does not go through the whole Map for a new object around it", async () => {
+  const keyspace = await open();
+  looks = 0;
+  await keyspace.command(0, [2 * ENTRIES]);
+  expect(looks).toBe(1);
+});
+
+it.each([false, true])(
+  "has no trace of a command that left a function, whatever fails beside it (hook: %s)",
+  async (hasHook) => {
+    const keyspace = await open(hasHook);
+    const moves: Move[] = [[2], [3, "function"], [4, "throw"], [5], [6, "function"], [7]];
+    const outcomes = moves.map((move) => keyspace.command(0, move).catch(({ code }) => code));
+    const failed = "COMMAND_FAILED";
+    expect(await Promise.all(outcomes)).toEqual([3, failed, failed, 4, failed, 5]);
+    const { moves: count, fields } = (await keyspace.query(0, "all")) as Board;
+    const found = [2, 3, 4, 5, 6, 7, ENTRIES - 1].map((field) => fields.get(field));
+    const [moved, still] = [(moves: number) => ({ moves }), (at: number) => ({ at })];
+    const expected = [
+      moved(3),
+      still(3),
+      still(4),
+      moved(4),
+      still(6),
+      moved(5),
+      still(ENTRIES - 1),
+    ];
+    expect([count, found]).toEqual([5, expected]);
+  },
+);
+
+it("keeps what came before an alarm was set, when a command behind that fails", async () => {
+  const keyspace = await open();
+  const moves: Move[] = [[2], [3, "throw"], [4, "alarm"], [5, "throw"], [6]];
+  const outcomes = moves.map((move) => keyspace.command(0, move).catch(() => "failed"));
+  expect(await Promise.all(outcomes)).toEqual([3, "failed", 4, "failed", 5]);
+  expect(((await keyspace.query(0, "all")) as Board).fields.get(2)).toEqual({ moves: 3 });
+});
