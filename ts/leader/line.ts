@@ -134,7 +134,11 @@ function writeShown(writer: EntryWriter, key: LiveKey): void {
     if (key.rung !== null) writer.addHookOfAlarm(key.rung);
     else writer.addHook(shown.argument);
     key.sections++;
-    if (written !== content) key.forget();
+    if (written === content) continue;
+    // The next command reads it in pieces. The hook is yet to be shown those before this one.
+    const { view } = key;
+    key.forget();
+    key.view = view;
   }
 }
 

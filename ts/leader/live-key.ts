@@ -329,6 +329,7 @@ export class LiveKey extends ParticularKey {
     // It may have been read when the engine had the line already.
     const follower = parts !== null && former?.version === this.version ? former.parts : null;
     parts?.committed(follower);
+    if (!this.isShown && version !== this.version) this.view = null;
     this.former = former && follower && { ...former, value: follower.root, size, ends, version };
     this.version = version;
   }

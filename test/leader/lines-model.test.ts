@@ -1,0 +1,168 @@
+/** Commands that share a line come to what they would one by one on copies, whatever form the value takes between them. */
+import { fc } from "@fast-check/vitest";
+import { expect, it } from "vitest";
+import type { CommandContext, ValuePerKey } from "../../ts/index.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+const LATE = 4e12;
+
+interface Board {
+  moves: number;
+  /** It has a function, which nothing takes away again. */
+  isSpoiled?: true;
+  readonly notes: unknown[];
+  readonly fields: Map<unknown, unknown>;
+  readonly others?: Map<unknown, unknown> | undefined;
+}
+
+type Times = Pick<CommandContext, "alarms" | "endsAt">;
+type Act = (board: Board, at: number, times: Times) => unknown;
+
+const filled = (length: number) =>
+  new Map<unknown, unknown>(Array.from({ length }, (_, at) => [at, { text: `${at}`.repeat(30) }]));
+const spoiled = (board: Board) => Object.assign(board, { isSpoiled: true });
+const fail = () => {
+  throw new Error("on purpose");
+};
+
+/** Those that return a board leave that, and `null` leaves none. */
+const ACTS: Readonly<Record<string, Act>> = {
+  set: ({ fields, moves }, at) => void fields.set(at, { moves }),
+  setText: ({ fields, moves }, at) => void fields.set(at, `text ${moves}`),
+  change: ({ fields, moves }, at) => void Object.assign(Object(fields.get(at)), { moves }),
+  remove: ({ fields }, at) => void fields.delete(at),
+  add: ({ fields, moves }) => void fields.set(1_000 + moves, moves),
+  clear: ({ fields }) => fields.clear(),
+  note: ({ notes, moves }) => void notes.push(moves),
+  around: (board) => ({ ...board }),
+  copy: (board) => ({ ...board, fields: new Map(board.fields) }),
+  large: (board) => ({ ...board, fields: filled(150) }),
+  small: (board) => ({ ...board, fields: filled(3) }),
+  objectKey: ({ fields }, at) => void fields.set({ at }, at),
+  share: ({ fields }, at) => void fields.set(at, fields.get(3)),
+  shareWithNotes: ({ fields, notes }, at) => void notes.push(fields.get(at)),
+  second: (board) => ({ ...board, others: board.others ? undefined : filled(100) }),
+  swap: (board) => ({ ...board, fields: board.others ?? board.fields, others: board.fields }),
+  gone: () => null,
+  alarm: (_board, at, times) => void Object.assign(times, { alarms: { late: LATE + at } }),
+  noAlarm: (_board, _at, times) => void Object.assign(times, { alarms: undefined }),
+  end: (_board, at, times) => void Object.assign(times, { endsAt: LATE + 1_000 + at }),
+  spoilField: (board, at) => void spoiled(board).fields.set(500 + at, { fail }),
+  spoilNotes: (board) => void spoiled(board).notes.push(fail),
+  fail,
+};
+
+type Move = readonly (readonly [act: string, at: number])[];
+
+/** Returns what the move met, and what it leaves. */
+function play(before: Board | undefined, move: Move, times: Times): [string, Board | undefined] {
+  let board: Board = before ?? { moves: 0, notes: new Array(100).fill(0), fields: filled(150) };
+  const met = JSON.stringify([board.moves, board.fields.size, times.endsAt, times.alarms]);
+  board.moves++;
+  for (const [act, at] of move) {
+    if (board.isSpoiled && act !== "fail") continue;
+    const left = ACTS[act]?.(board, at, times) as Board | null | undefined;
+    if (left === null) return [met, undefined];
+    board = left ?? board;
+  }
+  return [met, board];
+}
+
+const boards: ValuePerKey<Board, number, Move, string, null, Board> = {
+  command(before, _size, _key, move, context) {
+    const [met, board] = play(before, move, context);
+    return [met, 1, board, 1];
+  },
+  query: (board) => [board, 1],
+  alarm: (board) => ["", 1, board, 1],
+};
+
+/** The same on copies. */
+class Model {
+  board: Board | undefined;
+  private times: Times = { endsAt: undefined, alarms: undefined };
+
+  play(move: Move): string {
+    const [before, times] = structuredClone([this.board, this.times] as const);
+    try {
+      const [met, board] = play(before, move, times);
+      this.board = structuredClone(board);
+      this.times = board === undefined ? { endsAt: undefined, alarms: undefined } : times;
+      return met;
+    } catch {
+      return "COMMAND_FAILED";
+    }
+  }
+}
+
+/** With the order of its fields. */
+const listed = (board: Board | undefined) => board && { ...board, fields: [...board.fields] };
+
+const act = fc.oneof(
+  fc.constantFrom("set", "change", "remove", "add", "around", "fail"),
+  fc.constantFrom(...Object.keys(ACTS)),
+);
+const move = fc.array(fc.tuple(act, fc.nat(9)), { minLength: 1, maxLength: 3 });
+const call = fc.record({ move, hasId: fc.constantFrom(false, false, false, true) });
+const bursts = fc.array(fc.array(call, { minLength: 1, maxLength: 8 }), { maxLength: 6 });
+
+it.each(["no hook", "a hook", "a hook that is called until it succeeds"])(
+  "with %s",
+  async (how) => {
+    const { kv } = await openNode({ logger: null });
+    let told: unknown[] = [];
+    const onCommandCommitted = (
+      ...[, , , , met, after]: [
+        unknown,
+        number,
+        number,
+        Move,
+        string | undefined,
+        Board | undefined,
+        number,
+      ]
+    ) => told.push([met, after?.moves, after?.fields.size, JSON.stringify(after?.fields.get(3))]);
+    const hook = how === "no hook" ? null : { onCommandCommitted, untilDone: how !== "a hook" };
+    const keyspace = await kv.openKeyspace("boards", boards, hook, { maxShards: 1 });
+    let [key, id] = [0, 0];
+    const property = fc.asyncProperty(bursts, async (all) => {
+      const [model, toTell] = [new Model(), [] as unknown[]];
+      [key, told] = [key + 1, []];
+      for (const burst of all) {
+        const states = [listed(model.board)];
+        const expected = burst.map(({ move }) => {
+          const met = model.play(move);
+          if (met !== "COMMAND_FAILED")
+            toTell.push([
+              met,
+              model.board?.moves,
+              model.board?.fields.size,
+              JSON.stringify(model.board?.fields.get(3)),
+            ]);
+          states.push(listed(model.board));
+          return met;
+        });
+        const outcomes = burst.map(({ move, hasId }) =>
+          keyspace
+            .command(key, move, hasId ? { id: `${id++}` } : undefined)
+            .catch(({ code }) => code),
+        );
+        expect(states).toContainEqual(listed(await keyspace.query(key, null)));
+        expect(await Promise.all(outcomes)).toEqual(expected);
+        expect(listed(await keyspace.query(key, null))).toEqual(states.at(-1));
+      }
+      if (hook !== null) {
+        await eventually("the hook", () => told.length >= toTell.length);
+        expect(told).toEqual(toTell);
+      }
+      if (model.board === undefined) return;
+      // These are made of what the engine has.
+      for await (const { after } of keyspace.watch<Board>({ keys: [key], present: true })) {
+        expect(listed(after)).toEqual(listed(model.board));
+        break;
+      }
+    });
+    await fc.assert(property, { numRuns: 80 });
+  },
+);
