@@ -346,7 +346,7 @@ export interface NativeShards {
   ): Buffer | null;
   /**
    * What the leader hook is to be told of commands that entries behind an index brought: from the one at a
-   * position on, about so many bytes; null: there is no such shard. docs/internals/state.md has the layout.
+   * position on, about so many bytes; null: there is no such shard. docs/internals/state.md has the layout, also with views.
    */
   untold(
     group: number,
