@@ -7,19 +7,23 @@
  * waits for a command that is parked. What is not known here is answered as late: the sender repeats
  * it as a retry, which is never applied twice.
  */
-import { decodeValue, encodeValue } from "../codec/value.ts";
+import { decodeValue } from "../codec/value.ts";
 import { FOREIGN_REFUSALS_KEPT, FOREIGN_THROWN_KEPT, RESULTS_WAITING_MAX } from "../limits.ts";
 import type { CommandOrigin, Result } from "../machine/machine.ts";
 import { Refusal } from "../machine/machine.ts";
-import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
+import {
+  type BatchResults,
+  encodeResults,
+  type PackedAnswer,
+  packAnswer,
+  RESULTS_FORMAT,
+  unpackAnswer,
+} from "../machine/result.ts";
 import { isFinal, type Sessions } from "../machine/sessions.ts";
 import { type ThrownText, thrownText } from "../machine/thrown.ts";
 import { readLong } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { BATCH, ENTRY, RECORD } from "../native/frames.ts";
-
-/** Version of what crosses. */
-const FORMAT = 1;
 
 /** Type of the calls that bring results ahead of the others of their entry. */
 export const RESULTS_CALL = "results";
@@ -31,9 +35,6 @@ export const LATE = new Refusal(
 );
 
 const NOT_YET = new Refusal("NOT_YET", "the result is not known here yet; ask again later");
-
-/** Results of one batch: node, incarnation, request numbers, their results. */
-type BatchResults = readonly [number, number, readonly number[], readonly PackedAnswer[]];
 
 interface Ticket {
   readonly number: number;
@@ -188,7 +189,7 @@ export class ForeignResults {
       ],
     );
     try {
-      this.engine.giveResults(ticket.number, encodeValue([FORMAT, batches]));
+      this.engine.giveResults(ticket.number, encodeResults(batches));
     } catch {
       // The engine is being closed, and says so to whoever waits.
     }
@@ -205,7 +206,7 @@ export function settleResults(
   settle: (request: number, result: Result) => void,
 ): void {
   const [format, batches] = decodeValue(bytes) as readonly [number, readonly BatchResults[]];
-  if (format !== FORMAT) throw new TypeError(`results of format ${String(format)}`);
+  if (format !== RESULTS_FORMAT) throw new TypeError(`results of format ${String(format)}`);
   const answers: [number, Result][] = [];
   for (const [node, incarnation, requests, results] of batches) {
     if (node !== self.node || incarnation !== self.incarnation) continue;

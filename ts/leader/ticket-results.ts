@@ -2,14 +2,16 @@
  * The results that another node waits for with one ticket. They go there with the ticket's answer; where they are more
  * than a message should take, most go ahead in parts, one after the other.
  */
-import { encodeValue } from "../codec/value.ts";
 import { ANSWER_BYTES } from "../limits.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
-import { type PackedAnswer, packAnswer } from "../machine/result.ts";
+import {
+  encodeResults,
+  type PackedAnswer,
+  type PackedResult,
+  packAnswer,
+  unpackResult,
+} from "../machine/result.ts";
 import type { Sender } from "./senders.ts";
-
-/** Version of results as they cross to other hosts, see `foreign-results.ts`. */
-const FORMAT = 1;
 
 /** Gives a node results of its commands. Rejects unless it has taken them. */
 export type SendResults = (node: number, results: Uint8Array) => Promise<unknown>;
@@ -21,9 +23,10 @@ export class TicketResults {
   private readonly sender: Sender;
   /** By their request numbers. */
   private readonly answers = new Map<number, PackedAnswer>();
-  /** Those that may go ahead, with their bytes; `null`: the node does not take them. */
-  private sizes: [request: number, bytes: number][] | null = [];
+  /** Of those that are not on their way. */
   private bytes = 0;
+  /** Has the node not taken a part? */
+  private isRefused = false;
 
   constructor(sender: Sender) {
     this.sender = sender;
@@ -32,32 +35,30 @@ export class TicketResults {
   /** Keeps what a request came to. */
   add(request: number, result: Result): void {
     this.answers.set(request, packAnswer(result));
-    // What is to come again has to be heard of in its order.
-    if (result instanceof Refusal) return;
-    const bytes = bytesOf(result);
-    this.sizes?.push([request, bytes]);
-    this.bytes += bytes;
+    this.bytes += bytesOf(result);
   }
 
   /** Sends a part ahead if it is time to, and calls back once that is over. */
   sendAhead(send: SendResults, then: () => void): void {
-    const { sizes, answers } = this;
-    if (this.bytes <= ANSWER_BYTES || this.isSending || sizes === null) return;
+    const { answers } = this;
+    if (this.bytes <= ANSWER_BYTES || this.isSending || this.isRefused) return;
     const rest = this.bytes - ANSWER_BYTES;
     const requests: number[] = [];
-    for (const [request, bytes] of sizes) {
+    for (const [request, answer] of answers) {
       if (this.bytes <= rest) break;
+      const result = unpackResult(answer as PackedResult);
+      // What is to come again has to be heard of in its order.
+      if (result instanceof Refusal) continue;
       requests.push(request);
-      this.bytes -= bytes;
+      this.bytes -= bytesOf(result);
     }
-    sizes.splice(0, requests.length);
     this.isSending = true;
     const sent = () => {
       for (const request of requests) answers.delete(request);
     };
     // An earlier release, for one: it gets all with the ticket's answer.
     const refused = () => {
-      this.sizes = null;
+      this.isRefused = true;
     };
     void send(this.sender.node, this.encoded(requests))
       .then(sent, refused)
@@ -70,7 +71,7 @@ export class TicketResults {
   /** Some of them as they cross; without any named, all that are left. */
   encoded(requests: number[] = [...this.answers.keys()]): Uint8Array {
     const { node, incarnation } = this.sender;
-    const answers = requests.map((request) => this.answers.get(request));
-    return encodeValue([FORMAT, [[node, incarnation, requests, answers]]]);
+    const answers = requests.map((request) => this.answers.get(request) as PackedAnswer);
+    return encodeResults([[node, incarnation, requests, answers]]);
   }
 }

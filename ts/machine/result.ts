@@ -2,6 +2,7 @@
  * Results as plain values: for snapshots and what shards hand to each other, and, as answers, for
  * callers on other nodes.
  */
+import { encodeValue } from "../codec/value.ts";
 import type { Result, RetainedResult } from "./machine.ts";
 import { EncodedResult, Refusal, type RefusalCode } from "./machine.ts";
 import { causeOf, readThrownText, type ThrownText, thrownText } from "./thrown.ts";
@@ -19,6 +20,17 @@ export type PackedResult =
 export type PackedAnswer =
   | PackedResult
   | readonly [2, RefusalCode, string, number | undefined, ThrownText];
+
+/** Version of results as they cross to other hosts. */
+export const RESULTS_FORMAT = 1;
+
+/** Results of one batch: node, incarnation, request numbers, their results. */
+export type BatchResults = readonly [number, number, readonly number[], readonly PackedAnswer[]];
+
+/** Results as they cross to other hosts. */
+export function encodeResults(batches: readonly BatchResults[]): Uint8Array {
+  return encodeValue([RESULTS_FORMAT, batches]);
+}
 
 /** A retained result as plain values: node, incarnation, request, hash, result. */
 export type PackedRetainedResult = readonly [number, number, number, number, PackedResult];
