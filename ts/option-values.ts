@@ -57,8 +57,8 @@ export function judged<T>(code: ErrorCode, what: string, judge: () => T): T {
 
 /** Refuses names that are not known: a misspelt option would otherwise do nothing, in silence. */
 export function checkNames(what: string, given: object, known: readonly string[]): void {
-  for (const [name, value] of Object.entries(given)) {
-    if (known.includes(name) || value === undefined) continue;
+  for (const name of Object.keys(given)) {
+    if (known.includes(name) || Reflect.get(given, name) === undefined) continue;
     throw new RaftKVError("INVALID_OPTION", noSuchName(what, name, known));
   }
 }

@@ -209,6 +209,24 @@ test("every command that fails is counted once, sent or not", async () => {
   });
 });
 
+test("a signal that a getter of another argument aborts ends its request, and both are sent whole", async () => {
+  const caller = new AbortController();
+  const first = settled(
+    client.command(KEYSPACE, "a", 1, { ...DEFAULT_CALL, signal: caller.signal }),
+  );
+  const aborting = {
+    get part() {
+      return caller.abort();
+    },
+  };
+  const second = settled(client.command(KEYSPACE, "b", aborting));
+  await tick();
+  client.settled(2, "done");
+  await tick();
+  expect(requests()).toEqual([1, 2]);
+  expect([first, second]).toMatchObject([[{ code: "ABORTED" }], ["done"]]);
+});
+
 describe("a request whose shard nobody knows here", () => {
   const call = { ...DEFAULT_CALL, timeout: 20, retry: 1, retryInterval: 20, shardLockRetry: 0 };
 

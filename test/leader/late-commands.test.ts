@@ -12,6 +12,7 @@ import { EVENT_TYPE, RAN } from "../../ts/native/frames.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { inPlace } from "../node/support/placement.ts";
+import { sendSome } from "../node/support/sending.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 const numbers: ValuePerKey<number, number, number, number | null, null, number> = {
@@ -75,13 +76,12 @@ it("keep their order when another node leads already, whichever way they go", as
   const former = nodes.find(leads) as RaftKVNode;
   const next = nodes.find((node) => node !== former) as RaftKVNode;
   for (const value of [1, 2]) await former.kv.command("kv", 1, value);
-  const here = vi.spyOn(coreOf(former).client.here, "command");
+  sendSome(coreOf(former), (value) => value === 4);
   void coreOf(former).engine.transferLeader(group, coreOf(next).nodeId);
   // The engines have another leader before this node's program hears of it.
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
   const first = former.kv.command("kv", 1, 3);
   const second = former.kv.command("kv", 1, 4, { timeout: 5_000 });
-  expect(here).toHaveBeenCalledOnce();
   expect(leads(former)).toBe(true);
   expect(await Promise.all([first, second])).toEqual([2, 3]);
 });
@@ -136,6 +136,7 @@ it("wait no longer for one that was turned away when its caller has given it up"
   const oldest = client.command(groupRoute(99), NO_KEY, null, { ...DEFAULT_CALL, retry: 1_000 });
   oldest.catch(() => undefined);
 
+  sendSome(core, (value) => value === 2);
   const caller = new AbortController();
   const handle = shard.handle.bind(shard);
   const taken = new Promise<void>((resolve) => {

@@ -9,6 +9,7 @@ import { RaftFleetFunctions } from "../../ts/api/raft-fleet.ts";
 import { RaftKVFunctions } from "../../ts/api/raft-kv.ts";
 import { NodeLifecycle } from "../../ts/node/lifecycle.ts";
 import { makeEarlierShards } from "../node/support/earlier-shards.ts";
+import { sendSome } from "../node/support/sending.ts";
 import { Alarms } from "./alarms.ts";
 import { Callers } from "./callers.ts";
 import { Calls, type IdKeyspace, idModule } from "./calls.ts";
@@ -26,6 +27,9 @@ import type { RunOptions, Summary } from "./summary.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { Witness } from "./witness.ts";
 import { World } from "./world.ts";
+
+/** How many commands of a leader's own callers go by its engine. */
+const SENT = 0.1;
 
 const KEYSPACE = "ids";
 const MANY = { maxShards: 5, maxKeysPerShard: 6 };
@@ -221,6 +225,7 @@ class Simulation {
           const keyspace = this.options.isKept
             ? await kv.openKeyspace(KEYSPACE, module, hook, FEW)
             : await kv.openKeyspace(KEYSPACE, idModule(), null, FEW);
+          sendSome(lifecycle.core(), () => this.time.chance(SENT));
           if (node.owner === owner) node.keyspace = keyspace;
           this.starting--;
           return;

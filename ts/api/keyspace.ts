@@ -60,10 +60,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       const { number, checks } = local;
       checks?.commands.check(arg);
       const { client } = this.lifecycle.gateway().core;
-      const isPlain = call === DEFAULT_CALL;
-      const live = local.liveKey(key) ?? (isPlain ? local.useKey(key) : undefined);
+      const live = local.liveKey(key) ?? local.useKey(key);
       if (live !== undefined) {
-        const sent = isPlain ? client.here.command(number, live, arg) : null;
+        const sent = client.here.command(number, live, arg, call);
         if (sent !== null) return sent as Promise<Ret>;
         // What is called later must not overtake it.
         live.lastSent = client.here.next;

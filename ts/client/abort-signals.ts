@@ -35,3 +35,16 @@ export function forgetAborted(signal: AbortSignal, callback: () => void): void {
   waiting.delete(signal);
   signal.removeEventListener("abort", known.listener);
 }
+
+/** Calls back once the signal is aborted, unless what is returned was called before, in place of `settle`. */
+export function untilCalled<T>(
+  settle: (outcome: T) => void,
+  signal: AbortSignal,
+  callback: () => void,
+): (outcome: T) => void {
+  onceAborted(signal, callback);
+  return (outcome) => {
+    forgetAborted(signal, callback);
+    settle(outcome);
+  };
+}

@@ -10,22 +10,21 @@
  *   so that calls that were not awaited take effect in call order.
  */
 
-import type { Outcome, RaftKVError } from "../errors.ts";
+import type { RaftKVError } from "../errors.ts";
 import { resultValue } from "../host/replica.ts";
 import type { Call } from "../leader/tickets.ts";
 import {
-  MOVES_MAX,
   OUTBOX_FLUSH_BYTES,
   OUTBOX_FLUSH_COMMANDS,
   REQUESTS_IN_FLIGHT_MAX,
   TIME_LIMIT_CHECK_MS,
 } from "../limits.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
-import { isFinal } from "../machine/sessions.ts";
 import { CallMetrics } from "../metrics/call-metrics.ts";
 import type { NativeEngine } from "../native/engine.ts";
-import { COMMAND_REFUSAL, ROUTE_GROUP } from "../native/frames.ts";
-import { forgetAborted, onceAborted } from "./abort-signals.ts";
+import { ROUTE_GROUP } from "../native/frames.ts";
+import { untilCalled } from "./abort-signals.ts";
+import { Attempts } from "./attempts.ts";
 import {
   type CallSettings,
   type ClientContext,
@@ -35,22 +34,13 @@ import {
 } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { refuse } from "./event-loop.ts";
-import { asError, commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
+import { asError, withOutcome } from "./failure.ts";
 import { HereCalls } from "./here-calls.ts";
 import { Lanes } from "./lanes.ts";
-import { type Chunk, groupRoute, Outbox } from "./outbox.ts";
+import { type Chunk, Outbox } from "./outbox.ts";
 import { Requests, type Resolve } from "./requests.ts";
 import { Retries } from "./retries.ts";
-import {
-  homeOf,
-  outcomeOf,
-  pauseAfterRefusal,
-  putBehind,
-  type SlowRequest,
-  setOff,
-  slowRequest,
-  WILL_PASS,
-} from "./slow-request.ts";
+import { homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
 import { UnderWay } from "./under-way.ts";
 
 let captured: Resolve = () => {};
@@ -74,6 +64,7 @@ export class Client {
   private readonly underWay: UnderWay;
   private encoding = false;
   private readonly retries: Retries;
+  private readonly attempts: Attempts;
   private closed: RaftKVError | undefined;
   private readonly flushSoon = () => this.flush();
 
@@ -85,17 +76,20 @@ export class Client {
       openFrom: () =>
         this.lanes.empty ? Math.max(this.here.lastSent, this.retries.last) + 1 : this.requests.next,
       isFree: () => this.lanes.empty && !this.encoding && this.closed === undefined,
-      add: (call) => this.addHere(call),
+      add: (call, settings) => this.addHere(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
     });
     this.retries = new Retries(engine, {
       acknowledged: () => this.requests.acknowledged(),
       refused: (states, error) => {
-        for (const state of states) this.fail(state, withOutcome(asError(error), outcomeOf(state)));
+        for (const state of states)
+          this.attempts.fail(state, withOutcome(asError(error), outcomeOf(state)));
       },
       sent: () => this.clock.start(),
     });
+    const { requests, lanes, underWay, retries, clock, metrics } = this;
+    this.attempts = new Attempts({ requests, lanes, underWay, retries, clock, metrics }, context);
   }
 
   /** How many requests are not settled. */
@@ -150,11 +144,8 @@ export class Client {
     const promise = new Promise<unknown>(capture);
     const isTimed = current === undefined && (route & ROUTE_GROUP) === 0;
     const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
-    if (call === DEFAULT_CALL && this.lanes.empty) {
-      this.requests.add(resolve);
-    } else if (!this.addSlow(chunk, route, resolve, call)) {
-      return promise;
-    }
+    if (this.lanes.empty) this.addFast(chunk, resolve, call);
+    else if (!this.addSlow(chunk, route, resolve, call)) return promise;
     if (
       chunk.offsets.length >= OUTBOX_FLUSH_COMMANDS ||
       chunk.writer.length >= OUTBOX_FLUSH_BYTES
@@ -164,11 +155,13 @@ export class Client {
     return promise;
   }
 
-  private addHere(call: Call): Promise<unknown> {
+  private addHere(call: Call, settings: CallSettings): Promise<unknown> {
     const { current } = this.outbox;
-    (current ?? this.openChunk()).addHere(call);
+    const chunk = current ?? this.openChunk();
+    chunk.addHere(call);
     const promise = new Promise<unknown>(capture);
-    this.requests.add(current === undefined ? this.metrics.timed(captured, call.route) : captured);
+    const resolve = current === undefined ? this.metrics.timed(captured, call.route) : captured;
+    this.addFast(chunk, resolve, settings);
     return promise;
   }
 
@@ -181,41 +174,25 @@ export class Client {
   /** Gives a request its answer. */
   settled(request: number, result: Result): void {
     if (result instanceof Refusal) {
-      this.refusedByMachine(request, result);
+      const state = this.slow(request);
+      if (state !== undefined) this.attempts.refused(state, result);
       return;
     }
-    (this.requests.take(request) ?? this.takeSlow(request))?.(resultValue(result));
+    this.take(request)?.(resultValue(result));
   }
 
   /** The engine did not take a request. What was called before this is handed over as such. */
   refused(request: number, reason: number, unknown: boolean): void {
     this.flush();
     const state = this.underWay.slow(request);
-    if (state === undefined) return;
-    state.unknown ||= unknown;
-    // It was under way twice, and waits already, for the other answer, to be sent again.
-    if (state.waiting && WILL_PASS.has(reason)) return;
-    switch (reason) {
-      case COMMAND_REFUSAL.notLeader:
-        this.retryLater(state);
-        return;
-      case COMMAND_REFUSAL.unknownGroup:
-        this.unknownGroup(state);
-        return;
-      case COMMAND_REFUSAL.storageFailed:
-        this.fail(state, storageFailure(this.context, state.home, outcomeOf(state)));
-        return;
-      default:
-        // A group that stopped while the node is open: the retry learns why.
-        if (this.closed === undefined) this.retryLater(state);
-        else this.giveUp(state, "CLOSED");
-    }
+    if (state !== undefined)
+      this.attempts.notTaken(state, reason, unknown, this.closed !== undefined);
   }
 
   /** A group has a leader: requests that wait for one go at once. */
   leaderAppeared(): void {
     for (const state of this.requests.slow.values()) {
-      if (state.waiting && !state.behind && state.lockAttempts === 0) this.resend(state);
+      if (state.waiting && !state.behind && state.lockAttempts === 0) this.attempts.resend(state);
     }
   }
 
@@ -228,7 +205,7 @@ export class Client {
     for (const state of this.underWay.sentTo(group)) {
       if (state.waiting) continue;
       state.unknown = true;
-      this.sendAgain(state);
+      this.attempts.sendAgain(state);
     }
   }
 
@@ -248,7 +225,7 @@ export class Client {
   /** Shards moved: requests that wait for that, or found no shard, go at once. */
   routesChanged(): void {
     for (const state of this.requests.slow.values()) {
-      if (state.waiting && !state.behind) this.resend(state);
+      if (state.waiting && !state.behind) this.attempts.resend(state);
     }
   }
 
@@ -256,7 +233,7 @@ export class Client {
   follow(former: Client): void {
     former.flush();
     const all = former.underWay.all();
-    this.lanes.follow(all, former.requests.next, (before) => this.advance(before));
+    this.lanes.follow(all, former.requests.next, (before) => this.attempts.advance(before));
   }
 
   /** Sends what waits, and answers later calls with `error`. */
@@ -272,8 +249,8 @@ export class Client {
     this.retries.close();
     this.clock.stop();
     const unknown = withOutcome(error, "unknown");
-    this.requests.drain((_request, resolve) => this.reject(resolve, unknown));
-    for (const state of [...this.requests.slow.values()]) this.fail(state, unknown);
+    this.requests.drain((_request, resolve) => this.attempts.reject(resolve, unknown));
+    for (const state of [...this.requests.slow.values()]) this.attempts.fail(state, unknown);
     this.outbox.clear();
   }
 
@@ -298,19 +275,44 @@ export class Client {
     return outbox.open(requests.next, requests.acknowledged());
   }
 
-  /** A request with options of its own, or behind one that waits; false: it was not sent. */
-  private addSlow(chunk: Chunk, route: number, resolve: Resolve, call: CallSettings): boolean {
+  /** Keeps the last request of a chunk. */
+  private addFast(chunk: Chunk, resolve: Resolve, call: CallSettings): void {
+    if (call !== DEFAULT_CALL) chunk.give(call);
+    this.requests.add(call.signal === undefined ? resolve : this.abortable(resolve, call.signal));
+  }
+
+  /** What settles the next request, which a signal may end before. */
+  private abortable(resolve: Resolve, signal: AbortSignal): Resolve {
     const request = this.requests.next;
-    const record = chunk.record(request);
-    const state = slowRequest(request, record, route, resolve, call, this.clock.now());
-    this.requests.addSlow(state);
-    if (call.signal !== undefined) {
-      state.onAbort = () =>
-        this.giveUp(state, "ABORTED", state.behind ? outcomeOf(state) : "unknown");
-      onceAborted(call.signal, state.onAbort);
+    return untilCalled(resolve, signal, () => this.abort(request));
+  }
+
+  private abort(request: number): void {
+    // By a getter of an argument whose record is half written.
+    if (this.encoding) {
+      queueMicrotask(() => this.abort(request));
+      return;
     }
+    const state = this.slow(request);
+    if (state !== undefined)
+      this.attempts.giveUp(state, "ABORTED", state.behind ? outcomeOf(state) : "unknown");
+  }
+
+  /** The same while there are lanes; false: it waits in one, and was not sent. */
+  private addSlow(chunk: Chunk, route: number, given: Resolve, call: CallSettings): boolean {
+    const request = this.requests.next;
+    const resolve = call.signal === undefined ? given : this.abortable(given, call.signal);
+    const state = slowRequest(
+      request,
+      chunk.record(request),
+      route,
+      resolve,
+      call,
+      this.clock.now(),
+    );
+    this.requests.addSlow(state);
     if (this.lanes.join(state)) {
-      this.putBehind(state);
+      this.attempts.putBehind(state);
       // Its number is used up: the chunk ends.
       chunk.removeLast();
       this.flush();
@@ -319,182 +321,33 @@ export class Client {
     return true;
   }
 
-  /** Makes a request of a lane wait for its turn. */
-  private putBehind(state: SlowRequest): void {
-    putBehind(state, this.clock.now());
-    this.clock.start();
+  /** The slow form of a request that is not settled, though it was made in this very tick. */
+  private slow(request: number): SlowRequest | undefined {
+    if (request >= (this.outbox.current?.first ?? this.requests.next)) this.flush();
+    return this.underWay.slow(request);
   }
 
-  private takeSlow(request: number): Resolve | undefined {
-    const state = this.requests.slow.get(request);
-    if (state === undefined) return undefined;
-    this.forget(state);
-    return state.resolve;
-  }
-
-  private forget(state: SlowRequest): void {
-    this.requests.slow.delete(state.request);
-    this.retries.delete(state);
-    state.onSettled?.();
-    const { onAbort, call } = state;
-    if (onAbort !== undefined && call.signal !== undefined) forgetAborted(call.signal, onAbort);
-    if (!this.lanes.empty && this.lanes.leave(state)) this.advance(state);
-  }
-
-  /** Sends those on a request's key whose turn it is. */
-  private advance(state: SlowRequest): void {
-    for (const next of this.lanes.next(state)) {
-      setOff(next, this.clock.now());
-      this.retries.add(next);
-    }
-  }
-
-  private fail(state: SlowRequest, error: RaftKVError): void {
-    this.forget(state);
-    this.reject(state.resolve, error);
-  }
-
-  private reject(resolve: Resolve, error: RaftKVError): void {
-    this.metrics.failed(error.code);
-    resolve(rejected(error));
-  }
-
-  /** Ends a request that may have an outcome yet, or may be waited for by its shard. */
-  private giveUp(
-    state: SlowRequest,
-    code: Parameters<typeof callError>[0],
-    outcome: Outcome = outcomeOf(state),
-  ): void {
-    this.retries.givenUp.add(state);
-    this.fail(state, callError(code, outcome, this.context.target(state.home)));
-  }
-
-  private refusedByMachine(request: number, refusal: Refusal): void {
-    const state = this.underWay.slow(request);
-    // As in `refused`.
-    if (state === undefined || (state.waiting && !isFinal(refusal))) return;
-    switch (refusal.code) {
-      case "MOVED":
-        this.moved(state, refusal.group);
-        return;
-      case "STALE":
-      case "BELOW_RANGE":
-      case "ABOVE_RANGE":
-        this.moved(state, undefined);
-        return;
-      case "NOT_YET":
-        this.retryShard(state);
-        return;
-      default:
-        this.fail(state, commandError(refusal, this.context.target(state.home), state.call.id));
-    }
-  }
-
-  /** The key is elsewhere: ask there at once, but not for ever. */
-  private moved(state: SlowRequest, group: number | undefined): void {
-    this.metrics.retried("moved", state.call.trace);
-    state.route = group === undefined ? homeOf(state) : groupRoute(group);
-    if (++state.moves > MOVES_MAX) {
-      this.retryShard(state);
-      return;
-    }
-    // By another route it could pass an earlier one on its key, of which nothing was heard yet.
-    for (const other of this.underWay.sharingKeys(state)) this.lanes.fence(other);
-    this.sendAgain(state);
-  }
-
-  private unknownGroup(state: SlowRequest): void {
-    state.route = homeOf(state);
-    const absence = this.context.absence(state.route);
-    if (absence !== undefined) {
-      this.fail(state, withOutcome(absence, outcomeOf(state)));
-      return;
-    }
-    // It is on its way here, its members change, or nobody is there to say where it is.
-    this.retryLater(state);
-  }
-
-  private retryShard(state: SlowRequest): void {
-    this.metrics.retried("shard_transition", state.call.trace);
-    if (state.lockAttempts++ >= state.call.shardLockRetry) {
-      this.giveUp(state, "SHARD_TRANSITION_TIMEOUT");
-      return;
-    }
-    state.moves = 0;
-    this.wait(state, state.call.shardLockRetryInterval);
-  }
-
-  private retryLater(state: SlowRequest): void {
-    this.metrics.retried("no_leader", state.call.trace);
-    const pause = pauseAfterRefusal(state, this.clock.now(), this.requests.slow.size);
-    if (pause !== null) this.wait(state, pause);
-    else this.giveUp(state, "NO_LEADER");
-  }
-
-  /**
-   * An attempt got no answer in time. The engine has the command still and answers all that it
-   * took, so it is not sent again: that would only add to what makes it slow.
-   */
-  private attemptTimedOut(state: SlowRequest, now: number): void {
-    this.metrics.retried("no_answer", state.call.trace);
-    const { timeout, retryInterval } = state.call;
-    if (state.until <= now) this.giveUp(state, "TIMEOUT", "unknown");
-    else state.deadline = Math.min(now + retryInterval + timeout, state.until);
-  }
-
-  private wait(state: SlowRequest, milliseconds: number): void {
-    this.context.missed();
-    const { isFirst, second } = this.lanes.enter(state);
-    if (second !== undefined) this.putBehind(second);
-    if (!isFirst) {
-      this.putBehind(state);
-      return;
-    }
-    state.waiting = true;
-    state.deadline = this.clock.now() + milliseconds;
-    this.clock.start();
-  }
-
-  /** The time of a request that waits has come. */
-  private resend(state: SlowRequest): void {
-    this.putBehind(state);
-    this.advance(state);
-  }
-
-  /** Sends a request again that is under way, in its turn. */
-  private sendAgain(state: SlowRequest): void {
-    if (this.lanes.join(state)) {
-      this.resend(state);
-      return;
-    }
-    state.deadline = this.clock.now() + state.call.timeout;
-    this.retries.add(state);
+  /** Takes out what settles a request, unless it is settled. */
+  private take(request: number): Resolve | undefined {
+    return this.requests.take(request) ?? this.attempts.take(request);
   }
 
   private notTaken(chunk: Chunk, error: unknown): void {
     const cause = asError(error);
     for (const request of chunk.written()) {
-      const resolve = this.requests.take(request) ?? this.takeSlow(request);
-      if (resolve !== undefined) this.reject(resolve, withOutcome(cause, "not applied"));
+      const resolve = this.take(request);
+      if (resolve !== undefined) this.attempts.reject(resolve, withOutcome(cause, "not applied"));
     }
   }
 
   private checkTimeLimits(now: number): void {
+    this.underWay.slowDown(now);
     for (const state of this.underWay.sentBefore(now - DEFAULT_CALL_MS)) {
-      this.giveUp(state, "TIMEOUT", "unknown");
+      this.attempts.giveUp(state, "TIMEOUT", "unknown");
     }
     this.outbox.reclaim(this.requests.ringTail);
     this.retries.givenUp.forget(this.requests.acknowledged(), this.requests.next);
-    for (const state of [...this.requests.slow.values()]) {
-      if (state.deadline > now) continue;
-      if (state.behind) {
-        this.giveUp(state, "TIMEOUT");
-      } else if (state.waiting) {
-        this.resend(state);
-      } else {
-        this.attemptTimedOut(state, now);
-      }
-    }
+    this.attempts.checkTimeLimits(now);
     if (this.inFlight === 0) this.clock.stop();
   }
 }

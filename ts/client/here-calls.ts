@@ -2,13 +2,15 @@
  * Commands of this node's callers on keys of shards that it leads: they go there as they are, and are
  * neither written nor given to the engine.
  */
-import { holdValue, TOO_LARGE } from "../codec/value.ts";
+import { encodeHeld, holdValue, TOO_LARGE } from "../codec/value.ts";
+import { CommandId } from "../leader/command-id.ts";
 import type { LedShard } from "../leader/led-shard.ts";
 import type { LiveKey } from "../leader/live-key.ts";
 import { Call, type Callers } from "../leader/tickets.ts";
 import { ARGUMENT_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
+import type { CallSettings } from "./call.ts";
 import type { Requests } from "./requests.ts";
 
 type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isUnderWay" | "inFlight">;
@@ -18,7 +20,7 @@ export interface HereContext {
   /** May a command go out now, before which nothing waits? */
   isFree(): boolean;
   /** Keeps a command, which has the next number, until it is settled. */
-  add(call: Call): Promise<unknown>;
+  add(call: Call, settings: CallSettings): Promise<unknown>;
   settled(request: number, result: Result): void;
   refused(request: number, reason: number, unknown: boolean): void;
   /** All requests that the engine has, or is to get, have lower numbers, but for those that keys note. */
@@ -64,16 +66,24 @@ export class HereCalls implements Callers {
     this.context.refused(request, COMMAND_REFUSAL.notLeader, unknown);
   }
 
-  /** Makes a command; `null`: it has to be sent. @throws `DATA_CLONE` */
-  command(route: number, key: LiveKey, argument: unknown): Promise<unknown> | null {
+  /** Makes a command; `null`: it has to be sent, or refused. @throws `DATA_CLONE` */
+  command(
+    route: number,
+    key: LiveKey,
+    argument: unknown,
+    settings: CallSettings,
+  ): Promise<unknown> | null {
     if (!this.isNext(key)) return null;
     const request = this.requests.next;
     const held = holdValue(argument, ARGUMENT_BYTES_MAX);
     // Who writes it counts its bytes. And a getter of it may have made a call on the key.
     if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(key))) return null;
+    if (settings.signal?.aborted) return null;
     const call = Call.here(route, key, this.requests.next, held);
+    if (settings.id !== undefined)
+      call.id = new CommandId(key.encoded, settings.id, encodeHeld(held));
     key.lastHere = this.requests.next;
-    const promise = this.context.add(call);
+    const promise = this.context.add(call, settings);
     (key.shard as LedShard).callHere(call);
     return promise;
   }

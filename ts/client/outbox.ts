@@ -11,6 +11,7 @@ import type { LiveKey } from "../leader/live-key.ts";
 import { type Call, readArgument } from "../leader/tickets.ts";
 import { ARGUMENT_BYTES_MAX, OUTBOX_CHUNK_BYTES } from "../limits.ts";
 import { FLAG_HOST, FLAG_RETRY, KEY_LENGTH_MASK, RECORD, ROUTE_GROUP } from "../native/frames.ts";
+import { type CallSettings, DEFAULT_CALL } from "./call.ts";
 
 /** Stands for the key of a command that has none. */
 export const NO_KEY: unique symbol = Symbol("no key");
@@ -32,6 +33,10 @@ export class Chunk {
    * the one before the place in `here` that this is the negative of.
    */
   readonly offsets: number[] = [];
+  /** Those of the requests, by their distance to `first`, up to the last one that has its own. */
+  private readonly settings: CallSettings[] = [];
+  /** For how many milliseconds nobody needs to look at the requests that have their own. */
+  patience: number = Number.POSITIVE_INFINITY;
   /** The acknowledgement that the records' request numbers are relative to. */
   base = 0;
   /** Request number of the first record. */
@@ -43,10 +48,30 @@ export class Chunk {
   reset(first: number, base: number): void {
     this.writer.reset();
     this.offsets.length = 0;
-    this.here.length = 0;
     this.first = first;
     this.base = base;
     this.sentAt = 0;
+  }
+
+  /** Lets go of what callers gave. */
+  release(): void {
+    this.here.length = 0;
+    if (this.settings.length > 0) this.settings.length = 0;
+    this.patience = Number.POSITIVE_INFINITY;
+  }
+
+  /** The last request has settings of its own. */
+  give(call: CallSettings): void {
+    const { settings, offsets } = this;
+    while (settings.length < offsets.length - 1) settings.push(DEFAULT_CALL);
+    settings.push(call);
+    // One that may wait for long would keep all chunks behind its own.
+    this.patience = Math.min(this.patience, call.timeout, DEFAULT_CALL.timeout);
+  }
+
+  /** The settings of a request. */
+  settingsOf(request: number): CallSettings {
+    return this.settings[request - this.first] ?? DEFAULT_CALL;
   }
 
   /** Number of the last request, `first - 1` when there is none. */
@@ -115,7 +140,7 @@ export class Chunk {
       const call = this.here[-start - 1] as Call;
       const written = new Chunk();
       written.reset(request, this.base);
-      written.add(call.route, call.key?.key, readArgument(call));
+      written.add(call.route, call.key?.key, readArgument(call), 0, this.settingsOf(request).id);
       return written.record(request);
     }
     const length = this.writer.words[start >> 2] as number;
@@ -197,8 +222,8 @@ export class Outbox {
       if (chunk.last >= tail) break;
       const keep = spare.length < SPARE_CHUNKS_MAX && chunk.writer.bytes.length <= SPARE_BYTES_MAX;
       if (keep) spare.push(chunk);
+      chunk.release();
     }
-    for (let at = 0; at < settled; at++) (sent[at] as Chunk).here.length = 0;
     if (settled > 0) sent.splice(0, settled);
   }
 

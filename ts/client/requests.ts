@@ -2,7 +2,7 @@
  * The requests of this node's callers that are not settled, by request number.
  *
  * Nearly all of them live in a ring (number -> resolver) and cost an array slot. One that needs
- * more, because it is sent again or has options of its own, is moved to `slow`. The lowest number
+ * more, because it is sent again, waits or takes long, is moved to `slow`. The lowest number
  * in either is what shards get as the acknowledgement.
  */
 

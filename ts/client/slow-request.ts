@@ -1,4 +1,4 @@
-/** A request that needs more than a slot in the ring: it is sent again, or has its own options. */
+/** A request that needs more than a slot in the ring: it is sent again, waits for others, or takes long. */
 import type { Outcome } from "../errors.ts";
 import { REFUSED_RETRIES_PER_MS, REFUSED_RETRY_MS_MIN } from "../limits.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
@@ -37,7 +37,6 @@ export interface SlowRequest {
   behind: boolean;
   /** It is under way, and later ones on its key wait until it is settled. */
   fenced: boolean;
-  onAbort: (() => void) | undefined;
   /** Called once it is settled, whatever became of it. */
   onSettled: (() => void) | undefined;
 }
@@ -67,7 +66,6 @@ export function slowRequest(
     waiting: false,
     behind: false,
     fenced: false,
-    onAbort: undefined,
     onSettled: undefined,
   };
 }

@@ -45,10 +45,21 @@ export class UnderWay {
     const resolve = this.requests.take(request);
     if (resolve === undefined) return undefined;
     const record = chunk.record(request);
-    const { sentAt } = chunk;
-    const state = slowRequest(request, record, chunk.route(request), resolve, DEFAULT_CALL, sentAt);
+    const call = chunk.settingsOf(request);
+    const state = slowRequest(request, record, chunk.route(request), resolve, call, chunk.sentAt);
     this.requests.slow.set(request, state);
     return state;
+  }
+
+  /** Gives those with settings of their own their slow form, in which their times count, once these could be over. */
+  slowDown(now: number): void {
+    for (const chunk of this.outbox.sent) {
+      if (chunk.sentAt + chunk.patience > now) continue;
+      chunk.patience = Number.POSITIVE_INFINITY;
+      for (let request = chunk.first; request <= chunk.last; request++) {
+        if (chunk.settingsOf(request) !== DEFAULT_CALL) this.slow(request);
+      }
+    }
   }
 
   /** The slow forms of the fast ones that were sent at a moment or before. */

@@ -1,7 +1,9 @@
 /** Commands on one key that were not awaited take effect in the order of the calls. */
 import { expect, it } from "vitest";
+import { coreOf } from "../support/checksums.ts";
 import { sequenceModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
+import { sendSome } from "../support/sending.ts";
 import { sleep } from "../support/waiting.ts";
 
 const KEYS = 60;
@@ -19,6 +21,7 @@ for (const place of ["memory", "disk"] as const) {
     const dataDir = place === "memory" ? ":memory:" : scratchDirectory();
     const node = await openNode({ ...QUICK, dataDir });
     const keyspace = await node.kv.registerKeyspace("seq", sequenceModule, null, few);
+    sendSome(coreOf(node), (number) => (number as number) % 7 === 3);
     let moves = 0;
     node.kv.events.on("split", () => moves++);
     node.kv.events.on("merge", () => moves++);
@@ -33,8 +36,7 @@ for (const place of ["memory", "disk"] as const) {
         for (let key = 0; key < KEYS; key++) {
           const number = next[key] as number;
           next[key] = number + 1;
-          // Some calls have options of their own and take the client's other way.
-          const options = number % 7 === 3 ? { timeout: 5_000 } : undefined;
+          const options = number % 5 === 3 ? { timeout: 5_000 } : undefined;
           calls.push(keyspace.command(`key-${key}`, number, options));
         }
         if (at % 7 === 6) await null;

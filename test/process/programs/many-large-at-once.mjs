@@ -15,10 +15,15 @@ const node = createNode({ dataDir, memory: "32 MiB", durability: "buffered" });
 await node.fleet.activate("zone");
 await node.kv.init();
 const keyspace = await node.kv.openKeyspace("texts", texts, null, { maxShards: 1 });
-// Commands with options go another way than those without.
-for (const [letters, options] of [["ab", { timeout: 60_000 }], ["cd"]]) {
+// The first ones go by the engine, as those of other nodes do.
+const { here } = node.fleet.lifecycle.core().client;
+for (const [letters, command] of [
+  ["ab", () => null],
+  ["cd", here.command],
+]) {
+  here.command = command;
   const calls = [...letters].flatMap((letter) =>
-    Array.from({ length: KEYS }, (_, key) => keyspace.command(key, letter, options)),
+    Array.from({ length: KEYS }, (_, key) => keyspace.command(key, letter, { timeout: 60_000 })),
   );
   console.log([...new Set(await Promise.all(calls))].join(" "));
 }

@@ -1,0 +1,96 @@
+/** Commands with options of their own, on the node that leads their key. */
+import { getEventListeners } from "node:events";
+import { expect, it, onTestFinished, vi } from "vitest";
+import { createNode, type ValuePerKey } from "../../ts/index.ts";
+import type { LedShard } from "../../ts/leader/led-shard.ts";
+import { LiveKey } from "../../ts/leader/live-key.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { sendSome } from "../node/support/sending.ts";
+
+const sums: ValuePerKey<number, string, { readonly add: number }, number, null, number> = {
+  command: (before = 0, _size, _key, { add }) => [before + add, 1, before + add, 1],
+  query: (value) => [value, 1],
+};
+
+/** A node whose key "a" is 1, and what tells of the commands that go by its engine. */
+async function start() {
+  const node = createNode({ dataDir: ":memory:" });
+  onTestFinished(() => node.close());
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  const keyspace = await node.kv.openKeyspace("kv", sums, null, { maxShards: 1 });
+  await keyspace.command("a", { add: 1 });
+  const core = coreOf(node);
+  const shard = core.host.replica(core.group("kv_0")?.id as number)?.kept as LedShard;
+  const sent = vi.spyOn(core.client, "command");
+  const sentOnKeys = () => sent.mock.calls.filter(([, key]) => typeof key === "string").length;
+  return { keyspace, shard, core, sentOnKeys };
+}
+
+/** Has the next command be turned away, as one is behind another that has to come again. */
+function turnAwayOnce(): void {
+  const spy = vi.spyOn(LiveKey.prototype, "isEarly").mockReturnValueOnce(true);
+  onTestFinished(() => spy.mockRestore());
+}
+
+it("are not sent, and leave their signal alone once they are settled", async () => {
+  const { keyspace, sentOnKeys } = await start();
+  const { signal } = new AbortController();
+  const all = [{ timeout: 2_000 }, { signal }, { id: "first" }, { id: "first" }];
+  const results = all.map((options) => keyspace.command("a", { add: 1 }, options));
+  expect(getEventListeners(signal, "abort")).toHaveLength(1);
+  expect(await Promise.all(results)).toEqual([2, 3, 4, 4]);
+  expect(getEventListeners(signal, "abort")).toHaveLength(0);
+  expect(sentOnKeys()).toBe(0);
+});
+
+it("are known by their id whichever way they came", async () => {
+  const { keyspace, core } = await start();
+  expect(await keyspace.command("a", { add: 1 }, { id: "here" })).toBe(2);
+  turnAwayOnce();
+  expect(await keyspace.command("a", { add: 1 }, { id: "sent again" })).toBe(3);
+  expect(await keyspace.command("a", { add: 1 }, { id: "sent again" })).toBe(3);
+  sendSome(core, () => true);
+  expect(await keyspace.command("a", { add: 1 }, { id: "here" })).toBe(2);
+  const other = keyspace.command("a", { add: 2 }, { id: "here" });
+  await expect(other).rejects.toMatchObject({ code: "INVALID_ID" });
+});
+
+it("come again when they are turned away in the tick in which they were made", async () => {
+  const { keyspace } = await start();
+  turnAwayOnce();
+  expect(await keyspace.command("a", { add: 1 })).toBe(2);
+  turnAwayOnce();
+  const impatient = keyspace.command("a", { add: 1 }, { shardLockRetry: 0 });
+  await expect(impatient).rejects.toMatchObject({ code: "SHARD_TRANSITION_TIMEOUT" });
+});
+
+it("end by their own time or signal, while those beside them wait on", async () => {
+  const { keyspace, shard } = await start();
+  const held = vi.spyOn(shard, "callHere").mockImplementation(() => undefined);
+  const caller = new AbortController();
+  const patient = keyspace.command("a", { add: 1 });
+  const hasty = keyspace.command("b", { add: 1 }, { timeout: 10, retry: 0 });
+  const aborted = keyspace.command("c", { add: 1 }, { signal: caller.signal });
+  caller.abort();
+  await expect(aborted).rejects.toMatchObject({ code: "ABORTED", outcome: "unknown" });
+  await expect(hasty).rejects.toMatchObject({ code: "TIMEOUT", outcome: "unknown" });
+  const [[first]] = held.mock.calls as [Parameters<LedShard["callHere"]>];
+  held.mockRestore();
+  shard.callHere(first);
+  expect(await patient).toBe(2);
+});
+
+it("do not run with a signal that is aborted, by a getter of their argument too", async () => {
+  const { keyspace } = await start();
+  const caller = new AbortController();
+  const aborting = {
+    get add() {
+      caller.abort();
+      return 1;
+    },
+  };
+  const refused = keyspace.command("a", aborting, { signal: caller.signal });
+  await expect(refused).rejects.toMatchObject({ code: "ABORTED", outcome: "not applied" });
+  expect(await keyspace.query("a", null)).toBe(1);
+});

@@ -1,0 +1,247 @@
+/**
+ * What becomes of a request whose attempt was refused, or takes long: it is sent again, at once, after a
+ * pause or in its turn, or it fails.
+ */
+import type { Outcome, RaftKVError } from "../errors.ts";
+import { MOVES_MAX } from "../limits.ts";
+import type { Refusal } from "../machine/machine.ts";
+import { isFinal } from "../machine/sessions.ts";
+import type { CallMetrics } from "../metrics/call-metrics.ts";
+import { COMMAND_REFUSAL } from "../native/frames.ts";
+import { type ClientContext, callError } from "./call.ts";
+import type { CallClock } from "./call-clock.ts";
+import { commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
+import type { Lanes } from "./lanes.ts";
+import { groupRoute } from "./outbox.ts";
+import type { Requests, Resolve } from "./requests.ts";
+import type { Retries } from "./retries.ts";
+import {
+  homeOf,
+  outcomeOf,
+  pauseAfterRefusal,
+  putBehind,
+  type SlowRequest,
+  setOff,
+  WILL_PASS,
+} from "./slow-request.ts";
+import type { UnderWay } from "./under-way.ts";
+
+/** What they share with the client. */
+interface Shared {
+  readonly requests: Requests<SlowRequest>;
+  readonly lanes: Lanes;
+  readonly underWay: UnderWay;
+  readonly retries: Retries;
+  readonly clock: CallClock;
+  readonly metrics: CallMetrics;
+}
+
+/** See the head of this file. */
+export class Attempts {
+  private readonly requests: Requests<SlowRequest>;
+  private readonly lanes: Lanes;
+  private readonly underWay: UnderWay;
+  private readonly retries: Retries;
+  private readonly clock: CallClock;
+  private readonly metrics: CallMetrics;
+  private readonly context: ClientContext;
+
+  constructor(shared: Shared, context: ClientContext) {
+    this.requests = shared.requests;
+    this.lanes = shared.lanes;
+    this.underWay = shared.underWay;
+    this.retries = shared.retries;
+    this.clock = shared.clock;
+    this.metrics = shared.metrics;
+    this.context = context;
+  }
+
+  /** The engine did not take a request; `isClosed`: nothing is sent any more. */
+  notTaken(state: SlowRequest, reason: number, unknown: boolean, isClosed: boolean): void {
+    state.unknown ||= unknown;
+    // It was under way twice, and waits already, for the other answer, to be sent again.
+    if (state.waiting && WILL_PASS.has(reason)) return;
+    switch (reason) {
+      case COMMAND_REFUSAL.notLeader:
+        this.retryLater(state);
+        return;
+      case COMMAND_REFUSAL.unknownGroup:
+        this.unknownGroup(state);
+        return;
+      case COMMAND_REFUSAL.storageFailed:
+        this.fail(state, storageFailure(this.context, state.home, outcomeOf(state)));
+        return;
+      default:
+        // A group that stopped while the node is open: the retry learns why.
+        if (isClosed) this.giveUp(state, "CLOSED");
+        else this.retryLater(state);
+    }
+  }
+
+  /** Goes on with those whose attempt or wait is over. */
+  checkTimeLimits(now: number): void {
+    for (const state of [...this.requests.slow.values()]) {
+      if (state.deadline > now) continue;
+      if (state.behind) {
+        this.giveUp(state, "TIMEOUT");
+      } else if (state.waiting) {
+        this.resend(state);
+      } else {
+        this.attemptTimedOut(state, now);
+      }
+    }
+  }
+
+  /** Makes a request of a lane wait for its turn. */
+  putBehind(state: SlowRequest): void {
+    putBehind(state, this.clock.now());
+    this.clock.start();
+  }
+
+  /** Takes out what settles a request, if it is a slow one. */
+  take(request: number): Resolve | undefined {
+    const state = this.requests.slow.get(request);
+    if (state === undefined) return undefined;
+    this.forget(state);
+    return state.resolve;
+  }
+
+  private forget(state: SlowRequest): void {
+    this.requests.slow.delete(state.request);
+    this.retries.delete(state);
+    state.onSettled?.();
+    if (!this.lanes.empty && this.lanes.leave(state)) this.advance(state);
+  }
+
+  /** Sends those on a request's key whose turn it is. */
+  advance(state: SlowRequest): void {
+    for (const next of this.lanes.next(state)) {
+      setOff(next, this.clock.now());
+      this.retries.add(next);
+    }
+  }
+
+  /** Ends a request with an error. */
+  fail(state: SlowRequest, error: RaftKVError): void {
+    this.forget(state);
+    this.reject(state.resolve, error);
+  }
+
+  /** The same for one that is taken out. */
+  reject(resolve: Resolve, error: RaftKVError): void {
+    this.metrics.failed(error.code);
+    resolve(rejected(error));
+  }
+
+  /** Ends a request that may have an outcome yet, or may be waited for by its shard. */
+  giveUp(
+    state: SlowRequest,
+    code: Parameters<typeof callError>[0],
+    outcome: Outcome = outcomeOf(state),
+  ): void {
+    this.retries.givenUp.add(state);
+    this.fail(state, callError(code, outcome, this.context.target(state.home)));
+  }
+
+  /** A group has refused a request. */
+  refused(state: SlowRequest, refusal: Refusal): void {
+    // As in `notTaken`.
+    if (state.waiting && !isFinal(refusal)) return;
+    switch (refusal.code) {
+      case "MOVED":
+        this.moved(state, refusal.group);
+        return;
+      case "STALE":
+      case "BELOW_RANGE":
+      case "ABOVE_RANGE":
+        this.moved(state, undefined);
+        return;
+      case "NOT_YET":
+        this.retryShard(state);
+        return;
+      default:
+        this.fail(state, commandError(refusal, this.context.target(state.home), state.call.id));
+    }
+  }
+
+  /** The key is elsewhere: ask there at once, but not for ever. */
+  private moved(state: SlowRequest, group: number | undefined): void {
+    this.metrics.retried("moved", state.call.trace);
+    state.route = group === undefined ? homeOf(state) : groupRoute(group);
+    if (++state.moves > MOVES_MAX) {
+      this.retryShard(state);
+      return;
+    }
+    // By another route it could pass an earlier one on its key, of which nothing was heard yet.
+    for (const other of this.underWay.sharingKeys(state)) this.lanes.fence(other);
+    this.sendAgain(state);
+  }
+
+  private unknownGroup(state: SlowRequest): void {
+    state.route = homeOf(state);
+    const absence = this.context.absence(state.route);
+    if (absence !== undefined) {
+      this.fail(state, withOutcome(absence, outcomeOf(state)));
+      return;
+    }
+    // It is on its way here, its members change, or nobody is there to say where it is.
+    this.retryLater(state);
+  }
+
+  private retryShard(state: SlowRequest): void {
+    this.metrics.retried("shard_transition", state.call.trace);
+    if (state.lockAttempts++ >= state.call.shardLockRetry) {
+      this.giveUp(state, "SHARD_TRANSITION_TIMEOUT");
+      return;
+    }
+    state.moves = 0;
+    this.wait(state, state.call.shardLockRetryInterval);
+  }
+
+  private retryLater(state: SlowRequest): void {
+    this.metrics.retried("no_leader", state.call.trace);
+    const pause = pauseAfterRefusal(state, this.clock.now(), this.requests.slow.size);
+    if (pause !== null) this.wait(state, pause);
+    else this.giveUp(state, "NO_LEADER");
+  }
+
+  /**
+   * An attempt got no answer in time. The engine has the command still and answers all that it
+   * took, so it is not sent again: that would only add to what makes it slow.
+   */
+  private attemptTimedOut(state: SlowRequest, now: number): void {
+    this.metrics.retried("no_answer", state.call.trace);
+    const { timeout, retryInterval } = state.call;
+    if (state.until <= now) this.giveUp(state, "TIMEOUT", "unknown");
+    else state.deadline = Math.min(now + retryInterval + timeout, state.until);
+  }
+
+  private wait(state: SlowRequest, milliseconds: number): void {
+    this.context.missed();
+    const { isFirst, second } = this.lanes.enter(state);
+    if (second !== undefined) this.putBehind(second);
+    if (!isFirst) {
+      this.putBehind(state);
+      return;
+    }
+    state.waiting = true;
+    state.deadline = this.clock.now() + milliseconds;
+    this.clock.start();
+  }
+
+  /** The time of a request that waits has come. */
+  resend(state: SlowRequest): void {
+    this.putBehind(state);
+    this.advance(state);
+  }
+
+  /** Sends a request again that is under way, in its turn. */
+  sendAgain(state: SlowRequest): void {
+    if (this.lanes.join(state)) {
+      this.resend(state);
+      return;
+    }
+    state.deadline = this.clock.now() + state.call.timeout;
+    this.retries.add(state);
+  }
+}
