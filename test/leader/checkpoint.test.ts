@@ -41,7 +41,7 @@ const module: ValuePerKey<NonNullable<Value>, number, Step, Value, null, Value> 
   query: (value) => [value, 1],
 };
 
-const text = fc.tuple(fc.constantFrom("a", "b", "c"), fc.constantFrom(1, 2, 40, 1_500, 5_000));
+const text = fc.tuple(fc.constantFrom("a", "b", "c"), fc.constantFrom(1, 2, 40, 1_500, 20_000));
 const step = fc.record({
   kind: fc.constantFrom(...KINDS),
   text: text.map(([letter, count]) => letter.repeat(count)),

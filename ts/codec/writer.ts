@@ -91,3 +91,13 @@ export function copyBytes(from: Uint8Array, length: number, to: Uint8Array, star
   if (length >= (isAll ? 32 : 96)) to.set(isAll ? from : from.subarray(0, length), start);
   else for (let at = 0; at < length; at++) to[start + at] = from[at] as number;
 }
+
+/** Are these bytes all that was written? */
+export function hasBytes(w: Writer, bytes: Uint8Array): boolean {
+  const { length } = bytes;
+  if (length !== w.length) return false;
+  // As in `copyBytes`.
+  if (length >= 96) return w.text.compare(bytes, 0, length, 0, length) === 0;
+  for (let at = 0; at < length; at++) if (w.bytes[at] !== bytes[at]) return false;
+  return true;
+}

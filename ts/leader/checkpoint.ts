@@ -7,7 +7,7 @@
  * V8, and costs more to collect than the command did to run.
  */
 import { decodeValue, writtenValue } from "../codec/value.ts";
-import { copyBytes } from "../codec/writer.ts";
+import { copyBytes, hasBytes } from "../codec/writer.ts";
 import type { Alarms } from "../shard/alarms.ts";
 
 /** What the commands of a line have made of a key so far, beside its value. */
@@ -22,7 +22,7 @@ export interface LineSoFar {
 
 const NO_BYTES = new Uint8Array(0);
 /** Up to so many bytes it is worth having a value twice, and room for it to grow. */
-const SMALL_BYTES_MAX = 1024;
+const SMALL_BYTES_MAX: number = 16 * 1024;
 const SPARE_BYTES = 32;
 
 /** See the head of this file. */
@@ -38,6 +38,8 @@ export class Checkpoint {
   encoded: Uint8Array = NO_BYTES;
   /** What that is the beginning of. */
   private room: Uint8Array = NO_BYTES;
+  /** The size with which that very value is committed; below 0: it may be another. */
+  private sizeCommitted = -1;
 
   /** Is the value here? If not, it is that which the parts have, or the engine. */
   get hasValue(): boolean {
@@ -49,6 +51,16 @@ export class Checkpoint {
     return this.encoded.length <= SMALL_BYTES_MAX;
   }
 
+  /** Are value and size those that are committed? Then commands have changed nothing of them. */
+  get isCommitted(): boolean {
+    return this.size === this.sizeCommitted;
+  }
+
+  /** They are from now on. */
+  committed(): void {
+    this.sizeCommitted = this.size;
+  }
+
   /** The value, made anew. */
   decode(): unknown {
     return decodeValue(this.encoded);
@@ -56,7 +68,10 @@ export class Checkpoint {
 
   /** Takes a value in. @throws when it cannot be stored, and has the former one then */
   keep(value: unknown): void {
-    const { bytes, length } = writtenValue(value);
+    const written = writtenValue(value);
+    if (this.sizeCommitted >= 0 && hasBytes(written, this.encoded)) return;
+    const { bytes, length } = written;
+    this.sizeCommitted = -1;
     if (length !== this.encoded.length) this.resize(length);
     copyBytes(bytes, length, this.encoded, 0);
   }
@@ -71,6 +86,7 @@ export class Checkpoint {
 
   /** The value is not here any more. */
   drop(): void {
+    this.sizeCommitted = -1;
     this.room = NO_BYTES;
     this.encoded = NO_BYTES;
   }

@@ -5,6 +5,7 @@ import { LINE_BYTES_MAX, PARTED_VALUE_BYTES_MIN } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import { type Alarms, dueOf, withAlarms } from "../shard/alarms.ts";
 import { describeThrown } from "../shard/describe.ts";
+import type { Checkpoint } from "./checkpoint.ts";
 import { type ChangedPieces, type EntryWriter, LINE_BEFORE } from "./entry-writer.ts";
 import type { LiveKey } from "./live-key.ts";
 import { piecesOf } from "./parted-value.ts";
@@ -79,7 +80,14 @@ function writeObject(writer: EntryWriter, key: LiveKey): void {
     writer.addLine(key, "part", toldOf(key.line), { isWhole: false, pieces });
     return;
   }
-  const content = inPieces(key.checkpoint?.encoded as Uint8Array);
+  const { encoded, isCommitted } = key.checkpoint as Checkpoint;
+  // Alarms that it had stand before the value.
+  if (isCommitted && key.alarms === null) {
+    key.isChanged = false;
+    writeSimple(writer, key);
+    return;
+  }
+  const content = inPieces(encoded);
   if (content instanceof Uint8Array) {
     writeWhole(writer, key, "set", content);
     return;

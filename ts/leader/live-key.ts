@@ -354,7 +354,7 @@ export class LiveKey extends ParticularKey {
     this.isShown = false;
     this.hasIds = false;
     // Only objects are noted with each line: behind a primitive stands what came before it.
-    if (this.checkpoint?.hasValue && !isPrimitive(this.value)) this.check();
+    if (this.checkpoint?.hasValue && !isPrimitive(this.value)) this.check().committed();
     else this.checkpoint = null;
   }
 }
