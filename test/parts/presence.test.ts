@@ -1,4 +1,5 @@
 /** Who is there, as several processes say it and hear of it. */
+import { getEventListeners } from "node:events";
 import { expect, it } from "vitest";
 import type { CommandContext } from "../../ts/index.ts";
 import { openPresence, type Presence, type PresenceChange } from "../../ts/parts/index.ts";
@@ -250,4 +251,20 @@ it("has the data that were said last, also when who was cut off says again what 
   room.delete("one");
   room = say(room, 16_000, "one", 1, 6_000);
   expect(membersOf(room)).toEqual(new Map([["ada", { cursor: 9 }]]));
+});
+
+it("adds one listener to a signal, however many rooms are watched with it", async () => {
+  const { kv } = await openNode();
+  const presence = await openPresence<Data>("rooms", { kv });
+  const ending = new AbortController();
+  const { signal } = ending;
+  const watches = Array.from({ length: 20 }, (_, at) => presence.watch(`${at}`, { signal }).next());
+  await presence.join("0", "ada", {});
+  await watches.shift();
+  expect(getEventListeners(signal, "abort").length).toBe(1);
+  ending.abort();
+  for (const { reason } of (await Promise.allSettled(watches)) as PromiseRejectedResult[]) {
+    expect(reason).toMatchObject({ code: "ABORTED" });
+  }
+  expect(getEventListeners(signal, "abort").length).toBe(0);
 });

@@ -21,6 +21,13 @@ export interface PresenceChange<Data extends object> extends Member<Data> {
   readonly type: "present" | "came" | "changed" | "left";
 }
 
+/** Who waits with each signal. It would look through its listeners whenever one comes or goes: so it gets one for all. */
+const bySignal = new WeakMap<AbortSignal, Set<() => void>>();
+
+function wakeAborted(this: AbortSignal): void {
+  for (const wake of bySignal.get(this) ?? []) wake();
+}
+
 /** See the head of this file. Made by `Presence`. */
 export class RoomWatch {
   /** Wakes those who have given all. An `EventEmitter` would search its listeners for each that goes. */
@@ -77,13 +84,17 @@ export class RoomWatch {
   /** Resolves when there is something new, or the signal is aborted. */
   private news(signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve) => {
+      const others = (signal && bySignal.get(signal)) ?? new Set<() => void>();
       const wake = () => {
         this.waiting.delete(wake);
-        signal?.removeEventListener("abort", wake);
+        others.delete(wake);
+        if (others.size === 0) signal?.removeEventListener("abort", wakeAborted);
         resolve();
       };
       this.waiting.add(wake);
-      signal?.addEventListener("abort", wake);
+      if (signal === undefined) return;
+      if (others.size === 0) signal.addEventListener("abort", wakeAborted);
+      bySignal.set(signal, others.add(wake));
     });
   }
 
