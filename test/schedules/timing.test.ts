@@ -1,6 +1,7 @@
 /** When schedules are due: on a grid, or by the clocks of a time zone. */
-import { expect, it } from "vitest";
-import { nextTime } from "../../ts/schedules/timing.ts";
+import { Cron } from "croner";
+import { expect, it, vi } from "vitest";
+import { checkTiming, nextTime } from "../../ts/schedules/timing.ts";
 
 const at = (text: string) => Date.parse(text);
 const after = (timing: Parameters<typeof nextTime>[0], due: string, now: string) => {
@@ -36,4 +37,44 @@ it("ends where no time comes any more", () => {
     "2026-03-01T12:00:00.000Z",
   );
   expect(after(once, "2026-03-01T12:00:00Z", "2026-03-01T12:00:00Z")).toBeNull();
+});
+
+it("works out the next time once for thousands of schedules that are due together", () => {
+  const timing = { cron: "0 9 * * *", timeZone: "Asia/Tokyo" };
+  const now = at("2026-03-01T00:00:00Z");
+  const worked = vi.spyOn(Cron.prototype, "nextRun");
+  for (let late = 0; late < 2_000; late++) {
+    expect(nextTime(timing, now, now + late)).toBe(at("2026-03-02T00:00:00Z"));
+  }
+  expect(worked.mock.calls.length).toBe(2);
+  worked.mockRestore();
+});
+
+it("asks once whether there is a time zone, and each time where there is none", () => {
+  const timing = { cron: "0 9 * * *", timeZone: "Asia/Seoul" };
+  checkTiming(timing);
+  const { DateTimeFormat } = Intl;
+  const asked = vi.spyOn(Intl, "DateTimeFormat").mockImplementation(DateTimeFormat);
+  for (let count = 0; count < 500; count++) checkTiming(timing);
+  const { length } = asked.mock.calls;
+  asked.mockRestore();
+  // Another second may have begun.
+  expect(length).toBeLessThan(50);
+  for (const _ of [1, 2]) {
+    expect(() => checkTiming({ ...timing, timeZone: "Asia/Nowhere" })).toThrow("a time zone");
+  }
+});
+
+it("gives the same time whatever was asked before, as all replicas have to", () => {
+  const crons = ["* * * * * *", "30 2 * * *", "2026-10-25T02:00:00.500", "0 0 30 2 *"];
+  for (const cron of crons) {
+    for (const timeZone of ["UTC", "Europe/Berlin"]) {
+      for (const around of ["2026-03-29T01:00Z", "2026-10-25T00:00Z", "2026-10-25T02:00Z"]) {
+        for (const now of [999, 0, -1, 500, 1, 499, 1_000, -1_000].map((ms) => at(around) + ms)) {
+          const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(now));
+          expect(nextTime({ cron, timeZone }, now, now)).toBe(next?.getTime() ?? null);
+        }
+      }
+    }
+  }
 });

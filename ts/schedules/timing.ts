@@ -31,6 +31,12 @@ export type Timing = EveryTiming | CronTiming;
 /** A hundred years. */
 const EVERY_MS_MAX = 3_155_760_000_000;
 const EVERY_MS_MIN = 10;
+/** Next times of cron expressions that a process remembers, and time zones that it has found to exist. */
+const CRON_REMEMBERED_MAX = 1_024;
+
+/** Both take long to find out, and thousands of schedules may be set, or be due, in the same second. */
+const zones = new Map<string, boolean>();
+const nextTimes = new Map<string, number | null>();
 
 /** What a program says of when a schedule is due. @throws `INVALID_OPTION` */
 export function checkTiming(timing: unknown): Timing {
@@ -55,7 +61,8 @@ export function checkTiming(timing: unknown): Timing {
   if (typeof cron !== "string") throw invalidOption("cron", cron, "a text such as '0 3 * * *'");
   const checked = { cron, timeZone: timeZone ?? "UTC", missed };
   try {
-    new Intl.DateTimeFormat("en", { timeZone: checked.timeZone });
+    const { timeZone } = checked;
+    remembered(zones, timeZone, () => Boolean(new Intl.DateTimeFormat("en", { timeZone })));
   } catch {
     throw invalidOption("timeZone", timeZone, 'the name of a time zone, such as "Europe/Berlin"');
   }
@@ -75,6 +82,17 @@ export function nextTime(timing: Timing, due: number, now: number): number | nul
     return due + Math.max(1, Math.floor((now - due) / every) + 1) * every;
   }
   const { cron, timeZone = "UTC" } = timing;
-  const next = new Cron(cron, { timezone: timeZone }).nextRun(new Date(now));
-  return next === null ? null : next.getTime();
+  const find = () =>
+    new Cron(cron, { timezone: timeZone }).nextRun(new Date(now))?.getTime() ?? null;
+  // A date in place of an expression may have milliseconds. All else gives the same throughout a second.
+  if (cron.includes(":")) return find();
+  return remembered(nextTimes, JSON.stringify([cron, timeZone, Math.floor(now / 1_000)]), find);
+}
+
+function remembered<T>(known: Map<string, T>, name: string, find: () => T): T {
+  if (!known.has(name)) {
+    if (known.size >= CRON_REMEMBERED_MAX) known.clear();
+    known.set(name, find());
+  }
+  return known.get(name) as T;
 }
