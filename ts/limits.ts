@@ -59,6 +59,10 @@ export const SNAPSHOT_SLICE_MS_MAX = 2;
 export const TIDY_SLICE_MS_MAX = 1;
 /** Bytes of changes, or of keys, that are read together for those who follow a keyspace. */
 export const FEED_BATCH_BYTES = 128 * 1024;
+/** Bytes of the changes that a node has read last, and keeps for watches whose readers were busy. */
+export const FEED_RECENT_BYTES_MAX = 8 * 1024 * 1024;
+/** Reads of a shard's older changes that a node has under way for all watches that are behind. */
+export const FEED_LATE_READS_MAX = 8;
 /** Bytes of one piece of a snapshot that the host asks a machine for. */
 export const SNAPSHOT_PIECE_BYTES_MAX = 64 * 1024;
 

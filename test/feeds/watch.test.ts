@@ -5,6 +5,8 @@ import { writeKey } from "../../ts/codec/key.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { Writer } from "../../ts/codec/writer.ts";
 import { FeedBatch, type FeedPage } from "../../ts/feeds/items.ts";
+import type { GroupPorts } from "../../ts/feeds/tail.ts";
+import { Tails } from "../../ts/feeds/tails.ts";
 import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
 
 const HASHES = 2 ** 27;
@@ -70,6 +72,13 @@ function page(index: number, value: number): FeedPage {
   return { index, next: HASHES, items: [{ ...item, after: encodeValue(value) }] };
 }
 
+function portsOf(
+  given: Omit<GroupPorts, "more"> & Pick<FeedPorts, "groups" | "present">,
+): FeedPorts {
+  const tails = new Tails({ ...given, more: () => new Promise(() => undefined) });
+  return { ...given, keyspace: "kv", tails, hashOf: () => HASH };
+}
+
 it("has each change once, also of a key that had moved and was back when its value was given", async () => {
   const shards = new Map<number, readonly Item[]>([
     [
@@ -91,8 +100,7 @@ it("has each change once, also of a key that had moved and was back when its val
       ],
     ],
   ]);
-  const ports: FeedPorts = {
-    keyspace: "kv",
+  const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
     changes: async (group, after) => {
@@ -101,8 +109,7 @@ it("has each change once, also of a key that had moved and was back when its val
     },
     isForgotten: () => false,
     present: async () => page(7, 3),
-    hashOf: () => HASH,
-  };
+  });
   const given: unknown[] = [];
   const plan = { keys: null, present: true, from: null, signal: undefined };
   for await (const { before, after } of new Watch(ports, plan)) {
@@ -121,15 +128,13 @@ it("takes no values from a member that is behind the changes that come next", as
     { index: 9, before: 4, after: 5 },
   ];
   const pages = [page(7, 3), page(8, 4)];
-  const ports: FeedPorts = {
-    keyspace: "kv",
+  const ports = portsOf({
     groups: () => [3],
     head: async () => batch(items.slice(0, 1), 0),
     changes: async (_group, after) => batch(items, after),
     isForgotten: () => false,
     present: async () => pages.shift() ?? null,
-    hashOf: () => HASH,
-  };
+  });
   const given: unknown[] = [];
   const plan = { keys: null, present: true, from: null, signal: undefined };
   for await (const { before, after } of new Watch(ports, plan)) {
@@ -144,8 +149,7 @@ it("takes no values from a member that is behind the changes that come next", as
 
 it("is told at the first look that a shard has gone with changes that were not read", async () => {
   let looks = 0;
-  const ports: FeedPorts = {
-    keyspace: "kv",
+  const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
     changes: async () => {
@@ -154,8 +158,7 @@ it("is told at the first look that a shard has gone with changes that were not r
     },
     isForgotten: (group) => group === 4,
     present: async () => null,
-    hashOf: () => HASH,
-  };
+  });
   const positions = [{ group: 4, after: 1, given: 0 }];
   const from = { keyspace: "kv", positions, handed: [], presentFrom: 2 ** 27, pages: [] };
   const reading = (async () => {
@@ -181,15 +184,13 @@ it("finds the changes with some hashes, and all moves, among those whose hashes 
 it("adds one listener to a signal, however many watches it ends", async () => {
   const ending = new AbortController();
   const { signal } = ending;
-  const ports: FeedPorts = {
-    keyspace: "kv",
+  const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
     changes: () => new Promise(() => undefined),
     isForgotten: () => false,
     present: async () => null,
-    hashOf: () => HASH,
-  };
+  });
   const watches = Array.from({ length: 20 }, () =>
     new Watch(ports, { keys: null, present: false, from: null, signal })
       [Symbol.asyncIterator]()
@@ -206,16 +207,14 @@ it("gives no change that leaves the same value, and is read once", async () => {
     { index: 1, before: 1, after: 1 },
     { index: 2, before: 1, after: 2 },
   ];
-  const ports: FeedPorts = {
-    keyspace: "kv",
+  const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
     changes: async (_group, after) =>
       after < 2 ? batch(items, after) : new Promise(() => undefined),
     isForgotten: () => false,
     present: async () => null,
-    hashOf: () => HASH,
-  };
+  });
   const watch = new Watch(ports, { keys: null, present: false, from: null, signal: undefined });
   for await (const { before, after } of watch) {
     expect([before, after]).toEqual([1, 2]);

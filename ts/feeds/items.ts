@@ -68,6 +68,16 @@ export class FeedBatch {
     return this.starts.length;
   }
 
+  /** How many bytes it takes. */
+  get byteLength(): number {
+    return this.bytes.length;
+  }
+
+  /** Has the shard given or taken keys in it? */
+  get hasMoves(): boolean {
+    return this.moves.length > 0;
+  }
+
   /** Has the shard given keys away in it? */
   get hasGiven(): boolean {
     return this.moves.some((place) => this.item(place).kind === "gave");
@@ -76,6 +86,11 @@ export class FeedBatch {
   /** Index of the entry that brought the item at a place. */
   indexAt(place: number): number {
     return this.view.getFloat64((this.starts[place] as number) + 1, true);
+  }
+
+  /** The hash of the key whose change is at a place. */
+  hashAt(place: number): number {
+    return this.view.getUint32((this.starts[place] as number) + HEAD_BYTES, true);
   }
 
   /** Which of the shard's changes the last item is, where the batch is cut behind it. */
@@ -102,17 +117,33 @@ export class FeedBatch {
 
   /** The places of what concerns keys with some hashes, `null` for all. */
   placesOf(hashes: ReadonlySet<number> | null): Iterable<number> {
-    if (hashes === null) return this.starts.keys();
-    this.index ??= this.indexed();
+    return hashes === null ? this.starts.keys() : this.sought(hashes).sort((a, b) => a - b);
+  }
+
+  /** Is any of these places this one, or behind it? */
+  hasFrom(first: number, hashes: ReadonlySet<number> | null): boolean {
+    if (hashes === null) return first < this.length;
+    return this.sought(hashes).some((place) => place >= first);
+  }
+
+  /** Goes through the hashes or the items, whichever are fewer. */
+  private sought(hashes: ReadonlySet<number>): number[] {
     const wanted = [...this.moves];
+    if (hashes.size >= this.length) {
+      for (const [place, at] of this.starts.entries()) {
+        if (this.bytes[at] === CHANGED && hashes.has(this.hashAt(place))) wanted.push(place);
+      }
+      return wanted;
+    }
+    this.index ??= this.indexed();
     for (const hash of hashes) this.index.find(hash, wanted);
-    return wanted.sort((a, b) => a - b);
+    return wanted;
   }
 
   private indexed(): HashIndex {
     const index = new HashIndex(this.length);
     for (const [place, at] of this.starts.entries()) {
-      if (this.bytes[at] === CHANGED) index.add(place, this.view.getUint32(at + HEAD_BYTES, true));
+      if (this.bytes[at] === CHANGED) index.add(place, this.hashAt(place));
     }
     return index;
   }

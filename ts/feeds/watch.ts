@@ -2,33 +2,34 @@
  * Follows the changes of a keyspace's keys: for each key all of them, in their order, through splits, merges
  * and elections.
  *
- * Each shard's changes are read by themselves, one batch at a time. Where keys have moved, what the sender did
- * to them comes first: the receiver's part waits until that was given.
+ * Each shard's changes come by themselves, one batch at a time, and only those batches that concern the watch
+ * (`tail.ts`). Where keys have moved, what the sender did to them comes first: the receiver's part waits until that
+ * was given.
  */
 
 import { forgetAborted, onceAborted } from "../client/abort-signals.ts";
+import { pause } from "../client/pause.ts";
 import type { Key, KeyIdentity } from "../codec/key.ts";
 import { keyIdentity } from "../codec/key.ts";
 import { RaftKVError } from "../errors.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
+import { Cursor, type Follower, LOOK_AGAIN_MS, SETTLE_MS } from "./tail.ts";
+import type { Tails } from "./tails.ts";
 import { type Given, type Place, tokenOf } from "./token.ts";
 
 /** What they are read through. */
 export interface FeedPorts {
   readonly keyspace: string;
-  /** Groups of the keyspace's shards, as far as this node knows now. @throws once the keyspace is gone */
-  groups(): readonly number[];
+  readonly tails: Tails;
+  /**
+   * Groups of the keyspace's shards, as far as this node knows now; first the one that owns a hash.
+   * @throws once the keyspace is gone
+   */
+  groups(hash?: number): readonly number[];
   /** Where a group's changes stand now; `null`: nobody says. */
   head(group: number): Promise<FeedBatch | null>;
-  /**
-   * What a group brought behind an entry, once there is anything, or after a while; `null`: nobody says. `known`: the last
-   * change of the batch before if that was cut, else 0. Up to there items may lack their values.
-   */
-  changes(group: number, after: number, known: number): Promise<FeedBatch | null>;
-  /** Was a group removed, and with it what nobody has read? */
-  isForgotten(group: number): boolean;
   /** Keys of a group from a hash on, of about so many bytes; `null`: it does not own that, or nobody says. */
   present(group: number, from: number, maxBytes: number): Promise<FeedPage | null>;
   /** The hash of an encoded key. @throws once the keyspace is gone */
@@ -82,14 +83,6 @@ function decoded(bytes: Uint8Array | null): unknown {
   return bytes === null ? undefined : valueIn(bytes);
 }
 
-/** A group whose changes are followed. */
-interface Cursor {
-  readonly group: number;
-  after: number;
-  /** How many of the items behind that were given. */
-  given: number;
-}
-
 /** Changes that have come and were not all given. */
 interface Arrival {
   readonly cursor: Cursor;
@@ -97,9 +90,8 @@ interface Arrival {
 }
 
 const HASHES: number = 2 ** 27;
-/** How long a keyspace's shards may take until together they have all keys, in milliseconds. */
-const SETTLE_MS = 10_000;
-const LOOK_AGAIN_MS = 5;
+/** The longest pause of a watch that begins, before it looks again at shards that were not there, in milliseconds. */
+const LOOK_AGAIN_MS_MAX = 500;
 /** So many keys are sought one by one, and more of them among all others. */
 const KEYS_SOUGHT_MAX = 100;
 
@@ -116,7 +108,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private pages: Given[];
   private failure: unknown;
   private wake: () => void = () => undefined;
-  private isOver = false;
+  /** What the node's tails know this by, while it follows them. */
+  private follower: Follower | undefined;
   private isRead = false;
   private wanted: ReadonlySet<number> | undefined;
 
@@ -128,8 +121,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.handed = new Set(from?.handed);
     this.presentFrom = from?.presentFrom ?? (present ? 0 : HASHES);
     this.pages = [...(from?.pages ?? [])];
-    for (const position of from?.positions ?? []) {
-      this.cursors.set(position.group, { ...position });
+    for (const { group, after, given } of from?.positions ?? []) {
+      this.cursors.set(group, new Cursor(group, after, given));
     }
   }
 
@@ -139,6 +132,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
    */
   get token(): string {
     if (this.cursors.size === 0) return "";
+    this.settle();
     const { presentFrom, pages, ports } = this;
     const [positions, handed] = [[...this.cursors.values()], [...this.handed]];
     return tokenOf({ keyspace: ports.keyspace, positions, handed, presentFrom, pages });
@@ -161,7 +155,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     try {
       if (from === null) await this.begin();
       yield* this.presentKeys();
-      for (const cursor of this.cursors.values()) void this.fetch(cursor);
+      if (this.failure === undefined) this.join();
       for (;;) {
         if (this.failure !== undefined) throw this.failure;
         const arrival = this.arrived.shift();
@@ -175,40 +169,77 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         });
       }
     } finally {
-      this.isOver = true;
+      this.leave();
       if (signal !== undefined) forgetAborted(signal, abort);
     }
   }
 
   private fail(error: unknown): void {
     this.failure ??= error;
+    // Its reader may never ask again.
+    this.leave();
     this.wake();
+  }
+
+  private join(): void {
+    this.follower = {
+      hashes: this.hashes(),
+      take: (cursor, batch) => {
+        this.arrived.push({ cursor, batch });
+        this.wake();
+      },
+      fail: (error) => this.fail(error),
+    };
+    this.ports.tails.add(this.follower);
+    for (const cursor of this.cursors.values()) this.follow(cursor);
+  }
+
+  private follow(cursor: Cursor): void {
+    if (this.follower !== undefined) this.ports.tails.follow(this.follower, cursor);
+  }
+
+  private leave(): void {
+    if (this.follower === undefined) return;
+    this.settle();
+    this.ports.tails.remove(this.follower, this.cursors.values());
+    this.follower = undefined;
+  }
+
+  /** Takes note of how far the shards have come without anything for this watch. */
+  private settle(): void {
+    for (const cursor of this.cursors.values()) this.ports.tails.settle(cursor);
+    if (this.pages.length === 0) return;
+    this.pages = this.pages.filter(({ group, index }) => {
+      const cursor = this.cursors.get(group);
+      return cursor?.isParked !== true || index > cursor.after;
+    });
   }
 
   /** Finds a moment of each shard at which together they have every key once. */
   private async begin(): Promise<void> {
-    for (const end = performance.now() + SETTLE_MS; ; ) {
+    for (const begunAt = performance.now(); ; ) {
       if (this.failure !== undefined) throw this.failure;
       const groups = [...this.ports.groups()];
       const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
-      const parts = heads.flatMap((head, at) =>
-        head === null || head.start === head.end ? [] : [{ ...head, group: groups[at] as number }],
-      );
+      const parts = heads.flatMap((head, at) => {
+        if (head === null || head.start === head.end) return [];
+        return [{ start: head.start, end: head.end, next: head.next, group: groups[at] as number }];
+      });
       parts.sort((a, b) => a.start - b.start);
       const isWhole = parts.every(({ start }, at) => start === (parts[at - 1]?.end ?? 0));
       if (isWhole && parts.at(-1)?.end === HASHES) {
         for (const { group, next } of parts) {
-          this.cursors.set(group, { group, after: next, given: 0 });
+          this.cursors.set(group, new Cursor(group, next, 0));
         }
         return;
       }
-      if (performance.now() > end) {
+      if (performance.now() > begunAt + SETTLE_MS) {
         throw new RaftKVError(
           "NO_LEADER",
           "some shards of the keyspace cannot be read; try again later",
         );
       }
-      await new Promise((resolve) => setTimeout(resolve, LOOK_AGAIN_MS));
+      await beforeAnotherLook(begunAt);
     }
   }
 
@@ -217,13 +248,14 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const hashes = this.hashes();
     const sought =
       hashes !== null && hashes.size <= KEYS_SOUGHT_MAX ? [...hashes].sort((a, b) => a - b) : null;
+    let missedAt: number | undefined;
     while (this.presentFrom < HASHES) {
       if (this.failure !== undefined) throw this.failure;
       const start =
         sought === null ? this.presentFrom : sought.find((it) => it >= this.presentFrom);
       if (start === undefined) break;
       let found: { group: number; page: FeedPage } | undefined;
-      for (const group of this.ports.groups()) {
+      for (const group of this.ports.groups(start)) {
         const page = await this.ports.present(group, start, sought === null ? FEED_BATCH_BYTES : 1);
         // A member that is behind what will be read next lacks what comes between.
         if (page === null || page.index < (this.cursors.get(group)?.after ?? 0)) continue;
@@ -231,9 +263,11 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         break;
       }
       if (found === undefined) {
-        await new Promise((resolve) => setTimeout(resolve, LOOK_AGAIN_MS));
+        missedAt ??= performance.now();
+        await beforeAnotherLook(missedAt);
         continue;
       }
+      missedAt = undefined;
       const { group, page } = found;
       const given = { group, index: page.index, start, end: start, heirs: new Set<number>() };
       this.pages.push(given);
@@ -276,26 +310,6 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     return page.group === group ? index <= page.index : !page.heirs.has(group);
   }
 
-  private async fetch(cursor: Cursor, known = 0): Promise<void> {
-    const { group, after } = cursor;
-    const end = performance.now() + SETTLE_MS;
-    try {
-      let batch = await this.ports.changes(group, after, known);
-      while (batch === null && !this.isOver) {
-        // Its members may be on their way.
-        if (this.ports.isForgotten(group) || performance.now() > end) throw historyGone();
-        await new Promise((resolve) => setTimeout(resolve, LOOK_AGAIN_MS));
-        batch = await this.ports.changes(group, after, known);
-      }
-      if (this.isOver || batch === null) return;
-      if (batch.isGone) throw historyGone();
-      this.arrived.push({ cursor, batch });
-      this.wake();
-    } catch (error) {
-      this.fail(error);
-    }
-  }
-
   private *give(arrival: Arrival): Generator<Change<K, Value>, void> {
     const { cursor, batch } = arrival;
     let first = batch.firstBehind(cursor.after);
@@ -318,13 +332,16 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const givenBefore = batch.isCut && batch.indexAt(first) > batch.next ? cursor.given : 0;
     cursor.after = batch.next;
     cursor.given = Math.max(givenBefore, batch.length - batch.firstBehind(batch.next));
+    cursor.known = batch.isCut ? batch.lastChange : 0;
     // By then also those who had the keys before have nothing to say that is in there.
     this.pages = this.pages.filter(
       ({ group, index }) => group !== cursor.group || index > cursor.after,
     );
     // Who has given everything away has no more to say.
-    if (batch.start === batch.end && batch.hasGiven) this.cursors.delete(cursor.group);
-    else void this.fetch(cursor, batch.isCut ? batch.lastChange : 0);
+    if (batch.start === batch.end && batch.hasGiven) {
+      this.cursors.delete(cursor.group);
+      if (this.follower !== undefined) this.ports.tails.leave(this.follower, cursor);
+    } else this.follow(cursor);
   }
 
   /** Has a receiver to wait until what its sender did to the keys was given? */
@@ -352,21 +369,19 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.blocked.delete(name);
     if (arrival !== undefined) this.arrived.push(arrival);
     if (this.cursors.has(peer)) return;
-    const cursor = { group: peer, after: 0, given: 0 };
+    const cursor = new Cursor(peer, 0, 0);
     this.cursors.set(peer, cursor);
-    void this.fetch(cursor);
+    this.follow(cursor);
   }
+}
+
+/** The longer a shard is missed, the longer this takes: thousands of watches may wait for it, each by itself. */
+function beforeAnotherLook(missedAt: number): Promise<void> {
+  return pause(Math.min(LOOK_AGAIN_MS + (performance.now() - missedAt) / 4, LOOK_AGAIN_MS_MAX));
 }
 
 /** Is the value another one? Only the end of its life may be, or an alarm. */
 function isOther({ before, after }: ChangedKey): boolean {
   if (before === null || after === null) return before !== after;
   return Buffer.compare(valueBytes(before), valueBytes(after)) !== 0;
-}
-
-function historyGone(): RaftKVError {
-  return new RaftKVError(
-    "HISTORY_GONE",
-    "the changes that come next are not kept any more. Begin anew, with the option present and without from",
-  );
 }

@@ -1,0 +1,257 @@
+/** Many watches of one shard that share its tail: what each is given, and how much is read for them. */
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { pause } from "../../ts/client/pause.ts";
+import { writeKey } from "../../ts/codec/key.ts";
+import { encodeValue } from "../../ts/codec/value.ts";
+import { Writer } from "../../ts/codec/writer.ts";
+import { FeedBatch } from "../../ts/feeds/items.ts";
+import { Tails } from "../../ts/feeds/tails.ts";
+import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
+import { FEED_LATE_READS_MAX } from "../../ts/limits.ts";
+import { checkWatchOptions, type WatchOptions } from "../../ts/options/watch-options.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+/** A change whose value is its version. */
+interface Item {
+  readonly index: number;
+  readonly version: number;
+  readonly key: number;
+}
+
+function encodedKey(key: number): Uint8Array {
+  const writer = new Writer();
+  writeKey(writer, key);
+  return writer.copy();
+}
+
+/** Some keys share one. */
+function hashOf(key: Uint8Array): number {
+  return key.reduce((hash, byte) => (hash * 31 + byte) % 1_009, 0);
+}
+
+function encoded({ index, version, key }: Item, hasValue: boolean): Buffer {
+  const [bytes, value] = [encodedKey(key), encodeValue(version)];
+  const head = Buffer.alloc(25);
+  head.writeDoubleLE(index, 1);
+  head.writeDoubleLE(version, 9);
+  head.writeUInt32LE(hashOf(bytes), 17);
+  head.writeUInt32LE(bytes.length, 21);
+  const after = Buffer.alloc(13, 1);
+  after.writeUInt32LE(value.length, 9);
+  return Buffer.concat([
+    head,
+    bytes,
+    Buffer.of(0),
+    ...(hasValue ? [after, value] : [Buffer.of(0)]),
+  ]);
+}
+
+/** The changes of a shard, which are read as `feed.rs` has them, all values being large. */
+class Shard {
+  readonly items: Item[] = [];
+  upto = 0;
+  /** What is up to this entry is gone. */
+  since = 0;
+  isSilent = false;
+  reads = 0;
+  underWay = 0;
+  mostUnderWay = 0;
+  /** How many changes a batch has, and by how many entries the member that is asked is behind. */
+  size = (): number => 10;
+  lag = (): number => 0;
+
+  apply(...keys: number[]): void {
+    const index = ++this.upto;
+    for (const key of keys) this.items.push({ index, key, version: this.items.length + 1 });
+  }
+
+  /** What one more node reads through. */
+  node(): FeedPorts {
+    const head = async () => (this.isSilent ? null : this.batch(0, this.upto, []));
+    const tails = new Tails({
+      head,
+      changes: async (_group, after, known) => {
+        this.reads++;
+        this.mostUnderWay = Math.max(this.mostUnderWay, ++this.underWay);
+        await pause(1);
+        this.underWay--;
+        return this.isSilent ? null : this.read(after, known);
+      },
+      more: () => pause(5),
+      isForgotten: () => false,
+    });
+    return { keyspace: "kv", tails, groups: () => [3], head, present: async () => null, hashOf };
+  }
+
+  private read(after: number, known: number): FeedBatch {
+    if (after < this.since) return this.batch(1, this.upto, []);
+    const upto = Math.max(after, this.upto - this.lag());
+    const behind = this.items.filter(({ index }) => index > after && index <= upto);
+    const end = behind.filter(({ version }) => version <= known).length + this.size();
+    const items = behind.slice(0, end).map((item) => encoded(item, item.version > known));
+    const [last, next] = [behind[end - 1], behind[end]];
+    if (last === undefined || next === undefined) return this.batch(0, upto, items);
+    const isCut = next.index === last.index;
+    return this.batch(isCut ? 2 : 0, isCut ? last.index - 1 : last.index, items);
+  }
+
+  private batch(extent: number, next: number, items: readonly Buffer[]): FeedBatch {
+    const head = Buffer.alloc(17);
+    head[0] = extent;
+    head.writeDoubleLE(next, 1);
+    head.writeUInt32LE(2 ** 27, 13);
+    return new FeedBatch(Buffer.concat([head, ...items]));
+  }
+}
+
+function watch(ports: FeedPorts, options: WatchOptions): Watch<number, number> {
+  return new Watch(ports, checkWatchOptions(options, "kv"));
+}
+
+/** Reads a watch for as long as it goes on. */
+function collect(changes: Watch<number, number>) {
+  const got = { values: [] as unknown[], code: "" };
+  (async () => {
+    for await (const { after } of changes) got.values.push(after);
+  })().catch((error) => {
+    got.code = error.code;
+  });
+  return got;
+}
+
+function tokenAt(after: number): string {
+  const place = [1, "kv", [[3, after, 0]], [], 2 ** 27, []];
+  return Buffer.from(JSON.stringify(place)).toString("base64url");
+}
+
+it.each(Array.from({ length: 10 }, (_, seed) => seed + 1))(
+  "gives all their changes to those who are slow, or go on at other nodes, with seed %i",
+  async (seed) => {
+    let state = seed;
+    const below = (end: number) => {
+      state = (state * 48_271) % 2_147_483_647;
+      return state % end;
+    };
+    const shard = new Shard();
+    shard.size = () => 1 + below(8);
+    shard.lag = () => (below(4) === 0 ? below(6) : 0);
+    const nodes = [shard.node(), shard.node()];
+    let isOver = false;
+    const readers = Array.from({ length: 12 }, (_, at) => {
+      const keys = at < 2 ? undefined : Array.from({ length: 1 + below(4) }, () => below(30));
+      return { keys, values: [] as unknown[] };
+    });
+    const reading = readers.map(async ({ keys, values }) => {
+      for (let from = tokenAt(0); !isOver; await pause(below(40))) {
+        const leaving = new AbortController();
+        setTimeout(() => leaving.abort(), below(150));
+        const ports = below(5) === 0 ? shard.node() : (nodes[below(2)] as FeedPorts);
+        const changes = watch(ports, { keys, from, signal: leaving.signal });
+        try {
+          for await (const { after } of changes) {
+            values.push(after);
+            if (below(4) === 0) await pause(below(30));
+            if (below(8) === 0) break;
+          }
+        } catch (error) {
+          expect(error).toMatchObject({ code: "ABORTED" });
+        }
+        from = changes.token;
+      }
+    });
+    for (let entry = 0; entry < 200; entry++) {
+      shard.apply(...Array.from({ length: below(2) * below(10) }, () => below(30)));
+      await vi.advanceTimersByTimeAsync(below(10));
+    }
+    const expected = readers.map(({ keys }) =>
+      shard.items.filter(({ key }) => keys?.includes(key) ?? true).map(({ version }) => version),
+    );
+    const isAll = () => readers.every(({ values }, at) => values.at(-1) === expected[at]?.at(-1));
+    for (let left = 200; left > 0 && !isAll(); left--) await vi.advanceTimersByTimeAsync(200);
+    isOver = true;
+    await vi.advanceTimersByTimeAsync(1_000);
+    await Promise.all(reading);
+    expect(readers.map(({ values }) => values)).toEqual(expected);
+    // Nothing is read for nobody.
+    expect(vi.getTimerCount()).toBe(0);
+  },
+);
+
+it("shares the reads of watches that go on from many old tokens, and holds up no other", async () => {
+  const shard = new Shard();
+  for (let entry = 0; entry < 500; entry++) shard.apply(entry % 7);
+  shard.size = () => 50;
+  const ports = shard.node();
+  const { signal } = new AbortController();
+  const old = Array.from({ length: 500 }, (_, at) =>
+    collect(watch(ports, { keys: [99], from: tokenAt(at), signal })),
+  );
+  const fresh = collect(watch(ports, { keys: [99], signal }));
+  await vi.advanceTimersByTimeAsync(1);
+  shard.apply(99);
+  await vi.advanceTimersByTimeAsync(8);
+  expect(fresh.values).toEqual([501]);
+  await vi.advanceTimersByTimeAsync(300);
+  expect(old.map(({ values }) => values)).toEqual(old.map(() => [501]));
+  expect(shard.mostUnderWay).toBeLessThanOrEqual(FEED_LATE_READS_MAX + 1);
+  expect(shard.reads).toBeLessThan(old.length);
+});
+
+it("tells only those that changes are gone who have missed them", async () => {
+  const shard = new Shard();
+  const ports = shard.node();
+  const early = collect(watch(ports, { keys: [1] }));
+  await vi.advanceTimersByTimeAsync(2);
+  for (const key of [1, 1, 1]) shard.apply(key);
+  shard.since = 2;
+  const later = collect(watch(ports, { keys: [1], from: tokenAt(2) }));
+  await vi.advanceTimersByTimeAsync(100);
+  expect([early, later]).toEqual([
+    { values: [], code: "HISTORY_GONE" },
+    { values: [3], code: "" },
+  ]);
+});
+
+it("gives a shard that is silent as much time for a watch that comes late as for the first", async () => {
+  const shard = new Shard();
+  const ports = shard.node();
+  const first = collect(watch(ports, {}));
+  await vi.advanceTimersByTimeAsync(20);
+  shard.isSilent = true;
+  await vi.advanceTimersByTimeAsync(9_000);
+  const second = collect(watch(ports, { from: tokenAt(0) }));
+  await vi.advanceTimersByTimeAsync(5_000);
+  shard.isSilent = false;
+  shard.apply(1);
+  await vi.advanceTimersByTimeAsync(100);
+  expect([first, second]).toEqual([
+    { values: [], code: "HISTORY_GONE" },
+    { values: [1], code: "" },
+  ]);
+});
+
+it("looks ever more seldom at a shard that is not there when a watch begins", async () => {
+  const shard = new Shard();
+  shard.isSilent = true;
+  const ports = shard.node();
+  const head = vi.spyOn(ports, "head");
+  const got = collect(watch(ports, {}));
+  await vi.advanceTimersByTimeAsync(11_000);
+  expect(got.code).toBe("NO_LEADER");
+  expect(head.mock.calls.length).toBeLessThan(50);
+});
+
+it("reads nothing more for a watch whose signal is aborted while its reader does not ask", async () => {
+  const shard = new Shard();
+  shard.apply(1);
+  const ending = new AbortController();
+  const changes = watch(shard.node(), { from: tokenAt(0), signal: ending.signal });
+  const first = changes[Symbol.asyncIterator]().next();
+  await vi.advanceTimersByTimeAsync(20);
+  expect((await first).value).toMatchObject({ after: 1 });
+  ending.abort();
+  await vi.advanceTimersByTimeAsync(20);
+  expect(vi.getTimerCount()).toBe(0);
+});

@@ -1,0 +1,161 @@
+/** What thousands of watches in one process cost, by counts: a change is work for those that it concerns. */
+import { promiseHooks } from "node:v8";
+import { expect, it, vi } from "vitest";
+import type { Keyspace, ValuePerKey } from "../../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { openNode } from "../support/nodes.ts";
+import { eventually, sleep } from "../support/waiting.ts";
+
+const counter: ValuePerKey<number, string, null, number, null, number> = {
+  command: (before = 0) => [before + 1, 1, before + 1, 1],
+  query: (value) => [value, 1],
+};
+type Counters = Keyspace<string, null, number, null, number>;
+
+const WATCHES = 1_000;
+const CHANGES = 20;
+const SHARDS = 16;
+
+/** Watches keys each by itself, and resolves once each watch has given what is there. */
+async function watchEach(keyspace: Counters, count: number, opening = (): void => undefined) {
+  const keys = Array.from({ length: count }, (_, at) => `key-${at}`);
+  await Promise.all(keys.map((key) => keyspace.command(key, null)));
+  opening();
+  const ending = new AbortController();
+  const seen = new Map<string, number | undefined>();
+  const watches = keys.map((key) =>
+    keyspace.watch<number>({ keys: [key], present: true, signal: ending.signal }),
+  );
+  const ended = Promise.allSettled(
+    watches.map(async (watch) => {
+      for await (const { key, after } of watch) seen.set(key, after);
+    }),
+  );
+  await eventually("what is there", () => seen.size === count);
+  return {
+    /** Changes the first key again and again, each time in a batch of its own. */
+    async change() {
+      for (let left = CHANGES; left > 0; left--) {
+        const value = await keyspace.command("key-0", null);
+        await eventually("the change", () => seen.get("key-0") === value);
+      }
+    },
+    async [Symbol.asyncDispose]() {
+      ending.abort();
+      await ended;
+    },
+  };
+}
+
+it("wakes no watch for the changes of other keys", async () => {
+  const node = await openNode();
+  const keyspace = await node.kv.openKeyspace("kv", counter, null, { maxShards: 1 });
+  await using all = await watchEach(keyspace, WATCHES);
+  // Nothing wakes without a promise.
+  let promises = 0;
+  const stop = promiseHooks.onInit(() => void promises++);
+  await all.change();
+  await sleep(1_200);
+  stop();
+  expect(promises).toBeLessThan((CHANGES * WATCHES) / 5);
+});
+
+it("has a token that is good for a watch that saw nothing while more changed than is kept", async () => {
+  const texts: ValuePerKey<string, string, string, null, null, null> = {
+    command: (_before, _size, _key, text) => [null, 1, text, 1],
+    query: () => [null, 1],
+  };
+  const node = await openNode();
+  const keyspace = await node.kv.openKeyspace("texts", texts, null, { maxShards: 1 });
+  const ending = new AbortController();
+  const idle = keyspace.watch({ keys: ["idle"], signal: ending.signal });
+  const ended = idle[Symbol.asyncIterator]()
+    .next()
+    .catch(() => undefined);
+  const large = "x".repeat(1024 * 1024);
+  for (let at = 0; at < 40; at++) await keyspace.command(`key-${at}`, `${at}${large}`);
+  const tokens = [idle.token];
+  ending.abort();
+  await ended;
+  await keyspace.command("idle", "at last");
+  for (const from of [...tokens, idle.token]) {
+    for await (const { after } of keyspace.watch({ keys: ["idle"], from })) {
+      expect(after).toBe("at last");
+      break;
+    }
+  }
+});
+
+it("asks the leaders of many shards once for all watches of a node that has no replica of them", async () => {
+  const policy = { minShards: SHARDS, maxShards: SHARDS };
+  const start = (node: TestNode) =>
+    node.kv.openKeyspace("kv", counter, null, policy, { replicas: 1 });
+  await using cluster = await createTestCluster({ start });
+  const node = cluster.nodes[1] as TestNode;
+  const keyspace = await start(node);
+  await eventually("all shards", async () => (await keyspace.shards()).length === SHARDS);
+  await cluster.settled();
+  const read = vi.spyOn(coreOf(node as never).reads, "read");
+  const count = 200;
+  let begunAt = 0;
+  await using all = await watchEach(keyspace, count, () => {
+    read.mockClear();
+    begunAt = performance.now();
+  });
+  await all.change();
+  // One for each key that is there; and each shard is asked every 20 ms, and again behind a change.
+  const looks = SHARDS * (5 + (performance.now() - begunAt) / 19) + 2 * CHANGES;
+  expect(read.mock.calls.length).toBeGreaterThan(SHARDS);
+  expect(read.mock.calls.length).toBeLessThan(2 * count + looks);
+});
+
+it("gives each of many watches its changes once and in order through splits and merges", async () => {
+  const start = (node: TestNode) => node.kv.openKeyspace("kv", counter, null, { maxShards: 1 });
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const [writer, ...readers] = cluster.nodes as [TestNode, TestNode, TestNode];
+  const keyspaces = await Promise.all(readers.map(start));
+  const keys = Array.from({ length: 60 }, (_, at) => `key-${at}`);
+  const add = (key: string) => writer.kv.command("kv", key, null, { timeout: 1_000, retry: 30 });
+  await Promise.all(keys.map(add));
+  const ending = new AbortController();
+  const { signal } = ending;
+  const seen = new Map<string, number | undefined>();
+  const faults: unknown[] = [];
+  const follow = async (key: string, at: number) => {
+    // Every third goes on at the other node after each change.
+    for (let [from, turn] = ["", at]; ; turn++) {
+      const keyspace = keyspaces[turn % 2] as Counters;
+      const changes = keyspace.watch<number>({ keys: [key], present: true, from, signal });
+      for await (const { before, after } of changes) {
+        if (before !== seen.get(key)) faults.push([key, seen.get(key), before]);
+        seen.set(key, after);
+        if (at % 3 === 0) break;
+      }
+      from = changes.token;
+    }
+  };
+  const following = keys.map((key, at) =>
+    follow(key, at).catch((error) => signal.aborted || faults.push(error)),
+  );
+  await eventually("what is there", () => seen.size === keys.length);
+  let isWriting = true;
+  // The others see nothing until all is over.
+  const writing = keys.slice(0, 30).map(async (key) => {
+    for (; isWriting; await sleep(30)) await add(key);
+  });
+  for (const count of [4, 1]) {
+    const policy = { maxShards: count, minShards: count, maxKeysPerShard: count === 1 ? 1_000 : 1 };
+    await writer.kv.setKeyspacePolicy("kv", policy);
+    await eventually(`${count}`, async () => (await writer.kv.shards("kv")).length === count);
+  }
+  isWriting = false;
+  await Promise.all(writing);
+  const last = await Promise.all(keys.map(add));
+  const isAll = () => keys.every((key, at) => seen.get(key) === last[at]);
+  await eventually("all changes", () => faults.length > 0 || isAll());
+  ending.abort();
+  await Promise.all(following);
+  expect(faults).toEqual([]);
+});

@@ -1,0 +1,289 @@
+/**
+ * Reads the changes of one shard for all who follow it on a node, and hands each batch to those that it concerns.
+ *
+ * One reader stays at the front of the changes, and waits for nobody. A cursor that has come there is parked: it is
+ * not touched until a batch has one of its hashes or a move of keys, and stands wherever the front does. One that is
+ * behind goes on through the recent spans, or else by a few reads that all such cursors share.
+ */
+import { pause } from "../client/pause.ts";
+import { RaftKVError } from "../errors.ts";
+import { FEED_BATCH_BYTES, FEED_LATE_READS_MAX } from "../limits.ts";
+import type { FeedBatch } from "./items.ts";
+import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
+
+/** What the changes of groups are read through. */
+export interface GroupPorts {
+  /** Where a group's changes stand now; `null`: nobody says. */
+  head(group: number): Promise<FeedBatch | null>;
+  /**
+   * What a group has brought behind an entry; `null`: nobody says. `known`: the last change of the batch before if
+   * that was cut, else 0. Up to there items may lack their values.
+   */
+  changes(group: number, after: number, known: number): Promise<FeedBatch | null>;
+  /** Resolves when there may be something behind an entry, or after a while. */
+  more(group: number, after: number): Promise<unknown>;
+  /** Was a group removed, and with it what nobody has read? */
+  isForgotten(group: number): boolean;
+}
+
+/** Somebody who follows groups. */
+export interface Follower {
+  /** Those of the keys that it wants; `null`: all. */
+  readonly hashes: ReadonlySet<number> | null;
+  /** A batch has what comes next at a cursor. That gets nothing more until it follows again. */
+  take(cursor: Cursor, batch: FeedBatch): void;
+  fail(error: unknown): void;
+}
+
+/** How far a follower is in a group's changes. */
+export class Cursor {
+  readonly group: number;
+  after: number;
+  /** How many of the items behind that were given. */
+  given: number;
+  /** As that of a `Mark`. */
+  known = 0;
+  /** Does it wait at the front? Then it is further than it says, until it is settled. */
+  isParked = false;
+  /** How many reads had begun when it began to wait. */
+  reads = 0;
+
+  constructor(group: number, after: number, given: number) {
+    this.group = group;
+    this.after = after;
+    this.given = given;
+  }
+
+  /** Goes on to a mark, up to which nothing concerns it. */
+  pass(to: Reached): void {
+    if (!isBefore(this, to)) return;
+    // They are counted from the first item behind `after`, which may be many entries further.
+    if (to.filled > this.after) this.given = 0;
+    this.after = to.after;
+    this.known = to.known;
+  }
+}
+
+/** What the tails of a node have in common. */
+export interface Common {
+  readonly ports: GroupPorts;
+  readonly recent: RecentSpans;
+  /** Those who want some keys, by each of their hashes. */
+  readonly byHash: ReadonlyMap<number, ReadonlySet<Follower>>;
+}
+
+/** How long a shard may take until it can be read, and after how long it is tried again, in milliseconds. */
+export const SETTLE_MS = 10_000;
+export const LOOK_AGAIN_MS = 5;
+/** Where many changes come, those of so many milliseconds are read together: each batch costs something. */
+const TOGETHER_MS = 4;
+/** Bytes of a shard's new changes that are read before the event loop has a turn, roughly. */
+const TURN_BYTES = 8 * FEED_BATCH_BYTES;
+
+/** See the head of this file. */
+export class Tail {
+  private readonly group: number;
+  private readonly common: Common;
+  private readonly cursors = new Map<Follower, Cursor>();
+  /** Those who want all keys. */
+  private readonly ofAll = new Set<Follower>();
+  /** Those who wait for something older than the recent spans, in the order in which they came. */
+  private readonly late = new Map<Follower, Cursor>();
+  /** The entries behind which is being read for them. */
+  private readonly lateReads = new Set<number>();
+  /** `null`: it is being sought. */
+  private front: Reached | null = null;
+  private isReading = false;
+  private reads = 0;
+  /** What was read at the front since it last paused. */
+  private bytes = 0;
+
+  constructor(group: number, common: Common) {
+    this.group = group;
+    this.common = common;
+  }
+
+  /** Has the last follower left? Then it is not used again. */
+  get isOver(): boolean {
+    return this.cursors.size === 0;
+  }
+
+  /** Has a follower take the next batch that concerns it, now or when there is one. */
+  follow(follower: Follower, cursor: Cursor): void {
+    this.cursors.set(follower, cursor);
+    if (follower.hashes === null) this.ofAll.add(follower);
+    cursor.reads = this.reads;
+    while (this.front !== null && isBefore(cursor, this.front)) {
+      const span = this.common.recent.find(this.group, cursor);
+      if (span === undefined) {
+        this.late.set(follower, cursor);
+        this.catchUp(cursor);
+        return;
+      }
+      if (concerns(span, follower, cursor)) {
+        follower.take(cursor, span.batch);
+        return;
+      }
+      cursor.pass(span.to);
+    }
+    cursor.isParked = true;
+    if (!this.isReading) void this.read();
+  }
+
+  /** Has a cursor say how far it is. */
+  settle(cursor: Cursor): void {
+    if (cursor.isParked && this.front !== null) cursor.pass(this.front);
+  }
+
+  /** Gives a follower nothing more. */
+  leave(follower: Follower): void {
+    const cursor = this.cursors.get(follower);
+    if (cursor !== undefined) this.unpark(cursor);
+    this.cursors.delete(follower);
+    this.ofAll.delete(follower);
+    this.late.delete(follower);
+  }
+
+  private unpark(cursor: Cursor): void {
+    this.settle(cursor);
+    cursor.isParked = false;
+  }
+
+  private parked(): [Follower, Cursor][] {
+    return [...this.cursors].filter(([, { isParked }]) => isParked);
+  }
+
+  private async read(): Promise<void> {
+    this.isReading = true;
+    while (!this.isOver) {
+      const read = ++this.reads;
+      try {
+        await (this.front === null ? this.seekFront() : this.readFront(this.front));
+      } catch (error) {
+        this.fail(this.parked(), read, error);
+        if (this.parked().length === 0) break;
+      }
+    }
+    this.isReading = false;
+  }
+
+  private async seekFront(): Promise<void> {
+    const { next } = await this.patiently(() => this.common.ports.head(this.group));
+    const parked = this.parked();
+    for (const [, cursor] of parked) cursor.isParked = false;
+    this.front = { after: next, known: 0, filled: 0 };
+    for (const [follower, cursor] of parked) this.follow(follower, cursor);
+  }
+
+  private async readFront(front: Reached): Promise<void> {
+    const { ports, recent } = this.common;
+    const readAt = performance.now();
+    const batch = await this.patiently(() => ports.changes(this.group, front.after, front.known));
+    if (this.isOver) return;
+    if (batch.isGone) {
+      // Each finds out for itself what it has missed: some are further than the front.
+      for (const cursor of this.cursors.values()) this.settle(cursor);
+      this.front = null;
+      recent.forget(this.group);
+    } else this.advance(spanOf(this.group, front, batch));
+    // There is more behind a full batch, and a busy shard brings several in one turn of the event loop.
+    this.bytes += batch.byteLength;
+    if (batch.byteLength >= FEED_BATCH_BYTES && this.bytes < TURN_BYTES) return;
+    this.bytes = 0;
+    if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
+    else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));
+  }
+
+  private advance(span: Span): void {
+    if (!isBefore(span.from, span.to)) return;
+    for (const follower of this.mayConcern(span.batch)) {
+      const cursor = this.cursors.get(follower);
+      if (cursor?.isParked !== true) continue;
+      this.settle(cursor);
+      if (!covers(span, cursor) || !concerns(span, follower, cursor)) continue;
+      cursor.isParked = false;
+      follower.take(cursor, span.batch);
+    }
+    this.common.recent.add(span);
+    this.front = span.to;
+  }
+
+  private mayConcern(batch: FeedBatch): Iterable<Follower> {
+    if (batch.hasMoves) return this.cursors.keys();
+    const { byHash } = this.common;
+    // A set for each hash, since one key may have changed often and have many followers.
+    const sets = new Set<ReadonlySet<Follower>>();
+    for (let place = 0; place < batch.length && byHash.size > 0; place++) {
+      const followers = byHash.get(batch.hashAt(place));
+      if (followers !== undefined) sets.add(followers);
+    }
+    const found = new Set(this.ofAll);
+    for (const followers of sets) for (const follower of followers) found.add(follower);
+    return found;
+  }
+
+  private catchUp({ after, known }: Cursor): void {
+    if (this.lateReads.size >= FEED_LATE_READS_MAX || this.lateReads.has(after)) return;
+    this.lateReads.add(after);
+    void this.readLate({ after, known, filled: 0 });
+  }
+
+  private async readLate(from: Reached): Promise<void> {
+    const { ports } = this.common;
+    const read = ++this.reads;
+    try {
+      const batch = await this.patiently(() => ports.changes(this.group, from.after, from.known));
+      if (batch.isGone) throw historyGone();
+      const span = spanOf(this.group, from, batch);
+      for (const [follower, cursor] of [...this.late].filter(([, it]) => covers(span, it))) {
+        this.late.delete(follower);
+        if (concerns(span, follower, cursor)) follower.take(cursor, batch);
+        else {
+          cursor.pass(span.to);
+          this.follow(follower, cursor);
+        }
+      }
+    } catch (error) {
+      const noFurther = [...this.late].filter(([, { after }]) => after <= from.after);
+      this.fail(noFurther, read, error);
+    }
+    // Others get their turn, and a member that is behind the front gets time.
+    await pause(LOOK_AGAIN_MS);
+    this.lateReads.delete(from.after);
+    for (const cursor of this.late.values()) {
+      if (this.lateReads.size >= FEED_LATE_READS_MAX) break;
+      this.catchUp(cursor);
+    }
+  }
+
+  /** A read has failed. Who came while it went on gets another, and so has all the time that a shard may take. */
+  private fail(waiting: readonly [Follower, Cursor][], read: number, error: unknown): void {
+    for (const [follower, cursor] of waiting) {
+      if (cursor.reads >= read) continue;
+      this.unpark(cursor);
+      this.late.delete(follower);
+      follower.fail(error);
+    }
+  }
+
+  /** Asks until somebody says: the group's members may be on their way. @throws `HISTORY_GONE` */
+  private async patiently(ask: () => Promise<FeedBatch | null>): Promise<FeedBatch> {
+    for (const end = performance.now() + SETTLE_MS; ; await pause(LOOK_AGAIN_MS)) {
+      const batch = await ask();
+      if (batch !== null) return batch;
+      const isGone = this.common.ports.isForgotten(this.group) || performance.now() > end;
+      if (isGone || this.isOver) throw historyGone();
+    }
+  }
+}
+
+function concerns({ batch }: Span, { hashes }: Follower, { after }: Cursor): boolean {
+  return batch.hasFrom(batch.firstBehind(after), hashes);
+}
+
+function historyGone(): RaftKVError {
+  return new RaftKVError(
+    "HISTORY_GONE",
+    "the changes that come next are not kept any more. Begin anew, with the option present and without from",
+  );
+}
