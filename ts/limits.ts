@@ -1,5 +1,7 @@
 /** Every limit of the TypeScript layers, by name and with its unit. */
 
+export * from "./admin-limits.ts";
+
 // Keys and values
 
 /** Bytes of an encoded key. */
@@ -26,6 +28,13 @@ export const STORABLE_PARTS_CHECKED = 32;
 
 /** Requests of this node's callers that are not settled. */
 export const REQUESTS_IN_FLIGHT_MAX = 250_000;
+/**
+ * Parts of an argument that wait in V8's heap, as a copy; one with more waits as bytes. Each request has its share among
+ * those that are under way and some more, and a few at least.
+ */
+export const HELD_PARTS_SHARED = 128 * 1024;
+export const HELD_AMONG_MIN = 64;
+export const HELD_PARTS_MIN = 16;
 /** Milliseconds before a command that no leader took is sent again, at first; it doubles. */
 export const REFUSED_RETRY_MS_MIN = 20;
 /** Commands that are sent again in a millisecond, at most, while no leader takes them. */
@@ -61,6 +70,8 @@ export const TIDY_SLICE_MS_MAX = 1;
 export const FEED_BATCH_BYTES = 128 * 1024;
 /** Bytes of the changes that a node has read last, and keeps for watches whose readers were busy. */
 export const FEED_RECENT_BYTES_MAX = 8 * 1024 * 1024;
+/** Bytes of a shard's new changes that are read before the event loop has a turn, roughly. */
+export const FEED_TURN_BYTES: number = 8 * FEED_BATCH_BYTES;
 /** Reads of a shard's older changes that a node has under way for all watches that are behind. */
 export const FEED_LATE_READS_MAX = 8;
 /** Bytes of one piece of a snapshot that the host asks a machine for. */
@@ -197,6 +208,8 @@ export const PARKED_TIME_MS_MAX = 2_000;
 export const TOMBSTONES_MAX = 100_000;
 /** Entries that a shard counts, or clears out of the key index, in one step of its tidying. */
 export const ENTRIES_TIDIED = 64;
+/** Bytes of an entry that a command can bring back: an argument, less what else stands in it. */
+export const PLACED_ENTRY_BYTES_MAX: number = ARGUMENT_BYTES_MAX - 1024;
 
 // Names and options
 
@@ -216,6 +229,8 @@ export const MODULES_PER_NODE_MAX = 100_000;
 export const OPTION_TIME_MAX_MS = 2 ** 31 - 1;
 /** Attempts that a call option asks for at most. */
 export const RETRIES_MAX = 1_000_000;
+/** Next times of cron expressions that a process remembers, and time zones that it has found to exist. */
+export const CRON_REMEMBERED_MAX = 1_024;
 
 // Data modules and the fleet
 
@@ -375,97 +390,6 @@ export const FORGOTTEN_NEW_LOOKS = 4;
 export const REJOIN_WAIT_MS = 30_000;
 /** Milliseconds in which a majority has to confirm who leads a group. */
 export const SURVEY_CONFIRM_MS = 500;
-
-// Administration
-
-/** Milliseconds that a node has to report to another that was asked about the cluster. */
-export const ADMIN_CALL_MS = 2_000;
-/** Milliseconds that a leader transfer, split or merge is waited for. */
-export const ADMIN_WAIT_MS = 60_000;
-/** Milliseconds that the draining of a node is waited for. */
-export const ADMIN_DRAIN_MS = 600_000;
-/** Milliseconds between two looks at whether what was asked for has come about. */
-export const ADMIN_POLL_MS = 20;
-/** Bytes of committed entries that wait to be applied on a node that counts as ready. */
-export const READY_APPLY_BYTES_MAX = 8 * 1024 * 1024;
-/** Groups whose replicas are compared at once where somebody asks for it. */
-export const VERIFIED_AT_ONCE = 4;
-/** Milliseconds that a node has to compute the checksum of a replica that somebody asks for. */
-export const VERIFY_CALL_MS = 20_000;
-/** Shards that `top` shows at most. */
-export const TOP_SHARDS_MAX = 1_000;
-/** Schedules that are looked at for a view of all. */
-export const SCHEDULES_READ_MAX = 500;
-/** Schedules that such a view names. */
-export const SCHEDULES_SHOWN_MAX = 10;
-/** Milliseconds after its time in which somebody has to begin a run: clocks differ, and processes start. */
-export const SCHEDULE_LATE_MS_MAX = 10_000;
-/** Log lines that a node keeps for a system dump. */
-export const RECENT_LINES_MAX = 200;
-/** Bytes of the body of a request to the admin server. */
-export const ADMIN_BODY_BYTES_MAX = 1024 * 1024;
-/** Requests that the admin server answers at a time. */
-export const ADMIN_REQUESTS_AT_ONCE_MAX = 32;
-/** Responses of the admin server that stay open, as the dashboard's do. */
-export const ADMIN_STREAMS_MAX = 32;
-/** Connections to the admin server; beyond them the one ends that was silent for longest. */
-export const ADMIN_CONNECTIONS_MAX = 128;
-/** Milliseconds after which a connection to the admin server ends on which no request comes. */
-export const ADMIN_SILENCE_MS = 10_000;
-/** Milliseconds in which a request to the admin server has to have arrived with its body. */
-export const ADMIN_REQUEST_MS = 60_000;
-/** Milliseconds between two looks for connections whose time is up. */
-export const ADMIN_LOOK_MS = 500;
-
-// Backup and restore
-
-/** Bytes of the entries that are read, written and placed at a time; a single one may be longer. */
-export const BACKUP_PIECE_BYTES = 128 * 1024;
-/** Bytes of an entry that a command can bring back: an argument, less what else stands in it. */
-export const PLACED_ENTRY_BYTES_MAX: number = ARGUMENT_BYTES_MAX - 1024;
-/** Ranges that a node gives to whoever makes a backup, at a time. */
-export const BACKUP_READINGS_MAX = 4;
-/** Milliseconds after which a range that nobody takes the next piece of is given no longer. */
-export const BACKUP_IDLE_MS_MAX = 30_000;
-/** Milliseconds that a node has to begin with a range, or to give a piece of it. */
-export const BACKUP_CALL_MS = 10_000;
-/** Milliseconds that a backup or restore waits for whoever owns a hash. */
-export const BACKUP_OWNER_WAIT_MS = 30_000;
-/** Milliseconds between two looks for whoever owns a hash. */
-export const BACKUP_OWNER_POLL_MS = 50;
-/** Times that a range is begun again when its reading breaks off. */
-export const BACKUP_ATTEMPTS = 10;
-/** Bytes of the description of a backup. */
-export const BACKUP_DESCRIPTION_BYTES_MAX = 64 * 1024 * 1024;
-/** Pieces of a backup that are placed at a time. */
-export const RESTORE_PIECES_AT_ONCE = 4;
-/** Bytes of a request that brings a piece of a backup to the admin server. */
-export const RESTORE_BODY_BYTES_MAX = 32 * 1024 * 1024;
-
-// The dashboard
-
-/** Milliseconds between two looks at what the dashboard shows. */
-export const DASHBOARD_INTERVAL_MS = 1_000;
-/** Milliseconds between two questions of other nodes which groups they lead, while somebody looks. */
-export const DASHBOARD_LEADERS_MS = 5_000;
-/** Samples of loads that are kept: five minutes. */
-export const DASHBOARD_SAMPLES_MAX = 300;
-/** Splits and merges that are kept: what a picture of the samples has room for. */
-export const DASHBOARD_MARKS_MAX = 300;
-/** Cells of one keyspace in a sample; neighbouring shards share one where there are more. */
-export const DASHBOARD_CELLS_MAX = 64;
-/** Keyspaces that the dashboard shows. */
-export const DASHBOARD_KEYSPACES_MAX = 8;
-/** Events that are kept for the dashboard. */
-export const DASHBOARD_HAPPENINGS_MAX = 100;
-/** Milliseconds within which the same thing told again is no other happening. */
-export const DASHBOARD_REPEAT_MS = 5_000;
-/** Seconds over which rates and latencies are taken. */
-export const DASHBOARD_RATE_SECONDS = 5;
-/** Groups that the dashboard lists. */
-export const DASHBOARD_GROUPS_MAX = 500;
-/** Shards of a keyspace that the dashboard lists. */
-export const DASHBOARD_SHARDS_MAX = 500;
 
 // Comparing replicas
 

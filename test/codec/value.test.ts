@@ -59,6 +59,31 @@ describe("a value that was written and read", () => {
 
   property.prop([fc.jsonValue()])("is that of plain objects and arrays too", expectCopies);
 
+  const dated = fc.anything({ maxDepth: 3, maxKeys: 8, withDate: true, stringUnit: "binary" });
+  property.prop([dated])("is that of many of them with dates", expectCopies);
+
+  test("has the one object that came twice, behind many others or deep down", () => {
+    const [date, many] = [new Date(5), Array.from({ length: 40 }, () => ({}))];
+    expectCopies([date, { date }]);
+    expectCopies([...many, many[30]]);
+    expectCopies(many.reduce<unknown>((inner, object) => [inner, object], many[0]));
+  });
+
+  property.prop([
+    fc.string({
+      unit: fc.constantFrom(..."a\x7f\x80é\u07ff\u0800€\ud7ff\ue000\uffff😀"),
+      maxLength: 50,
+      size: "max",
+    }),
+  ])("has a wide text as UTF-8", (rest) => {
+    const utf8 = Buffer.from(`€${rest}`);
+    expect(encodeValue(`€${rest}`).slice(-utf8.length)).toEqual(new Uint8Array(utf8));
+    expect(decodeValue(encodeValue([`€${rest}`, "€".repeat(43)]))).toEqual([
+      `€${rest}`,
+      "€".repeat(43),
+    ]);
+  });
+
   property.prop([fc.jsonValue()])("is not held where it has more bytes than it may", (value) => {
     const bytes = encodeValue([value]).length;
     expect(holdValue([value], bytes - 1)).toBe(TOO_LARGE);

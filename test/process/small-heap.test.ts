@@ -37,6 +37,10 @@ it("keeps no more results of commands than the heap has room for", async () => {
   expect(output).toBe("300 are answered\n300 are answered\n");
 });
 
+it("keeps no more arguments of commands than the heap has room for", async () => {
+  expect(await run("large-arguments.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("50000\n150\n");
+});
+
 it("reads no more of what a hook has yet to do than the heap has room for", async () => {
   expect(await run("hook-behind.mjs", [scratchDirectory()], SMALL_HEAP)).toBe("told of 300\n");
 });

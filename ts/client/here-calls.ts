@@ -7,7 +7,13 @@ import { CommandId } from "../leader/command-id.ts";
 import type { LedShard } from "../leader/led-shard.ts";
 import type { LiveKey } from "../leader/live-key.ts";
 import { Call, type Callers } from "../leader/tickets.ts";
-import { ARGUMENT_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX } from "../limits.ts";
+import {
+  ARGUMENT_BYTES_MAX,
+  HELD_AMONG_MIN,
+  HELD_PARTS_MIN,
+  HELD_PARTS_SHARED,
+  REQUESTS_IN_FLIGHT_MAX,
+} from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
 import type { CallSettings } from "./call.ts";
@@ -75,7 +81,8 @@ export class HereCalls implements Callers {
   ): Promise<unknown> | null {
     if (!this.isNext(key)) return null;
     const request = this.requests.next;
-    const held = holdValue(argument, ARGUMENT_BYTES_MAX);
+    const partsMax = (HELD_PARTS_SHARED / (this.requests.inFlight + HELD_AMONG_MIN)) | 0;
+    const held = holdValue(argument, ARGUMENT_BYTES_MAX, Math.max(partsMax, HELD_PARTS_MIN));
     // Who writes it counts its bytes. And a getter of it may have made a call on the key.
     if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(key))) return null;
     if (settings.signal?.aborted) return null;

@@ -1,40 +1,47 @@
 /**
- * Copies of what nearly all arguments and results are: a few plain objects and arrays with primitives in them. They
+ * Copies of what nearly all arguments and results are: plain objects and arrays with primitives and dates in them. They
  * are what encoding and decoding would give, at a fraction of the cost.
  */
 import { isPrimitive } from "./kind.ts";
+import { SeenObjects } from "./seen.ts";
 
-/** A value with more is encoded: whether one of them stands in it twice is found by a look at each. */
-const OBJECTS_MAX = 24;
+/** A value that goes deeper is encoded, which says how deep is too deep. */
+const DEPTH_MAX = 32;
 /** What a part takes at most beside its characters, encoded. */
 const PART_BYTES = 12;
+/** Taken now: a test may fake it. */
+const { Date: OwnDate } = globalThis;
 
 /** One copy while it is made. */
 class Copying {
   /** No fewer than the parts so far take, encoded. */
   bytes = PART_BYTES;
   private readonly root: object;
-  private others: object[] | null = null;
+  private partsLeft: number;
+  private others: SeenObjects | null = null;
 
-  constructor(root: object) {
+  constructor(root: object, partsMax: number) {
     this.root = root;
+    this.partsLeft = partsMax;
   }
 
   /** `undefined`: there is no such copy of it. */
-  object(value: object): object | undefined {
+  object(value: object, depth: number): object | undefined {
     const prototype: unknown = Object.getPrototypeOf(value);
-    if (prototype === Object.prototype) return this.plain(value as Record<string, unknown>);
-    return prototype === Array.prototype && Array.isArray(value) ? this.array(value) : undefined;
+    if (prototype === Object.prototype) return this.plain(value as Record<string, unknown>, depth);
+    if (prototype === Array.prototype && Array.isArray(value)) return this.array(value, depth);
+    return depth > 0 && prototype === OwnDate.prototype ? copyOfDate(value as Date) : undefined;
   }
 
-  private plain(value: Record<string, unknown>): object | undefined {
+  private plain(value: Record<string, unknown>, depth: number): object | undefined {
     const copy: Record<string, unknown> = {};
     for (const name in value) {
       // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
       if (!Object.prototype.hasOwnProperty.call(value, name) || name === "__proto__")
         return undefined;
       const given = value[name];
-      const part = this.part(given);
+      if (--this.partsLeft < 0) return undefined;
+      const part = this.part(given, depth);
       if (part === undefined && given !== undefined) return undefined;
       this.bytes += PART_BYTES + 3 * name.length;
       copy[name] = part;
@@ -43,44 +50,48 @@ class Copying {
   }
 
   /** See `encodeArray` for how holes and named properties are found. */
-  private array(items: unknown[]): object | undefined {
+  private array(items: unknown[], depth: number): object | undefined {
+    this.partsLeft -= items.length;
+    if (this.partsLeft < 0) return undefined;
     const copy: unknown[] = Object.values(items);
     if (copy.length !== items.length || items.includes(undefined)) return undefined;
     for (let at = 0; at < copy.length; at++) {
-      const part = this.part(copy[at]);
+      const part = this.part(copy[at], depth);
       if (part === undefined) return undefined;
       copy[at] = part;
     }
     return copy;
   }
 
-  private part(value: unknown): unknown {
+  private part(value: unknown, depth: number): unknown {
     this.bytes += PART_BYTES;
     if (typeof value === "string") {
       this.bytes += 3 * value.length;
       return value;
     }
     if (isPrimitive(value)) return typeof value === "bigint" ? undefined : value;
-    return typeof value === "object" && this.isNew(value as object)
-      ? this.object(value as object)
+    if (typeof value !== "object" || value === this.root || depth === DEPTH_MAX) return undefined;
+    this.others ??= new SeenObjects();
+    return this.others.meet(value as object) < 0
+      ? this.object(value as object, depth + 1)
       : undefined;
-  }
-
-  private isNew(value: object): boolean {
-    this.others ??= [];
-    const { others } = this;
-    if (value === this.root || others.length === OBJECTS_MAX || others.includes(value))
-      return false;
-    others.push(value);
-    return true;
   }
 }
 
+/** @throws for what only looks like one */
+function copyOfDate(date: Date): Date {
+  return new OwnDate(OwnDate.prototype.getTime.call(date));
+}
+
 /** A copy of an object; `undefined`: it has other parts or more, or could take more bytes, encoded. */
-export function copyPlain(value: object, bytesMax = Number.POSITIVE_INFINITY): object | undefined {
+export function copyPlain(
+  value: object,
+  bytesMax = Number.POSITIVE_INFINITY,
+  partsMax = 2 ** 30 - 1,
+): object | undefined {
   try {
-    const copying = new Copying(value);
-    const copy = copying.object(value);
+    const copying = new Copying(value, partsMax);
+    const copy = copying.object(value, 0);
     return copying.bytes > bytesMax ? undefined : copy;
   } catch {
     // Whoever writes it names the part that refuses to be looked at.
@@ -90,13 +101,16 @@ export function copyPlain(value: object, bytesMax = Number.POSITIVE_INFINITY): o
 
 /** A further copy of one that `copyPlain` made, and that nobody has changed: nothing needs a look. */
 export function copyOfCopy(value: object): object {
-  if (Array.isArray(value)) {
-    return value.map((item: unknown) => (isPrimitive(item) ? item : copyOfCopy(item as object)));
-  }
+  if (Array.isArray(value)) return value.map(copyOfPart);
   const copy: Record<string, unknown> = { ...value };
   for (const name in copy) {
     const part = copy[name];
-    if (!isPrimitive(part) && Object.hasOwn(copy, name)) copy[name] = copyOfCopy(part as object);
+    if (!isPrimitive(part) && Object.hasOwn(copy, name)) copy[name] = copyOfPart(part);
   }
   return copy;
+}
+
+function copyOfPart(part: unknown): unknown {
+  if (isPrimitive(part)) return part;
+  return part instanceof OwnDate ? copyOfDate(part) : copyOfCopy(part as object);
 }

@@ -20,14 +20,23 @@ export class Reader {
   at: number;
   /** `null`: nothing was left out. */
   elsewhere: MapsElsewhere | null = null;
+  private buffer: Buffer | null = null;
 
   constructor(bytes: Uint8Array = NO_BYTES, at: number = 0) {
     this.bytes = bytes;
     this.at = at;
   }
 
+  /** The same memory as a Buffer, whose methods make texts natively. */
+  get text(): Buffer {
+    const { bytes } = this;
+    this.buffer ??= Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+    return this.buffer;
+  }
+
   /** Goes on with other bytes. */
   reset(bytes: Uint8Array, at: number = 0): void {
+    this.buffer = null;
     this.bytes = bytes;
     this.at = at;
   }

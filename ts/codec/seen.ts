@@ -1,14 +1,15 @@
-/** Which objects one encoding has met, so that shared references and cycles stay what they are. */
+/** Which objects one encoding or copy has met, so that shared references and cycles stay what they are. */
 
-const FIRST = 8;
+const FIRST = 16;
 const NOTHING: object = {};
+const NONE: readonly object[] = new Array<object>(FIRST).fill(NOTHING);
 
 /** Numbers objects in the order in which they are met. The first few cost no table. */
 export class SeenObjects {
   /** A second meeting took place. */
   shared = false;
   private count = 0;
-  private readonly first: object[] = new Array<object>(FIRST).fill(NOTHING);
+  private readonly first: object[] = NONE.slice();
   private rest: Map<object, number> | null = null;
 
   /** The number of an object that was met before; else notes it and returns -1. */

@@ -12,6 +12,10 @@ const ABOVE_LATIN1 = /[\u0100-\uffff]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** From this length on the native copy is faster than a loop. */
 export const NATIVE_FROM = 48;
+/** The same for reading. */
+const NATIVE_READ_FROM = 17;
+/** So many characters are never more than 127 bytes of UTF-8, whose number is one byte. */
+const WIDE_LOOP_MAX = 42;
 const { fromCharCode } = String;
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
@@ -59,7 +63,34 @@ function writeLongText(w: Writer, text: string): void {
   w.length += text.length;
 }
 
+/** A loop is done sooner than three calls of native code; `false`: the text has surrogates, and nothing was written. */
+function writeShortUtf8(w: Writer, text: string): boolean {
+  w.reserve(2 + 3 * text.length);
+  const { bytes, length: start } = w;
+  let at = start + 2;
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code < 0x80) {
+      bytes[at++] = code;
+      continue;
+    }
+    if (code < 0x800) {
+      bytes[at++] = 0xc0 | (code >> 6);
+    } else {
+      if ((code & 0xf800) === 0xd800) return false;
+      bytes[at++] = 0xe0 | (code >> 12);
+      bytes[at++] = 0x80 | ((code >> 6) & 0x3f);
+    }
+    bytes[at++] = 0x80 | (code & 0x3f);
+  }
+  bytes[start] = TAG.utf8;
+  bytes[start + 1] = at - start - 2;
+  w.length = at;
+  return true;
+}
+
 function writeWideText(w: Writer, text: string): void {
+  if (text.length <= WIDE_LOOP_MAX && writeShortUtf8(w, text)) return;
   if (LONE_SURROGATE.test(text)) {
     writeByte(w, TAG.utf16);
     writeVarint(w, text.length);
@@ -102,12 +133,14 @@ export function readText(r: Reader, tag: number): string {
     const end = at + length;
     if (end > r.bytes.length) throw corrupted("a text ends too early", at);
     r.at = end;
-    return latin1(r.bytes, at, length);
+    return length < NATIVE_READ_FROM
+      ? latin1(r.bytes, at, length)
+      : r.text.toString("latin1", at, end);
   }
   if (tag === TAG.latin1) {
     const length = readLength(r, 1);
     const at = take(r, length);
-    return buffer(r.bytes, at, length).toString("latin1");
+    return r.text.toString("latin1", at, at + length);
   }
   if (tag === TAG.utf8) {
     const length = readLength(r, 1);
@@ -121,13 +154,9 @@ export function readText(r: Reader, tag: number): string {
   if (tag === TAG.utf16) {
     const length = readLength(r, 2) * 2;
     const at = take(r, length);
-    return buffer(r.bytes, at, length).toString("utf16le");
+    return r.text.toString("utf16le", at, at + length);
   }
   throw corrupted("a text is missing", r.at);
-}
-
-function buffer(bytes: Uint8Array, at: number, length: number): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset + at, length);
 }
 
 // One call with all characters makes a flat string in one step; it is several times faster than
@@ -150,7 +179,7 @@ function latin1(b: Uint8Array, at: number, length: number): string {
         b[at + 3] as number,
       );
     default:
-      return length < 17 ? latin1Middle(b, at, length) : buffer(b, at, length).toString("latin1");
+      return latin1Middle(b, at, length);
   }
 }
 

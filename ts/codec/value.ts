@@ -178,11 +178,14 @@ export function copyValue<T>(value: T): T {
   return (copyPlain(value as object) ?? decodeValue(writtenValue(value).bytes)) as T;
 }
 
-/** What `copyHeld` makes copies of, whatever becomes of the value; `TOO_LARGE` where it could take more bytes. */
-export function holdValue(value: unknown, bytesMax: number): unknown {
+/**
+ * What `copyHeld` makes copies of, whatever becomes of the value; `TOO_LARGE` where it could take more bytes. One with
+ * more parts is held outside V8's heap.
+ */
+export function holdValue(value: unknown, bytesMax: number, partsMax?: number): unknown {
   if (typeof value === "string") return 2 * value.length > bytesMax ? TOO_LARGE : value;
   if (isPrimitive(value)) return value;
-  const copy = copyPlain(value as object, bytesMax);
+  const copy = copyPlain(value as object, bytesMax, partsMax);
   if (copy !== undefined) return copy;
   const bytes = encodeBriefly(value);
   return bytes.length > bytesMax ? TOO_LARGE : new HeldBytes(bytes);

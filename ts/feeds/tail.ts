@@ -7,7 +7,7 @@
  */
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
-import { FEED_BATCH_BYTES, FEED_LATE_READS_MAX } from "../limits.ts";
+import { FEED_BATCH_BYTES, FEED_LATE_READS_MAX, FEED_TURN_BYTES } from "../limits.ts";
 import type { FeedBatch } from "./items.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
 
@@ -77,8 +77,6 @@ export const SETTLE_MS = 10_000;
 export const LOOK_AGAIN_MS = 5;
 /** Where many changes come, those of so many milliseconds are read together: each batch costs something. */
 const TOGETHER_MS = 4;
-/** Bytes of a shard's new changes that are read before the event loop has a turn, roughly. */
-const TURN_BYTES = 8 * FEED_BATCH_BYTES;
 
 /** See the head of this file. */
 export class Tail {
@@ -188,7 +186,7 @@ export class Tail {
     } else this.advance(spanOf(this.group, front, batch));
     // There is more behind a full batch, and a busy shard brings several in one turn of the event loop.
     this.bytes += batch.byteLength;
-    if (batch.byteLength >= FEED_BATCH_BYTES && this.bytes < TURN_BYTES) return;
+    if (batch.byteLength >= FEED_BATCH_BYTES && this.bytes < FEED_TURN_BYTES) return;
     this.bytes = 0;
     if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
     else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));

@@ -1,6 +1,8 @@
 /** When a schedule is due. */
+
 import { Cron } from "croner";
 import { RaftKVError } from "../errors.ts";
+import { CRON_REMEMBERED_MAX } from "../limits.ts";
 import { checkOptions, invalidOption } from "../option-values.ts";
 
 /** What all schedules have. */
@@ -31,8 +33,6 @@ export type Timing = EveryTiming | CronTiming;
 /** A hundred years. */
 const EVERY_MS_MAX = 3_155_760_000_000;
 const EVERY_MS_MIN = 10;
-/** Next times of cron expressions that a process remembers, and time zones that it has found to exist. */
-const CRON_REMEMBERED_MAX = 1_024;
 
 /** Both take long to find out, and thousands of schedules may be set, or be due, in the same second. */
 const zones = new Map<string, boolean>();
