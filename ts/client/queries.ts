@@ -8,7 +8,7 @@
  * allow.
  */
 import { type Key, keyIdentity, writeKey } from "../codec/key.ts";
-import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
+import { copyValue, encodeBriefly, encodeValue, isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
@@ -314,7 +314,7 @@ function requestOf(
   argument: unknown,
 ): Uint8Array {
   try {
-    return encodeValue(shardRead.answer(key, hash, fingerprint, argument));
+    return encodeBriefly(shardRead.answer(key, hash, fingerprint, argument));
   } catch (error) {
     // By itself it fails with an error that names the part as the caller knows it.
     copyValue(argument);

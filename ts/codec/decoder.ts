@@ -130,13 +130,13 @@ function decodeLeaf(r: Reader, tag: number): object {
     case TAG.date:
       return new Date(readFloat64(r));
     case TAG.bytes:
-      return new Uint8Array(readRaw(r));
-    case TAG.arrayBuffer:
       return readRaw(r);
+    case TAG.arrayBuffer:
+      return readRaw(r).buffer;
     case TAG.view: {
       const at = r.at;
       const kind = VIEWS[readByte(r)];
-      const memory = readRaw(r);
+      const memory = readRaw(r).buffer;
       if (kind === undefined || memory.byteLength % kind.unit !== 0) {
         throw corrupted("a view on bytes is of no known kind", at);
       }
@@ -159,12 +159,13 @@ function decodeLeaf(r: Reader, tag: number): object {
   }
 }
 
-function readRaw(r: Reader): ArrayBuffer {
+function readRaw(r: Reader): Uint8Array<ArrayBuffer> {
   const length = readLength(r, 1);
   const at = take(r, length);
-  const memory = new ArrayBuffer(length);
-  new Uint8Array(memory).set(r.bytes.subarray(at, at + length));
-  return memory;
+  // Made by its length, a short one has no memory outside V8's heap.
+  const bytes = new Uint8Array(length);
+  bytes.set(r.bytes.subarray(at, at + length));
+  return bytes;
 }
 
 function decodeLooseArray(r: Reader, earlier: Earlier, depth: number): unknown[] {

@@ -18,6 +18,8 @@ import type { CommittedKey } from "./committed.ts";
 import type { Copying } from "./copying.ts";
 import { statusImageOf } from "./standing.ts";
 
+const writer = new Writer(256);
+
 /** The shard that is read. */
 export interface ReadShard extends HostedShard {
   readonly standing: KeptShardStanding;
@@ -88,12 +90,12 @@ function readOne(
   waits: boolean,
 ): unknown {
   const { key, hash, fingerprint } = read;
-  const writer = new Writer(256);
+  writer.reset();
   writeKey(writer, key);
   const identity = keyIdentity(key as Key);
-  const encoded = writer.copy();
+  const encoded = writer.bytes.subarray(0, writer.length);
   const entry = shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded }, waits);
-  if (entry === null) return engine.fetchRecord(shard.group, encoded);
+  if (entry === null) return engine.fetchRecord(shard.group, writer.copy());
   if (entry === undefined && shard.isClosed) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.living(entry));
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
