@@ -2,6 +2,7 @@
 import type { Workload } from "./suite.ts";
 import { alarms } from "./workloads/alarms.ts";
 import { cluster, failover } from "./workloads/cluster.ts";
+import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
 import { idle } from "./workloads/idle.ts";
@@ -19,7 +20,7 @@ import { structured } from "./workloads/structured.ts";
 import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
-  ...[sets, gets, mixed, updates, structured, expiry, alarms, watching],
+  ...[sets, gets, mixed, updates, documents, structured, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, replicas, split, splits],
   ...[sessions, limits, queue, cluster, failover, idle],
 ];
