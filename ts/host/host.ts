@@ -95,6 +95,8 @@ export class Host {
     this.snapshots.failing.delete(replica);
     this.checks.cancel(replica);
     replica.quarantine?.end();
+    // The engine waits for what a leader holds before it closes the group.
+    if (!this.closed) replica.kept?.lead(false, false);
     replica.kept?.end();
     this.replicas.delete(group);
     replica.end();
