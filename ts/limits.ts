@@ -223,6 +223,8 @@ export const ZONE_NAME_LENGTH_MAX = 128;
 export const ADDRESS_LENGTH_MAX = 300;
 /** Characters of the version of a node. */
 export const VERSION_LENGTH_MAX = 100;
+/** Characters of the name under which the code of a group is known: its kind stands before the group's name. */
+export const MODULE_NAME_LENGTH_MAX: number = GROUP_NAME_LENGTH_MAX + 16;
 /** Group modules that a node's program has bound when it joins. */
 export const MODULES_PER_NODE_MAX = 100_000;
 /** Milliseconds of the longest time an option takes: Node.js timers hold no more. */

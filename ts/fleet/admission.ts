@@ -5,6 +5,7 @@
 import {
   ADDRESS_LENGTH_MAX,
   GROUP_NAME_LENGTH_MAX,
+  MODULE_NAME_LENGTH_MAX,
   MODULES_PER_NODE_MAX,
   VERSION_LENGTH_MAX,
   ZONE_NAME_LENGTH_MAX,
@@ -29,7 +30,7 @@ export function faultOfJoining(description: unknown, from: Applicant): string | 
   if (!isText(version, VERSION_LENGTH_MAX)) return "its version is none";
   if (!isText(address, ADDRESS_LENGTH_MAX)) return "its address is none";
   if (!Array.isArray(modules) || modules.length > MODULES_PER_NODE_MAX) return "it has no modules";
-  return modules.every((module) => isText(module, GROUP_NAME_LENGTH_MAX))
+  return modules.every((module) => isText(module, MODULE_NAME_LENGTH_MAX))
     ? null
     : "one of its modules has no name";
 }
