@@ -6,7 +6,6 @@ import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { noIdsYet, queryError } from "../client/failure.ts";
-import { pause } from "../client/pause.ts";
 import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { GroupWithoutLeader } from "../core/group-survey.ts";
@@ -16,8 +15,7 @@ import { dashboardUrl } from "../dashboard/url.ts";
 import { keyspaceOfShardName, wasShardName } from "../directory/state.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
-import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
-import type { Replica } from "../host/replica.ts";
+import { needsNoCode } from "../fleet/group.ts";
 import { resultValue } from "../host/replica.ts";
 import type { DataHook, DataModule } from "../machine/data-module.ts";
 import { Refusal } from "../machine/machine.ts";
@@ -45,6 +43,15 @@ import {
 import type { NodeOptions } from "../options/node-options.ts";
 import { checkGroupOptions, type GroupConfig, type GroupOptions } from "../options/raft-options.ts";
 import { checkOwnOptions, OWN_OPTION_NAMES, ownOptions } from "../own-options.ts";
+import {
+  commandGroup,
+  findGroup,
+  groupModule,
+  isProgramGroup,
+  notFound,
+  opened,
+  readGroup,
+} from "./program-groups.ts";
 
 /** A server for operators. */
 export interface RunningAdminServer {
@@ -58,21 +65,6 @@ export interface RunningAdminServer {
 export interface RunningDashboard extends RunningAdminServer {
   /** What a browser opens; where there is a token, it is in the part that no server is sent. */
   readonly url: string;
-}
-
-/** The module name under which a user's group is known to the fleet. */
-function groupModule(name: string): string {
-  return `group:${name}`;
-}
-
-/** Did a program add the group? Otherwise raft-kv did, and only its own commands may change it. */
-function isProgramGroup({ name, module }: FleetGroup): boolean {
-  return module === groupModule(name);
-}
-
-function notFound(name: string): RaftKVError {
-  const message = `there is no consensus group ${name}; add it first`;
-  return new RaftKVError("NOT_FOUND", message, { group: name });
 }
 
 /** Refuses a name that a shard has, or gets when its keyspace is split. */
@@ -205,13 +197,18 @@ export class RaftFleetFunctions {
     if (added !== undefined) await core.groups.ready(added);
   }
 
-  /** Removes a group with its data. @throws `NOT_FOUND` */
+  /**
+   * Removes a group with its data; calls that are under way end with `NOT_FOUND`. Its code stays bound
+   * on active nodes: where a later group of this name has other code, each of them has to bind that.
+   *
+   * @throws `NOT_FOUND`
+   */
   async removeConsensusGroup(name: string): Promise<void> {
     const core = this.core();
     checkGroupName(name);
-    this.find(core, name);
+    findGroup(core, name);
     await core.fleetCommand({ type: "removeGroup", name });
-    // A group that is added under this name later is another one, with code of its own.
+    // The fleet counts on this node's code until the node is activated again.
     this.lifecycle.unbindModule(groupModule(name));
     this.bound.delete(name);
     core.groups.reconcile();
@@ -225,7 +222,7 @@ export class RaftFleetFunctions {
    */
   async setConsensusGroupOptions(name: string, options: GroupOptions): Promise<void> {
     const core = this.core();
-    const group = this.find(core, name);
+    const group = findGroup(core, name);
     const changed = checkGroupOptions(options, group);
     checkOneVersion(core.fleet);
     checkGroupsCanHave(core, changed);
@@ -276,14 +273,13 @@ export class RaftFleetFunctions {
       // Taken at the call: what the caller does to the argument later changes nothing.
       const taken = isPrimitive(arg) ? arg : copyValue(arg);
       const core = await this.gatewayInTurn();
-      const found = this.find(core, group);
+      const found = findGroup(core, group);
       if (call.id !== undefined && !needsNoCode(found)) throw noIdsYet({ group });
-      const { id } = found;
       // A node that is to become a member goes on asking the others until it is one.
-      const isElsewhere = !core.groups.isHere(found) && core.reads.isElsewhere(id);
-      if (!isElsewhere) await this.serving(core, group, call);
+      const isElsewhere = !core.groups.isHere(found) && core.reads.isElsewhere(found.id);
+      if (!isElsewhere) await opened(core, found, call);
       // Not awaited here: the client counts what fails from now on.
-      return core.command(id, taken, call);
+      return commandGroup(core, found, taken, call);
     } catch (error) {
       return this.lifecycle.refuseCommand(error);
     }
@@ -304,11 +300,11 @@ export class RaftFleetFunctions {
     const request = encodeValue(arg);
     const core = await this.gatewayInTurn();
     if (call.signal?.aborted) throw callError("ABORTED", "not applied", { group });
-    const { id, module } = this.find(core, group);
-    if (!core.groups.isBound(module) && !core.reads.isElsewhere(id)) {
+    const found = findGroup(core, group);
+    if (!core.groups.isBound(found.module) && !core.reads.isElsewhere(found.id)) {
       throw callError("MODULE_NOT_BOUND", "not applied", { group });
     }
-    const result = await core.reads.read(id, request, call, { group });
+    const result = await core.reads.counted(readGroup(core, found, request, call));
     if (result instanceof Refusal) throw queryError(result, { group });
     return resultValue(result);
   }
@@ -471,29 +467,5 @@ export class RaftFleetFunctions {
   private hookFailed(group: string, error: unknown): void {
     const told = { events: this.lifecycle.events, lines: this.lifecycle.activeCore()?.lines };
     tellHookFailure(told, `the hook of consensus group ${group}`, error, { group });
-  }
-
-  private find(core: Core, name: string): FleetGroup {
-    checkGroupName(name);
-    const group = core.group(name);
-    if (group === undefined) throw notFound(name);
-    if (isProgramGroup(group)) return group;
-    const message = `the group ${name} is a shard; it belongs to its keyspace`;
-    throw new RaftKVError("NOT_FOUND", message, { group: name });
-  }
-
-  /** This node's replica of a group, once it is open. */
-  private async serving(core: Core, name: string, call: CallSettings): Promise<Replica> {
-    const group = this.find(core, name);
-    if (!core.groups.isBound(group.module)) {
-      throw callError("MODULE_NOT_BOUND", "not applied", { group: name });
-    }
-    const replica = core.host.replica(group.id);
-    if (replica !== undefined && core.groups.isOpen(group.id)) return replica;
-    const opening = core.groups.open(group);
-    const limit = pause(call.timeout + call.retry * call.retryInterval, call.signal);
-    const opened = await Promise.race([opening, limit]);
-    if (opened !== undefined) return opened;
-    throw callError(call.signal?.aborted ? "ABORTED" : "NO_LEADER", "not applied", { group: name });
   }
 }

@@ -18,7 +18,7 @@ import {
   FLEET_NAME,
   type FleetState,
   groupById,
-  isForgotten,
+  isRemoved,
 } from "../fleet/state.ts";
 import { RESULTS_CALL } from "../host/foreign-results.ts";
 import {
@@ -484,7 +484,7 @@ export class Core implements CoreView, HostListener {
   private absence(route: number): RaftKVError | undefined {
     if ((route & ROUTE_GROUP) === 0) return this.keyspaces?.absence(route);
     const id = (route & ~ROUTE_GROUP) >>> 0;
-    if (isForgotten(this.fleet, id)) return callError("NO_SUCH_SHARD", "not applied", {});
+    if (isRemoved(this.fleet, id)) return callError("NO_SUCH_SHARD", "not applied", {});
     const group = groupById(this.fleet, id);
     if (group === undefined || id === FLEET_GROUP) return undefined;
     if (this.groups.isBound(group.module) || this.reads.isElsewhere(id)) return undefined;

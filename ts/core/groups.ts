@@ -267,7 +267,11 @@ export class LocalGroups {
   private forget(id: number): void {
     if (this.elsewhere.has(id)) this.forgetElsewhere(id);
     if (this.stored.has(id)) void this.discard(id);
-    const gone = new RaftKVError("NOT_FOUND", `group ${id} was removed before it served`);
+    this.endWaiting(id, String(id));
+  }
+
+  private endWaiting(id: number, name: string): void {
+    const gone = new RaftKVError("NOT_FOUND", `group ${name} was removed before it served`);
     for (const waiters of [this.awaitingOpen, this.awaitingLeader]) waiters.reject(id, gone);
   }
 
@@ -411,6 +415,7 @@ export class LocalGroups {
 
   private takeDown(group: FleetGroup): void {
     if (this.elsewhere.has(group.id)) this.forgetElsewhere(group.id);
+    this.endWaiting(group.id, group.name);
     if (group.members.includes(this.node)) void this.remove(group);
   }
 

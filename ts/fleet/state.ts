@@ -92,6 +92,11 @@ export function isForgotten(state: FleetState, id: number): boolean {
   return id < state.nextGroup && id !== FLEET_GROUP && groupById(state, id) === undefined;
 }
 
+/** The same, or is the group being removed? Nobody answers for it any more. */
+export function isRemoved(state: FleetState, id: number): boolean {
+  return groupById(state, id)?.state === "removing" || isForgotten(state, id);
+}
+
 /** The groups that have to let a node go before it may leave. */
 export function groupsOfNode(state: FleetState, node: number): FleetGroup[] {
   return state.groups.values().filter((group) => isPartOf(group, node));

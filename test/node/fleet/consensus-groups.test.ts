@@ -1,10 +1,13 @@
 /** Consensus groups of any data module: added, used, removed, bound again. */
-import { expect, it } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import type { DataModule, RaftKVError } from "../../../ts/index.ts";
-import { GROUPS_LEFT_OVER_MAX } from "../../../ts/limits.ts";
+import { GROUP_NAME_LENGTH_MAX, GROUPS_LEFT_OVER_MAX } from "../../../ts/limits.ts";
+import { createTestCluster } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule, registerModule } from "../support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
+import { sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 /** A queue, to have a state that is not a plain register. */
@@ -285,4 +288,30 @@ it("runs the code that was bound last from the next command on, and keeps hook a
   );
   expect(await fleet.command("sum", 1)).toBe(6);
   expect(hooked).toEqual([1, 2, 1]);
+});
+
+it("leaves no timer that holds the process when a command has waited for its group to open", async () => {
+  const node = newNode({ dataDir: scratchDirectory() });
+  await node.fleet.activate("zone");
+  await node.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  const again = newNode({ dataDir: coreOf(node).settings.dataDir });
+  await node.close();
+  await again.fleet.activate("zone");
+  const [set, cleared] = [vi.spyOn(globalThis, "setTimeout"), vi.spyOn(globalThis, "clearTimeout")];
+  onTestFinished(() => void vi.restoreAllMocks());
+  const bound = again.fleet.bindGroupModule("sum", sumModule);
+  expect(await again.fleet.command("sum", "add", { timeout: 2 ** 31 - 1 })).toBe(1);
+  await bound;
+  const long = set.mock.results.filter((_, at) => (set.mock.calls[at]?.[1] ?? 0) > 2 ** 30);
+  expect(long).not.toEqual([]);
+  for (const { value } of long) expect(cleared).toHaveBeenCalledWith(value);
+});
+
+it("lets a node join that has bound the code of a group with the longest name", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const node = newNode({ listen: "127.0.0.1:0", seeds: cluster.nodes.map((it) => it.address) });
+  await node.fleet.bindGroupModule("g".repeat(GROUP_NAME_LENGTH_MAX), sumModule);
+  await node.fleet.activate("other");
+  expect(await node.fleet.activeNodes()).toHaveProperty("other");
+  await node.close();
 });

@@ -1,0 +1,69 @@
+/** A group that is removed ends the calls that are under way, and leaves nothing of its state behind. */
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { expect, it, onTestFinished, vi } from "vitest";
+import type { DataModule } from "../../../ts/index.ts";
+import { LedShard } from "../../../ts/leader/led-shard.ts";
+import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { expectCode } from "../support/errors.ts";
+import { openNode } from "../support/nodes.ts";
+import { sumModule } from "../support/placement.ts";
+import { eventually } from "../support/waiting.ts";
+
+it("lets go of its state", async () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const states: WeakRef<object>[] = [];
+  const module: DataModule<object, null, null> = {
+    init: () => ({}),
+    command: (state) => [null, state],
+    query(state) {
+      states.push(new WeakRef(state));
+      return null;
+    },
+  };
+  const { fleet } = await openNode();
+  for (const name of ["a", "b", "c", "d", "e"]) {
+    await fleet.addConsensusGroup(name, 1, { module });
+    await fleet.command(name, null);
+    await fleet.query(name, null);
+    await fleet.removeConsensusGroup(name);
+  }
+  // The node remembers which key it was asked for last.
+  await eventually("the states to be gone", () => {
+    collect();
+    return states.filter((state) => state.deref() !== undefined).length <= 1;
+  });
+});
+
+it("gives back the commands that its leader holds, for which the engine would wait", async () => {
+  const node = await openNode();
+  await node.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  const { engine } = coreOf(node);
+  // No entry comes into the log.
+  const proposed = vi.spyOn(engine, "propose").mockImplementation(() => undefined);
+  const ran = vi.spyOn(engine, "ran");
+  const ended = vi.spyOn(LedShard.prototype, "end");
+  onTestFinished(() => ended.mockRestore());
+  const commanded = expectCode(() => node.fleet.command("sum", "add"), "NOT_FOUND");
+  await eventually("the command to run", () => proposed.mock.calls.length > 0);
+  await node.fleet.removeConsensusGroup("sum");
+  await eventually("the group to end", () => ended.mock.calls.length > 0);
+  expect(ran).toHaveBeenCalled();
+  expect(await commanded).toMatchObject({ outcome: "unknown", group: "sum" });
+});
+
+it("ends calls with NOT_FOUND while a member that is away holds its removal up", async () => {
+  await using cluster = await createTestCluster();
+  const [caller, member] = cluster.nodes as readonly [TestNode, TestNode];
+  await member.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  await cluster.settled();
+  await cluster.kill(member);
+  const patient = { timeout: 2_000, retry: 5, retryInterval: 50 };
+  const ended = [
+    expectCode(() => caller.fleet.command("sum", "add", patient), "NOT_FOUND"),
+    expectCode(() => caller.fleet.query("sum", "get", patient), "NOT_FOUND"),
+  ];
+  await Promise.all([...ended, caller.fleet.removeConsensusGroup("sum")]);
+});

@@ -1,0 +1,83 @@
+/** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
+import { type CallSettings, callError, leaderLimit } from "../client/call.ts";
+import { ENDED, within } from "../client/within.ts";
+import type { Core } from "../core/core.ts";
+import { RaftKVError } from "../errors.ts";
+import type { FleetGroup } from "../fleet/group.ts";
+import { isRemoved } from "../fleet/state.ts";
+import { OPTION_TIME_MAX_MS } from "../limits.ts";
+import type { Result } from "../machine/machine.ts";
+import { checkGroupName } from "../options/checks.ts";
+
+/** The module name under which a user's group is known to the fleet. */
+export function groupModule(name: string): string {
+  return `group:${name}`;
+}
+
+/** Did a program add the group? Otherwise raft-kv did, and only its own commands may change it. */
+export function isProgramGroup({ name, module }: FleetGroup): boolean {
+  return module === groupModule(name);
+}
+
+/** The error for a name that no group has. */
+export function notFound(name: string): RaftKVError {
+  const message = `there is no consensus group ${name}; add it first`;
+  return new RaftKVError("NOT_FOUND", message, { group: name });
+}
+
+/** A program's group. @throws `NOT_FOUND`, `INVALID_ARGUMENT` */
+export function findGroup(core: Core, name: string): FleetGroup {
+  checkGroupName(name);
+  const group = core.group(name);
+  if (group === undefined) throw notFound(name);
+  if (isProgramGroup(group)) return group;
+  const message = `the group ${name} is a shard; it belongs to its keyspace`;
+  throw new RaftKVError("NOT_FOUND", message, { group: name });
+}
+
+/** Resolves once this node's replica of a group is open. */
+export async function opened(core: Core, group: FleetGroup, call: CallSettings): Promise<void> {
+  const { id, name, module } = group;
+  if (!core.groups.isBound(module)) {
+    throw callError("MODULE_NOT_BOUND", "not applied", { group: name });
+  }
+  if (core.host.replica(id) !== undefined && core.groups.isOpen(id)) return;
+  const time = Math.min(call.timeout + call.retry * call.retryInterval, OPTION_TIME_MAX_MS);
+  if ((await within(core.groups.open(group), time, call.signal)) !== ENDED) return;
+  throw callError(call.signal?.aborted ? "ABORTED" : "NO_LEADER", "not applied", { group: name });
+}
+
+/** Sends a command to a group. The client does not know it from a shard. */
+export function commandGroup(
+  core: Core,
+  { id, name }: FleetGroup,
+  arg: unknown,
+  call: CallSettings,
+): Promise<unknown> {
+  return core.command(id, arg, call).catch((error: unknown) => {
+    const isGone = error instanceof RaftKVError && error.code === "NO_SUCH_SHARD";
+    throw isGone ? removed(name, error.outcome) : error;
+  });
+}
+
+/** Asks a group until it answers, the time of the call is over, or the group is removed. */
+export async function readGroup(
+  core: Core,
+  { id, name }: FleetGroup,
+  request: Uint8Array,
+  call: CallSettings,
+): Promise<Result> {
+  const [until, target] = [performance.now() + leaderLimit(call), { group: name }];
+  for (;;) {
+    const attempt = await core.reads.attempt(id, request, call, until, target);
+    if (typeof attempt === "object") return attempt.result;
+    if (isRemoved(core.fleet, id)) throw removed(name);
+    if (call.trace !== undefined) call.trace.attempts++;
+    await core.reads.wait(id, until, call, attempt, target);
+  }
+}
+
+function removed(name: string, outcome: RaftKVError["outcome"] = "not applied"): RaftKVError {
+  const message = `the consensus group ${name} was removed meanwhile`;
+  return new RaftKVError("NOT_FOUND", message, { group: name, outcome });
+}
