@@ -2,7 +2,8 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
-import { EFFECTS_WAITING_BYTES_MAX } from "../../ts/limits.ts";
+import { EFFECTS_WAITING_BYTES_MAX, UNSETTLED_RESULTS_MS } from "../../ts/limits.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";
 import { eventually, shardsServing } from "../node/support/waiting.ts";
@@ -97,6 +98,36 @@ it.each([
   await shardsServing(node, "bags", 2);
   expect(await sizes()).toEqual([3]);
 });
+
+it.each(["begin", "handOver"])(
+  "forgets in step %s the results of a node that has been silent for long, and takes its next commands",
+  async (type) => {
+    await using cluster = await createTestCluster({ nodes: 1 });
+    const [node] = cluster.nodes as readonly [TestNode];
+    const keyspace = await node.kv.openKeyspace("bags", bags, null, { maxShards: 2 });
+    const onAll = <T>(call: (key: number) => Promise<T>) =>
+      Promise.all(Array.from({ length: KEYS }, (_, key) => call(key)));
+    const withId = () => onAll((key) => keyspace.command(key, {}, { id: "once" }));
+    const leaveResults = () => onAll((key) => keyspace.command(key, { gives: true }));
+    await withId();
+    if (type === "begin") {
+      await leaveResults();
+      await expectCode(() => node.fleet.admin.split("bags_0"), "SHARD_BUSY");
+    }
+    const { step } = LedShard.prototype;
+    const spy = vi.spyOn(LedShard.prototype, "step");
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementation(async function (this: LedShard, taken) {
+      if (taken.type === type && type === "handOver") await leaveResults();
+      if (taken.type === type) cluster.advanceTime(UNSETTLED_RESULTS_MS);
+      return step.call(this, taken);
+    });
+    await cluster.split("bags");
+    await withId();
+    await onAll((key) => keyspace.command(key, {}));
+    expect(new Set(await onAll((key) => keyspace.query(key, null)))).toEqual(new Set([3]));
+  },
+);
 
 it("does not move a value that has grown beyond what nodes send at once", async () => {
   const { keyspace, commandAll, split, warned } = await open(null);

@@ -331,7 +331,7 @@ export class Leadership {
         resolve(effect as ShardReply | Refusal);
       };
       const send = () => {
-        const fault = luggageFault(this.context, step, () => this.context.keys.busy());
+        const fault = luggageFault(this.context, step, this.lines);
         if (fault !== null && step.type === "begin") return told(fault);
         // Behind that the hand-over finds its transfer given up, unless an earlier one was on its way.
         if (fault !== null)

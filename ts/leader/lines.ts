@@ -25,7 +25,7 @@ import { Lookups, type LookupsContext } from "./lookups.ts";
 import { Pace } from "./pace.ts";
 import { settleRefused } from "./refused-line.ts";
 import { Running, type RunningContext } from "./running.ts";
-import type { Sender } from "./senders.ts";
+import { type Sender, type Settled, sessionIn } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
 import type { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
@@ -261,6 +261,12 @@ export class Lines {
   /** Forgets ids, if there are too many, with the parts that were sent. */
   forgetIds(): void {
     forgetIds(this.context, this.senders);
+  }
+
+  /** Has the next entry say that a sender's results are settled. */
+  settle({ node, incarnation, settled }: Settled): void {
+    const sender = sessionIn(this.senders, node, incarnation);
+    sender.settled = Math.max(sender.settled, settled);
   }
 
   private heard({ sender }: Call): void {
