@@ -11,7 +11,7 @@ import { decodeValue, encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
-import { FLEET_GROUP, type FleetState, groupById, isForgotten } from "../fleet/state.ts";
+import { FLEET_GROUP, type FleetState, groupById, isForgotten, isRemoved } from "../fleet/state.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
 import { GROUP_WAIT_MS_MAX, GROUPS_LEFT_OVER_MAX } from "../limits.ts";
@@ -184,6 +184,7 @@ export class LocalGroups {
     // Without its code the replica here says nothing.
     const isLed = this.isHere(group) ? (await this.open(group)).isServed : group.created;
     if (isLed) return;
+    if (isRemoved(this.context.fleet(), group.id)) throw removedEarly(group.name);
     await this.awaitingLeader.wait(group.id, GROUP_WAIT_MS_MAX, () => noLeader(group));
   }
 
@@ -271,7 +272,7 @@ export class LocalGroups {
   }
 
   private endWaiting(id: number, name: string): void {
-    const gone = new RaftKVError("NOT_FOUND", `group ${name} was removed before it served`);
+    const gone = removedEarly(name);
     for (const waiters of [this.awaitingOpen, this.awaitingLeader]) waiters.reject(id, gone);
   }
 
@@ -364,7 +365,8 @@ export class LocalGroups {
       const creates = known?.id === id && this.creates(known);
       // What a creator that was killed had begun is done again.
       replica.leaseSlot = creates ? await this.create(known) : await this.engine.bindGroup(id);
-      if (!this.stored.has(id)) throw new Error("it was removed meanwhile");
+      if (!this.stored.has(id))
+        throw new RaftKVError("NO_LEADER", "the replica was removed meanwhile", { group: name });
       this.opened.add(id);
       this.following.delete(id);
       this.awaitingOpen.resolve(id, replica);
@@ -473,6 +475,10 @@ export class LocalGroups {
       this.reconcile();
     }, RETRY_MS).unref();
   }
+}
+
+function removedEarly(name: string): RaftKVError {
+  return new RaftKVError("NOT_FOUND", `group ${name} was removed before it served`);
 }
 
 function noLeader({ name }: FleetGroup): RaftKVError {

@@ -9,6 +9,7 @@ interface Waiter<T> {
 /** See the head of this file. */
 export class Waiters<T> {
   private readonly waiting = new Map<number, Set<Waiter<T>>>();
+  private ended: Error | undefined;
 
   /** The groups that are waited for. */
   get groups(): readonly number[] {
@@ -17,6 +18,7 @@ export class Waiters<T> {
 
   /** Resolves by `resolve(group, ...)`; rejects with `late()` after so many milliseconds. */
   wait(group: number, limit: number, late: () => unknown): Promise<T> {
+    if (this.ended !== undefined) return Promise.reject(this.ended);
     return new Promise<T>((resolve, reject) => {
       const waiters = this.waiting.get(group) ?? new Set();
       this.waiting.set(group, waiters);
@@ -40,8 +42,9 @@ export class Waiters<T> {
     for (const { reject } of this.take(group)) reject(error);
   }
 
-  /** It will never be true of any. */
-  rejectAll(error: unknown): void {
+  /** It will never be true of any, also for who waits only later. */
+  rejectAll(error: Error): void {
+    this.ended = error;
     for (const group of this.groups) this.reject(group, error);
   }
 

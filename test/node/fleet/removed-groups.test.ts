@@ -67,3 +67,21 @@ it("ends calls with NOT_FOUND while a member that is away holds its removal up",
   ];
   await Promise.all([...ended, caller.fleet.removeConsensusGroup("sum")]);
 });
+
+it.each(["CLOSED", "NOT_FOUND"] as const)(
+  "ends the adding of a group with %s where that comes while the group is opened",
+  async (code) => {
+    const node = await openNode();
+    const core = coreOf(node);
+    const { open } = core.groups;
+    vi.spyOn(core.groups, "open").mockImplementation(async (group) => {
+      const replica = await open.call(core.groups, group);
+      vi.spyOn(replica, "isServed", "get").mockReturnValue(false);
+      if (code === "CLOSED") await node.close();
+      else await node.fleet.removeConsensusGroup("sum");
+      await eventually("its end", () => code === "CLOSED" || !core.fleet.groups.get("sum"));
+      return replica;
+    });
+    await expectCode(() => node.fleet.addConsensusGroup("sum", 1, { module: sumModule }), code);
+  },
+);
