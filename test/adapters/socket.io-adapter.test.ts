@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Server } from "socket.io";
 import { io as connect, type Socket } from "socket.io-client";
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from "vitest";
 import {
   openSocketAdapter,
   type SocketAdapterOptions,
@@ -165,4 +165,15 @@ it("refuses what cannot be meant", async () => {
   expect(() => new Server({ adapter, connectionStateRecovery: {} })).toThrow(
     expect.objectContaining({ code: "INVALID_OPTION" }),
   );
+});
+
+it("warns once of messages for which there is no room, and sends later ones", async () => {
+  const [a, b] = programs;
+  const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  onTestFinished(() => warned.mockRestore());
+  const tooMuch = new Uint8Array(65 * 2 ** 20);
+  for (let left = 2; left > 0; left--) a.server.serverSideEmit("much", tooMuch);
+  a.server.emit("news", "later");
+  await heardBy([b], 1);
+  expect(warned.mock.calls).toEqual([[expect.stringContaining("More messages wait"), "RaftKV"]]);
 });

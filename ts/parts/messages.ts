@@ -62,7 +62,7 @@ export class Messages {
   send(topic: string, content: Uint8Array): void {
     if (this.waitingBytes + content.length > WAITING_BYTES_MAX) {
       const message = "More messages wait than can be sent: send fewer, or smaller ones.";
-      throw new RaftKVError("OVERLOADED", message, { outcome: "not applied" });
+      throw this.lost(new RaftKVError("OVERLOADED", message, { outcome: "not applied" }));
     }
     this.waiting.push([topic, content]);
     this.waitingBytes += content.length;
@@ -90,11 +90,17 @@ export class Messages {
         await this.keyspace.command(this.sender, batch);
         this.isFailing = false;
       } catch (error) {
-        if (!this.isFailing) warn(error);
-        this.isFailing = true;
+        this.lost(error);
       }
     }
     this.sending = undefined;
+  }
+
+  /** Warns of the first loss since messages last went out. socket.io keeps what is thrown to itself. */
+  private lost(error: unknown): unknown {
+    if (!this.isFailing) warn(error);
+    this.isFailing = true;
+    return error;
   }
 
   private nextBatch(): readonly Message[] {
