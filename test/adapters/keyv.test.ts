@@ -46,6 +46,24 @@ it("answers for several keys at once, in their order", async () => {
   expect(await Promise.all([all.get("4"), other.get("4")])).toEqual([undefined, undefined]);
 });
 
+it("asks for a long list of keys in parts, since a node takes only so many queries at once", async () => {
+  const direct = store();
+  const keys = Array.from({ length: 2_500 }, (_, at) => `long:${at}`);
+  await direct.set("long:2499", "last");
+  let [underWay, most] = [0, 0];
+  for (const name of ["get", "left"] as const) {
+    const ask = values[name].bind(values);
+    const spy = vitest.vi.spyOn(values, name).mockImplementation((key) => {
+      most = Math.max(most, ++underWay);
+      return ask(key).finally(() => underWay--);
+    });
+    vitest.onTestFinished(() => spy.mockRestore());
+  }
+  expect((await direct.getMany(keys)).indexOf("last")).toBe(2_499);
+  expect((await direct.hasMany(keys)).indexOf(true)).toBe(2_499);
+  expect(most).toBeLessThanOrEqual(1_000);
+});
+
 it("ends values by the cluster's clock, and refuses what is no time", async () => {
   const direct = store();
   await direct.set("short", "value", 60_000);

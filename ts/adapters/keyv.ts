@@ -10,6 +10,7 @@ import { EventEmitter } from "node:events";
 import { checkTime } from "../parts/given.ts";
 import type { PartOptions } from "../parts/index.ts";
 import { openValues, type Values } from "../parts/values.ts";
+import { ofEach } from "../parts/walk.ts";
 
 /** See the head of this file. Made by `openKeyvStore`. Both versions have types of their own for it. */
 export class KeyvStore extends EventEmitter {
@@ -32,7 +33,7 @@ export class KeyvStore extends EventEmitter {
 
   /** The values of several keys, in their order. */
   getMany<Value>(keys: string[]): Promise<(Value | undefined)[]> {
-    return Promise.all(keys.map((key) => this.get<Value>(key)));
+    return ofEach(keys, (key) => this.get<Value>(key));
   }
 
   /** Gives a key a value, for so many milliseconds or for good. @throws `INVALID_OPTION` */
@@ -52,7 +53,7 @@ export class KeyvStore extends EventEmitter {
 
   /** The same of several keys, in their order. */
   hasMany(keys: string[]): Promise<boolean[]> {
-    return Promise.all(keys.map((key) => this.has(key)));
+    return ofEach(keys, (key) => this.has(key));
   }
 
   /** Removes all keys of the namespace. */

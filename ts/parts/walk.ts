@@ -2,6 +2,20 @@
 
 /** So many values are asked for at once: neither one after the other, nor all. */
 const AT_ONCE = 100;
+/** The same of a list whose caller waits for all of it. */
+const LISTED_AT_ONCE = 1_000;
+
+/** What `look` finds of each key, in their order. A long list leaves the node room for other calls. */
+export async function ofEach<Key, Found>(
+  keys: readonly Key[],
+  look: (key: Key) => Promise<Found>,
+): Promise<Found[]> {
+  const all: Found[] = [];
+  for (let from = 0; from < keys.length; from += LISTED_AT_ONCE) {
+    all.push(...(await Promise.all(keys.slice(from, from + LISTED_AT_ONCE).map(look))));
+  }
+  return all;
+}
 
 /** Every key with what `look` finds of it; keys of which it finds nothing are left out. */
 export async function* walk<Key, Found>(
