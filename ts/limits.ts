@@ -102,9 +102,10 @@ export const READ_BYTES_PER_CALL = 64 * 1024;
 export const ANSWER_BYTES: number = 4 * 1024 * 1024;
 /** Bytes of one answer to a query: with those before it it is no more than nodes send at once. */
 export const ANSWER_BYTES_MAX: number = 60 * 1024 * 1024;
-/** How long a message with results of commands is tried, and the pause where it finds no room, in milliseconds. */
+/** How long a message with results of commands is tried, in milliseconds. */
 export const RESULTS_AHEAD_MS = 5_000;
-export const RESULTS_AHEAD_PAUSE_MS = 20;
+/** Milliseconds before a large call that found no room is made again. */
+export const CALL_ROOM_PAUSE_MS = 20;
 /** Reads of this node's callers that other nodes are asked for, at a time. */
 export const REMOTE_READS_MAX = 100_000;
 /** Groups whose leader a node without a replica keeps in mind. */
@@ -122,6 +123,8 @@ export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
 export const TRANSFER_CHUNK_ENTRIES = 512;
 /** Chunks of a range that its new shard takes in side by side. */
 export const TRANSFER_INSTALLS_AT_ONCE = 8;
+/** With so many bytes of them no further one is sent: a chunk is as large as its largest value. */
+export const TRANSFER_INSTALLS_BYTES: number = 4 * 1024 * 1024;
 /** Commands that a shard holds while it waits for a range to arrive. */
 export const PARKED_COMMANDS_MAX = 10_000;
 /** Bytes of the commands that a shard holds while it waits for a range to arrive. */

@@ -10,7 +10,7 @@ import {
 import { Crowd } from "../leader/crowd.ts";
 import type { LeaderPlace } from "../leader/led-shard.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
-import { sendResults } from "./results-ahead.ts";
+import { sendResults } from "./large-calls.ts";
 
 /** Where the commands of a group run. */
 export function placeOfLeader(core: Core, group: string): LeaderPlace {

@@ -12,6 +12,7 @@ import { SHARD_STEP_MS } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
 import type { ShardReply } from "../shard/requests.ts";
+import { callOnceRoom } from "./large-calls.ts";
 
 /** Type of the call by which a leader is asked. */
 const CALL = "step";
@@ -38,8 +39,9 @@ export class ShardSteps {
     const leader = await core.reads.leader(group, DEFAULT_CALL);
     if (leader === core.nodeId) return this.here(group, step);
     if (leader === 0) throw notTaken();
+    const message = { type: CALL, group, step };
     try {
-      const reply = await core.calls.call(leader, { type: CALL, group, step }, SHARD_STEP_MS);
+      const reply = await callOnceRoom(core.calls, leader, message, SHARD_STEP_MS);
       if (!Array.isArray(reply)) return reply as ShardReply | undefined;
       return unpackAnswer(reply as unknown as PackedAnswer) as Refusal;
     } catch (error) {

@@ -13,6 +13,7 @@ import {
   TRANSFER_CHUNK_BYTES,
   TRANSFER_FIRST_CHUNK_BYTES,
   TRANSFER_INSTALLS_AT_ONCE,
+  TRANSFER_INSTALLS_BYTES,
 } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import type {
@@ -56,8 +57,6 @@ export class RangeTransfer {
   private readonly isForKept: boolean;
   /** Changes up to here have been installed; `null` when this process did not copy. */
   private watermark: number | null = null;
-  /** Keys on their way into the receiver, in the order in which they were sent. */
-  private readonly installs: Promise<void>[] = [];
   /** How long keys waited, once the receiver has opened under this process's eyes. */
   pauseMs: number | null = null;
 
@@ -179,6 +178,7 @@ export class RangeTransfer {
   }
 
   private async copyChunks(): Promise<void> {
+    const installs = new Installs((entries) => this.install(entries));
     let cursor: number | null = this.start;
     // The first chunks are small: a process that never moved a range runs cold code for them.
     let bytes = TRANSFER_FIRST_CHUNK_BYTES;
@@ -186,10 +186,10 @@ export class RangeTransfer {
       const read = shardRead.chunk(this.transfer, cursor, bytes, this.isForKept);
       bytes = Math.min(bytes * 2, TRANSFER_CHUNK_BYTES);
       const chunk: ChunkReply = await this.read<ChunkReply>(this.sender, read, "chunk");
-      await this.send(chunk);
+      await installs.send(chunk);
       cursor = chunk.cursor;
     }
-    await this.arrived();
+    await installs.arrived();
   }
 
   /**
@@ -207,14 +207,15 @@ export class RangeTransfer {
 
   /** One such pass; how much was left behind its first chunk. */
   private async bringChanges(): Promise<number> {
+    const installs = new Installs((entries) => this.install(entries));
     let changes = await this.readChanges(this.watermark);
     const { left } = changes;
     for (let ahead = left; ; ahead -= Math.max(1, changes.count)) {
-      await this.send(changes);
+      await installs.send(changes);
       if (ahead <= 0 || changes.left === 0) break;
       changes = await this.readChanges(changes.watermark);
     }
-    await this.arrived();
+    await installs.arrived();
     this.watermark = changes.watermark;
     return left;
   }
@@ -238,20 +239,6 @@ export class RangeTransfer {
     const { transfer, isForKept } = this;
     const read = shardRead.changes(transfer, watermark ?? 0, TRANSFER_CHUNK_BYTES, isForKept);
     return this.read<ChangesReply>(this.sender, read, "changes");
-  }
-
-  /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
-  private async send({ entries, count }: ChunkReply | ChangesReply): Promise<void> {
-    if (count === 0) return;
-    const install = this.install(entries);
-    install.catch(() => undefined); // `arrived` tells of it, or the next one to be sent
-    this.installs.push(install);
-    if (this.installs.length >= TRANSFER_INSTALLS_AT_ONCE) await this.installs.shift();
-  }
-
-  /** Waits for all that was sent. */
-  private async arrived(): Promise<void> {
-    await Promise.all(this.installs.splice(0));
   }
 
   private async install(entries: Uint8Array): Promise<void> {
@@ -288,5 +275,35 @@ export class RangeTransfer {
     }
     if (reply.type !== type) throw new Error(`${read.type} was answered with ${reply.type}`);
     return reply as R;
+  }
+}
+
+/** Keys on their way into the receiver, of one pass: what a failed one has left means nothing to the next. */
+class Installs {
+  private readonly install: (entries: Uint8Array) => Promise<void>;
+  /** In the order in which they were sent; each resolves to its bytes. */
+  private readonly sent: Promise<number>[] = [];
+  private bytes = 0;
+
+  constructor(install: (entries: Uint8Array) => Promise<void>) {
+    this.install = install;
+  }
+
+  /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
+  async send({ entries, count }: ChunkReply | ChangesReply): Promise<void> {
+    if (count === 0) return;
+    const { sent } = this;
+    const installed = this.install(entries).then(() => entries.length);
+    installed.catch(() => undefined); // `arrived` tells of it, or the next one to be sent
+    sent.push(installed);
+    this.bytes += entries.length;
+    while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= TRANSFER_INSTALLS_BYTES) {
+      this.bytes -= await (sent.shift() as Promise<number>);
+    }
+  }
+
+  /** Waits for all that was sent. */
+  async arrived(): Promise<void> {
+    await Promise.all(this.sent);
   }
 }

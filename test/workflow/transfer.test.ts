@@ -1,0 +1,80 @@
+/** How much of a range is on its way at a time, and what a copy does where some of it does not get through. */
+import { setImmediate } from "node:timers/promises";
+import { expect, it, vi } from "vitest";
+import { DIRECTORY_NAME } from "../../ts/directory/state.ts";
+import type { TransferWorkflow } from "../../ts/directory/workflow.ts";
+import { RaftKVError } from "../../ts/errors.ts";
+import { TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
+import type { ShardReadReply, ShardReply } from "../../ts/shard/requests.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { RangeTransfer } from "../../ts/workflow/transfer.ts";
+import { coreOf, replicaOf } from "../node/support/checksums.ts";
+import { mapModule } from "../node/support/modules.ts";
+
+const CHUNKS = 20;
+
+/** A transfer of chunks of so many bytes. */
+function transferOf(bytes: number, install: () => Promise<void>): RangeTransfer {
+  const entries = new Uint8Array(bytes);
+  const workflow = { transfer: 1, start: 0, end: 99, sender: { group: 1 }, receiver: { group: 2 } };
+  const ports = {
+    elapsed: () => 0,
+    shardCommand: () => install().then(() => ({ type: "installed" }) as ShardReply),
+    async shardRead(_group: number, read: { type: string; cursor?: number }) {
+      const { type, cursor = 0 } = read;
+      const status = { type: "copying", transfer: 1, since: 0 };
+      const next = cursor + 1 < CHUNKS ? cursor + 1 : null;
+      const count = type === "chunk" ? 1 : 0;
+      const reply = { type, status, entries, count, cursor: next, watermark: 0, left: 0 };
+      return reply as unknown as ShardReadReply;
+    },
+  };
+  return new RangeTransfer(ports, workflow as TransferWorkflow);
+}
+
+it.each([
+  [TRANSFER_INSTALLS_AT_ONCE, 64 * 1024],
+  [1, 8 * 2 ** 20],
+])("has %i chunks of %i bytes on their way at most", async (expected, bytes) => {
+  let [underWay, most] = [0, 0];
+  await transferOf(bytes, async () => {
+    most = Math.max(most, ++underWay);
+    await setImmediate();
+    underWay--;
+  }).copy();
+  expect(most).toBe(expected);
+});
+
+it("does not hold the chunks that one attempt lost against the next", async () => {
+  let isLed = false;
+  const transfer = transferOf(1, async () => {
+    if (!isLed) throw new Error("no leader");
+  });
+  await expect(transfer.copy()).rejects.toThrow("no leader");
+  isLed = true;
+  await transfer.copy();
+});
+
+it("waits for room on the way to a shard's leader, where the step would fail each time", async () => {
+  const start = (node: TestNode) => node.kv.openKeyspace("kv", mapModule, null, { maxShards: 2 });
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const planner = await cluster.waitFor("who leads the directory", () =>
+    cluster.nodes.find((node) => replicaOf(node, DIRECTORY_NAME)?.leading),
+  );
+  const other = cluster.nodes.find((node) => node !== planner) as TestNode;
+  await planner.fleet.admin.transferLeader("kv_0", other.name);
+  const { calls } = coreOf(planner);
+  const { call } = calls;
+  // No step finds room at first.
+  const refused = new WeakSet<object>();
+  vi.spyOn(calls, "call").mockImplementation(async (node, message, milliseconds) => {
+    if (message.type === "step" && !refused.has(message)) {
+      refused.add(message);
+      throw new RaftKVError("OVERLOADED", "too much waits for the peer");
+    }
+    return call.call(calls, node, message, milliseconds);
+  });
+  await planner.fleet.admin.split("kv_0");
+  expect(await planner.kv.shards("kv")).toHaveLength(2);
+});

@@ -1,0 +1,29 @@
+/** Calls that take much to another node. The log's entries go the same way, and may leave no room for a while. */
+import { asError } from "../client/failure.ts";
+import { pause } from "../client/pause.ts";
+import type { CallMessage, HostCalls } from "../cluster/calls.ts";
+import { RESULTS_CALL } from "../host/foreign-results.ts";
+import { CALL_ROOM_PAUSE_MS, RESULTS_AHEAD_MS } from "../limits.ts";
+
+/** Calls a node; waits so many milliseconds for room, and as long for the answer. */
+export async function callOnceRoom(
+  calls: HostCalls,
+  node: number,
+  message: CallMessage,
+  milliseconds: number,
+): Promise<unknown> {
+  const until = performance.now() + milliseconds;
+  for (;;) {
+    try {
+      return await calls.call(node, message, milliseconds);
+    } catch (error) {
+      if (asError(error).code !== "OVERLOADED" || performance.now() > until) throw error;
+    }
+    await pause(CALL_ROOM_PAUSE_MS);
+  }
+}
+
+/** Takes results of commands to the node whose callers wait for them, see `leader/ticket-results.ts`. */
+export function sendResults(calls: HostCalls, node: number, results: Uint8Array): Promise<unknown> {
+  return callOnceRoom(calls, node, { type: RESULTS_CALL, results }, RESULTS_AHEAD_MS);
+}
