@@ -102,9 +102,8 @@ export const READ_BYTES_PER_CALL = 64 * 1024;
 export const ANSWER_BYTES: number = 4 * 1024 * 1024;
 /** Bytes of one answer to a query: with those before it it is no more than nodes send at once. */
 export const ANSWER_BYTES_MAX: number = 60 * 1024 * 1024;
-/** How long a message with results of commands is tried, in milliseconds. */
+/** How long a message with results of commands is tried, and the pause where a large one finds no room, in milliseconds. */
 export const RESULTS_AHEAD_MS = 5_000;
-/** Milliseconds before a large call that found no room is made again. */
 export const CALL_ROOM_PAUSE_MS = 20;
 /** Reads of this node's callers that other nodes are asked for, at a time. */
 export const REMOTE_READS_MAX = 100_000;
@@ -121,9 +120,8 @@ export const TRANSFER_CHUNK_BYTES = 64 * 1024;
 export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
 /** Entries of one chunk of a range that moves to another shard. */
 export const TRANSFER_CHUNK_ENTRIES = 512;
-/** Chunks of a range that its new shard takes in side by side. */
+/** Chunks of a range that its new shard takes in side by side, and their bytes with which no further one is sent. */
 export const TRANSFER_INSTALLS_AT_ONCE = 8;
-/** With so many bytes of them no further one is sent: a chunk is as large as its largest value. */
 export const TRANSFER_INSTALLS_BYTES: number = 4 * 1024 * 1024;
 /** Commands that a shard holds while it waits for a range to arrive. */
 export const PARKED_COMMANDS_MAX = 10_000;
@@ -220,16 +218,15 @@ export const PLACED_ENTRY_BYTES_MAX: number = ARGUMENT_BYTES_MAX - 1024;
 
 /** Characters of a keyspace's name. */
 export const KEYSPACE_NAME_LENGTH_MAX = 128;
-/** Characters of a consensus group's name. */
+/** Characters of a consensus group's name, and of that of its code, which has a prefix. */
 export const GROUP_NAME_LENGTH_MAX = 200;
+export const MODULE_NAME_LENGTH_MAX: number = GROUP_NAME_LENGTH_MAX + 16;
 /** Characters of a zone's name. */
 export const ZONE_NAME_LENGTH_MAX = 128;
 /** Characters of an address of a node. */
 export const ADDRESS_LENGTH_MAX = 300;
 /** Characters of the version of a node. */
 export const VERSION_LENGTH_MAX = 100;
-/** Characters of the name under which the code of a group is known: its kind stands before the group's name. */
-export const MODULE_NAME_LENGTH_MAX: number = GROUP_NAME_LENGTH_MAX + 16;
 /** Group modules that a node's program has bound when it joins. */
 export const MODULES_PER_NODE_MAX = 100_000;
 /** Milliseconds of the longest time an option takes: Node.js timers hold no more. */
