@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (5a66c31aabd1b3fb) by `npm run build`. Private.
+// Generated from crates/addon/src (2e0a634d0e395e8c) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -156,6 +156,8 @@ export declare class NativeEngine {
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<NativeAddressAnswer>
   /** Answers the event "call". */
   answerCall(ticket: number, body: Uint8Array): void
+  /** What would go along with the keys of a range. */
+  luggage(group: number, start: number, end: number): NativeLuggage
   /** The state of a shard, as it is now, or null. */
   shardState(group: number): NativeShardState | null
   /**
@@ -211,8 +213,6 @@ export declare class NativeEngine {
    * the command came to when it was first applied, as `findOutcome` gives it, if anything.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null
-  /** About how many bytes of results, and of what a hook is to be told, would go along with the keys of a range. */
-  luggage(group: number, start: number, end: number): number
   /**
    * Keys of a range that a shard moves away, for the step "install": those that changed after a
    * version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
@@ -269,8 +269,8 @@ export declare class NativeKeptShard {
   findOutcome(node: number, incarnation: number, request: number): Buffer | null
   /** What is known of the id of a command. `group` is that of the shard. */
   idStanding(group: number, key: Uint8Array, request: number): Buffer
-  /** About how many bytes would go along with the keys of a range. */
-  luggage(start: number, end: number): number
+  /** What would go along with the keys of a range. */
+  luggage(start: number, end: number): NativeLuggage
   /** The time of the state, in milliseconds since 1970: the latest that an entry had. */
   get time(): number
   /** How the shard stands. */
@@ -383,6 +383,14 @@ export interface NativeListenOptions {
   advertise: string | null
   /** Null: everything is sent openly. */
   tls: NativeTls | null
+}
+
+/** Results, and what a hook is to be told. */
+export interface NativeLuggage {
+  /** About how many bytes they take. */
+  bytes: number
+  /** The nodes that have results among them. */
+  senders: Array<NativeUnsettled>
 }
 
 /** A node, and where it is reached. */
@@ -513,6 +521,20 @@ export interface NativeTls {
   key: string
   /** The name that every node's certificate carries; null: the host that is dialled. */
   serverName: string | null
+}
+
+/** The results that one node has in a range. */
+export interface NativeUnsettled {
+  /** The node's id. */
+  node: number
+  /** In which opening of its directory it was. */
+  incarnation: number
+  /** They go once all its requests below this one are settled. */
+  settled: number
+  /** The shard's time when an entry last named it, in milliseconds since 1970. */
+  heardAt: number
+  /** About how many bytes they take. */
+  bytes: number
 }
 
 /** Certificates by which nodes accept each other that share one of these seeds, of 32 bytes each. */

@@ -115,4 +115,6 @@ it("answers another node's calls although all answers are more than nodes send a
   const asked = atOnce(250, (at) => keyspace.query(at % 2, 300 * KIB, once));
   expect(await asked).toEqual(new Array(250).fill(125));
   await expectCode(() => keyspace.query(0, ANSWER_BYTES_MAX, once), "QUERY_FAILED");
+  const long = new Uint8Array(ANSWER_BYTES_MAX) as never;
+  await expectCode(() => keyspace.query(0, long, once), "INVALID_ARGUMENT");
 });

@@ -8,6 +8,7 @@ import type {
   KeptShardReading,
   KeptShardStanding,
   KeptShardState,
+  Luggage,
   NativeShards,
 } from "../../ts/native/engine-types.ts";
 import { RAN } from "../../ts/native/frames.ts";
@@ -150,8 +151,8 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.idStanding(group, key, request) ?? null;
   }
 
-  luggage(group: number, start: number, end: number): number {
-    return this.shard(group)?.luggage(start, end) ?? 0;
+  luggage(group: number, start: number, end: number): Luggage {
+    return this.shard(group)?.luggage(start, end) ?? { bytes: 0, senders: [] };
   }
 
   groupTime(group: number): number {

@@ -1,11 +1,10 @@
 /** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
-import { type CallSettings, callError, leaderLimit } from "../client/call.ts";
+import { type CallSettings, callError } from "../client/call.ts";
 import { ENDED, within } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { isRemoved } from "../fleet/state.ts";
-import { OPTION_TIME_MAX_MS } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { checkGroupName } from "../options/checks.ts";
 
@@ -42,7 +41,7 @@ export async function opened(core: Core, group: FleetGroup, call: CallSettings):
     throw callError("MODULE_NOT_BOUND", "not applied", { group: name });
   }
   if (core.host.replica(id) !== undefined && core.groups.isOpen(id)) return;
-  const time = Math.min(call.timeout + call.retry * call.retryInterval, OPTION_TIME_MAX_MS);
+  const time = call.timeout + call.retry * call.retryInterval;
   if ((await within(core.groups.open(group), time, call.signal)) !== ENDED) return;
   throw callError(call.signal?.aborted ? "ABORTED" : "NO_LEADER", "not applied", { group: name });
 }
@@ -61,20 +60,15 @@ export function commandGroup(
 }
 
 /** Asks a group until it answers, the time of the call is over, or the group is removed. */
-export async function readGroup(
+export function readGroup(
   core: Core,
   { id, name }: FleetGroup,
   request: Uint8Array,
   call: CallSettings,
 ): Promise<Result> {
-  const [until, target] = [performance.now() + leaderLimit(call), { group: name }];
-  for (;;) {
-    const attempt = await core.reads.attempt(id, request, call, until, target);
-    if (typeof attempt === "object") return attempt.result;
+  return core.reads.read(id, request, call, { group: name }, () => {
     if (isRemoved(core.fleet, id)) throw removed(name);
-    if (call.trace !== undefined) call.trace.attempts++;
-    await core.reads.wait(id, until, call, attempt, target);
-  }
+  });
 }
 
 function removed(name: string, outcome: RaftKVError["outcome"] = "not applied"): RaftKVError {

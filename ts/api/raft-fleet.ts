@@ -304,7 +304,7 @@ export class RaftFleetFunctions {
     if (!core.groups.isBound(found.module) && !core.reads.isElsewhere(found.id)) {
       throw callError("MODULE_NOT_BOUND", "not applied", { group });
     }
-    const result = await core.reads.counted(readGroup(core, found, request, call));
+    const result = await readGroup(core, found, request, call);
     if (result instanceof Refusal) throw queryError(result, { group });
     return resultValue(result);
   }

@@ -9,7 +9,7 @@
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.ts";
+import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { withOutcome } from "./failure.ts";
@@ -54,6 +54,11 @@ export type Attempt = { readonly result: Result } | Miss;
 /** The error of a call whose time is over. */
 function missError(miss: Miss, target: CallTarget): RaftKVError {
   return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
+}
+
+function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
+  const message = `the query takes ${length} bytes, and at most ${ANSWER_BYTES_MAX} reach another node: give it a shorter argument`;
+  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied", ...target });
 }
 
 /** See the head of this file. */
@@ -109,14 +114,18 @@ export class Reads {
     this.context.missed();
   }
 
-  /** Reads a group; `target` is named in errors. Resolves to a refusal of the machine as well. */
+  /**
+   * Reads a group; `target` is named in errors. Resolves to a refusal of the machine as well. `check` may end
+   * it where nobody has answered.
+   */
   read(
     group: number,
     request: Uint8Array,
     call: CallSettings,
     target: CallTarget,
+    check?: () => void,
   ): Promise<Result> {
-    return this.counted(this.persist(group, request, call, target));
+    return this.counted(this.persist(group, request, call, target, check));
   }
 
   private async persist(
@@ -124,11 +133,13 @@ export class Reads {
     request: Uint8Array,
     call: CallSettings,
     target: CallTarget,
+    check?: () => void,
   ): Promise<Result> {
     const until = performance.now() + leaderLimit(call);
     for (;;) {
       const attempt = await this.attempt(group, request, call, until, target);
       if (typeof attempt === "object") return attempt.result;
+      check?.();
       if (call.trace !== undefined) call.trace.attempts++;
       await this.wait(group, until, call, attempt, target);
     }
@@ -168,6 +179,7 @@ export class Reads {
     }
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
+    if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
     const attempt = await this.elsewhere(group, kind, request, call, until);
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
     if (typeof attempt === "object") return attempt;
@@ -297,7 +309,7 @@ export class Reads {
       (error: unknown) => {
         if (this.hints.get(group) === node) this.hints.delete(group);
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
-        if (code === "OVERLOADED") throw error;
+        if (code === "OVERLOADED") throw withOutcome(error as RaftKVError, "not applied");
         this.silentUntil.set(node, performance.now() + SILENT_MS);
         return code === "TIMEOUT" ? "no answer" : "no leader";
       },

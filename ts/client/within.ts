@@ -1,4 +1,5 @@
 /** Waiting for a promise no longer than a time limit or a caller's signal allows. */
+import { OPTION_TIME_MAX_MS } from "../limits.ts";
 import { forgetAborted, onceAborted } from "./abort-signals.ts";
 
 /** Stands for "the time was over, or the signal was aborted, first". */
@@ -27,7 +28,10 @@ export function within<T>(
       release();
       resolve(ENDED);
     };
-    const timer = milliseconds === undefined ? undefined : setTimeout(ended, milliseconds);
+    const timer =
+      milliseconds === undefined
+        ? undefined
+        : setTimeout(ended, Math.min(milliseconds, OPTION_TIME_MAX_MS));
     if (signal !== undefined) onceAborted(signal, ended);
     promise.then(
       (value) => {

@@ -7,7 +7,7 @@
  */
 import { ENTRY_BYTES_MAX, SWEPT_BYTES_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
-import type { NativeEngine } from "../native/engine-types.ts";
+import type { NativeEngine, Unsettled } from "../native/engine-types.ts";
 import { nextOf } from "../shard/alarms.ts";
 import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
@@ -25,7 +25,7 @@ import { Lookups, type LookupsContext } from "./lookups.ts";
 import { Pace } from "./pace.ts";
 import { settleRefused } from "./refused-line.ts";
 import { Running, type RunningContext } from "./running.ts";
-import { type Sender, type Settled, sessionIn } from "./senders.ts";
+import { type Sender, sessionIn } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
 import type { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
@@ -264,7 +264,7 @@ export class Lines {
   }
 
   /** Has the next entry say that a sender's results are settled. */
-  settle({ node, incarnation, settled }: Settled): void {
+  settle({ node, incarnation, settled }: Unsettled): void {
     const sender = sessionIn(this.senders, node, incarnation);
     sender.settled = Math.max(sender.settled, settled);
   }

@@ -15,9 +15,6 @@ export interface Sender {
   position: number;
 }
 
-/** What an entry says of a sender. */
-export type Settled = Readonly<Pick<Sender, "node" | "incarnation" | "settled">>;
-
 /** Stands for the sender of a command that no leader has taken yet. */
 export const NOBODY: Sender = { node: 0, incarnation: 0, settled: 0, lastBatch: 0, position: 0 };
 

@@ -2,6 +2,14 @@
  * What the native engine is to the rest of ts/: its interface, and the plain data that crosses.
  * docs/internals/boundary.md has the events and the layout of frames.
  */
+import type {
+  KeptShardReading,
+  KeptShardStanding,
+  KeptShardState,
+  Luggage,
+} from "./shard-types.ts";
+
+export type * from "./shard-types.ts";
 
 /** How to open an engine; defaults are the business of the API. */
 export interface EngineOptions {
@@ -297,8 +305,8 @@ export interface NativeShards {
    * command came to when it was first applied, as `findOutcome` gives it, if anything.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null;
-  /** About how many bytes of results, and of what a hook is to be told, would go along with the keys of a range. */
-  luggage(group: number, start: number, end: number): number;
+  /** The results, and what a hook is to be told, that would go along with the keys of a range. */
+  luggage(group: number, start: number, end: number): Luggage;
   /**
    * Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them; null if
    * the shard does not own that hash. Before them stand, as 4 little-endian bytes each, the hash to go on
@@ -373,51 +381,6 @@ export interface NativeShards {
   rebuildShard(group: number, index: number): Promise<boolean>;
   /** The leader's state is not waited for any more. */
   endRebuild(group: number): void;
-}
-
-/** What a shard had at one moment, from a hash on, while it goes on. */
-export interface KeptShardReading {
-  /** The hash behind the last one that the shard owned. */
-  readonly end: number;
-  /** How many keys it had in all. */
-  readonly keys: number;
-  /**
-   * The next keys, of about so many bytes; empty after the last one. Each has, as 4 little-endian bytes
-   * each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life, a
-   * double each; and then key and value, encoded.
-   */
-  next(maxBytes: number): Buffer;
-}
-
-/** How a shard stands whose state the engine keeps. */
-export interface KeptShardStanding {
-  /** The owned range; `start` = `end` when nothing is owned. */
-  readonly start: number;
-  readonly end: number;
-  readonly status: string;
-  readonly keys: number;
-  readonly size: number;
-  /** The transfer that runs here, or 0; what moves; and the group of the other shard, or 0. */
-  readonly transfer: number;
-  readonly movingStart: number;
-  readonly movingEnd: number;
-  readonly peer: number;
-  /** How often keys had changed when the transfer began, if it moves keys away. */
-  readonly since: number;
-  /** How often keys have changed. */
-  readonly changes: number;
-  /** Index of the last entry that the shard has. */
-  readonly applied: number;
-  /** The latest time that an entry had, in milliseconds since 1970. */
-  readonly time: number;
-}
-
-/** The state of a shard at one moment, while it goes on. */
-export interface KeptShardState {
-  /** Index of the last entry in it. */
-  readonly index: number;
-  /** The next piece, or null after the last one. */
-  next(): Buffer | null;
 }
 
 /** An open engine: holds the process alive until `close` or `unref`. Errors are `RaftKVError`s. */

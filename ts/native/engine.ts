@@ -16,6 +16,7 @@ import type {
   KeptShardStanding,
   KeptShardState,
   ListenOptions,
+  Luggage,
   MemberAddress,
   NativeEngine,
   OnEvents,
@@ -277,7 +278,7 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.idStanding(group, key, request));
   }
 
-  luggage(group: number, start: number, end: number): number {
+  luggage(group: number, start: number, end: number): Luggage {
     return typed(() => this.#native.luggage(group, start, end));
   }
 

@@ -13,6 +13,7 @@ use crate::{
     errors::{Failure, Result, invalid},
     feeds::wanted,
     limits::{HASH_MAX, ID_MAX},
+    luggage::NativeLuggage,
     rebuilds::NativeShardState,
     shard_bytes::{
         copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes, untold_bytes,
@@ -109,10 +110,11 @@ impl NativeKeptShard {
         Ok(id_bytes(&self.shard.id_standing(group, key, request)))
     }
 
-    /// About how many bytes would go along with the keys of a range.
+    /// What would go along with the keys of a range.
     #[napi(catch_unwind)]
-    pub fn luggage(&self, start: u32, end: u32) -> f64 {
-        HashRange::new(start, end).map_or(0, |range| self.shard.luggage(range)) as f64
+    pub fn luggage(&self, start: u32, end: u32) -> NativeLuggage {
+        let luggage = HashRange::new(start, end).map(|range| self.shard.luggage(range));
+        luggage.unwrap_or_default().into()
     }
 
     /// The time of the state, in milliseconds since 1970: the latest that an entry had.

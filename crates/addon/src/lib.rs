@@ -20,6 +20,7 @@ mod kept_shard;
 mod key_calls;
 mod limits;
 mod links;
+mod luggage;
 mod members;
 mod options;
 mod promise;

@@ -161,16 +161,6 @@ impl NativeEngine {
         Ok(standing.as_ref().map(id_bytes))
     }
 
-    /// About how many bytes of results, and of what a hook is to be told, would go along with the keys of a range.
-    #[napi(catch_unwind)]
-    pub fn luggage(&self, group: f64, start: f64, end: f64) -> Result<f64> {
-        let group = id("group", group)?;
-        let start = integer("start", start, ID_MAX)? as u32;
-        let end = integer("end", end, ID_MAX)? as u32;
-        self.delivery
-            .with_engine(|engine| Ok(engine.luggage(group, start, end) as f64))
-    }
-
     /// Keys of a range that a shard moves away, for the step "install": those that changed after a
     /// version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
     /// Before them stand, little-endian: how many there are and the hash to go on from, 0 after the last

@@ -58,7 +58,7 @@ pub use entry::{
 };
 #[cfg(feature = "testing")]
 pub use guards::{Guard, without};
-pub use sessions::IdStanding;
+pub use sessions::{IdStanding, Luggage, Unsettled};
 pub use shard::{
     Answer, Applied, Changed, Copied, Effect, Ended, Ending, Parked, Rejection, Reply, Shard,
     Status, Untold, UntoldWanted,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Copied, Ended, IdStanding, Origin, Outcome, Record, Snapshot, Untold, UntoldWanted,
+    Copied, Ended, IdStanding, Luggage, Origin, Outcome, Record, Snapshot, Untold, UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -165,13 +165,13 @@ impl Engine {
         self.shard(group, |shard| shard.id_standing(group, key, request))
     }
 
-    /// About how many bytes would go along with the keys from one hash up to before another; see
+    /// What would go along with the keys from one hash up to before another; see
     /// [`raft_kv_state::Shard::luggage`].
     #[must_use]
-    pub fn luggage(&self, group: u32, start: u32, end: u32) -> u64 {
+    pub fn luggage(&self, group: u32, start: u32, end: u32) -> Luggage {
         let range = HashRange::new(start, end).ok();
-        let bytes = range.and_then(|range| self.shard(group, |shard| shard.luggage(range)));
-        bytes.unwrap_or(0)
+        let luggage = range.and_then(|range| self.shard(group, |shard| shard.luggage(range)));
+        luggage.unwrap_or_default()
     }
 
     /// What the program's hook is to be told.

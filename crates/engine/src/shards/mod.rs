@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Origin, Outcome, Record,
+    Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Outcome, Record,
     Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
@@ -308,7 +308,7 @@ impl KeptShard {
     }
 
     /// See [`Shard::luggage`].
-    pub(crate) fn luggage(&self, range: HashRange) -> u64 {
+    pub(crate) fn luggage(&self, range: HashRange) -> Luggage {
         self.state.lock().shard.luggage(range)
     }
 

@@ -15,7 +15,7 @@ use crate::limits::{ID_SESSION_BYTES, ID_SESSIONS_MAX, IDS_BYTES_MAX, NUMBER_MAX
 use super::{Session, Sessions};
 
 /// Ids of nodes have 52 bits.
-const FIRST_NODE: u64 = 1 << 52;
+pub(super) const FIRST_NODE: u64 = 1 << 52;
 /// Behind the group follow the low bits of the transfer's number, and which session it is.
 const GROUP_SHIFT: u32 = 21;
 const TRANSFER_SHIFT: u32 = 4;

@@ -19,6 +19,7 @@ use crate::small_bytes::SmallBytes;
 use results::Results;
 
 pub use ids::IdStanding;
+pub use moving::{Luggage, Unsettled};
 pub(crate) use results::Kept;
 
 /// What the sessions know of a request.

@@ -8,7 +8,36 @@ use raft_kv_routing::HashRange;
 use crate::entry::{Origin, Retained, SessionMark};
 use crate::small_bytes::SmallBytes;
 
+use super::ids::FIRST_NODE;
 use super::{Kept, Session, Sessions};
+
+/// What would go along with the keys of a range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Luggage {
+    /// About how many bytes that is.
+    pub bytes: u64,
+    /// The nodes that have results among it. Those of commands with ids are nobody's.
+    pub senders: Vec<Unsettled>,
+}
+
+/// The results that one node has in a range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unsettled {
+    /// What an entry has to say for them to go.
+    pub mark: SessionMark,
+    /// The shard's time when an entry last named the node.
+    pub heard_ms: u64,
+    /// About how many bytes they take.
+    pub bytes: u64,
+}
+
+impl Session {
+    /// Its results that are not settled, of keys with a hash in the range, in the order of their requests.
+    fn kept_within(&self, range: HashRange) -> impl Iterator<Item = &Kept> {
+        let is_meant = move |it: &&Kept| it.request >= self.settled && range.contains(it.hash);
+        self.results.all().filter(is_meant)
+    }
+}
 
 impl Sessions {
     /// How far each session is settled, and when it was heard.
@@ -32,14 +61,28 @@ impl Sessions {
         marks.collect()
     }
 
-    /// About how many bytes [`within`](Self::within) would give.
-    pub(crate) fn bytes_within(&self, range: HashRange) -> u64 {
-        let of = |session: &Session| -> u64 {
-            let kept = session.results.all();
-            let kept = kept.filter(|it| it.request >= session.settled && range.contains(it.hash));
-            kept.map(Kept::bytes).sum()
-        };
-        self.by_node.values().map(of).sum()
+    /// About how much [`within`](Self::within) would give.
+    pub(crate) fn luggage(&self, range: HashRange) -> Luggage {
+        let mut luggage = Luggage::default();
+        for (&node, session) in &self.by_node {
+            let (bytes, settled) = session.kept_within(range).fold((0, 0), |(bytes, _), kept| {
+                (bytes + kept.bytes(), kept.request + 1)
+            });
+            luggage.bytes += bytes;
+            if bytes > 0 && node < FIRST_NODE {
+                let incarnation = session.incarnation;
+                luggage.senders.push(Unsettled {
+                    mark: SessionMark {
+                        node,
+                        incarnation,
+                        settled,
+                    },
+                    heard_ms: session.heard_ms,
+                    bytes,
+                });
+            }
+        }
+        luggage
     }
 
     /// What is kept of requests on keys with a hash in the range.
@@ -48,8 +91,6 @@ impl Sessions {
         for (&node, session) in &self.by_node {
             let Session {
                 incarnation,
-                settled,
-                ref results,
                 ref turned_away,
                 ..
             } = *session;
@@ -58,12 +99,11 @@ impl Sessions {
                 incarnation,
                 request,
             };
-            let kept = results.all().filter(|kept| kept.request >= settled);
             for Kept {
                 request,
                 hash,
                 outcome,
-            } in kept.filter(|kept| range.contains(kept.hash))
+            } in session.kept_within(range)
             {
                 let outcome = Some(outcome.map(Arc::from));
                 retained.push(Retained {

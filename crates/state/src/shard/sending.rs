@@ -12,6 +12,7 @@ use raft_kv_routing::HashRange;
 use crate::coding::put_number;
 use crate::entry::{Certificate, Transfer};
 use crate::limits::KEYS_TOGETHER;
+use crate::sessions::Luggage;
 
 use super::{Applied, Ending, Rejection, Reply, Shard, Status};
 
@@ -66,10 +67,12 @@ impl Shard {
         Some(copied)
     }
 
-    /// About how many bytes would go along with the keys of a range, in its certificate.
+    /// What would go along with the keys of a range, in its certificate.
     #[must_use]
-    pub fn luggage(&self, range: HashRange) -> u64 {
-        self.sessions.bytes_within(range) + self.hooks.bytes_within(range, self.hasher)
+    pub fn luggage(&self, range: HashRange) -> Luggage {
+        let mut luggage = self.sessions.luggage(range);
+        luggage.bytes += self.hooks.bytes_within(range, self.hasher);
+        luggage
     }
 
     pub(super) fn begin(&mut self, transfer: Transfer) -> Reply {
