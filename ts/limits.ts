@@ -29,12 +29,15 @@ export const STORABLE_PARTS_CHECKED = 32;
 /** Requests of this node's callers that are not settled. */
 export const REQUESTS_IN_FLIGHT_MAX = 250_000;
 /**
- * Parts of an argument that wait in V8's heap, as a copy; one with more waits as bytes. Each request has its share among
- * those that are under way and some more, and a few at least.
+ * Arguments of commands that their own node runs. Each has its share among the requests that are under way and some more,
+ * and a little at least. One with more parts waits as bytes, outside V8's heap; one with more bytes is sent, and so counts
+ * in the engine's queue. The largest share is far below `ARGUMENT_BYTES_MAX`: a record can be written of it, with an id too.
  */
-export const HELD_PARTS_SHARED = 128 * 1024;
 export const HELD_AMONG_MIN = 64;
+export const HELD_PARTS_SHARED: number = 128 * 1024;
 export const HELD_PARTS_MIN = 16;
+export const HELD_BYTES_SHARED: number = 64 * 1024 * 1024;
+export const HELD_BYTES_MIN = 1024;
 /** Milliseconds before a command that no leader took is sent again, at first; it doubles. */
 export const REFUSED_RETRY_MS_MIN = 20;
 /** Commands that are sent again in a millisecond, at most, while no leader takes them. */

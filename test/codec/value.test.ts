@@ -90,6 +90,10 @@ describe("a value that was written and read", () => {
     expect(holdValue([value], bytes)).not.toBe(TOO_LARGE);
   });
 
+  test("is not held as a long bigint either", () => {
+    expect([holdValue(2n ** 800n, 100), copyHeld(holdValue(5n, 100))]).toEqual([TOO_LARGE, 5n]);
+  });
+
   test("stays what it is beside others that are needed briefly, and some that fail", () => {
     const values = Array.from({ length: 400 }, (_, at) => ({ text: "x".repeat(at ** 2 % 30_011) }));
     const encoded = values.map((value) => {

@@ -4,6 +4,7 @@ import { expect, it, onTestFinished, vi } from "vitest";
 import { createNode, type ValuePerKey } from "../../ts/index.ts";
 import type { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKey } from "../../ts/leader/live-key.ts";
+import { ARGUMENT_BYTES_MAX } from "../../ts/limits.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { sendSome } from "../node/support/sending.ts";
 
@@ -93,4 +94,13 @@ it("do not run with a signal that is aborted, by a getter of their argument too"
   const refused = keyspace.command("a", aborting, { signal: caller.signal });
   await expect(refused).rejects.toMatchObject({ code: "ABORTED", outcome: "not applied" });
   expect(await keyspace.query("a", null)).toBe(1);
+});
+
+it("are refused like any other where argument and id are too large together", async () => {
+  const { keyspace } = await start();
+  const caller = new AbortController();
+  const large = new Uint8Array(ARGUMENT_BYTES_MAX - 20) as never;
+  const refused = keyspace.command("a", large, { id: "x".repeat(100), signal: caller.signal });
+  caller.abort();
+  await expect(refused).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
 });

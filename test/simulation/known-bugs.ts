@@ -142,7 +142,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
             this.settled(request, undefined);
           },
       ),
-    breach: /missed|lacks|took effect 0 times/,
+    breach: /missed|lacks|took effect 0 times|and then undefined/,
     seed: 4,
   },
   {

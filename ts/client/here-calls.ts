@@ -8,8 +8,9 @@ import type { LedShard } from "../leader/led-shard.ts";
 import type { LiveKey } from "../leader/live-key.ts";
 import { Call, type Callers } from "../leader/tickets.ts";
 import {
-  ARGUMENT_BYTES_MAX,
   HELD_AMONG_MIN,
+  HELD_BYTES_MIN,
+  HELD_BYTES_SHARED,
   HELD_PARTS_MIN,
   HELD_PARTS_SHARED,
   REQUESTS_IN_FLIGHT_MAX,
@@ -81,8 +82,10 @@ export class HereCalls implements Callers {
   ): Promise<unknown> | null {
     if (!this.isNext(key)) return null;
     const request = this.requests.next;
-    const partsMax = (HELD_PARTS_SHARED / (this.requests.inFlight + HELD_AMONG_MIN)) | 0;
-    const held = holdValue(argument, ARGUMENT_BYTES_MAX, Math.max(partsMax, HELD_PARTS_MIN));
+    const among = this.requests.inFlight + HELD_AMONG_MIN;
+    const bytesMax = Math.max(HELD_BYTES_SHARED / among, HELD_BYTES_MIN) | 0;
+    const partsMax = Math.max(HELD_PARTS_SHARED / among, HELD_PARTS_MIN) | 0;
+    const held = holdValue(argument, bytesMax, partsMax);
     // Who writes it counts its bytes. And a getter of it may have made a call on the key.
     if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(key))) return null;
     if (settings.signal?.aborted) return null;

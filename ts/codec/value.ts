@@ -184,7 +184,7 @@ export function copyValue<T>(value: T): T {
  */
 export function holdValue(value: unknown, bytesMax: number, partsMax?: number): unknown {
   if (typeof value === "string") return 2 * value.length > bytesMax ? TOO_LARGE : value;
-  if (isPrimitive(value)) return value;
+  if (isPrimitive(value) && typeof value !== "bigint") return value;
   const copy = copyPlain(value as object, bytesMax, partsMax);
   if (copy !== undefined) return copy;
   const bytes = encodeBriefly(value);
