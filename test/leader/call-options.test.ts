@@ -1,6 +1,6 @@
 /** Commands with options of their own, on the node that leads their key. */
 import { getEventListeners } from "node:events";
-import { expect, it, onTestFinished, vi } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { createNode, type ValuePerKey } from "../../ts/index.ts";
 import type { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKey } from "../../ts/leader/live-key.ts";
@@ -103,4 +103,45 @@ it("are refused like any other where argument and id are too large together", as
   const refused = keyspace.command("a", large, { id: "x".repeat(100), signal: caller.signal });
   caller.abort();
   await expect(refused).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+});
+
+describe("that end early let no later one pass an earlier one", () => {
+  const aborted = { code: "ABORTED" };
+
+  it.each(["before", "after"])("which was sent; aborted %s the call", async (when) => {
+    const { keyspace, core } = await start();
+    sendSome(core, (argument) => (argument as { add: number }).add === 10);
+    const caller = new AbortController();
+    const first = keyspace.command("a", { add: 10 });
+    if (when === "before") caller.abort();
+    const second = keyspace.command("a", { add: 0 }, { signal: caller.signal });
+    caller.abort();
+    const third = keyspace.command("a", { add: 100 });
+    await expect(second).rejects.toMatchObject(aborted);
+    expect([await first, await third]).toEqual([11, 111]);
+  });
+
+  it("which was sent; with an argument that cannot be", async () => {
+    const { keyspace, core } = await start();
+    sendSome(core, (argument) => (argument as { add: number }).add !== 100);
+    const first = keyspace.command("a", { add: 10 });
+    const second = keyspace.command("a", { add: (() => 0) as never });
+    const third = keyspace.command("a", { add: 100 });
+    await expect(second).rejects.toMatchObject({ code: "DATA_CLONE" });
+    expect([await first, await third]).toEqual([11, 111]);
+  });
+
+  it("which is given back to be sent", async () => {
+    const { keyspace, core, shard } = await start();
+    sendSome(core, (argument) => (argument as { add: number }).add === 100);
+    const held = vi.spyOn(shard, "callHere").mockImplementation(() => undefined);
+    const caller = new AbortController();
+    const first = keyspace.command("a", { add: 10 });
+    const second = keyspace.command("a", { add: 0 }, { signal: caller.signal });
+    caller.abort();
+    const third = keyspace.command("a", { add: 100 });
+    await expect(second).rejects.toMatchObject(aborted);
+    core.client.here.givenBack(held.mock.calls[0]?.[0].request as number, false);
+    expect([await first, await third]).toEqual([11, 111]);
+  });
 });

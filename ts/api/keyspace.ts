@@ -61,13 +61,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       checks?.commands.check(arg);
       const { client } = this.lifecycle.gateway().core;
       const live = local.liveKey(key) ?? local.useKey(key);
-      if (live !== undefined) {
-        const sent = client.here.command(number, live, arg, call);
-        if (sent !== null) return sent as Promise<Ret>;
-        // What is called later must not overtake it.
-        live.lastSent = client.here.next;
-      }
-      return client.command(number, key, arg, call, live) as Promise<Ret>;
+      const made = live === undefined ? null : client.here.command(number, live, arg, call);
+      return (made ?? client.command(number, key, arg, call, live)) as Promise<Ret>;
     } catch (error) {
       return this.lifecycle.refuseCommand(error);
     }

@@ -98,6 +98,12 @@ export class Attempts {
     this.clock.start();
   }
 
+  /** Makes later requests on the key of one wait for it, if it is under way. */
+  fence(request: number): void {
+    const state = this.underWay.slow(request);
+    if (state?.waiting === false) this.lanes.fence(state);
+  }
+
   /** Takes out what settles a request, if it is a slow one. */
   take(request: number): Resolve | undefined {
     const state = this.requests.slow.get(request);
@@ -123,6 +129,7 @@ export class Attempts {
 
   /** Ends a request with an error. */
   fail(state: SlowRequest, error: RaftKVError): void {
+    this.requests.failed(state.request);
     this.forget(state);
     this.reject(state.resolve, error);
   }
@@ -140,6 +147,8 @@ export class Attempts {
     outcome: Outcome = outcomeOf(state),
   ): void {
     this.retries.givenUp.add(state);
+    // What is sent waits for the last command that runs here on its key: that was this one.
+    this.fence(state.previous);
     this.fail(state, callError(code, outcome, this.context.target(state.home)));
   }
 

@@ -12,6 +12,7 @@
 
 import type { RaftKVError } from "../errors.ts";
 import { resultValue } from "../host/replica.ts";
+import type { LiveKey } from "../leader/live-key.ts";
 import type { Call } from "../leader/tickets.ts";
 import {
   OUTBOX_FLUSH_BYTES,
@@ -111,7 +112,7 @@ export class Client {
     key: unknown,
     argument: unknown,
     call: CallSettings = DEFAULT_CALL,
-    live: { lastSent: number; readonly lastHere: number } = this.here,
+    live?: LiveKey,
   ): Promise<unknown> {
     if (this.closed !== undefined) return this.refuse(this.closed);
     if (this.inFlight >= REQUESTS_IN_FLIGHT_MAX) {
@@ -124,11 +125,10 @@ export class Client {
       // A getter of another call's argument made this one; that argument's record is half written.
       return Promise.resolve().then(() => this.command(route, key, argument, call, live));
     }
-    if (this.requests.isUnderWay(live.lastHere)) {
+    if (live !== undefined && this.requests.isUnderWay(live.lastHere)) {
       // This node runs it itself. Should another one lead by now, that would get this command first.
       this.flush();
-      const before = this.underWay.slow(live.lastHere);
-      if (before?.waiting === false) this.lanes.fence(before);
+      this.attempts.fence(live.lastHere);
     }
     const { current } = this.outbox;
     const chunk = current ?? this.openChunk();
@@ -140,7 +140,7 @@ export class Client {
     } finally {
       this.encoding = false;
     }
-    live.lastSent = this.requests.next;
+    this.here.sends(live);
     const promise = new Promise<unknown>(capture);
     const isTimed = current === undefined && (route & ROUTE_GROUP) === 0;
     const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
@@ -335,6 +335,7 @@ export class Client {
   private notTaken(chunk: Chunk, error: unknown): void {
     const cause = asError(error);
     for (const request of chunk.written()) {
+      this.requests.failed(request);
       const resolve = this.take(request);
       if (resolve !== undefined) this.attempts.reject(resolve, withOutcome(cause, "not applied"));
     }

@@ -20,7 +20,7 @@ import { COMMAND_REFUSAL } from "../native/frames.ts";
 import type { CallSettings } from "./call.ts";
 import type { Requests } from "./requests.ts";
 
-type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isUnderWay" | "inFlight">;
+type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isThrough" | "inFlight">;
 
 /** What they need of the client. */
 export interface HereContext {
@@ -38,8 +38,6 @@ export interface HereContext {
 export class HereCalls implements Callers {
   /** The last request that was sent for the first time, on a key that does not note it. */
   lastSent = 0;
-  /** On such keys none is made here. */
-  readonly lastHere = -1;
   private readonly requests: Numbers;
   private readonly context: HereContext;
 
@@ -48,9 +46,11 @@ export class HereCalls implements Callers {
     this.context = context;
   }
 
-  /** The number of the next request. */
-  get next(): number {
-    return this.requests.next;
+  /** The next request is sent: what is called later on its key must not overtake it. */
+  sends(key: LiveKey | undefined): void {
+    // A getter of its argument may have had the key forgotten.
+    if (key?.holder) key.lastSent = this.requests.next;
+    else this.lastSent = this.requests.next;
   }
 
   get openFrom(): number {
@@ -92,6 +92,7 @@ export class HereCalls implements Callers {
     const call = Call.here(route, key, this.requests.next, held);
     if (settings.id !== undefined)
       call.id = new CommandId(key.encoded, settings.id, encodeHeld(held));
+    call.previous = key.lastHere;
     key.lastHere = this.requests.next;
     const promise = this.context.add(call, settings);
     (key.shard as LedShard).callHere(call);
@@ -101,7 +102,7 @@ export class HereCalls implements Callers {
   /** What was sent on the key before may still be on its way. */
   private isNext({ openFrom, lastSent }: LiveKey): boolean {
     const { requests } = this;
-    const isAlone = openFrom <= requests.acknowledged() && !requests.isUnderWay(lastSent);
+    const isAlone = openFrom <= requests.acknowledged() && requests.isThrough(lastSent);
     return isAlone && requests.inFlight < REQUESTS_IN_FLIGHT_MAX && this.context.isFree();
   }
 }

@@ -126,6 +126,12 @@ export class Chunk {
     return (this.writer.words[(start >> 2) + RECORD.route] as number) >>> 0;
   }
 
+  /** The request before one on its key, if neither was written; else below 0. */
+  previous(request: number): number {
+    const start = this.offsets[request - this.first] as number;
+    return start < 0 ? (this.here[-start - 1] as Call).previous : -1;
+  }
+
   /** The encoded key of a request's record; it belongs to the chunk. */
   key(request: number): Uint8Array {
     const start = this.offsets[request - this.first] as number;

@@ -24,6 +24,8 @@ export class Requests<S> {
   private tail = 1;
   /** No lower number is unsettled. */
   private lowest = 1;
+  /** The highest request that has failed. */
+  private lastFailed = 0;
   private mask = INITIAL_CAPACITY - 1;
   private ring: (Resolve | undefined)[] = new Array(INITIAL_CAPACITY).fill(undefined);
 
@@ -74,6 +76,16 @@ export class Requests<S> {
   /** Has a request no answer yet? */
   isUnderWay(request: number): boolean {
     return request >= this.lowest && (this.has(request) || this.slow.has(request));
+  }
+
+  /** A request has failed, and may have done so while earlier ones on its key are under way. */
+  failed(request: number): void {
+    this.lastFailed = Math.max(this.lastFailed, request);
+  }
+
+  /** Is it certain that neither a request nor an earlier one on its key is on its way? */
+  isThrough(request: number): boolean {
+    return request > this.lastFailed ? !this.isUnderWay(request) : request < this.acknowledged();
   }
 
   /** The lowest number that may still be in the ring. */

@@ -37,6 +37,8 @@ export interface SlowRequest {
   behind: boolean;
   /** It is under way, and later ones on its key wait until it is settled. */
   fenced: boolean;
+  /** The request before it on its key, if this node ran both itself; else below 0. */
+  previous: number;
   /** Called once it is settled, whatever became of it. */
   onSettled: (() => void) | undefined;
 }
@@ -66,6 +68,7 @@ export function slowRequest(
     waiting: false,
     behind: false,
     fenced: false,
+    previous: -1,
     onSettled: undefined,
   };
 }

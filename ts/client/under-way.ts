@@ -47,6 +47,7 @@ export class UnderWay {
     const record = chunk.record(request);
     const call = chunk.settingsOf(request);
     const state = slowRequest(request, record, chunk.route(request), resolve, call, chunk.sentAt);
+    state.previous = chunk.previous(request);
     this.requests.slow.set(request, state);
     return state;
   }

@@ -55,6 +55,8 @@ export class Call {
   argument: unknown = undefined;
   /** The caller's route, where there is no ticket. */
   route = 0;
+  /** The last request before it that came without a ticket on its key too. */
+  previous = -1;
   /** Is it in an entry that was proposed? */
   isWritten = false;
   result: Result = undefined;
