@@ -6,6 +6,7 @@ import { verifyBackup } from "../backup/reader.ts";
 import { restoreBackup } from "../backup/restore.ts";
 import { saveBackup } from "../backup/save.ts";
 import type { BackupOptions, BackupView, RestoreOptions, RestoreView } from "../backup/types.ts";
+import { refuse, turnDue } from "../client/event-loop.ts";
 import { RaftKVError } from "../errors.ts";
 import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../limits.ts";
 import { checkOptions } from "../option-values.ts";
@@ -46,38 +47,38 @@ export type Recover = (options: RecoverOptions) => Promise<RecoveryResult>;
 
 /** See the head of this file. */
 export class AdminFunctions {
-  private readonly ports: () => AdminPorts;
+  private readonly activePorts: () => AdminPorts;
   private readonly recoverGroups: Recover;
 
   /** `ports` gives those of the active node, or throws `NOT_ACTIVE`. */
   constructor(ports: () => AdminPorts, recoverGroups: Recover) {
-    this.ports = ports;
+    this.activePorts = ports;
     this.recoverGroups = recoverGroups;
   }
 
   /** The cluster at a glance, with everything that is not as it should be. */
   async status(): Promise<StatusView> {
-    return status(this.ports());
+    return status(await this.ports());
   }
 
   /** All nodes, by zone and name. */
   async nodes(): Promise<NodeView[]> {
-    return nodes(this.ports());
+    return nodes(await this.ports());
   }
 
   /** All consensus groups: raft-kv's own first, then users' groups and shards by name. */
   async groups(): Promise<GroupView[]> {
-    return groups(this.ports());
+    return groups(await this.ports());
   }
 
   /** All keyspaces, by name. @throws `NOT_ACTIVE` before `RaftKV.init` */
   async keyspaces(): Promise<KeyspaceView[]> {
-    return keyspaceViews(this.ports().directory());
+    return keyspaceViews((await this.ports()).directory());
   }
 
   /** The shards of a keyspace, in the order of their ranges. @throws `NO_SUCH_KEYSPACE` */
   async shards(keyspace: string): Promise<readonly ShardInformation[]> {
-    const ports = this.ports();
+    const ports = await this.ports();
     return ports.shards(findKeyspace(ports, text("keyspace", keyspace)).name);
   }
 
@@ -87,12 +88,12 @@ export class AdminFunctions {
    * @throws `NO_SUCH_KEYSPACE`; `INVALID_ARGUMENT` for a keyspace with other values
    */
   async schedules(keyspace: string): Promise<ScheduleStanding[]> {
-    return schedules(this.ports(), text("keyspace", keyspace));
+    return schedules(await this.ports(), text("keyspace", keyspace));
   }
 
   /** The shards under the greatest load. @param limit - how many, 20 by default */
   async top(limit = 20): Promise<TopView> {
-    return top(this.ports(), whole("limit", limit, 1, TOP_SHARDS_MAX));
+    return top(await this.ports(), whole("limit", limit, 1, TOP_SHARDS_MAX));
   }
 
   /**
@@ -104,7 +105,7 @@ export class AdminFunctions {
    * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when the node is no voter or out of reach; `TIMEOUT`
    */
   async transferLeader(group: string, node: string): Promise<TransferredLeader> {
-    return transferLeader(this.ports(), text("group", group), text("node", node));
+    return transferLeader(await this.ports(), text("group", group), text("node", node));
   }
 
   /**
@@ -116,12 +117,12 @@ export class AdminFunctions {
    */
   async drain(node: string, options: DrainOptions = {}): Promise<DrainView> {
     checkOptions("option of drain", options, ["wait", "undo"]);
-    return drain(this.ports(), text("node", node), options);
+    return drain(await this.ports(), text("node", node), options);
   }
 
   /** Says whether all groups keep a majority while a node is stopped. @throws `NOT_FOUND` */
   async safeToStop(node: string): Promise<SafetyView> {
-    return safeToStop(this.ports(), text("node", node));
+    return safeToStop(await this.ports(), text("node", node));
   }
 
   /**
@@ -132,7 +133,7 @@ export class AdminFunctions {
    * `SPLIT_IMPOSSIBLE` for a shard with a single key, or at `maxShards`; `TIMEOUT`
    */
   async split(shard: string): Promise<MovedShard> {
-    return splitShard(this.ports(), text("shard", shard));
+    return splitShard(await this.ports(), text("shard", shard));
   }
 
   /**
@@ -143,7 +144,7 @@ export class AdminFunctions {
    * `minShards`; `TIMEOUT`
    */
   async merge(shard: string): Promise<MovedShard> {
-    return mergeShard(this.ports(), text("shard", shard));
+    return mergeShard(await this.ports(), text("shard", shard));
   }
 
   /**
@@ -153,28 +154,33 @@ export class AdminFunctions {
    * group, its replicas alone are compared. @throws `NOT_FOUND`
    */
   async verify(group?: string): Promise<VerifyView> {
-    return verify(this.ports(), group === undefined ? undefined : text("group", group));
+    return verify(await this.ports(), group === undefined ? undefined : text("group", group));
   }
 
   /** What is stored under a key, as JSON; the module is not asked. @throws `NO_SUCH_KEYSPACE` */
   async get(keyspace: string, key: Json): Promise<StoredValue> {
-    return get(this.ports(), text("keyspace", keyspace), key);
+    return get(await this.ports(), text("keyspace", keyspace), key);
   }
 
   /** Runs the module's command on a key, with JSON. @throws as `RaftKV.command` */
   async command(keyspace: string, key: Json, argument?: Json): Promise<Json> {
-    return command(this.ports(), text("keyspace", keyspace), key, argument);
+    try {
+      // At once, as other commands are: in call order, and with the argument as it is now.
+      return await command(this.activePorts(), text("keyspace", keyspace), key, argument);
+    } catch (error) {
+      return refuse(error);
+    }
   }
 
   /** Asks the module's query about a key, with JSON. @throws as `RaftKV.query` */
   async query(keyspace: string, key: Json, argument?: Json): Promise<Json> {
-    return query(this.ports(), text("keyspace", keyspace), key, argument);
+    return query(await this.ports(), text("keyspace", keyspace), key, argument);
   }
 
   /** A page of a keyspace's keys, as JSON, in the order of their hashes. */
   async keys(keyspace: string, options: KeysOptions = {}): Promise<KeysView> {
     checkOptions("option of keys", options, ["from", "limit"]);
-    return keys(this.ports(), text("keyspace", keyspace), {
+    return keys(await this.ports(), text("keyspace", keyspace), {
       from: whole("from", options.from ?? 0, 0, HASH_END),
       limit: whole("limit", options.limit ?? KEYS_PAGE, 1, KEYS_PAGE),
     });
@@ -193,7 +199,7 @@ export class AdminFunctions {
    */
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupView> {
     const given = checkBackupOptions(options);
-    return saveBackup(new ClusterSource(this.ports()), text("directory", directory), given);
+    return saveBackup(new ClusterSource(await this.ports()), text("directory", directory), given);
   }
 
   /**
@@ -222,7 +228,11 @@ export class AdminFunctions {
    */
   async restore(directory: string, options: RestoreOptions = {}): Promise<RestoreView> {
     const given = checkRestoreOptions(options);
-    return restoreBackup(text("directory", directory), new ClusterTarget(this.ports()), given);
+    return restoreBackup(
+      text("directory", directory),
+      new ClusterTarget(await this.ports()),
+      given,
+    );
   }
 
   /**
@@ -242,7 +252,12 @@ export class AdminFunctions {
    * the last log lines of all nodes that answer. No keys, values or secrets are in it.
    */
   async sysdump(): Promise<Json> {
-    return sysdump(this.ports());
+    return sysdump(await this.ports());
+  }
+
+  /** Much is answered at once, and a program may ask for it in a loop. */
+  private ports(): AdminPorts | Promise<AdminPorts> {
+    return turnDue()?.then(this.activePorts) ?? this.activePorts();
   }
 }
 

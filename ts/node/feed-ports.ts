@@ -3,6 +3,7 @@
  * of from the nodes that lead.
  */
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
+import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -63,6 +64,7 @@ class NodeFeeds {
       head: (group) => this.head(group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,
       present: async (group, from, maxBytes) => {
+        await turnDue();
         const { engine } = this.core;
         const bytes = engine.presentKeys(group, from, engine.timeOfDay(), maxBytes);
         if (bytes !== null) return readPage(bytes);

@@ -6,6 +6,7 @@ import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
+import { turnDue } from "../client/event-loop.ts";
 import { asError, withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { pause } from "../client/pause.ts";
@@ -310,6 +311,8 @@ export class KeyspaceService {
     limit: number = KEYS_PAGE,
   ): Promise<KeysReply | undefined> {
     const { core } = this;
+    // Pages of this node's shards come at once.
+    await turnDue();
     const end = performance.now() + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };

@@ -4,6 +4,7 @@
  */
 import { expect, it } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
+import { ANSWERS_AT_ONCE_MS_MAX, KEYS_PAGE } from "../../../ts/limits.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 
@@ -45,6 +46,12 @@ it("lets the event loop have its turn whatever is called in a loop, answered or 
     keys: async () => {
       for await (const key of keyspace.keys()) expect(key).toBe("key");
     },
+    "watch of what is there": async () => {
+      for await (const _change of keyspace.watch({ present: true })) break;
+    },
+    "admin.keyspaces": () => fleet.admin.keyspaces(),
+    "admin.get": () => fleet.admin.get("k", "key"),
+    "admin.shards of a missing keyspace": () => fleet.admin.shards("missing"),
     activeNodes: () => fleet.activeNodes(),
     nodeName: () => fleet.nodeName(),
     unreachableNodes: () => fleet.unreachableNodes(),
@@ -72,6 +79,26 @@ it("lets the event loop have its turn whatever is called in a loop, answered or 
     await new Promise((resolve) => setTimeout(resolve, 5));
   }
   expect(hanging).toEqual([]);
+});
+
+it("lets the event loop have its turn within a walk over many keys", async () => {
+  const { kv } = await openNode();
+  const keyspace = await kv.registerKeyspace("k", counterModule, null, { maxShards: 1 });
+  const count = 10 * KEYS_PAGE;
+  await Promise.all(Array.from({ length: count }, (_, key) => keyspace.command(key, "add")));
+  for (const walk of [keyspace.keys(), keyspace.watch({ present: true })]) {
+    let [met, metAtTurn] = [0, count];
+    for await (const _key of walk) {
+      if (++met === count) break;
+      if (met > 1) continue;
+      setImmediate(() => {
+        metAtTurn = met;
+      });
+      // As long as very many keys would take.
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2 * ANSWERS_AT_ONCE_MS_MAX);
+    }
+    expect(metAtTurn).toBeLessThan(count);
+  }
 });
 
 it("hears of commands that end, although a caller repeats one that was refused for too many", async () => {
