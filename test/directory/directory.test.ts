@@ -1,5 +1,5 @@
-import { describe, expect, test } from "vitest";
-import { nextStartAt } from "../../ts/directory/plan.ts";
+import { describe, expect, test, vi } from "vitest";
+import { nextDivided, nextStartAt } from "../../ts/directory/plan.ts";
 import { HASH_SPACE, wasShardName } from "../../ts/directory/state.ts";
 import { TRANSFERS_AT_ONCE } from "../../ts/limits.ts";
 import { Directory, INELIGIBLE_MS } from "./model.ts";
@@ -35,6 +35,28 @@ describe("register and deregister", () => {
     directory.finish(1);
     expect(directory.shards()[0]?.shard).toMatchObject({ name: "kv_0", start: 0, end: HASH_SPACE });
     expect(directory.running()).toEqual([]);
+  });
+
+  test("a plan does not go through all workflows for each keyspace", () => {
+    const directory = new Directory();
+    for (let at = 0; at < 20; at++) directory.open(`open-${at}`);
+    for (let at = 0; at < 20; at++) directory.register(`new-${at}`);
+    const { state, now } = directory;
+    const walks = vi.spyOn(state.workflows, "values");
+    expect(nextDivided(state, now, INELIGIBLE_MS)).toBeNull();
+    expect(nextStartAt(state, INELIGIBLE_MS)).toBeNull();
+    expect(walks.mock.calls.length).toBeLessThan(10);
+  });
+
+  test("a report copies the keyspaces once, however many it is of", () => {
+    const directory = new Directory();
+    const names = Array.from({ length: 20 }, (_, at) => `kv${at}`);
+    for (const name of names) directory.open(name);
+    const set = vi.spyOn(Map.prototype, "set");
+    directory.report(Object.fromEntries(names.map((name) => [`${name}_0`, 1])));
+    const { length } = set.mock.calls;
+    set.mockRestore();
+    expect(length).toBeLessThan(names.length ** 2);
   });
 
   test("the same request again gives the same answer, another is refused", () => {

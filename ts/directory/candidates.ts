@@ -55,12 +55,15 @@ export function convertCandidates(state: DirectoryState): ConvertCandidate[] {
 export function splitCandidates(state: DirectoryState, ineligiblePeriod: number): SplitCandidate[] {
   const found: SplitCandidate[] = [];
   for (const keyspace of state.keyspaces.values()) {
-    if (pendingShards(state, keyspace) >= keyspace.policy.maxShards) continue;
+    let hasRoom: boolean | undefined;
     for (const shard of keyspace.shards) {
       const { statistics } = shard;
       if (shard.lock !== null || statistics === null || shard.end - shard.start < 2) continue;
       const ratio = loadRatio(keyspace.policy, statistics);
       if (!(ratio > 1) || statistics.keys < 2) continue;
+      // Only now: it takes a look at all workflows.
+      hasRoom ??= pendingShards(state, keyspace) < keyspace.policy.maxShards;
+      if (!hasRoom) break;
       const eligibleAt = isExact(keyspace, shard)
         ? shard.changedAt
         : shard.changedAt + ineligiblePeriod;
@@ -75,7 +78,8 @@ export function mergeCandidates(state: DirectoryState, ineligiblePeriod: number)
   const found: MergeCandidate[] = [];
   for (const keyspace of state.keyspaces.values()) {
     const { policy, shards } = keyspace;
-    if (!hasThreshold(keyspace) || remainingShards(state, keyspace) <= policy.minShards) continue;
+    if (!hasThreshold(keyspace) || shards.length <= policy.minShards) continue;
+    if (remainingShards(state, keyspace) <= policy.minShards) continue;
     for (let at = 1; at < shards.length; at++) {
       const receiver = shards[at - 1];
       const sender = shards[at];

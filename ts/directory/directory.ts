@@ -30,7 +30,6 @@ import {
   type KeyspaceEntry,
   type ShardEntry,
   withKeyspace,
-  withShards,
 } from "./state.ts";
 import { startWanted } from "./wanted.ts";
 import { isPublished, isTransfer, type Workflow, workflowToken } from "./workflow.ts";
@@ -172,19 +171,21 @@ function report(state: DirectoryState, { now, shards }: Report): Outcome {
     byKeyspace.set(reported.keyspace, known.set(reported.name, reported));
   }
   const taken: string[] = [];
-  let next = state;
-  for (const [keyspace, reports] of byKeyspace) {
-    next = withShards(next, keyspace, (entries) =>
-      entries.map((entry) => {
-        const reported = reports.get(entry.name);
-        if (!reported || !describes(reported, entry)) return entry;
-        taken.push(entry.name);
-        const { keys, size, load } = reported;
-        return { ...entry, statistics: { keys, size, load, at: now } };
-      }),
-    );
+  let keyspaces: Map<string, KeyspaceEntry> | undefined;
+  for (const [name, reports] of byKeyspace) {
+    const keyspace = state.keyspaces.get(name);
+    if (keyspace === undefined) continue;
+    const entries = keyspace.shards.map((entry) => {
+      const reported = reports.get(entry.name);
+      if (!reported || !describes(reported, entry)) return entry;
+      taken.push(entry.name);
+      const { keys, size, load } = reported;
+      return { ...entry, statistics: { keys, size, load, at: now } };
+    });
+    keyspaces ??= new Map(state.keyspaces);
+    keyspaces.set(name, { ...keyspace, shards: entries });
   }
-  return [{ ok: true, taken }, next];
+  return [{ ok: true, taken }, keyspaces === undefined ? state : { ...state, keyspaces }];
 }
 
 /** Figures from before or amid a split or merge must not be taken for those of the new range. */

@@ -121,8 +121,11 @@ export function nextDivided(
     changedBy === "attempt" && changedAt <= now && now < changedAt + ineligiblePeriod;
   const width = ({ start, end }: ShardEntry) => end - start;
   for (const keyspace of state.keyspaces.values()) {
-    if (pendingShards(state, keyspace) >= keyspace.policy.minShards) continue;
-    const [widest] = keyspace.shards
+    const { shards, policy } = keyspace;
+    // Nearly always that is known without a look at all workflows.
+    if (shards.length === 0 || shards.length >= policy.minShards) continue;
+    if (pendingShards(state, keyspace) >= policy.minShards) continue;
+    const [widest] = shards
       .filter((shard) => shard.lock === null && !isToMove(keyspace, shard) && !rests(shard))
       .sort((a, b) => width(b) - width(a));
     if (widest !== undefined && width(widest) >= 2) return widest;

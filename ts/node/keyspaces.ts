@@ -18,7 +18,7 @@ import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
-import { DataMachine } from "../machine/data-machine.ts";
+import { DataMachine, type StateImage } from "../machine/data-machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { Histogram } from "../metrics/histogram.ts";
 import type { KeptShardSettings } from "../native/kept-shards.ts";
@@ -47,12 +47,20 @@ export interface ShardSettings {
   readonly kept?: KeptShardSettings;
 }
 
+/** Without an image all of the state is encoded with each command, to see whether it can be. */
+const AS_IT_IS: StateImage<DirectoryState> = {
+  pack: (state) => state,
+  unpack: (image) => image as DirectoryState,
+};
+
 /** See the head of this file. */
 export class LocalKeyspaces implements KeyspacesOfNode {
   private readonly core: Core;
   private readonly byName = new Map<string, LocalKeyspace>();
   private readonly byNumber = new Map<number, LocalKeyspace>();
   private readonly routes = new Map<number, string>();
+  /** Entries of the directory that routes and shards follow; one that changes is another object. */
+  private readonly followed = new WeakSet<KeyspaceEntry>();
   /** Called after commands were applied to a shard of this node, with the shard's name. */
   onShardApplied: ((shard: HostedShard, name: string) => void) | undefined;
   /** Called when the directory's state changed. */
@@ -71,7 +79,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     this.queryContext = queryContext(() => core.engine.timeOfDay());
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, () => {
-      this.directoryMachine = new DataMachine(directoryModule);
+      this.directoryMachine = new DataMachine(directoryModule, AS_IT_IS);
       return this.directoryMachine;
     });
   }
@@ -115,7 +123,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   /** Takes the directory's state as another node has it, in place of a replica's. */
   readDirectory(image: Uint8Array): void {
     // Another machine than that of a replica, to which something may still be applied.
-    this.directoryMachine = new DataMachine(directoryModule);
+    this.directoryMachine = new DataMachine(directoryModule, AS_IT_IS);
     this.directoryMachine.restore(image);
     this.directoryMachine.restored();
     this.holdsShards = false;
@@ -287,20 +295,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const known = this.directory?.keyspaces;
     if (known === undefined) return;
     for (const keyspace of this.byName.values()) this.number(keyspace);
-    for (const { name, number, shards } of known.values()) {
-      const image = shards.map(({ start, group }) => `${start}:${group}`).join();
-      this.setMissingLoad(name);
-      if (shards.length === 0 || this.routes.get(number) === image) continue;
-      const starts = Uint32Array.from(shards, ({ start }) => start);
-      const groups = Uint32Array.from(shards, ({ group }) => group);
-      const { client } = this.core;
-      client.routesChanging(
-        number,
-        (hash) => engine.findGroup(number, hash) !== ownerOf(shards, hash),
-      );
-      engine.setRoutes(number, name, starts, groups);
-      this.routes.set(number, image);
-      client.routesChanged();
+    for (const entry of known.values()) {
+      if (this.followed.has(entry)) continue;
+      this.follow(entry);
+      this.followed.add(entry);
     }
     const numbers = new Set([...known.values()].map(({ number }) => number));
     for (const number of [...this.routes.keys()]) {
@@ -309,6 +307,22 @@ export class LocalKeyspaces implements KeyspacesOfNode {
       this.routes.delete(number);
     }
     this.onDirectoryChange?.();
+  }
+
+  private follow({ name, number, shards }: KeyspaceEntry): void {
+    const image = shards.map(({ start, group }) => `${start}:${group}`).join();
+    this.setMissingLoad(name);
+    if (shards.length === 0 || this.routes.get(number) === image) return;
+    const starts = Uint32Array.from(shards, ({ start }) => start);
+    const groups = Uint32Array.from(shards, ({ group }) => group);
+    const { client, engine } = this.core;
+    client.routesChanging(
+      number,
+      (hash) => engine.findGroup(number, hash) !== ownerOf(shards, hash),
+    );
+    engine.setRoutes(number, name, starts, groups);
+    this.routes.set(number, image);
+    client.routesChanged();
   }
 
   /** Has the shards that are here run the code that is bound now. */

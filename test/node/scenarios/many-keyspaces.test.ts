@@ -1,0 +1,20 @@
+/** What is done for one keyspace does not go through all that the others have. */
+import { expect, it, vi } from "vitest";
+import type { DirectoryState, KeyspaceEntry } from "../../../ts/directory/state.ts";
+import type { DataMachine } from "../../../ts/machine/data-machine.ts";
+import { replicaOf } from "../support/checksums.ts";
+import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
+
+it("opens and removes a keyspace without a look at the shards of another", async () => {
+  const node = await openNode({ dataDir: ":memory:", statsCollectionInterval: 3_600_000 });
+  await node.kv.openKeyspace("other", counterModule, null, { maxShards: 1 });
+  const { state } = replicaOf(node, "RaftKV.Keyspaces").machine as DataMachine<DirectoryState>;
+  const [shard] = (state.keyspaces.get("other") as KeyspaceEntry).shards;
+  const start = vi.fn(() => 0);
+  Object.defineProperty(shard, "start", { get: start, enumerable: true });
+  await node.kv.openKeyspace("one", counterModule, null, { maxShards: 1 });
+  await node.kv.deregisterKeyspace("one");
+  // The first report of statistics may come in between.
+  expect(start.mock.calls.length).toBeLessThan(3);
+});
