@@ -1,6 +1,7 @@
 /** Commands with options of their own, on the node that leads their key. */
 import { getEventListeners } from "node:events";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { Chunk } from "../../ts/client/outbox.ts";
 import { createNode, type ValuePerKey } from "../../ts/index.ts";
 import type { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKey } from "../../ts/leader/live-key.ts";
@@ -103,6 +104,15 @@ it("are refused like any other where argument and id are too large together", as
   const refused = keyspace.command("a", large, { id: "x".repeat(100), signal: caller.signal });
   caller.abort();
   await expect(refused).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+});
+
+it("get no chunk of their own where they fail", async () => {
+  const { keyspace } = await start();
+  const written = vi.spyOn(Chunk.prototype, "add");
+  onTestFinished(() => written.mockRestore());
+  const failing = Array.from({ length: 50 }, () => keyspace.command("a", null as never));
+  for (const call of failing) await expect(call).rejects.toMatchObject({ code: "COMMAND_FAILED" });
+  expect(new Set(written.mock.contexts).size).toBeLessThan(10);
 });
 
 describe("that end early let no later one pass an earlier one", () => {

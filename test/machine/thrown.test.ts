@@ -5,6 +5,7 @@ import { settleResults } from "../../ts/host/foreign-results.ts";
 import { Refusal, type Result } from "../../ts/machine/machine.ts";
 import { packAnswer, packResult, unpackAnswer, unpackResult } from "../../ts/machine/result.ts";
 import { Sessions } from "../../ts/machine/sessions.ts";
+import { causeOf } from "../../ts/machine/thrown.ts";
 
 const error = new RangeError("too many lamps");
 const refusal = new Refusal("COMMAND_FAILED", "it failed", undefined, error);
@@ -25,6 +26,18 @@ test("an answer has its texts", () => {
   expect(answer.thrown).toBeInstanceOf(RangeError);
   expect(answer.thrown).toMatchObject({ message: "too many lamps", stack: error.stack });
   expect(unpackAnswer(crossed(packAnswer(7)))).toBe(7);
+});
+
+test("its copy finds no places of its own, which would only be thrown away", () => {
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  let places = 0;
+  Error.prepareStackTrace = (_error, sites) => {
+    places += sites.length;
+  };
+  const cause = causeOf(["Error", "no", "Error: no\n    at there"]) as Error;
+  Error.prepareStackTrace = prepareStackTrace;
+  expect(cause.stack).toBe("Error: no\n    at there");
+  expect([places, Error.stackTraceLimit]).toEqual([0, stackTraceLimit]);
 });
 
 test("older nodes read an answer of today, and theirs are read", () => {

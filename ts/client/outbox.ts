@@ -23,6 +23,9 @@ export function groupRoute(group: number): number {
   return (group | ROUTE_GROUP) >>> 0;
 }
 
+/** Where a record is written that was not at first; each command that fails here needs that. */
+let scratch: Chunk | undefined;
+
 /** A run of command records with consecutive request numbers. */
 export class Chunk {
   /** Those that this node runs itself: their records are written only if they have to be sent after all. */
@@ -144,9 +147,10 @@ export class Chunk {
     const start = this.offsets[request - this.first] as number;
     if (start < 0) {
       const call = this.here[-start - 1] as Call;
-      const written = new Chunk();
+      const written = scratch ?? new Chunk();
       written.reset(request, this.base);
       written.add(call.route, call.key?.key, readArgument(call), 0, this.settingsOf(request).id);
+      scratch = written.writer.bytes.length <= SPARE_BYTES_MAX ? written : undefined;
       return written.record(request);
     }
     const length = this.writer.words[start >> 2] as number;

@@ -40,7 +40,11 @@ export function thrownText(thrown: unknown): ThrownText | undefined {
 export function causeOf(text: ThrownText | undefined): Error | string | undefined {
   if (text === undefined || text.length === 1) return text?.[0];
   const [name, message, stack] = text;
+  // Its own places would be found, and put into words as they are replaced: that costs more than a command.
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", 0);
   const error = new (KINDS.get(name) ?? Error)(message);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   const hidden = { writable: true, enumerable: false, configurable: true };
   if (error.name !== name) Object.defineProperty(error, "name", { ...hidden, value: name });
   return Object.defineProperty(error, "stack", { ...hidden, value: stack });
