@@ -42,6 +42,20 @@ function held<Value>(): {
 
 const never = () => Promise.reject(new Error("this must not be computed"));
 
+it("asks once for a tag of entries that are read together, and anew for later ones", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const { kv } = cluster.nodes[0]!;
+  const keyspace = await openPart("cache", cacheModule, { kv }, []);
+  const cache = new Cache(keyspace, LIFETIME, LIFETIME);
+  const keys = Array.from({ length: 50 }, (_, at) => `key ${at}`);
+  await Promise.all(keys.map((key) => cache.set(key, key, { tags: ["all"] })));
+  const query = vi.spyOn(keyspace, "query");
+  expect(await Promise.all(keys.map((key) => cache.get(key)))).toEqual(keys);
+  expect(query.mock.calls.length).toBeLessThan(keys.length + 10);
+  await cache.invalidate("all");
+  expect(await cache.get("key 0")).toBeUndefined();
+});
+
 it("has one of many askers compute, and gives the others what it found", async () => {
   const { cluster, caches } = await start(3);
   await using _ = cluster;

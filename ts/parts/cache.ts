@@ -62,6 +62,8 @@ export class Cache {
   private readonly lifetime: number;
   private readonly lease: number;
   private readonly turns = new Turns();
+  /** Queries of tags that are about to be made. */
+  private readonly asked = new Map<string, Promise<Found | undefined>>();
 
   /** @internal made by `openCache` */
   constructor(keyspace: CacheKeyspace, lifetime: number, lease: number) {
@@ -147,11 +149,24 @@ export class Cache {
     if (kept?.type !== "entry") return { stale: null };
     const versions = await Promise.all(
       kept.tags.map(async ([name, version]) => {
-        const tag = (await this.keyspace.query(["tag", name], null))?.kept;
+        const tag = (await this.tag(name))?.kept;
         return tag?.type === "tag" && tag.version === version;
       }),
     );
     return versions.every(Boolean) ? { entry: kept, stale: null } : { stale: kept.id };
+  }
+
+  /** What a tag has. Only calls that ask before the query is made share it: later ones could miss an `invalidate`. */
+  private tag(name: string): Promise<Found | undefined> {
+    let found = this.asked.get(name);
+    if (found === undefined) {
+      found = Promise.resolve().then(() => {
+        this.asked.delete(name);
+        return this.keyspace.query(["tag", name], null);
+      });
+      this.asked.set(name, found);
+    }
+    return found;
   }
 
   private async compute<Value>(
@@ -214,13 +229,12 @@ export class Cache {
   /** The versions of tags, which are there for as long as an entry is to live. */
   private versions(tags: readonly string[], lifetime: number): Promise<Entry["tags"]> {
     const versions = tags.map(async (name) => {
-      const key: CacheKey = ["tag", name];
-      const found = await this.keyspace.query(key, null);
+      const found = await this.tag(name);
       if (found?.kept.type === "tag" && found.left >= lifetime + TAG_MS / 2) {
         return [name, found.kept.version] as const;
       }
       const needed = { type: "tag", version: randomUUID(), lifetime: lifetime + TAG_MS } as const;
-      return [name, String(await this.keyspace.command(key, needed))] as const;
+      return [name, String(await this.keyspace.command(["tag", name], needed))] as const;
     });
     return Promise.all(versions);
   }
