@@ -115,6 +115,23 @@ it("get no chunk of their own where they fail", async () => {
   expect(new Set(written.mock.contexts).size).toBeLessThan(10);
 });
 
+it("do not each go through those before them on their key, with ids or sent again", async () => {
+  const { keyspace, core, shard } = await start();
+  const walks = vi.spyOn(LiveKey.prototype, "line", "get");
+  onTestFinished(() => walks.mockRestore());
+  const many = (id: (at: number) => string | undefined) =>
+    Promise.all(
+      Array.from({ length: 200 }, (_, at) => keyspace.command("a", { add: 1 }, { id: id(at) })),
+    );
+  expect((await many(String)).at(-1)).toBe(201);
+  expect(new Set(await many(() => "same"))).toEqual(new Set([202]));
+  const held = vi.spyOn(shard, "callHere").mockImplementation(() => undefined);
+  const again = many(() => undefined);
+  for (const [{ request }] of held.mock.calls) core.client.here.givenBack(request, false);
+  expect((await again).at(-1)).toBe(402);
+  expect(walks.mock.calls.length).toBeLessThan(100);
+});
+
 describe("that end early let no later one pass an earlier one", () => {
   const aborted = { code: "ABORTED" };
 

@@ -62,6 +62,11 @@ export class CommandId {
     return RUN_AGAIN;
   }
 
+  /** Was the command not applied before, when that was last looked for? */
+  get isNew(): boolean {
+    return this.session !== null;
+  }
+
   /** Why a result cannot be kept, if it cannot. */
   faultOf(result: Result): Refusal | null {
     const bytes = result instanceof EncodedResult ? result.bytes.length : String(result).length;

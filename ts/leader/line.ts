@@ -7,6 +7,7 @@ import { type Alarms, dueOf, withAlarms } from "../shard/alarms.ts";
 import { describeThrown } from "../shard/describe.ts";
 import type { Checkpoint } from "./checkpoint.ts";
 import { type ChangedPieces, type EntryWriter, LINE_BEFORE } from "./entry-writer.ts";
+import { LineIndex } from "./line-index.ts";
 import type { LiveKey } from "./live-key.ts";
 import { piecesOf } from "./parted-value.ts";
 import type { Call } from "./tickets.ts";
@@ -48,10 +49,13 @@ export function unstorable(thrown: unknown): Refusal {
  * In one line with what was called after it, a command would come too late, and the line in vain. One that
  * repeats another has to know what that came to.
  */
-export function isLate(key: LiveKey, { sender, request, isRetry, id }: Call): boolean {
-  if (id !== null && key.line.some((ran) => ran.id?.request === id.request)) return true;
-  const isLater = (ran: Call | null) => ran?.sender === sender && ran.request > request;
-  return isLater(key.last) || (isRetry && key.line.some(isLater));
+export function isLate(key: LiveKey, call: Call): boolean {
+  if (call.id !== null || call.isRetry) {
+    key.index ??= new LineIndex(key.line);
+    return key.index.isLate(call);
+  }
+  const { last } = key;
+  return last?.sender === call.sender && last.request > call.request;
 }
 
 /** The commands of a line that somebody is told of: of one on all keys not what it did to each. */

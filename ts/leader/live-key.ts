@@ -294,11 +294,13 @@ export class LiveKey extends ParticularKey {
   add(call: Call): void {
     if (this.first === null) this.first = call;
     else this.further = added(this.further, call);
+    this.index?.add(call);
   }
 
   private empty(): void {
     this.first = null;
     this.further = NO_CALLS;
+    this.index = null;
   }
 
   /** Has a command wait until the line is committed. */

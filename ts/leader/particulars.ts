@@ -8,6 +8,7 @@ import type { Alarms } from "../shard/alarms.ts";
 import { ShardEntry } from "../shard/entry.ts";
 import type { Awaited } from "./awaited.ts";
 import type { Committed } from "./committed.ts";
+import type { LineIndex } from "./line-index.ts";
 import type { PartedValue } from "./parted-value.ts";
 
 class Particulars {
@@ -22,6 +23,7 @@ class Particulars {
   sections: number = 1;
   isShown: boolean = false;
   hasIds: boolean = false;
+  index: LineIndex | null = null;
   awaited: Awaited | null = null;
   countMax: number = REQUESTS_IN_FLIGHT_MAX;
 }
@@ -134,6 +136,15 @@ export class ParticularKey extends ShardEntry {
 
   set hasIds(hasIds: boolean) {
     if (hasIds !== this.hasIds) this.own.hasIds = hasIds;
+  }
+
+  /** Of the line, once a command has needed it. */
+  get index(): LineIndex | null {
+    return this.particulars.index;
+  }
+
+  set index(index: LineIndex | null) {
+    if (index !== this.index) this.own.index = index;
   }
 
   /** How many commands a line takes: fewer while one is sought that leaves what cannot be stored. */
