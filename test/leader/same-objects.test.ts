@@ -1,6 +1,7 @@
 /** A command that leaves an object as it was does not have it written again. */
 import { expect, it, vi } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import { LiveKey } from "../../ts/leader/live-key.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 
@@ -58,6 +59,18 @@ it.each([80, 2_000, 15_000])("of %i bytes, also where its life gets longer", asy
   }
   const other = `${text.slice(1)}b`;
   expect(await bytesOf(node, () => keyspace.command(1, { text: other }))).toBeGreaterThan(length);
+});
+
+it("and one that fails does not have all before it gone through", async () => {
+  const { keyspace } = await open(":memory:");
+  await keyspace.command(1, { text: "a" });
+  const added = vi.spyOn(LiveKey.prototype, "add");
+  const steps = Array.from({ length: 200 }, (_, at) => ({ text: `${at}`, size: at % 2 ? -1 : 1 }));
+  await Promise.allSettled(steps.map((step) => keyspace.command(1, step)));
+  const { length } = added.mock.calls;
+  added.mockRestore();
+  expect(await keyspace.query(1, null)).toBe("198");
+  expect(length).toBeLessThan(5 * steps.length);
 });
 
 it("but all else that it does is there after a restart", async () => {

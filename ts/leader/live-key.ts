@@ -233,10 +233,11 @@ export class LiveKey extends ParticularKey {
     this.endsAfter = endsAfter;
     this.alarmsAfter = alarmsAfter;
     this.isFresh = false;
+    // The index stays: these are added again at once.
+    if (at > 0) return this.further.splice(at - 1);
     const { line } = this;
     this.empty();
-    for (const call of line.slice(0, at)) this.add(call);
-    return line.slice(at);
+    return line;
   }
 
   /** The commands of the line are to run again, before all that wait, and half as many together. */
