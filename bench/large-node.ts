@@ -8,10 +8,11 @@ import type { Figures } from "./statistics.ts";
 const POLICY = { maxShards: 1024, maxKeysPerShard: 100_000 };
 const HEAP_LOOK_MS = 100;
 
-/** Fills keys in up to a number, or uses so many for some time. */
+/** Fills keys in up to a number, makes so many live objects, or uses so many for some time. */
 export type LargeStep =
   | { readonly what: "fill"; readonly from: number; readonly keys: number }
   | { readonly what: "first get" }
+  | { readonly what: "wake"; readonly keys: number }
   | { readonly what: "get" | "mix"; readonly keys: number; readonly seconds: number };
 
 /** What filling came to. */
@@ -36,6 +37,13 @@ export async function takeStep(
   switch (step.what) {
     case "first get":
       return get(0);
+    case "wake":
+      // A key stays alive from its second use on.
+      for (let number = 0; number < step.keys; number++) {
+        await get(number);
+        await get(Math.max(0, number - 1));
+      }
+      return null;
     case "get":
       return runClients(1, step.seconds, () => get(Math.floor(Math.random() * step.keys)));
     case "mix":

@@ -28,10 +28,10 @@ export class Member {
     this.args = [JSON.stringify(options), ...(folder === undefined ? [] : [folder])];
   }
 
-  /** Starts the process, and the node on its directory. */
-  async start(keyspaces: readonly string[]): Promise<void> {
+  /** Starts the process, with some options of Node.js, and the node on its directory. */
+  async start(keyspaces: readonly string[], execArgv: string[] = []): Promise<void> {
     const program = join(import.meta.dirname, "member.mjs");
-    this.child = fork(program, this.args, { execArgv: [] });
+    this.child = fork(program, this.args, { execArgv });
     this.name = await this.ask({ call: "activate", keyspaces });
   }
 

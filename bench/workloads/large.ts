@@ -1,4 +1,6 @@
 /** Ten times the usual keys on a node whose memory has no room for them: filled in, killed, and used. */
+import { mkdirSync } from "node:fs";
+import { totalmem } from "node:os";
 import { join } from "node:path";
 import { Member } from "../contenders/cluster.ts";
 import { KEYS } from "../contenders/contender.ts";
@@ -11,6 +13,11 @@ import type { Context, Measure, Workload } from "../suite.ts";
 const MEMORY = "512 MiB";
 const MIB: number = 2 ** 20;
 const PARTS = 10;
+/** What a node is told that is to have all keys alive, for which it takes an eighth of that; and what each takes. */
+const ROOMY_MIB: number = 64 * 1024;
+const ALIVE_BYTES = 1_000;
+/** Turns in which the keys come alive that are asked for most. */
+const MIX_WARM_UPS = 2;
 
 async function take<Result>(node: Member, large: LargeStep): Promise<Result> {
   return JSON.parse(await node.ask({ call: "run", large }));
@@ -56,47 +63,84 @@ async function restart(node: Member, { extent }: Context): Promise<Measure> {
   return { what: "from the start after kill -9 to the first answer", unit: "s", values, goal: 3 };
 }
 
-async function use(node: Member, { directory, extent }: Context): Promise<Measure[]> {
-  const all = PARTS * extent.manyKeys;
-  const seconds = extent.seconds * extent.rounds;
+async function read(node: Member, { directory, extent }: Context): Promise<Measure[]> {
+  const step = {
+    what: "get",
+    keys: PARTS * extent.manyKeys,
+    seconds: extent.seconds * extent.rounds,
+  } as const;
   const gets = async (where: string): Promise<Measure[]> => {
-    const { p50, p99 } = await take<Figures>(node, { what: "get", keys: all, seconds });
+    const { p50, p99 } = await take<Figures>(node, step);
     return [
       { what: `get of a key ${where}, p50`, unit: "us", values: [p50 * 1000], goal: 150 },
       { what: `get of a key ${where}, p99`, unit: "us", values: [p99 * 1000], goal: 1000 },
     ];
   };
-  const mix = async (keys: number) =>
-    (await take<Figures>(node, { what: "mix", keys, seconds })).perSecond;
   const snapshots = join(directory, "snapshots");
   await warm(snapshots);
   const cached = await gets("in the system's cache");
-  const rates: number[] = [];
-  const times: number[] = [];
-  while (rates.length < extent.failovers) {
-    const rate = await mix(all);
+  return [...cached, ...(evict(snapshots) ? await gets("on disk only") : [])];
+}
+
+/** Gives a node all keys as live objects; `false`: this machine has no room for that. */
+async function wakeAll(roomy: Member, { extent, say }: Context): Promise<boolean> {
+  const keys = PARTS * extent.manyKeys;
+  const hasRoom = 2 * keys * ALIVE_BYTES < totalmem();
+  say(
+    hasRoom
+      ? `  ${keys} keys on a node that has them all alive`
+      : "  too little memory to have all keys alive",
+  );
+  if (!hasRoom) return false;
+  await roomy.start([], [`--max-old-space-size=${ROOMY_MIB}`]);
+  await take(roomy, { what: "fill", from: 0, keys });
+  await take(roomy, { what: "wake", keys });
+  return true;
+}
+
+/** In turns with the same on a node that has all keys alive, and with a mix on so few that it has these alive itself. */
+async function mix(node: Member, roomy: Member, context: Context): Promise<Measure[]> {
+  const { directory, extent } = context;
+  const all = PARTS * extent.manyKeys;
+  const rateOf = async (of: Member, keys: number) =>
+    (await take<Figures>(of, { what: "mix", keys, seconds: extent.seconds * extent.rounds }))
+      .perSecond;
+  const isAwake = await wakeAll(roomy, context);
+  await warm(join(directory, "snapshots"));
+  const [rates, toAlive, toFew]: [number[], number[], number[]] = [[], [], []];
+  for (let turn = -MIX_WARM_UPS; turn < extent.failovers; turn++) {
+    const rate = await rateOf(node, all);
+    const alive = isAwake ? await rateOf(roomy, all) : null;
+    if (turn < 0) continue;
     rates.push(rate);
-    times.push((await mix(KEYS)) / rate);
+    if (alive !== null) toAlive.push(alive / rate);
+    toFew.push((await rateOf(node, KEYS)) / rate);
   }
   return [
-    ...cached,
-    ...(evict(snapshots) ? await gets("on disk only") : []),
     { what: "Zipf mix", unit: "/s", values: rates },
-    { what: "Zipf mix, time to that on keys in use", unit: "x", values: times, goal: 1.67 },
-  ];
+    { what: "Zipf mix, time to that with all keys alive", unit: "x", values: toAlive, goal: 1.67 },
+    { what: `Zipf mix, time to that on ${KEYS} keys`, unit: "x", values: toFew },
+  ].filter(({ values }) => values.length > 0);
 }
 
 export const large: Workload = {
   name: "large",
   title: `more data than ${MEMORY} of memory take: filling, restart, keys on disk`,
-  run: async (context) => {
+  run: async (whole) => {
+    const context = { ...whole, directory: join(whole.directory, "tight") };
+    mkdirSync(context.directory);
     const node = new Member({ dataDir: context.directory, memory: MEMORY });
+    const roomy = new Member({ dataDir: join(whole.directory, "roomy"), memory: ROOMY_MIB * MIB });
     try {
-      const filled = await fill(node, context);
-      const restarted = await restart(node, context);
-      return { cases: [], measures: [...filled, restarted, ...(await use(node, context))] };
+      const measures = [
+        ...(await fill(node, context)),
+        await restart(node, context),
+        ...(await read(node, context)),
+        ...(await mix(node, roomy, context)),
+      ];
+      return { cases: [], measures };
     } finally {
-      await node.kill();
+      await Promise.all([node.kill(), roomy.kill()]);
     }
   },
 };
