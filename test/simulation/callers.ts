@@ -1,4 +1,5 @@
 /** The clients of all nodes: each counts and asks for keys by chance, until it is to be quiet. */
+import type { CallOptions } from "../../ts/index.ts";
 import type { Alarms } from "./alarms.ts";
 import type { Calls, IdKeyspace } from "./calls.ts";
 import type { Lives } from "./lives.ts";
@@ -7,6 +8,8 @@ import type { Owner, VirtualTime } from "./virtual-time.ts";
 
 /** How many commands fail where engines keep the shards. */
 const FAILED = 0.05;
+/** How many have a time limit or a signal. */
+const WITH_OPTIONS = 0.2;
 
 /** A node, as its callers have it. */
 export interface CallingNode {
@@ -56,7 +59,7 @@ export class Callers {
       else {
         const sent: Promise<void>[] = [];
         for (let left = time.pick([1, 1, 2, 4])!; left > 0; left--) {
-          const options = time.chance(0.1) ? { timeout: 700 } : undefined;
+          const options = this.options(owner);
           // Those of one tick share an entry, whatever becomes of each key.
           const other = time.chance(0.3) ? time.pick(keys)! : key;
           const fails = isKept && time.chance(FAILED);
@@ -68,6 +71,16 @@ export class Callers {
         this.repeatElsewhere();
       }
     }
+  }
+
+  /** Some callers have a time limit of their own, and some give their commands up: at once, or while these are under way. */
+  private options(owner: Owner): CallOptions | undefined {
+    const { time } = this.world;
+    if (!time.chance(WITH_OPTIONS)) return undefined;
+    if (time.chance(0.5)) return { timeout: 700 };
+    const caller = new AbortController();
+    time.schedule(owner, time.pick([0, 1, 5, 50])! * time.between(0, 1), () => caller.abort());
+    return { signal: caller.signal };
   }
 
   /** Somebody on another node asks for what was acknowledged just now. */

@@ -1,6 +1,6 @@
 /** What clients called, and what they were told. */
 import { RaftKVError } from "../../ts/errors.ts";
-import type { Keyspace } from "../../ts/index.ts";
+import type { CallOptions, Keyspace } from "../../ts/index.ts";
 import type { ValuePerKey } from "../../ts/shard/module.ts";
 import { FAILING } from "./changing-module.ts";
 import { checkVisible } from "./invariants/visible.ts";
@@ -48,6 +48,7 @@ const SLOW_MS = 2_000;
 /** Why calls may fail while nodes and shards come and go. */
 export const EXPECTED: readonly string[] = [
   ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE", "NO_SUCH_SHARD"],
+  "ABORTED",
 ];
 
 /** See the head of this file. */
@@ -75,7 +76,7 @@ export class Calls {
     keyspace: IdKeyspace,
     process: string,
     key: string,
-    options?: { readonly timeout: number },
+    options?: CallOptions,
     way: { readonly isKept?: boolean | undefined; readonly fails?: boolean | undefined } = {},
   ): Promise<void> {
     const begun = this.time.now;
