@@ -256,10 +256,10 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private rest(wait: number): void {
     if (this.resting !== undefined || this.closing !== undefined) return;
     this.resting = setTimeout(async () => {
-      let next = RETRY_MS;
-      // Without room it asks anyway once a job is over.
-      if (this.room === 0 || this.isHungry) next = -1;
-      else next = await this.ports.wait().catch((error) => this.afterError(error));
+      // Without room it stops looking, and asks once it has some: also if it has nothing to say then.
+      if (this.room === 0) this.isHungry = true;
+      let next = -1;
+      if (!this.isHungry) next = await this.ports.wait().catch((error) => this.afterError(error));
       this.resting = undefined;
       if (next === 0) this.wake();
       else if (next > 0) this.rest(next);

@@ -1,0 +1,46 @@
+/** Workers whose way to their queue fails for a while. */
+import { expect, it } from "vitest";
+import { RaftKVError } from "../../ts/index.ts";
+import { openPart } from "../../ts/parts/part.ts";
+import { Queue } from "../../ts/parts/queue.ts";
+import { type QueueCommand, queueModule } from "../../ts/parts/queue-module.ts";
+import { QueueStore } from "../../ts/parts/queue-store.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { idle } from "./idle-queue.ts";
+
+const LEASE = 1_000;
+
+/** One queue of two processes. The commands of `far` go by `way`, which is given what sends them. */
+async function start(way: (command: QueueCommand, send: () => Promise<unknown>) => unknown) {
+  const { kv } = await openNode();
+  const keyspace = await openPart("jobs", queueModule, { kv });
+  const store = new QueueStore(keyspace);
+  const far = new QueueStore(keyspace);
+  far.command = async <Answer>(command: QueueCommand) =>
+    (await way(command, () => store.command(command))) as Answer;
+  return {
+    near: new Queue<string>("jobs", store, LEASE),
+    far: new Queue<string>("jobs", far, LEASE),
+  };
+}
+
+it("take jobs again after they could not say for longer than a lease that one is done", async () => {
+  let failures = 0;
+  const { near, far } = await start(async (_command, send) => {
+    if (failures === 0) return send();
+    await sleep(0.6 * LEASE);
+    failures--;
+    throw new RaftKVError("NO_LEADER", "cut off", { outcome: "not applied" });
+  });
+  const done: string[] = [];
+  await near.add("first");
+  const work = ({ data }: { data: string }) => {
+    if (done.push(data) === 1) failures = 3;
+  };
+  await using _ = far.work(work, { concurrency: 2 });
+  await eventually("the way is back", () => done.length > 0 && failures === 0);
+  await near.add("second");
+  await idle(near);
+  expect(done).toEqual(["first", "first", "second"]);
+});
