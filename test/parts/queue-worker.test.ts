@@ -44,3 +44,39 @@ it("take jobs again after they could not say for longer than a lease that one is
   await idle(near);
   expect(done).toEqual(["first", "first", "second"]);
 });
+
+it.each(["returns", "throws"])("do a job again whose handler %s at its signal", async (how) => {
+  let isDeaf = true;
+  const { near, far } = await start(async ({ type }, send) => {
+    const answer = await send();
+    if (type !== "renew" || !isDeaf) return answer;
+    throw new RaftKVError("TIMEOUT", "no answer", { outcome: "unknown" });
+  });
+  const attempts: number[] = [];
+  await near.add("job", { attempts: 1 });
+  await using _ = far.work(async ({ attempt, signal }) => {
+    if (attempts.push(attempt) > 1) return;
+    await new Promise((resolve) => signal.addEventListener("abort", resolve));
+    isDeaf = false;
+    if (how === "throws") signal.throwIfAborted();
+  });
+  await idle(near);
+  expect(attempts).toEqual([1, 1]);
+  expect(await near.dead()).toEqual([]);
+});
+
+it("count a job as done that took too long, if its handler has no use for signals", async () => {
+  const { near, far } = await start(async ({ type }, send) => {
+    const answer = await send();
+    if (type !== "renew") return answer;
+    throw new RaftKVError("TIMEOUT", "no answer", { outcome: "unknown" });
+  });
+  let calls = 0;
+  await near.add("job");
+  await using _ = far.work(() => {
+    calls++;
+    return sleep(LEASE);
+  });
+  await idle(near);
+  expect(calls).toBe(1);
+});

@@ -140,6 +140,11 @@ export class HeldJob<Data> implements Job<Data> {
     return this.#controller.signal;
   }
 
+  /** Whether its handler has asked for the signal, and that is aborted. */
+  static wasStopped(job: HeldJob<unknown>): boolean {
+    return job.#controller?.signal.aborted === true;
+  }
+
   /** Its handler is done with a job. */
   static end(job: HeldJob<unknown>): void {
     job.#held.end(job.#controller);

@@ -194,14 +194,19 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     const begunAt = performance.now();
     const job = new HeldJob<Data>(taken, held);
     const { handler } = this;
+    // Who may have stopped at the signal has neither done the job nor failed: it comes again after its lease.
     try {
       await handler(job);
-      this.ends.done.push(
-        job.id === String(number) ? [number, held.token] : [number, held.token, job.id],
-      );
+      if (!HeldJob.wasStopped(job)) {
+        this.ends.done.push(
+          job.id === String(number) ? [number, held.token] : [number, held.token, job.id],
+        );
+      }
     } catch (thrown) {
-      const delay = delayAfter(thrown, failures + 1, record);
-      this.ends.failed.push([number, held.token, textOf(thrown), delay]);
+      if (!HeldJob.wasStopped(job)) {
+        const delay = delayAfter(thrown, failures + 1, record);
+        this.ends.failed.push([number, held.token, textOf(thrown), delay]);
+      }
     }
     HeldJob.end(job);
     const took = performance.now() - begunAt;
