@@ -215,3 +215,17 @@ it("keeps even a few large jobs in pieces, so that commands for others do not wr
   const pieces = piecesOf(queue.state) ?? [];
   expect(pieces.filter(([, piece]) => piece!.length > LARGE.length)).toHaveLength(3);
 });
+
+it("brings no removed job back with a page that a slow process wrote as well", () => {
+  const queue = new Kept();
+  for (let job = 0; job < 20; job++) queue.add(LARGE);
+  const page = queue.ask("next page") as NewPage;
+  const release = (name: string) =>
+    queue.send({ type: "release", name, page, writtenAt: queue.now });
+  release("quick");
+  const job = page.from;
+  expect(queue.send({ type: "remove from page", id: `${job}`, job, page: "quick" })).toBe(true);
+  queue.send({ type: "bring", name: "quick", jobs: page.jobs });
+  if (release("slow")) queue.send({ type: "bring", name: "slow", jobs: page.jobs });
+  expect(queue.take(20).map((had) => had.job)).not.toContain(job);
+});

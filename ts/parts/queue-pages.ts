@@ -166,6 +166,8 @@ export function removeFrom(state: QueueState, name: string, job: number): boolea
   entries.set(key, 1);
   state.paged--;
   state.jobs--;
+  // Another process may be writing a page of the same jobs.
+  state.removals++;
   return true;
 }
 
