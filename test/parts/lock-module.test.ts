@@ -182,3 +182,14 @@ it("is a sound module", () => {
     queries: [{ process: "a" }],
   });
 });
+
+it("passes a call by that does not come, also for a try of the same process", () => {
+  const lock = new Kept();
+  lock.ask("a", "1", "last");
+  // It gives up while it is cut off, and nobody hears of that.
+  lock.ask("b", "1", "last");
+  lock.end("a", "1");
+  expect(lock.ask("b", "2", "none")).toBeNull();
+  lock.now += 3_000;
+  expect(lock.ask("b", "3", "none")).toBe(lock.now);
+});

@@ -129,7 +129,9 @@ function isTurn(state: LockState, { id, process, place }: Ask, now: number): boo
   if (state.holder !== null) return false;
   const { waiting } = state;
   let [first] = waiting;
-  if (first !== undefined && first[1] !== process && now - state.freeSince >= COMES_MS) {
+  // A try does not come for the calls of its process: one that gave up unheard would be in its way for ever.
+  const comes = first?.[1] === process && place !== "none";
+  if (first !== undefined && !comes && now - state.freeSince >= COMES_MS) {
     forget(state, first[1]);
     free(state, now);
     [first] = waiting;
