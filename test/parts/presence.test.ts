@@ -268,3 +268,14 @@ it("adds one listener to a signal, however many rooms are watched with it", asyn
   }
   expect(getEventListeners(signal, "abort").length).toBe(0);
 });
+
+it("has the data that a process said last, also when its message before that was slow", () => {
+  const say = (room: Room | undefined, now: number, ages: number[]) => {
+    const statements = ages.map((age, tab) => ({ number: tab, member: "ada", data: { tab }, age }));
+    const message = { process: "one", lease: LEASE, statements };
+    return presenceModule.command(room, 0, "doc", message, { now } as CommandContext)[2] as Room;
+  };
+  // Said at 10,000 and at 10,100, during an election.
+  const room = say(say(undefined, 11_000, [0]), 11_002, [1_000, 900]);
+  expect(membersOf(room)).toEqual(new Map([["ada", { tab: 1 }]]));
+});

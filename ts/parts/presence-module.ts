@@ -21,6 +21,7 @@ export interface Message {
   readonly process: string;
   /** For how many milliseconds it counts. */
   readonly lease: number;
+  /** In the order in which they were said. */
   readonly statements: readonly Statement[];
 }
 
@@ -41,9 +42,13 @@ export const presenceModule: ValuePerKey<Room, string, Message, null, null, Memb
   command(before, _size, _name, { process, lease, statements }, context) {
     const room: Room = before ?? new Map();
     const known = new Map(room.get(process)?.heard.map((heard) => [heard.number, heard]));
-    const heard = statements.map(
-      ({ age = 0, ...each }) => known.get(each.number) ?? { ...each, at: context.now - age },
-    );
+    // What came with a slow message seems later than it was, but not than what the process said next.
+    let at = Number.NEGATIVE_INFINITY;
+    const heard = statements.map(({ age = 0, ...each }) => {
+      const former = known.get(each.number);
+      at = Math.max(at, former?.at ?? context.now - age);
+      return former ?? { ...each, at };
+    });
     if (heard.length === 0) room.delete(process);
     else room.set(process, { until: context.now + lease, heard });
     return [null, 1, ...kept(room, context)];
