@@ -231,3 +231,17 @@ it("refuses what it cannot use", async () => {
   await expectCode(() => cache.wrap("lamp", () => () => 1), "DATA_CLONE");
   expect(await cache.wrap("lamp", () => 1)).toBe(1);
 });
+
+it.each([[[]], [["lamps"]]])("changes a key in call order, with the tags %j", async (tags) => {
+  const { cluster, caches } = await start(1);
+  await using _ = cluster;
+  const [cache] = caches;
+  await Promise.all([cache.set("lamp", "old", { tags }), cache.delete("lamp")]);
+  expect(await cache.get("lamp")).toBeUndefined();
+  const others = tags.map((tag) => `other ${tag}`);
+  await Promise.all([cache.set("lamp", "old", { tags: others }), cache.set("lamp", "new")]);
+  expect(await cache.get("lamp")).toBe("new");
+  const unfit = expectCode(() => cache.set("lamp", never, { tags }), "DATA_CLONE");
+  await Promise.all([unfit, cache.delete("lamp")]);
+  expect(await cache.get("lamp")).toBeUndefined();
+});

@@ -64,6 +64,8 @@ export class Cache {
   private readonly turns = new Turns();
   /** Queries of tags that are about to be made. */
   private readonly asked = new Map<string, Promise<Found | undefined>>();
+  /** The last change of each key that is not sent yet. */
+  private readonly unsent = new Map<string, Promise<CacheCommand>>();
 
   /** @internal made by `openCache` */
   constructor(keyspace: CacheKeyspace, lifetime: number, lease: number) {
@@ -85,13 +87,14 @@ export class Cache {
   async set(key: string, value: unknown, options?: CacheEntryOptions): Promise<void> {
     checkText("key", key);
     const { lifetime, tags } = this.judge(options);
-    const entry = entryOf(randomUUID(), value, await this.versions(tags, lifetime));
-    await this.keyspace.command(key, { type: "set", entry, lifetime });
+    const set = (versions: Entry["tags"]) =>
+      ({ type: "set", entry: entryOf(randomUUID(), value, versions), lifetime }) as const;
+    await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
   }
 
   /** Makes a key missing, also for who computes its entry just now. @throws `INVALID_OPTION` */
   async delete(key: string): Promise<void> {
-    await this.keyspace.command(checkText("key", key), { type: "remove" });
+    await this.change(checkText("key", key), { type: "remove" });
   }
 
   /** Makes all missing that has this tag, at once. @throws `INVALID_OPTION` */
@@ -139,6 +142,18 @@ export class Cache {
     } finally {
       turn?.end();
     }
+  }
+
+  /** Sends the changes of a key in call order, also where one has to ask for its tags first. */
+  private change(key: string, command: CacheCommand | Promise<CacheCommand>): Promise<unknown> {
+    const before = this.unsent.get(key);
+    if (before === undefined && "type" in command) return this.keyspace.command(key, command);
+    const ready = Promise.allSettled([before, command]).then(() => command);
+    this.unsent.set(key, ready);
+    const forget = () => this.unsent.get(key) === ready && this.unsent.delete(key);
+    const sent = ready.then((known) => this.keyspace.command(key, known));
+    ready.then(forget, forget);
+    return sent;
   }
 
   /** The entry of a key, or the id of one that does not count any more. */
