@@ -45,7 +45,10 @@ export type ScheduleCommand =
   | { readonly type: "set"; readonly timing: Timing }
   /** A process would begin a run. */
   | { readonly type: "begin"; readonly node: string; readonly lease: number }
-  /** The run of this token goes on. */
+  /**
+   * The run of this token goes on. With a lease of 0 it is given back before its work began, which earlier
+   * releases take for a run that was lost.
+   */
   | { readonly type: "renew"; readonly token: number; readonly lease: number }
   /** The run of this token is over. */
   | { readonly type: "end"; readonly token: number; readonly error: string | null }
@@ -94,6 +97,7 @@ function changed(
   const { running } = schedule;
   if (running?.token !== command.token) return schedule;
   if (command.type === "renew") {
+    if (command.lease === 0) return { ...schedule, running: null, next: running.due };
     return { ...schedule, running: { ...running, until: now + command.lease } };
   }
   const { error } = command;

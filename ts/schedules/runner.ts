@@ -79,7 +79,7 @@ export class Runner {
       const askedAt = performance.now();
       const answer = await this.send({ type: "begin", node: ports.node, lease: ports.lease });
       if (answer === undefined) return;
-      if (answer.run !== null) await this.carryOut(answer.run, askedAt + ports.lease);
+      if (answer.run !== null) await this.take(answer.run, askedAt);
       else await pause(Math.min(answer.wait ?? WAIT_MS_MAX, WAIT_MS_MAX), signal, true);
     }
   }
@@ -95,6 +95,22 @@ export class Runner {
       if (this.closing.signal.aborted) return undefined;
       await pause(RETRY_MS, this.closing.signal);
     }
+  }
+
+  /** Begins with a run that was asked for then, if it is still this process's and still wanted. */
+  private async take(run: BegunRun, firstAskedAt: number): Promise<void> {
+    const { token } = run;
+    const { lease } = this.ports;
+    const { signal: closing } = this.closing;
+    let askedAt = firstAskedAt;
+    // By an answer that took so long the run is about to be lost, or is another's already.
+    while (!closing.aborted && performance.now() - askedAt > lease / 2) {
+      askedAt = performance.now();
+      const answer = await this.send({ type: "renew", token, lease });
+      if (answer === undefined || answer.run === null) return;
+    }
+    if (closing.aborted) await this.send({ type: "renew", token, lease: 0 });
+    else await this.carryOut(run, askedAt + lease);
   }
 
   private async carryOut({ token, due }: BegunRun, until: number): Promise<void> {
