@@ -1,6 +1,6 @@
 /** What a process does about its schedules when answers are late or lost, and when it closes them. */
 import { expect, it, onTestFinished } from "vitest";
-import type { CommandContext } from "../../ts/index.ts";
+import { type CommandContext, RaftKVError } from "../../ts/index.ts";
 import {
   type Schedule,
   type ScheduleAnswer,
@@ -87,4 +87,43 @@ it("begins no work with a run that is another's by the time of the answer", asyn
   await eventually("the answer", () => isAnswered);
   await sleep(50);
   expect(tokens).toHaveLength(1);
+});
+
+it("leaves work time to stop in before its run can be another's", async () => {
+  const kept = new Kept();
+  const lease = 4_000;
+  const cutOff: Way = async (command, apply) =>
+    command.type === "renew" ? new Promise(() => {}) : apply();
+  let left: number | undefined;
+  await kept.open(cutOff, lease).run("tidy", OFTEN, async ({ signal }) => {
+    await aborted(signal);
+    left ??= (kept.schedule?.running?.until ?? 0) - Date.now();
+  });
+  expect(await eventually("the signal", () => left)).toBeGreaterThan(lease / 20);
+});
+
+/** Renewals arrive, and their answers do not. */
+const deaf: Way = async (command, apply) => {
+  const answer = apply();
+  if (command.type !== "renew") return answer;
+  throw new RaftKVError("TIMEOUT", "no answer", { outcome: "unknown" });
+};
+
+it("repeats a run whose work stopped at its signal", async () => {
+  const kept = new Kept();
+  const times: number[] = [];
+  await kept.open(deaf).run("tidy", OFTEN, ({ due, signal }) => {
+    times.push(due.getTime());
+    return aborted(signal);
+  });
+  await eventually("two runs", () => times.length > 1);
+  expect(times[1]).toBe(times[0]);
+  expect(kept.schedule?.last?.outcome).toBe("lost");
+});
+
+it("counts a run as done that took too long, if its work has no use for signals", async () => {
+  const kept = new Kept();
+  await kept.open(deaf).run("tidy", OFTEN, () => sleep(LEASE));
+  const last = await eventually("an end", () => kept.schedule?.last ?? undefined);
+  expect(last.outcome).toBe("done");
 });

@@ -35,7 +35,9 @@ export interface RunnerPorts {
 }
 
 /** A run is renewed so many times within its lease. */
-const RENEWALS = 3;
+const RENEWALS = 4;
+/** Without word the signal is aborted after this part of the lease: the rest is for work to stop in. */
+const HELD = 0.75;
 /** How long to wait after a command that failed, in milliseconds. */
 const RETRY_MS = 500;
 /** After this it looks again, for another process may have changed the timing. */
@@ -110,7 +112,7 @@ export class Runner {
       if (answer === undefined || answer.run === null) return;
     }
     if (closing.aborted) await this.send({ type: "renew", token, lease: 0 });
-    else await this.carryOut(run, askedAt + lease);
+    else await this.carryOut(run, askedAt + lease * HELD);
   }
 
   private async carryOut({ token, due }: BegunRun, until: number): Promise<void> {
@@ -126,9 +128,17 @@ export class Runner {
         new RaftKVError("TIMEOUT", `run ${token} of ${name} may be another process's now`),
       );
     });
+    let isHeard = false;
+    const run = {
+      ...{ name, due: new Date(due), token },
+      get signal() {
+        isHeard = true;
+        return signal;
+      },
+    };
     let error: string | null = null;
     try {
-      await this.work({ name, due: new Date(due), token, signal });
+      await this.work(run);
     } catch (thrown) {
       error = describeThrown(thrown);
       failed(thrown);
@@ -136,6 +146,8 @@ export class Runner {
     over.abort();
     forgetAborted(this.closing.signal, closing);
     await holding;
+    // Work that may have stopped because its run was lost has not done it.
+    if (isHeard && signal.aborted && signal.reason !== this.closing.signal.reason) return;
     await this.send({ type: "end", token, error });
   }
 
@@ -151,7 +163,7 @@ export class Runner {
       const answer = await Promise.race([renewing, pause(until - askedAt, over)]);
       if (answer === undefined) continue;
       if (answer.run === null) return;
-      until = askedAt + lease;
+      until = askedAt + lease * HELD;
     }
   }
 }
