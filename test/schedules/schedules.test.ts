@@ -127,3 +127,48 @@ it("counts a run as done that took too long, if its work has no use for signals"
   const last = await eventually("an end", () => kept.schedule?.last ?? undefined);
   expect(last.outcome).toBe("done");
 });
+
+it("lets work remove its own schedule", async () => {
+  const jobs = new Kept().open();
+  let isRemoved = false;
+  await jobs.run("tidy", OFTEN, async () => {
+    await jobs.remove("tidy");
+    isRemoved = true;
+  });
+  await eventually("the end of remove", () => isRemoved, 3_000);
+});
+
+it.each(["close", "remove"] as const)("waits in close for work, also after %s", async (before) => {
+  const jobs = new Kept().open();
+  let state = "waiting";
+  await jobs.run("tidy", OFTEN, async ({ signal }) => {
+    state = "working";
+    await aborted(signal);
+    state = "stopping";
+    await sleep(200);
+    state = "over";
+  });
+  await eventually("a run", () => state === "working");
+  void jobs[before]("tidy");
+  await eventually("the signal", () => state !== "working");
+  await jobs.close();
+  expect(state).toBe("over");
+});
+
+it("does work that is given again after its node was closed for a while", async () => {
+  let isActive = true;
+  let isRefused = false;
+  const jobs = new Kept().open(async (_command, apply) => {
+    if (isActive) return apply();
+    isRefused = true;
+    throw new RaftKVError("NOT_ACTIVE", "closed");
+  });
+  await jobs.run("tidy", OFTEN, () => {});
+  isActive = false;
+  await eventually("a refusal", () => isRefused);
+  await sleep(50);
+  isActive = true;
+  let runs = 0;
+  await jobs.run("tidy", OFTEN, () => runs++);
+  await eventually("a run", () => runs > 0, 3_000);
+});

@@ -48,16 +48,22 @@ const OVER: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYS
 /** See the head of this file. */
 export class Runner {
   work: ScheduledWork;
+  /** Resolves once it does nothing any more: it was closed, or its node was. */
+  readonly done: Promise<void>;
   private readonly ports: RunnerPorts;
   private readonly closing = new AbortController();
-  private readonly done: Promise<void>;
   private looksAgain = new AbortController();
 
-  /** Begins: whatever is due may be run from now on. */
-  constructor(ports: RunnerPorts, work: ScheduledWork) {
+  /** Begins once the runner `before` it is done: whatever is due may be run from then on. */
+  constructor(ports: RunnerPorts, work: ScheduledWork, before: Runner | undefined) {
     this.ports = ports;
     this.work = work;
-    this.done = this.run();
+    this.done = this.run(before?.done);
+  }
+
+  /** Whether it was told to begin no run any more. */
+  get isClosed(): boolean {
+    return this.closing.signal.aborted;
   }
 
   /** Begins no run any more, tells the one that goes on to end, and resolves when it has. */
@@ -73,7 +79,8 @@ export class Runner {
     this.looksAgain = new AbortController();
   }
 
-  private async run(): Promise<void> {
+  private async run(before: Promise<void> | undefined): Promise<void> {
+    await before;
     const { ports } = this;
     const { signal: closing } = this.closing;
     while (!closing.aborted) {

@@ -20,6 +20,7 @@ export interface SchedulesPorts {
 /** See the head of this file. Made by `openSchedules`. */
 export class Schedules {
   private readonly ports: SchedulesPorts;
+  /** The last of each schedule, until it is done. */
   private readonly runners = new Map<string, Runner>();
   /** How often it was. */
   private closed = 0;
@@ -41,10 +42,10 @@ export class Schedules {
     const { closed } = this;
     await this.ports.command(name, { type: "set", timing: checkTiming(timing) });
     if (closed !== this.closed) return;
-    const runner = this.runners.get(name);
-    if (runner !== undefined) {
-      runner.work = work;
-      runner.look();
+    const before = this.runners.get(name);
+    if (before !== undefined && !before.isClosed) {
+      before.work = work;
+      before.look();
       return;
     }
     const { node, lease, command, failed } = this.ports;
@@ -53,7 +54,9 @@ export class Schedules {
       command: (said: ScheduleCommand) => command(name, said),
       failed: (error: unknown) => failed(name, error),
     };
-    this.runners.set(name, new Runner(ports, work));
+    const runner = new Runner(ports, work, before);
+    this.runners.set(name, runner);
+    void runner.done.then(() => this.runners.get(name) === runner && this.runners.delete(name));
   }
 
   /** How all schedules stand, by name. */
@@ -66,9 +69,8 @@ export class Schedules {
   /** Ends a schedule for all processes, and forgets it; a run that goes on is told by its signal. */
   async remove(name: string): Promise<void> {
     await this.ports.command(name, { type: "remove" });
-    const runner = this.runners.get(name);
-    this.runners.delete(name);
-    await runner?.close();
+    // Not waited for: the caller may be its work.
+    void this.runners.get(name)?.close();
   }
 
   /**
@@ -77,8 +79,6 @@ export class Schedules {
    */
   async close(): Promise<void> {
     this.closed++;
-    const runners = [...this.runners.values()];
-    this.runners.clear();
-    await Promise.all(runners.map((runner) => runner.close()));
+    await Promise.all([...this.runners.values()].map((runner) => runner.close()));
   }
 }
