@@ -110,8 +110,9 @@ it("takes several visits for one member, with the data that were said last", asy
     await openPresence<Data>("rooms", { kv }),
     await openPresence<Data>("rooms", { kv }),
   ];
-  const room = follow(one, "doc");
   const tab = await one.join("doc", "ada", { cursor: 1 });
+  const room = follow(one, "doc");
+  await room.has(1);
   await sleep(2);
   const other = await two.join("doc", "ada", { cursor: 2 });
   const same = await two.join("doc", "ada", { cursor: 2 });
@@ -124,7 +125,7 @@ it("takes several visits for one member, with the data that were said last", asy
   await other[Symbol.asyncDispose]();
   await room.has(5);
   expect(room.heard).toEqual([
-    'ada came {"cursor":1}',
+    'ada present {"cursor":1}',
     'ada changed {"cursor":2}',
     'ada changed {"cursor":3}',
     'ada changed {"cursor":2}',
