@@ -138,6 +138,20 @@ it("lets work remove its own schedule", async () => {
   await eventually("the end of remove", () => isRemoved, 3_000);
 });
 
+it("waits in remove for work that stops at its signal", async () => {
+  const jobs = new Kept().open();
+  let state = "waiting";
+  await jobs.run("tidy", OFTEN, async ({ signal }) => {
+    state = "working";
+    await aborted(signal);
+    await sleep(20);
+    state = "over";
+  });
+  await eventually("a run", () => state === "working");
+  await jobs.remove("tidy");
+  expect(state).toBe("over");
+});
+
 it.each(["close", "remove"] as const)("waits in close for work, also after %s", async (before) => {
   const jobs = new Kept().open();
   let state = "waiting";

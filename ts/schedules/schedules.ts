@@ -1,4 +1,5 @@
 /** The schedules of a cluster: work that one process at a time does, at its times. */
+import { within } from "../client/within.ts";
 import { invalidOption } from "../option-values.ts";
 import type { Schedule, ScheduleAnswer, ScheduleCommand } from "./module.ts";
 import { Runner, type ScheduledWork } from "./runner.ts";
@@ -16,6 +17,9 @@ export interface SchedulesPorts {
   /** The work of a schedule threw, or was rejected. */
   failed(name: string, error: unknown): void;
 }
+
+/** So long `remove` waits for work to stop, and not for ever: its caller may be that work. */
+const REMOVED_WAIT_MS = 1_000;
 
 /** See the head of this file. Made by `openSchedules`. */
 export class Schedules {
@@ -69,8 +73,8 @@ export class Schedules {
   /** Ends a schedule for all processes, and forgets it; a run that goes on is told by its signal. */
   async remove(name: string): Promise<void> {
     await this.ports.command(name, { type: "remove" });
-    // Not waited for: the caller may be its work.
-    void this.runners.get(name)?.close();
+    const runner = this.runners.get(name);
+    if (runner !== undefined) await within(runner.close(), REMOVED_WAIT_MS, undefined);
   }
 
   /**
