@@ -245,3 +245,11 @@ it.each([[[]], [["lamps"]]])("changes a key in call order, with the tags %j", as
   await Promise.all([unfit, cache.delete("lamp")]);
   expect(await cache.get("lamp")).toBeUndefined();
 });
+
+it("takes a lease that is longer than timers wait", async () => {
+  const { cluster, caches } = await start(1, { lease: 2 ** 34 });
+  await using _ = cluster;
+  using warned = vi.spyOn(process, "emitWarning");
+  expect(await caches[0].wrap("lamp", () => 1)).toBe(1);
+  expect(warned).not.toHaveBeenCalled();
+});

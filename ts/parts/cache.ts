@@ -15,7 +15,7 @@ import {
   type Found,
 } from "./cache-module.ts";
 import { type Turn, Turns } from "./cache-turns.ts";
-import { checkOptions, checkText, checkTime, invalid } from "./given.ts";
+import { checkOptions, checkText, checkTime, invalid, LEASE_MS_MAX } from "./given.ts";
 import { openPart, type PartOptions } from "./part.ts";
 
 /** What a cache is opened with. */
@@ -216,17 +216,20 @@ export class Cache {
       clearInterval(timer);
       lost();
     };
-    const timer = setInterval(() => {
-      if (renewals-- === 0) {
-        end();
-        return;
-      }
-      const renewing = this.keyspace.command(key, { type: "renew", id, lifetime: this.lease });
-      renewing.then(
-        (isOwn) => isOwn || end(),
-        () => undefined,
-      );
-    }, this.lease / RENEWALS);
+    const timer = setInterval(
+      () => {
+        if (renewals-- === 0) {
+          end();
+          return;
+        }
+        const renewing = this.keyspace.command(key, { type: "renew", id, lifetime: this.lease });
+        renewing.then(
+          (isOwn) => isOwn || end(),
+          () => undefined,
+        );
+      },
+      Math.min(this.lease / RENEWALS, LEASE_MS_MAX),
+    );
     // A computation that nothing else keeps going is no reason for a process to stay.
     timer.unref();
     return () => clearInterval(timer);
