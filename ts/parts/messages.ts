@@ -78,7 +78,7 @@ export class Messages {
   async open(): Promise<void> {
     // The watch gives this key first: that tells that it has begun.
     await this.keyspace.command(this.sender, []);
-    await new Promise<void>((begun) => void this.follow(begun));
+    await new Promise<void>((begun, failed) => void this.follow(begun, failed));
   }
 
   private async sendAll(): Promise<void> {
@@ -114,16 +114,19 @@ export class Messages {
     return this.waiting.splice(0, count);
   }
 
-  /** Hears messages from now on. `begun` is called with each thing that is heard. */
-  private async follow(begun: () => void): Promise<void> {
+  /** Hears messages from now on. `begun` is called with each thing that is heard, `failed` if the node closes before any. */
+  private async follow(begun: () => void, failed: (error: unknown) => void): Promise<void> {
+    let hasBegun = false;
     for (;;) {
       try {
         const changes = this.keyspace.watch<readonly Message[]>({ present: true });
         for await (const { after, isPresent } of changes) {
+          hasBegun = true;
           begun();
           if (!isPresent) for (const message of after ?? []) this.hear(message);
         }
-      } catch {
+      } catch (error) {
+        if (!hasBegun && isClosed(error)) return failed(error);
         // It was too slow, or the node is closed, which may be active again later.
         await sleep(LOOK_AGAIN_MS, undefined, { ref: false });
       }
@@ -149,8 +152,12 @@ export async function openMessages(name: string, options: PartOptions): Promise<
   return messages;
 }
 
+function isClosed(error: unknown): boolean {
+  return error instanceof RaftKVError && CLOSED.has(error.code);
+}
+
 function warn(error: unknown): void {
   // Who has closed the node knows.
-  if (error instanceof RaftKVError && CLOSED.has(error.code)) return;
+  if (isClosed(error)) return;
   process.emitWarning(`Messages did not reach the other processes: ${error}`, "RaftKV");
 }
