@@ -400,6 +400,7 @@ export class Leadership {
       const call = readCall(ticket, sender, settled, words, record);
       if (((words[record + RECORD.key] as number) & FLAG_HOST) !== 0) this.sendCheck(call);
       else if (call.keyEnd === call.keyStart) this.takeKeyless(call);
+      else if (this.isHolding) this.onceFree(() => this.take(call));
       else this.take(call);
       // The engine takes them in while the next ones run.
       if (this.lines.isFull) this.writeNow();
@@ -407,11 +408,8 @@ export class Leadership {
     }
   }
 
+  /** One that has waited goes on although a sweep has come since: that holds later ones on its key. */
   private take(call: Call): void {
-    if (this.sweeps.isHolding) {
-      this.sweeps.hold(() => this.take(call));
-      return;
-    }
     const { shard, keys } = this.context;
     if (shard.owns(call.hash)) {
       this.lines.take(keys.get(call), call);

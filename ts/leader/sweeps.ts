@@ -1,7 +1,8 @@
 /**
  * Does what takes many keys at once: runs a command on every key of a part of the shard, and puts entries
  * of a backup in. That takes effect on all of a bounded number of keys, in one entry, or on none, so
- * that it can be repeated. Meanwhile nothing else of the shard is on its way; what comes waits.
+ * that it can be repeated. Meanwhile nothing else of the shard is on its way: what came before is finished
+ * first, and what comes later waits.
  */
 import { encodeValue } from "../codec/value.ts";
 import { KEYS_SWEPT_AT_ONCE, LIGHT_VALUE_BYTES_MAX } from "../limits.ts";
@@ -82,7 +83,11 @@ export class Sweeps {
       else lines.onceIdle(() => this.waiting.shift());
     }
     if (this.isHolding) return;
-    for (const work of this.held.splice(0)) work();
+    for (const work of this.held.splice(0)) {
+      // A further sweep may have been among them.
+      if (this.isHolding) this.hold(work);
+      else work();
+    }
   }
 
   /** Forgets all. */
