@@ -116,6 +116,8 @@ export class Running {
       key.brought += bytesShown(call.shown);
     } catch (thrown) {
       call.result = unstorable(thrown);
+      // Where nothing has to run again, nothing else takes these back.
+      key.set(value, size);
       this.goBack(key);
     }
   }

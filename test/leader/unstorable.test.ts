@@ -1,0 +1,36 @@
+/** A command whose value is found to be unstorable only when it is encoded leaves nothing of that, nor its size. */
+import { expect, it } from "vitest";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { STORABLE_PARTS_CHECKED } from "../../ts/limits.ts";
+import { openNode } from "../node/support/nodes.ts";
+
+type Step = { readonly value: unknown; readonly size: number } | "spoil" | "look";
+
+const anything: ValuePerKey<unknown, string, Step, unknown[], null, unknown[]> = {
+  command(before, size, _key, step) {
+    if (step === "look") return [[before, size], 1, before, size];
+    if (step !== "spoil") return [[], 1, step.value, step.size];
+    return [[], 1, [...new Array(STORABLE_PARTS_CHECKED).fill(0), () => 0], 99];
+  },
+  query: (value, size) => [[value, size], 1],
+};
+
+const object: Step = { value: { a: 1 }, size: 1 };
+
+it.each<[string, Step[][], [unknown, number]]>([
+  ["what is committed", [[object], ["spoil"]], [{ a: 1 }, 1]],
+  ["an object of its line", [[object, "spoil"]], [{ a: 1 }, 1]],
+  ["a number of its line", [[object, { value: 5, size: 2 }, "spoil", "spoil"]], [5, 2]],
+  [
+    "a removal",
+    [[object], [object, { value: undefined, size: 0 }, "spoil", "spoil"]],
+    [undefined, 0],
+  ],
+])("behind %s", async (_what, turns, left) => {
+  const { kv } = await openNode();
+  const keyspace = await kv.openKeyspace("kv", anything, null, { maxShards: 1 });
+  for (const steps of turns) await Promise.allSettled(steps.map((it) => keyspace.command("a", it)));
+  const [shard] = await keyspace.shards();
+  expect([shard?.keys, shard?.size]).toEqual([Number(left[0] !== undefined), left[1]]);
+  expect(await keyspace.command("a", "look")).toEqual(left);
+});
