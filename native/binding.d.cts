@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (2e0a634d0e395e8c) by `npm run build`. Private.
+// Generated from crates/addon/src (c055d1e46423c611) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -202,15 +202,16 @@ export declare class NativeEngine {
   /** How a shard stands whose state the engine keeps, or null. */
   shardStanding(group: number): NativeShardStanding | null
   /**
-   * What became of a command that took effect, or null: the number of the outcome's kind as one byte,
-   * and its bytes.
+   * What a shard would tell a command on an encoded key instead of taking it, as the event "taken" has an
+   * answer, or null. Without a key: only what holds for any.
    */
-  findOutcome(group: number, node: number, incarnation: number, request: number): Buffer | null
+  findAnswer(group: number, node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /**
    * What a shard knows of the id of a command on an encoded key, by the number that stands for key and
    * id, or null: there is no such shard. As 8 bytes each, little-endian doubles, node and incarnation of
    * the session that is to have the command, how many others are to be forgotten, and theirs; then what
-   * the command came to when it was first applied, as `findOutcome` gives it, if anything.
+   * the command came to when it was first applied, if anything: the number of the outcome's kind as one
+   * byte, and its bytes.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null
   /**
@@ -265,8 +266,8 @@ export declare class NativeKeptShard {
   findRecord(key: Uint8Array): Buffer | null
   /** One piece of the value under an encoded key, or null. */
   findPiece(key: Uint8Array, piece: number): Buffer | null
-  /** What became of a command that took effect, or null. */
-  findOutcome(node: number, incarnation: number, request: number): Buffer | null
+  /** What a command would be told instead of being taken, or null. */
+  findAnswer(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /** What is known of the id of a command. `group` is that of the shard. */
   idStanding(group: number, key: Uint8Array, request: number): Buffer
   /** What would go along with the keys of a range. */

@@ -137,8 +137,8 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.findPiece(key, piece) ?? null;
   }
 
-  findOutcome(group: number, node: number, incarnation: number, request: number): Buffer | null {
-    return this.shard(group)?.findOutcome(node, incarnation, request) ?? null;
+  findAnswer(group: number, ...asked: Parameters<LoneShard["findAnswer"]>): Buffer | null {
+    return this.shard(group)?.findAnswer(...asked) ?? null;
   }
 
   async endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer> {

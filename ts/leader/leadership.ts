@@ -31,7 +31,7 @@ import { ParkedCalls } from "./parked-calls.ts";
 import { beingMoved } from "./reads.ts";
 import { Ringing } from "./ringing.ts";
 import { type Sender, Senders } from "./senders.ts";
-import { isStep, type StepCommand } from "./steps.ts";
+import { isStep, noLeader, type StepCommand } from "./steps.ts";
 import { Sweeps } from "./sweeps.ts";
 import type { SendResults } from "./ticket-results.ts";
 import {
@@ -310,7 +310,11 @@ export class Leadership {
 
   /** An entry of this leader was applied; `told` is what the engine says of it. */
   taken(number: number, index: number, since: number, told: Uint8Array): void {
-    if (!this.lines.isWaitingFor(number)) this.context.missed();
+    if (!this.lines.isWaitingFor(number)) {
+      // It was given up, and may have changed keys that were read since.
+      this.context.keys.forgetValues();
+      this.context.missed();
+    }
     const { effects, released } = readTold(told);
     this.lines.committed(number, index, since, effects);
     for (const command of released) {
@@ -486,11 +490,6 @@ export class Leadership {
     }
     this.tickets.settled(ticket, call, result);
   }
-}
-
-/** What is known of a step when this node ceases to lead. */
-export function noLeader(): RaftKVError {
-  return new RaftKVError("NO_LEADER", "the node does not lead the shard", { outcome: "unknown" });
 }
 
 function noSuchCommand(which: string): Refusal {

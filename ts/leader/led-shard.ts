@@ -41,14 +41,14 @@ import type { HashRange } from "../shard/status.ts";
 import { type CommittedKey, committedOf, readCommitted } from "./committed.ts";
 import { Copying } from "./copying.ts";
 import type { Crowd } from "./crowd.ts";
-import { Leadership, noLeader } from "./leadership.ts";
+import { Leadership } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
 import { LiveKeys } from "./live-keys.ts";
 import { answerRead, beingEnded, beingMoved } from "./reads.ts";
 import { KeptEntries } from "./saving.ts";
 import { NO_STANDING, ownershipOf, statusOf } from "./standing.ts";
-import type { StepCommand } from "./steps.ts";
+import { noLeader, type StepCommand } from "./steps.ts";
 import type { SendResults } from "./ticket-results.ts";
 import type { Call, Callers } from "./tickets.ts";
 

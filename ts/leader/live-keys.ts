@@ -191,6 +191,11 @@ export class LiveKeys implements KeyHolder {
     }
   }
 
+  /** Has the values of those read anew on which nothing runs or waits. */
+  forgetValues(): void {
+    for (const key of this.keys) if (key.isIdle) key.forget();
+  }
+
   /** Forgets all. */
   clear(): void {
     for (const key of [...this.keys]) {

@@ -1,5 +1,7 @@
 /** The steps of a range transfer as parts of entries, see docs/internals/state.md. */
+
 import { type Writer, writeBytes, writeVarint } from "../codec/writer.ts";
+import { RaftKVError } from "../errors.ts";
 import { writeKeptCertificate } from "../shard/kept-form.ts";
 import { writeLong } from "../shard/numbers.ts";
 import type { ShardCommand } from "../shard/requests.ts";
@@ -50,4 +52,9 @@ export function writeStep(w: Writer, step: StepCommand): void {
       else writeKeptCertificate(w, step.certificate);
       break;
   }
+}
+
+/** What is known of a step when this node ceases to lead. */
+export function noLeader(): RaftKVError {
+  return new RaftKVError("NO_LEADER", "the node does not lead the shard", { outcome: "unknown" });
 }

@@ -3,7 +3,12 @@
  * of a backup in. That takes effect on all of a bounded number of keys, in one entry, or on none, so
  * that it can be repeated. Meanwhile nothing else of the shard is on its way: what came before is finished
  * first, and what comes later waits.
+ *
+ * The shard takes each line by itself, and only the first one has the command. So nothing is written before it is
+ * certain that all will be taken: the shard is asked what it has against the command, and no entry of former times can
+ * still come. Nothing is answered without the log: a leader that was replaced would pass keys by.
  */
+import { Reader } from "../codec/reader.ts";
 import { encodeValue } from "../codec/value.ts";
 import { KEYS_SWEPT_AT_ONCE, LIGHT_VALUE_BYTES_MAX } from "../limits.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
@@ -18,7 +23,7 @@ import type { LiveKey } from "./live-key.ts";
 import type { LiveKeys } from "./live-keys.ts";
 import { beingMoved } from "./reads.ts";
 import type { Call } from "./tickets.ts";
-import { readKept } from "./told.ts";
+import { readAnswer, stale } from "./told.ts";
 
 /** A command that takes many keys at once. */
 export type SweepCommand = AllWithinCommand | PlaceCommand;
@@ -26,7 +31,7 @@ type AllWithinCommand = Extract<ShardCommand, { readonly type: "allWithin" }>;
 
 /** What sweeps act through. */
 export interface SweepsContext {
-  readonly engine: Pick<NativeEngine, "findOutcome" | "shardKeys">;
+  readonly engine: Pick<NativeEngine, "findAnswer" | "shardKeys">;
   readonly group: number;
   readonly lines: Lines;
   readonly keys: LiveKeys;
@@ -46,6 +51,8 @@ export class Sweeps {
   private readonly context: SweepsContext;
   private readonly waiting: { readonly call: Call; readonly command: SweepCommand }[] = [];
   private held: (() => void)[] = [];
+  /** May entries that were given up still come? */
+  private isInDoubt = false;
 
   constructor(context: SweepsContext) {
     this.context = context;
@@ -94,17 +101,47 @@ export class Sweeps {
   clear(): void {
     this.waiting.length = 0;
     this.held = [];
+    this.isInDoubt = true;
   }
 
   /** `false`: it has to begin anew, behind what is on its way since. */
   private run(call: Call, command: SweepCommand): boolean {
-    const { engine, group, settled } = this.context;
-    const { node, incarnation } = call.sender;
-    const before = engine.findOutcome(group, node, incarnation, call.request);
-    if (before !== null) settled(call, readKept(before));
-    else if (command.type === "place") return this.place(call, command);
-    else this.runWithin(call, command);
+    if (this.isInDoubt) {
+      this.behindAll(() => {
+        this.isInDoubt = false;
+      });
+      return false;
+    }
+    if (this.isAnswered(call, null)) return true;
+    if (command.type === "place") return this.place(call, command);
+    this.runWithin(call, command);
     return true;
+  }
+
+  /** Answers a command that the shard would not take in the line of a key; `null`: in none. */
+  private isAnswered(call: Call, key: LiveKey | null): boolean {
+    const { engine, group, settled } = this.context;
+    const { sender, request } = call;
+    const { node, incarnation } = sender;
+    const found = engine.findAnswer(group, node, incarnation, request, key?.encoded ?? null);
+    if (found !== null) settled(call, readAnswer(new Reader(found)) as Result);
+    // The entry would say so itself.
+    else if (request < sender.settled) settled(call, stale());
+    else return false;
+    return true;
+  }
+
+  /** Calls back once an entry was taken that has nothing: this node led until then, and all before it is applied. */
+  private behindAll(told: () => void): void {
+    this.context.lines.sendAlone({ call: null, write: () => undefined, told });
+  }
+
+  /** Does something to keys, if there are any; see `Lines.sweep`. */
+  private sweep(...[keys, call, resultOf, change]: Parameters<Lines["sweep"]>): void {
+    const { lines, settled } = this.context;
+    const [first] = keys;
+    if (first === undefined) this.behindAll(() => settled(call, resultOf(undefined)));
+    else if (!this.isAnswered(call, first)) lines.sweep(keys, call, resultOf, change);
   }
 
   private runWithin(call: Call, command: AllWithinCommand): void {
@@ -117,19 +154,16 @@ export class Sweeps {
       settled(call, page ?? beingMoved());
       return;
     }
+    const found = keys.ofPage(page, command.end);
     // A hook that is far behind would have some keys refused, and other callers too: none is covered for now.
-    if (lines.effects.fills(0.5)) {
-      settled(call, resultOf({ type: "covered", end: command.start }));
+    if (found.length > 0 && lines.effects.fills(0.5)) {
+      const none = () => resultOf({ type: "covered", end: command.start });
+      this.sweep(found.slice(0, 1), call, none, (key) => lines.refresh(key));
       return;
     }
-    const found = keys.ofPage(page, command.end);
     const covered = (next = Math.min(command.end, page.readUInt32LE(0))) =>
       resultOf({ type: "covered", end: next });
-    if (found.length === 0) {
-      settled(call, covered());
-      return;
-    }
-    lines.sweep(found, call, covered);
+    this.sweep(found, call, covered);
     // Behind what it did to the first key stands the command itself.
     const results = found.map(({ first }) => first?.result);
     const refusals = results.filter((result) => result instanceof Refusal);
@@ -160,12 +194,8 @@ export class Sweeps {
     }
     const images = new Map(judged.taken.map((image) => [keys.ofImage(image), image]));
     const result = resultOf(judged.reply);
-    if (images.size === 0) {
-      settled(call, result);
-      return true;
-    }
     // What a command brings is never too much.
-    lines.sweep(
+    this.sweep(
       [...images.keys()],
       call,
       () => result,

@@ -81,7 +81,13 @@ export function notYet(): Refusal {
   return new Refusal("NOT_YET", "the shard cannot take the command yet; ask again later");
 }
 
-function readAnswer(r: Reader): Answer {
+/** Nobody waits for a command any more, or its sender is to send it again. */
+export function stale(): Refusal {
+  return new Refusal("STALE", "the command was settled already, or came late");
+}
+
+/** Reads what a command is told that is not taken. */
+export function readAnswer(r: Reader): Answer {
   const kind = readVarint(r);
   switch (kind) {
     case 0:
@@ -89,7 +95,7 @@ function readAnswer(r: Reader): Answer {
     case 1:
       return moved(readVarint(r));
     case 2:
-      return new Refusal("STALE", "the command was settled already, or came late");
+      return stale();
     case 3:
       return new Refusal("BELOW_RANGE", "the key's hash is below the shard's range");
     case 4:
@@ -109,7 +115,7 @@ function readOutcome(r: Reader): Result {
   return outcomeOf(kind, readPart(r));
 }
 
-/** What `findOutcome` gave: the number of the kind, and the bytes. */
+/** An outcome as `idStanding` gives it: the number of the kind, and the bytes. */
 export function readKept(kept: Uint8Array): Result {
   return outcomeOf(kept[0] as number, kept.slice(1));
 }

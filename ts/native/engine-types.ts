@@ -294,15 +294,22 @@ export interface NativeShards {
   /** How a shard stands on this node, or null: its state is not kept here. */
   shardStanding(group: number): KeptShardStanding | null;
   /**
-   * What became of a command that took effect, or null: the kind of its outcome as one byte, 0 = a
-   * result, 1 = the program's code failed, 2 = refused, and its bytes.
+   * What a shard would tell a command on an encoded key instead of taking it, as the event "taken" has an
+   * answer, or null. Without a key: only what holds for any.
    */
-  findOutcome(group: number, node: number, incarnation: number, request: number): Buffer | null;
+  findAnswer(
+    group: number,
+    node: number,
+    incarnation: number,
+    request: number,
+    key: Uint8Array | null,
+  ): Buffer | null;
   /**
    * What a shard knows of the id of a command on an encoded key, by the number that stands for key and id,
    * or null: there is no such shard. As 8 bytes each, little-endian doubles, node and incarnation of the
    * session that is to have the command, how many others are to be forgotten, and theirs; then what the
-   * command came to when it was first applied, as `findOutcome` gives it, if anything.
+   * command came to when it was first applied, if anything: the kind of its outcome as one byte, 0 = a
+   * result, 1 = the program's code failed, 2 = refused, and its bytes.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null;
   /** The results, and what a hook is to be told, that would go along with the keys of a range. */

@@ -270,8 +270,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.endRebuild(group));
   }
 
-  findOutcome(group: number, node: number, incarnation: number, request: number): Buffer | null {
-    return typed(() => this.#native.findOutcome(group, node, incarnation, request));
+  findAnswer(...asked: Parameters<NativeEngine["findAnswer"]>): Buffer | null {
+    return typed(() => this.#native.findAnswer(...asked));
   }
 
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null {

@@ -16,7 +16,7 @@ use crate::{
     luggage::NativeLuggage,
     rebuilds::NativeShardState,
     shard_bytes::{
-        copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes, untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, record_bytes, untold_bytes,
     },
     shards::{NativeShardReading, NativeShardStanding, origin, untold_wanted},
 };
@@ -91,16 +91,18 @@ impl NativeKeptShard {
         Ok(record.and_then(|record| record.value.piece(piece).map(Into::into)))
     }
 
-    /// What became of a command that took effect, or null.
+    /// What a command would be told instead of being taken, or null.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn find_outcome(
+    pub fn find_answer(
         &self,
         node: f64,
         incarnation: f64,
         request: f64,
+        key: Option<&[u8]>,
     ) -> Result<Option<Buffer>> {
-        let outcome = self.shard.outcome(origin(node, incarnation, request)?);
-        Ok(outcome.as_ref().map(outcome_bytes))
+        let origin = origin(node, incarnation, request)?;
+        let answer = self.shard.answer_alone(origin, key);
+        Ok(answer.as_ref().map(answer_bytes))
     }
 
     /// What is known of the id of a command. `group` is that of the shard.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
-use raft_kv_state::{Copied, Ended, IdStanding, Untold};
+use raft_kv_state::{Answer, Copied, Ended, IdStanding, Untold};
 
 use crate::limits::KEYS_PAGE_BYTES;
 
@@ -51,8 +51,15 @@ fn record_head(record: &Record, pieces: usize) -> [u8; RECORD_HEAD_BYTES] {
     head
 }
 
-/// An outcome as `findOutcome` gives it.
-pub fn outcome_bytes(outcome: &Outcome<Arc<[u8]>>) -> Buffer {
+/// An answer as `findAnswer` gives it.
+pub fn answer_bytes(answer: &Answer) -> Buffer {
+    let mut bytes = Vec::new();
+    answer.put(&mut bytes);
+    bytes.into()
+}
+
+/// The number of an outcome's kind, and its bytes.
+fn outcome_bytes(outcome: &Outcome<Arc<[u8]>>) -> Buffer {
     let (kind, bytes) = match outcome {
         Outcome::Value(bytes) => (0, bytes),
         Outcome::Failed(bytes) => (1, bytes),

@@ -15,8 +15,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     promise::promise,
     shard_bytes::{
-        copied_bytes, ended_bytes, id_bytes, keys_page, outcome_bytes, record_bytes,
-        record_content, untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, record_bytes, record_content,
+        untold_bytes,
     },
 };
 
@@ -131,27 +131,29 @@ impl NativeEngine {
             .with_engine(|engine| Ok(engine.shard_standing(group).map(Into::into)))
     }
 
-    /// What became of a command that took effect, or null: the number of the outcome's kind as one byte,
-    /// and its bytes.
+    /// What a shard would tell a command on an encoded key instead of taking it, as the event "taken" has an
+    /// answer, or null. Without a key: only what holds for any.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn find_outcome(
+    pub fn find_answer(
         &self,
         group: f64,
         node: f64,
         incarnation: f64,
         request: f64,
+        key: Option<&[u8]>,
     ) -> Result<Option<Buffer>> {
         let (group, origin) = (id("group", group)?, origin(node, incarnation, request)?);
-        let outcome = self
+        let answer = self
             .delivery
-            .with_engine(|engine| Ok(engine.find_outcome(group, origin)))?;
-        Ok(outcome.as_ref().map(outcome_bytes))
+            .with_engine(|engine| Ok(engine.find_answer(group, origin, key)))?;
+        Ok(answer.as_ref().map(answer_bytes))
     }
 
     /// What a shard knows of the id of a command on an encoded key, by the number that stands for key and
     /// id, or null: there is no such shard. As 8 bytes each, little-endian doubles, node and incarnation of
     /// the session that is to have the command, how many others are to be forgotten, and theirs; then what
-    /// the command came to when it was first applied, as `findOutcome` gives it, if anything.
+    /// the command came to when it was first applied, if anything: the number of the outcome's kind as one
+    /// byte, and its bytes.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn id_standing(&self, group: f64, key: &[u8], request: f64) -> Result<Option<Buffer>> {
         let (group, request) = (id("group", group)?, number("request", request)?);

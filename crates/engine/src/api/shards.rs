@@ -1,12 +1,11 @@
 //! Shards whose state the engine keeps: what their leader's host does with commands.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Copied, Ended, IdStanding, Luggage, Origin, Outcome, Record, Snapshot, Untold, UntoldWanted,
+    Answer, Copied, Ended, IdStanding, Luggage, Origin, Record, Snapshot, Untold, UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -152,11 +151,11 @@ impl Engine {
         Some(group.replica.stamper.time_ms())
     }
 
-    /// What became of a command on a shard that is kept here, if it took effect and its sender has not
-    /// settled it.
+    /// What a shard that is kept here would tell a command instead of taking it; see
+    /// [`raft_kv_state::Shard::answer_alone`].
     #[must_use]
-    pub fn find_outcome(&self, group: u32, origin: Origin) -> Option<Outcome<Arc<[u8]>>> {
-        self.shard(group, |shard| shard.outcome(origin))?
+    pub fn find_answer(&self, group: u32, origin: Origin, key: Option<&[u8]>) -> Option<Answer> {
+        self.shard(group, |shard| shard.answer_alone(origin, key))?
     }
 
     /// What a shard that is kept here knows of the id of a command; see [`raft_kv_state::Shard::id_standing`].

@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Outcome, Record,
+    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Record,
     Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
@@ -335,9 +335,9 @@ impl KeptShard {
         })
     }
 
-    /// What became of a command, if that is kept.
-    pub(crate) fn outcome(&self, origin: Origin) -> Option<Outcome<Arc<[u8]>>> {
-        self.state.lock().shard.outcome(origin)
+    /// See [`Shard::answer_alone`].
+    pub(crate) fn answer_alone(&self, origin: Origin, key: Option<&[u8]>) -> Option<Answer> {
+        self.state.lock().shard.answer_alone(origin, key)
     }
 
     /// What is known of the id of a command; see [`Shard::id_standing`].

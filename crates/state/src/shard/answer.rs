@@ -203,7 +203,7 @@ impl Reply {
 
 impl Answer {
     /// Appends the number that stands for the answer, and what belongs to it.
-    fn put(&self, out: &mut Vec<u8>) {
+    pub fn put(&self, out: &mut Vec<u8>) {
         let kind = match self {
             Self::Known(outcome) => {
                 put_number(out, 0);

@@ -1,12 +1,9 @@
 //! Takes lines, as a whole or not at all.
 
-use std::sync::Arc;
-
 use raft_kv_routing::KeyHash;
 
 use crate::entry::{Change, Command, Entry, LINE_BEFORE, Line, Origin, Section};
 use crate::guards::{Guard, stands};
-use crate::sessions::Standing;
 use crate::small_bytes::SmallBytes;
 use crate::table::{Record, Value};
 
@@ -209,10 +206,8 @@ impl Shard {
         hash: KeyHash,
         before: Option<u64>,
     ) -> Option<Answer> {
-        match self.sessions.standing(origin) {
-            Standing::Known(outcome) => return Some(Answer::Known(outcome.map(Arc::from))),
-            Standing::Over => return Some(Answer::Stale),
-            Standing::Open => {}
+        if let Some(answer) = self.answer_by_session(origin) {
+            return Some(answer);
         }
         if before.is_some_and(|before| origin.request <= before) && stands(Guard::Rising) {
             return Some(Answer::Stale);

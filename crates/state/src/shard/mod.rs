@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
-use crate::entry::{Entry, EntryError, Origin, Outcome, Section};
+use crate::entry::{Entry, EntryError, Origin, Section};
 use crate::sessions::{IdStanding, Sessions, Standing};
 use crate::table::{Damage, Record, Sought, Table, Walk};
 use crate::tally::Tally;
@@ -151,6 +151,15 @@ impl Shard {
         self.objection(origin, self.hasher.hash(key), before)
     }
 
+    /// The same for one that is alone in its line; without a key, only what holds for any.
+    #[must_use]
+    pub fn answer_alone(&self, origin: Origin, key: Option<&[u8]>) -> Option<Answer> {
+        match key {
+            Some(key) => self.answer_before(origin, key, None),
+            None => self.answer_by_session(origin),
+        }
+    }
+
     /// Whether a request is to come again, and holds up later ones of its session on the key. What it then
     /// comes to has to go through the log, a failure as well: else the others would wait until the
     /// request is settled.
@@ -159,12 +168,12 @@ impl Shard {
         self.sessions.is_awaited(origin, self.hasher.hash(key).hash)
     }
 
-    /// What a command came to that has taken effect, unless its sender has settled it.
-    #[must_use]
-    pub fn outcome(&self, origin: Origin) -> Option<Outcome<Arc<[u8]>>> {
+    /// What a request is told whatever its key is: it has its outcome, or is over.
+    fn answer_by_session(&self, origin: Origin) -> Option<Answer> {
         match self.sessions.standing(origin) {
-            Standing::Known(outcome) => Some(outcome.map(Arc::from)),
-            Standing::Open | Standing::Over => None,
+            Standing::Known(outcome) => Some(Answer::Known(outcome.map(Arc::from))),
+            Standing::Over => Some(Answer::Stale),
+            Standing::Open => None,
         }
     }
 
