@@ -57,9 +57,8 @@ export class Alarms {
     if (others === null) return null;
     return {
       ...others,
-      onCommandCommitted: (...command) => {
-        if (!command[2].startsWith(PREFIX)) others.onCommandCommitted?.(...command);
-      },
+      onCommandCommitted: (...command) =>
+        command[2].startsWith(PREFIX) ? undefined : others.onCommandCommitted?.(...command),
       onAlarm: (_before, _sizeBefore, _key, id) => this.heard.add(id),
     };
   }

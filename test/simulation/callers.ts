@@ -4,6 +4,7 @@ import type { Alarms } from "./alarms.ts";
 import type { Calls, IdKeyspace } from "./calls.ts";
 import type { Lives } from "./lives.ts";
 import type { RunOptions } from "./summary.ts";
+import type { Sweeps } from "./sweeps.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
 
 /** How many commands fail where engines keep the shards. */
@@ -24,6 +25,7 @@ interface Surroundings {
   readonly calls: Calls;
   readonly lives: Lives;
   readonly alarms: Alarms;
+  readonly sweeps: Sweeps;
   readonly nodes: readonly CallingNode[];
   readonly keys: readonly string[];
   readonly options: RunOptions;
@@ -45,7 +47,7 @@ export class Callers {
   }
 
   private async caller(node: CallingNode): Promise<void> {
-    const { time, calls, lives, alarms, keys } = this.world;
+    const { time, calls, lives, alarms, sweeps, keys } = this.world;
     const isKept = this.world.options.isKept ?? false;
     const { owner } = node;
     while (this.goOn) {
@@ -54,6 +56,7 @@ export class Callers {
       if (keyspace === undefined) continue;
       if (isKept && time.chance(0.15)) await lives.call(keyspace);
       if (isKept && time.chance(0.05)) await alarms.call(keyspace);
+      if (isKept && time.chance(0.03)) await sweeps.call(keyspace, owner);
       const key = time.pick(keys)!;
       if (time.chance(0.3)) await calls.query(keyspace, key);
       else {

@@ -119,8 +119,11 @@ export class Calls {
 
   private tookEffect(call: Call): void {
     call.outcome = "acknowledged";
-    const ofKey = this.acknowledged.get(call.key) ?? new Set();
-    this.acknowledged.set(call.key, ofKey.add(call.id));
+    this.acknowledge(call.key, call.id);
+  }
+
+  private acknowledge(key: string, id: string): void {
+    this.acknowledged.set(key, (this.acknowledged.get(key) ?? new Set<string>()).add(id));
   }
 
   private mayRepeat(call: Call): void {
@@ -135,6 +138,8 @@ export class Calls {
       const found = (await keyspace.query(key, "get")) ?? [];
       this.queries++;
       checkVisible(key, before, found);
+      // What somebody has seen is as good as acknowledged.
+      for (const id of found) this.acknowledge(key, id);
       return found;
     } catch (error) {
       this.judged(error);

@@ -11,6 +11,7 @@ import { checkOneOwner } from "./invariants/one-owner.ts";
 import type { Told } from "./invariants/told.ts";
 import { checkUsable, USED_MS_MAX } from "./invariants/usable.ts";
 import type { Lives } from "./lives.ts";
+import type { Sweeps } from "./sweeps.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
 import type { Witness } from "./witness.ts";
 import type { World } from "./world.ts";
@@ -32,6 +33,7 @@ export interface Accounts {
   readonly witness: Witness;
   readonly lives: Lives;
   readonly alarms: Alarms;
+  readonly sweeps: Sweeps;
   readonly follower: Follower;
   readonly told: Told | null;
   readonly nodes: readonly JudgedNode[];
@@ -54,6 +56,7 @@ export async function judge(run: Accounts): Promise<void> {
   }
   checkKept(run, values);
   await finishAll(run);
+  run.told?.check(calls.all);
 }
 
 /** Every key takes one more command. */
@@ -91,13 +94,14 @@ async function allValues({ time, calls, nodes, keys }: Accounts): Promise<Map<st
 
 /** Feeds have told of everything, and lives and alarms come to their ends. */
 async function finishAll(run: Accounts): Promise<void> {
-  const { time, witness, lives, alarms, follower, told, nodes, keys } = run;
+  const { time, witness, lives, alarms, sweeps, follower, told, nodes, keys } = run;
   follower.settle();
   await time.until("all changes", () => follower.followed.isUpToDate(keys));
   follower.end();
   let isOver = false;
   const { keyspace, owner } = time.pick(nodes)!;
   const finish = async () => {
+    await sweeps.finish(keyspace as IdKeyspace);
     await alarms.finish(keyspace as IdKeyspace, told !== null);
     await lives.finish(keyspace as IdKeyspace, told !== null);
   };
@@ -108,15 +112,14 @@ async function finishAll(run: Accounts): Promise<void> {
   await time.until("end of all lives and alarms", () => isOver);
   const shards = [...witness.kept.values()];
   const kept = shards.reduce((sum, { standing }) => sum + standing.keys, 0);
-  if (kept !== keys.length + alarms.keys.length)
+  if (kept !== keys.length + alarms.keys.length + sweeps.keys.length)
     throw new Error("keys are kept whose life has ended");
 }
 
 /** What queries found is what is committed, and every member has that. */
-function checkKept({ world, calls, witness, told }: Accounts, values: Map<string, Ids>): void {
+function checkKept({ world, witness }: Accounts, values: Map<string, Ids>): void {
   const { kept, histories } = witness;
   if (kept.size === 0) throw new Error("the engines keep no shard");
-  told?.check(calls.all);
   for (const [key, found] of values) {
     if (found.join() === histories.of(key).join()) continue;
     throw new Error(`queries of ${key} do not find what is committed`);

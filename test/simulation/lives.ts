@@ -54,9 +54,8 @@ export class Lives {
     if (others === null) return null;
     return {
       ...others,
-      onCommandCommitted: (...command) => {
-        if (!command[2].startsWith(PREFIX)) others.onCommandCommitted?.(...command);
-      },
+      onCommandCommitted: (...command) =>
+        command[2].startsWith(PREFIX) ? undefined : others.onCommandCommitted?.(...command),
       onValueExpired: (value) => this.ended.told(idsOf(value)[0] as string),
     };
   }

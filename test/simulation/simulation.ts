@@ -24,6 +24,7 @@ import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
 import { crowdEntries, fillHeaps } from "./patch.ts";
 import type { RunOptions, Summary } from "./summary.ts";
+import { Sweeps } from "./sweeps.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { Witness } from "./witness.ts";
 import { World } from "./world.ts";
@@ -107,6 +108,7 @@ class Simulation {
   private readonly served = new Served();
   private readonly lives: Lives;
   private readonly alarms: Alarms;
+  private readonly sweeps: Sweeps;
   private readonly follower: Follower;
   private readonly callers: Callers;
   /** What leaders' hooks heard, in runs that have hooks. */
@@ -129,11 +131,12 @@ class Simulation {
     this.calls = new Calls(this.time);
     this.lives = new Lives(this.time);
     this.alarms = new Alarms(this.time);
+    this.sweeps = new Sweeps(this.time);
     this.calls.slow = ({ id, key, begun, outcome }) =>
       this.world.trace(`slow: ${id} on ${key}, ${outcome}, begun at`, begun);
     this.keys = Array.from({ length: 30 }, (_, at) => `key-${at}`);
-    const { time, calls, lives, alarms, nodes, keys } = this;
-    this.callers = new Callers({ time, calls, lives, alarms, nodes, keys, options });
+    const { time, calls, lives, alarms, sweeps, nodes, keys } = this;
+    this.callers = new Callers({ time, calls, lives, alarms, sweeps, nodes, keys, options });
     const happened = (id: string) => this.effects.happened(id);
     this.witness = new Witness({
       ...{ module: idModule(happened) as never, keys: this.keys, happened },
@@ -141,10 +144,7 @@ class Simulation {
     });
     const { histories } = this.witness;
     this.follower = new Follower(this.time, (key) => histories.of(key));
-    const told = new Told(
-      (key) => histories.of(key),
-      (error) => this.time.fail(error),
-    );
+    const told = new Told(time, (key) => histories.of(key), time.chance(0.5));
     this.told = options.isKept && this.time.chance(0.5) ? told : null;
     this.world.watchers.push((group, index, entry) => this.committed(group, index, entry));
   }
@@ -220,8 +220,12 @@ class Simulation {
       for (;;) {
         try {
           await kv.init();
-          const hook = this.lives.hook(this.alarms.hook(this.told?.hook() ?? null));
-          const module = this.lives.module(this.alarms.module(changingModule()));
+          const hook = this.sweeps.hook(
+            this.lives.hook(this.alarms.hook(this.told?.hook(owner) ?? null)),
+          );
+          const module = this.sweeps.module(
+            this.lives.module(this.alarms.module(changingModule())),
+          );
           const keyspace = this.options.isKept
             ? await kv.openKeyspace(KEYSPACE, module, hook, FEW)
             : await kv.openKeyspace(KEYSPACE, idModule(), null, FEW);
@@ -450,11 +454,11 @@ class Simulation {
   }
 
   private accounts(): Accounts {
-    const { time, world, calls, effects, witness, lives, alarms, follower, told } = this;
+    const { time, world, calls, effects, witness, lives, alarms, sweeps, follower, told } = this;
     const { nodes, keys, options } = this;
     const isKept = options.isKept ?? false;
     return {
-      ...{ time, world, calls, effects, witness, lives, alarms, follower, told },
+      ...{ time, world, calls, effects, witness, lives, alarms, sweeps, follower, told },
       ...{ nodes, keys, isKept },
     };
   }

@@ -1,34 +1,54 @@
 /**
  * A leader's hook hears of every command that took effect at least once, whoever leads by then, and of
- * none before it is committed (docs/guarantees.md).
+ * none before it is committed (docs/guarantees.md). One with `untilDone` is called until it succeeds, and for a
+ * key's next command only after that.
  */
 import type { LeaderHook } from "../../../ts/shard/module.ts";
 import type { Call, Ids } from "../calls.ts";
 import { idsOf, type KeptIds } from "../changing-module.ts";
+import type { Owner, VirtualTime } from "../virtual-time.ts";
+
+/** How many calls with `untilDone` fail, and how long they take at most, in milliseconds. */
+const FAILED = 0.1;
+const CALL_MS_MAX = 50;
 
 /** What the hooks of all nodes heard. */
 export class Told {
   private readonly commands = new Set<string>();
+  private readonly time: VirtualTime;
   private readonly committed: (key: string) => Ids;
-  private readonly fail: (error: Error) => void;
+  private readonly untilDone: boolean;
 
   /** `committed` gives what took effect on a key so far. */
-  constructor(committed: (key: string) => Ids, fail: (error: Error) => void) {
+  constructor(time: VirtualTime, committed: (key: string) => Ids, untilDone: boolean) {
+    this.time = time;
     this.committed = committed;
-    this.fail = fail;
+    this.untilDone = untilDone;
   }
 
-  /** The hook of a node. */
-  hook(): LeaderHook<KeptIds, string, string, number, "get", Ids> {
+  /** The hook of a process. */
+  hook(owner: Owner): LeaderHook<KeptIds, string, string, number, "get", Ids> {
+    const { untilDone } = this;
     return {
+      untilDone,
       onCommandCommitted: (_before, _sizeBefore, key, id, _ret, after) => {
-        this.commands.add(id);
         const found = idsOf(after);
-        const known = this.committed(key);
-        if (known[found.length - 1] === id && found.at(-1) === id) return;
-        this.fail(new Error(`the hook was told that ${id} made ${found.join()} of ${key}`));
+        if (this.committed(key)[found.length - 1] !== id || found.at(-1) !== id) {
+          this.time.fail(new Error(`the hook was told that ${id} made ${found.join()} of ${key}`));
+        }
+        return untilDone ? this.attempt(owner, id, found.at(-2)) : void this.commands.add(id);
       },
     };
+  }
+
+  private async attempt(owner: Owner, id: string, before: string | undefined): Promise<void> {
+    const { time, commands } = this;
+    if (before !== undefined && !commands.has(before)) {
+      time.fail(new Error(`the hook is called for ${id}, and has not succeeded for ${before}`));
+    }
+    await time.pause(owner, time.between(0, CALL_MS_MAX));
+    if (time.chance(FAILED)) throw new Error("this call fails");
+    commands.add(id);
   }
 
   /** To be called when nothing is under way any more. */
