@@ -207,7 +207,10 @@ impl Resting {
             record.end()
         };
         if let Some(former) = &former {
-            self.total -= former.total().at_rest();
+            // The index of an earlier release may have too little for values in pieces.
+            let mut gone = former.total().at_rest();
+            gone.weight = gone.weight.min(self.total.weight);
+            self.total -= gone;
         }
         self.total.bytes += record.total().bytes;
         match self.search(record.hash, &record.key) {

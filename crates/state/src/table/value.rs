@@ -17,21 +17,24 @@ pub struct Value(Form);
 #[derive(Clone, Debug)]
 enum Form {
     Whole(SmallBytes),
-    /// Groups of pieces, none of which is empty, in the order of the pieces.
-    Parted(Arc<Vec<Arc<Group>>>),
+    /// Groups of pieces, none of which is empty, in the order of the pieces; and how many bytes all have.
+    Parted(Arc<Vec<Arc<Group>>>, usize),
 }
 
 type Group = Vec<(u64, SmallBytes)>;
 
-/// What a piece is taken to need in memory.
-const PIECE_BYTES_USUAL: usize = 96;
+/// What a piece needs in memory beside its content.
+const PIECE_SPARE_BYTES: usize = 48;
+
+/// What a piece counts for at least. Earlier releases count each for that, and take it from the weights of an index.
+const PIECE_BYTES_MIN: usize = 96;
 
 impl Value {
     /// The pieces with their numbers, in order.
     pub fn pieces(&self) -> impl Iterator<Item = (u64, &[u8])> {
         let (whole, groups) = match &self.0 {
             Form::Whole(bytes) => (Some((0, &**bytes)), [].as_slice()),
-            Form::Parted(groups) => (None, groups.as_slice()),
+            Form::Parted(groups, _) => (None, groups.as_slice()),
         };
         let parted = groups.iter().flat_map(|group| group.iter());
         whole
@@ -44,7 +47,7 @@ impl Value {
     pub fn piece(&self, number: u64) -> Option<&[u8]> {
         match &self.0 {
             Form::Whole(bytes) => (number == 0).then_some(bytes),
-            Form::Parted(groups) => {
+            Form::Parted(groups, _) => {
                 let group = &groups[place(groups, number)];
                 let at = group.binary_search_by_key(&number, |piece| piece.0).ok()?;
                 Some(&group[at].1)
@@ -57,24 +60,26 @@ impl Value {
     pub fn whole(&self) -> Option<&[u8]> {
         match &self.0 {
             Form::Whole(bytes) => Some(bytes),
-            Form::Parted(_) => None,
+            Form::Parted(..) => None,
         }
     }
 
     /// How many bytes it has in all.
     #[must_use]
     pub fn length(&self) -> usize {
-        self.pieces().map(|(_, bytes)| bytes.len()).sum()
+        match &self.0 {
+            Form::Whole(bytes) => bytes.len(),
+            Form::Parted(_, length) => *length,
+        }
     }
 
     /// About how many bytes of memory it takes beside itself.
     pub(super) fn bytes_elsewhere(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.bytes_elsewhere(),
-            // Looking at all pieces would cost more than a change of one.
-            Form::Parted(groups) => {
+            Form::Parted(groups, length) => {
                 let pieces: usize = groups.iter().map(|group| group.len()).sum();
-                pieces * PIECE_BYTES_USUAL
+                (length + pieces * PIECE_SPARE_BYTES).max(pieces * PIECE_BYTES_MIN)
             }
         }
     }
@@ -89,20 +94,22 @@ impl Value {
     #[must_use]
     pub(crate) fn changed(former: Option<Self>, pieces: Pieces<'_>) -> Self {
         let former = former.filter(|_| !pieces.is_whole);
+        let mut length = former.as_ref().map_or(0, Self::length);
         let mut groups = match former.map(|former| former.0) {
-            Some(Form::Parted(groups)) => groups,
+            Some(Form::Parted(groups, _)) => groups,
             Some(Form::Whole(bytes)) => Arc::new(vec![Arc::new(vec![(0, bytes)])]),
             None => Arc::default(),
         };
         let changing = Arc::make_mut(&mut groups);
         for (number, content) in pieces.iter() {
-            put(changing, number, content);
+            length += content.map_or(0, <[u8]>::len);
+            length -= put(changing, number, content).map_or(0, |former| former.len());
         }
         // Equal values have one form.
         match changing.as_slice() {
             [] => Self::from([].as_slice()),
             [group] if group.len() == 1 && group[0].0 == 0 => Self(Form::Whole(group[0].1.clone())),
-            _ => Self(Form::Parted(groups)),
+            _ => Self(Form::Parted(groups, length)),
         }
     }
 
@@ -159,19 +166,23 @@ fn place(groups: &[Arc<Group>], number: u64) -> usize {
     behind.saturating_sub(1)
 }
 
-fn put(groups: &mut Vec<Arc<Group>>, number: u64, content: Option<&[u8]>) {
+/// Sets or removes a piece, and returns what it was before.
+fn put(groups: &mut Vec<Arc<Group>>, number: u64, content: Option<&[u8]>) -> Option<SmallBytes> {
     let at = place(groups, number);
     let Some(group) = groups.get_mut(at) else {
         if let Some(content) = content {
             groups.push(Arc::new(vec![(number, SmallBytes::from(content))]));
         }
-        return;
+        return None;
     };
     match (
         group.binary_search_by_key(&number, |piece| piece.0),
         content,
     ) {
-        (Ok(found), Some(content)) => Arc::make_mut(group)[found].1 = SmallBytes::from(content),
+        (Ok(found), Some(content)) => {
+            let piece = &mut Arc::make_mut(group)[found].1;
+            Some(std::mem::replace(piece, SmallBytes::from(content)))
+        }
         (Err(behind), Some(content)) => {
             let pieces = Arc::make_mut(group);
             pieces.insert(behind, (number, SmallBytes::from(content)));
@@ -179,10 +190,11 @@ fn put(groups: &mut Vec<Arc<Group>>, number: u64, content: Option<&[u8]>) {
                 let upper = pieces.split_off(pieces.len() / 2);
                 groups.insert(at + 1, Arc::new(upper));
             }
+            None
         }
-        (Ok(_), None) if group.len() == 1 => drop(groups.remove(at)),
-        (Ok(found), None) => drop(Arc::make_mut(group).remove(found)),
-        (Err(_), None) => {}
+        (Ok(_), None) if group.len() == 1 => Some(groups.remove(at)[0].1.clone()),
+        (Ok(found), None) => Some(Arc::make_mut(group).remove(found).1),
+        (Err(_), None) => None,
     }
 }
 
