@@ -1,5 +1,7 @@
 /** Memory and disk follow what keys take, whatever their values are and however they go. */
+import { join } from "node:path";
 import { expect, it } from "vitest";
+import { usedBytes } from "../../bench/disk.ts";
 import type { RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
 import { openNode, scratchDirectory } from "./support/nodes.ts";
@@ -33,3 +35,36 @@ it("counts the entries of large Maps for what they have, and has them rest", asy
   await expect.poll(taken, PATIENT).toBeLessThan(MEMORY / 2);
   expect(await shelf.query(1, null)).toBe(MIB / 64);
 });
+
+type Change = "fill" | "remove" | "end" | "shorten";
+
+/** All changes but the first leave the key 0 as it is. */
+const texts: ValuePerKey<string, number, Change, null, null, number> = {
+  command(text, _size, key, change, context) {
+    if (change === "fill") return [null, 1, "a".repeat(MIB / 16), 1];
+    if (key === 0) return [null, 1, text, 1];
+    if (change === "end") context.endsAt = context.now + 100;
+    return [null, 1, { remove: undefined, end: text, shorten: "a" }[change], 1];
+  },
+  query: (text) => [text.length, 1],
+};
+
+it.for(["remove", "end", "shorten"] as const)(
+  "gives the disk back without a further command: %s",
+  async (change) => {
+    const dataDir = scratchDirectory();
+    const stored = () => usedBytes(join(dataDir, "snapshots"));
+    const openTexts = ({ kv }: RaftKVNode) =>
+      kv.openKeyspace("texts", texts, null, { maxShards: 1 });
+    const node = await open(dataDir);
+    const keyspace = await openTexts(node);
+    for (let key = 0; key < 20 * 16; key++) await keyspace.command(key, "fill", PATIENT);
+    await expect.poll(stored, PATIENT).toBeGreaterThan(7 * MIB);
+    await keyspace.commandOnAllKeys(change, PATIENT);
+    await expect.poll(stored, PATIENT).toBeLessThan(MIB);
+    await node.close();
+    const again = await openTexts(await open(dataDir));
+    expect(await again.query(0, null)).toBe(MIB / 16);
+    expect(await again.query(1, null)).toBe(change === "shorten" ? 1 : undefined);
+  },
+);

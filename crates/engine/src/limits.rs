@@ -68,6 +68,15 @@ pub const SNAPSHOT_LARGE_PART: u64 = 8;
 /// Layers of a snapshot: each is an open file, and a place to look for a key that is not there.
 pub const SNAPSHOT_LAYERS_MAX: u64 = 16;
 
+/// A snapshot is written anew once the keys have shrunk to this part of what it has.
+pub const SHRUNK_PART: u64 = 3;
+
+/// Unless they took fewer bytes of memory than these.
+pub const SHRUNK_BYTES_MIN: u64 = 1024 * 1024;
+
+/// How long after that it is asked for, and asked for again: more may be about to go.
+pub const SHRUNK_WAIT: Duration = Duration::from_secs(2);
+
 /// A group is opened by the index of its snapshot if that has at least this many times the bytes of the log behind it.
 pub const FOUND_LOG_PART: u64 = 4;
 

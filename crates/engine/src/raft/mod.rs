@@ -21,6 +21,7 @@ mod resting;
 mod runtime;
 mod sending;
 mod shard_snapshot;
+mod shrunk;
 mod sleep_state;
 mod snapshot;
 mod snapshot_desk;

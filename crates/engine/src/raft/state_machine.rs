@@ -17,6 +17,7 @@ use crate::host::Event;
 use crate::limits::APPLIED_BESIDE_MAX;
 use crate::raft::building::Building;
 use crate::raft::replica::Replica;
+use crate::raft::shrunk::see_to_shrunk;
 use crate::raft::snapshot::{SnapshotBuilder, StoredSnapshot, install, stored_meta};
 use crate::raft::snapshot_turns::SnapshotTurns;
 use crate::raft::types::{
@@ -290,6 +291,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         } else if shard.is_some_and(|it| it.memory.is_short()) && self.turns.is_idle() {
             self.replica.tell(|listener| listener.memory_short());
         }
+        see_to_shrunk(&self.replica);
         Ok(())
     }
 

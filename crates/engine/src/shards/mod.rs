@@ -7,6 +7,8 @@ mod checks;
 pub(crate) mod descriptor;
 mod feed;
 mod memory;
+mod rebuilding;
+mod shrinking;
 mod slowing;
 mod standing;
 #[cfg(test)]
@@ -28,6 +30,7 @@ use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
 
 use checks::Checks;
 pub use feed::{Feed, Wanted, feed_page};
+use shrinking::Shrinking;
 pub use standing::ShardStanding;
 
 pub(crate) use memory::{Memory, Room};
@@ -48,6 +51,7 @@ pub(crate) struct KeptShard {
     pub(crate) memory: Arc<Memory>,
     /// Bytes of it that are counted for the state.
     bytes: AtomicU64,
+    pub(crate) shrinking: Shrinking,
     /// A snapshot is being written.
     pub(crate) is_written: AtomicBool,
     /// Keys rest on disk.
@@ -123,6 +127,7 @@ impl KeptShard {
             feed: Feed::new(state.shard.range()),
             memory: memory.clone(),
             bytes: AtomicU64::new(0),
+            shrinking: Shrinking::default(),
             is_written: AtomicBool::new(false),
             rests: AtomicBool::new(false),
             is_here: AtomicBool::new(is_new),
@@ -171,6 +176,7 @@ impl KeptShard {
         let bytes = state.shard.bytes();
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         self.memory.changed(before, bytes);
+        self.shrinking.changed(state.shard.weight());
         self.rests.store(state.shard.rests(), Ordering::Relaxed);
         *self.standing.lock() = state.standing();
     }
@@ -397,9 +403,10 @@ impl KeptShard {
         if !self.is_here() || state.applied > last {
             return None;
         }
-        let goes_on = below.map(Saved::In) == Some(state.saved);
+        let goes_on = below.map(Saved::In) == Some(state.saved) && !self.shrinking.is_due();
         let layer = goes_on.then(|| Snapshot::layer_of(&state.shard)).flatten();
         let snapshot = layer.unwrap_or_else(|| Snapshot::of(&state.shard));
+        self.shrinking.saved(snapshot.is_layer());
         state.shard.mark_saved();
         state.saved = Saved::Begun;
         self.is_unsaved.store(false, Ordering::Relaxed);
@@ -425,63 +432,10 @@ impl KeptShard {
         state.logged_since = index;
         state.saved = Saved::In(number);
         self.note(&mut state);
+        self.shrinking.saved(false);
         self.is_here.store(true, Ordering::Relaxed);
         drop(state);
         drop(former);
-    }
-
-    /// The snapshot that has everything up to `index` is damaged: there is no state until the leader's has come.
-    pub(crate) fn lose(&self, index: u64) {
-        let mut state = self.state.lock();
-        state.applied = index;
-        state.saved = Saved::Nowhere;
-        state.logged_since = index;
-        self.is_here.store(false, Ordering::Relaxed);
-    }
-
-    /// This member's state is not its leader's: the log is to keep what comes, so that the leader's state
-    /// behind the entry with the returned index, or a later one, can take its place.
-    pub(crate) fn begin_rebuild(&self) -> u64 {
-        let mut state = self.state.lock();
-        state.logged_since = state.applied;
-        self.awaits_rebuild.store(true, Ordering::Relaxed);
-        state.applied
-    }
-
-    /// Whether the leader's state is waited for.
-    pub(crate) fn awaits_rebuild(&self) -> bool {
-        self.awaits_rebuild.load(Ordering::Relaxed)
-    }
-
-    /// It is not any more.
-    pub(crate) fn end_rebuild(&self) {
-        self.awaits_rebuild.store(false, Ordering::Relaxed);
-    }
-
-    /// Puts a state that was the leader's behind the entry at `index` in place of this member's; `false` when that
-    /// comes too late. `follow` has it take in what it lacks up to an index.
-    pub(crate) fn rebuild(
-        &self,
-        index: u64,
-        mut leaders: Shard,
-        follow: impl FnOnce(&mut Shard, u64) -> io::Result<()>,
-    ) -> io::Result<bool> {
-        let mut state = self.state.lock();
-        if !self.awaits_rebuild() || index < state.logged_since {
-            return Ok(false);
-        }
-        follow(&mut leaders, state.applied)?;
-        let former = std::mem::replace(&mut state.shard, leaders);
-        state.applied = state.applied.max(index);
-        self.feed.reset(state.applied, state.shard.range());
-        state.saved = Saved::Nowhere;
-        self.note(&mut state);
-        self.is_here.store(true, Ordering::Relaxed);
-        self.is_unsaved.store(true, Ordering::Relaxed);
-        self.end_rebuild();
-        drop(state);
-        drop(former);
-        Ok(true)
     }
 }
 

@@ -215,6 +215,12 @@ impl Shard {
         self.table.bytes() + self.unsaved.as_ref().map_or(0, |it| it.gone.bytes())
     }
 
+    /// About how many bytes of memory all keys would take.
+    #[must_use]
+    pub fn weight(&self) -> u64 {
+        self.table.weight()
+    }
+
     /// Whether keys may rest in a file, so that applying an entry can wait for that.
     #[must_use]
     pub fn rests(&self) -> bool {

@@ -230,6 +230,11 @@ impl Table {
         self.root.total().bytes
     }
 
+    /// The same if none of them rested.
+    pub(crate) fn weight(&self) -> u64 {
+        self.root.total().weight
+    }
+
     /// Whether any records may rest.
     pub(crate) fn rests(&self) -> bool {
         self.rests
