@@ -35,6 +35,7 @@ function endings(...slices: Buffer[]) {
     group: 1,
     now: () => Date.now(),
     isTold: () => false,
+    isHookBehind: () => false,
     write: (sections, whenTaken) => {
       written.push(sections.length);
       taken = whenTaken;

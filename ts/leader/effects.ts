@@ -96,6 +96,12 @@ export class Effects {
     return new Refusal("COMMAND_FAILED", message);
   }
 
+  /** Are ends of lives and alarms to wait, of which the hook would hear? The rest of the room is for commands. */
+  get holdsUpEndings(): boolean {
+    const observer = this.context.observer();
+    return (observer?.expired ?? observer?.rang) !== undefined && this.fills(0.5);
+  }
+
   /** Are they a share of as many as may be? */
   fills(share: number): boolean {
     if (this.waiting >= share * EFFECTS_WAITING_MAX) return true;

@@ -1,7 +1,7 @@
 /**
  * Has keys go whose life has ended, and alarms do what they do. The engine finds them, a bounded number at a
  * time, and the log has all replicas follow; only then come the next ones. Nobody reads a key after its end, so
- * that may take a moment.
+ * that may take a moment, or wait for a hook that is far behind.
  *
  * When the next one is due is asked of the engine where this node begins to lead, and noted with each
  * value that is committed.
@@ -25,6 +25,8 @@ export interface EndingsContext {
   now(): number;
   /** Is the leader hook to hear of it? */
   isTold(): boolean;
+  /** Has the hook so much to do that more would have commands refused? */
+  isHookBehind(): boolean;
   /** Has an entry written of these sections; calls back once it was applied. */
   write(sections: Uint8Array, taken: () => void): void;
   /** Has happen what is due of these keys; calls back once that was applied, or some time later. */
@@ -95,7 +97,7 @@ export class Endings {
     const { engine, group } = context;
     try {
       const now = context.now();
-      if (now < this.next) {
+      if (now < this.next || context.isHookBehind()) {
         this.wait();
         return;
       }

@@ -124,9 +124,9 @@ export class Leadership {
         ),
     });
     this.endings = new Endings({
-      now: () => this.now(),
-      ...{ engine, group, failed: context.failed },
       isTold: () => shard.observer?.expired !== undefined,
+      ...{ engine, group, failed: context.failed, now: () => this.now() },
+      isHookBehind: () => this.lines.effects.holdsUpEndings,
       write: (sections, taken) => this.writeEnded(sections, taken),
       ring: (found, taken) => this.ringing.begin(found, taken),
     });

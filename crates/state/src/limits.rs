@@ -95,3 +95,6 @@ pub(crate) const ENDED_TOGETHER: u64 = 1_000;
 
 /// Bytes of keys of either kind from which on no further one goes with them.
 pub(crate) const ENDED_BYTES: usize = 256 * 1024;
+
+/// The same of the values that go: applying the entry brings all of them into memory, for watches and the hook.
+pub(crate) const ENDED_VALUES_BYTES: usize = 4 * 1024 * 1024;

@@ -5,7 +5,7 @@ use raft_kv_routing::KeyHash;
 
 use crate::amount::Amount;
 use crate::entry::{Change, Commands, Line, Section};
-use crate::limits::{ALARMS_TOGETHER, ENDED_BYTES, ENDED_TOGETHER};
+use crate::limits::{ALARMS_TOGETHER, ENDED_BYTES, ENDED_TOGETHER, ENDED_VALUES_BYTES};
 
 use super::Shard;
 
@@ -31,7 +31,7 @@ impl Shard {
     pub fn ended(&self, now_ms: u64, is_told: bool) -> Ended {
         let mut ended = Ended::default();
         let mut content = Vec::new();
-        let mut alarms = 0;
+        let (mut alarms, mut values_bytes) = (0, 0);
         for record in self.table.due(self.range, now_ms) {
             if !record.has_ended(now_ms) {
                 let KeyHash { hash, fingerprint } = record.hash;
@@ -57,7 +57,11 @@ impl Shard {
                 Section::Hook { argument }.append_to(&mut ended.sections, &mut content);
             }
             ended.keys += 1;
-            if ended.keys == ENDED_TOGETHER || ended.sections.len() > ENDED_BYTES {
+            values_bytes += record.value.length();
+            if ended.keys == ENDED_TOGETHER
+                || ended.sections.len() > ENDED_BYTES
+                || values_bytes >= ENDED_VALUES_BYTES
+            {
                 break;
             }
         }

@@ -52,6 +52,8 @@ pub(super) struct Hooked {
     /// `None` for one on all keys: what it gives is dropped.
     outcome: Option<Outcome<Arc<[u8]>>>,
     pub(super) left: Left,
+    /// By how many bytes it made the value shorter, as by removing it: these are kept for the hook alone.
+    freed: usize,
     /// The one before it on the key, which may have been told of since.
     earlier: Weak<Hooked>,
 }
@@ -86,6 +88,16 @@ impl Left {
             Change::Part { pieces, size, .. } => {
                 Self::Pieces(pieces.is_whole, Arc::from(pieces.bytes()), size)
             }
+        }
+    }
+
+    /// By how much that is shorter than a value of so many bytes, where it has nothing of that.
+    fn freed(&self, before: usize) -> usize {
+        match self {
+            Self::Nothing => before,
+            Self::Another(held) => before.saturating_sub(held.value.length()),
+            Self::Pieces(true, bytes, _) => before.saturating_sub(bytes.len()),
+            Self::Same | Self::Pieces(false, ..) => 0,
         }
     }
 
@@ -136,18 +148,23 @@ impl Hooks {
             argument: Arc::from(argument),
             outcome: command.map(|command| command.outcome.map(Arc::from)),
             left: Left::of(&line.change),
+            freed: 0,
             earlier: Weak::new(),
         };
         self.push(hooked, held);
     }
 
     fn push(&mut self, mut hooked: Hooked, held: Option<Held>) {
+        let given = held.as_ref().map(|held| held.value.length());
         let beginning = self.beginning(Arc::clone(&hooked.key), held);
+        let first = beginning.held.as_ref().filter(|_| beginning.count == 0);
+        let before = given.or(first.map(|held| held.value.length()));
+        hooked.freed = hooked.left.freed(before.unwrap_or(0));
         hooked.earlier = std::mem::take(&mut beginning.last);
         let hooked = Arc::new(hooked);
         beginning.last = Arc::downgrade(&hooked);
         beginning.count += 1;
-        self.bytes += hooked.bytes();
+        self.bytes += hooked.kept();
         Arc::make_mut(&mut self.waiting).push(hooked);
     }
 
@@ -168,7 +185,7 @@ impl Hooks {
         }
         let before = Arc::make_mut(&mut self.before);
         for hooked in Arc::make_mut(&mut self.waiting).drain(..count) {
-            self.bytes -= hooked.bytes();
+            self.bytes -= hooked.kept();
             let Some(Beginning { held, count, .. }) = before.get_mut(&hooked.key) else {
                 continue;
             };
@@ -190,7 +207,7 @@ impl Hooks {
         }
         for hooked in self.waiting.iter().filter(|hooked| moves(&hooked.key)) {
             hooked.put(&mut out);
-            self.bytes -= hooked.bytes();
+            self.bytes -= hooked.kept();
         }
         if !out.is_empty() {
             Arc::make_mut(&mut self.waiting).retain(|hooked| !moves(&hooked.key));
@@ -277,7 +294,7 @@ impl Hooks {
     pub(super) fn behind(&self, after: u64) -> (&[Arc<Hooked>], usize) {
         let count = self.waiting.partition_point(|hooked| hooked.index <= after);
         let (told, behind) = self.waiting.split_at(count);
-        let told: usize = told.iter().map(|hooked| hooked.bytes()).sum();
+        let told: usize = told.iter().map(|hooked| hooked.kept()).sum();
         (behind, self.bytes - told)
     }
 
@@ -336,7 +353,12 @@ impl Held {
 }
 
 impl Hooked {
-    /// About how much memory it takes.
+    /// About how much memory is kept for it.
+    fn kept(&self) -> usize {
+        self.bytes() + self.freed
+    }
+
+    /// The same without the value before.
     fn bytes(&self) -> usize {
         let left = match &self.left {
             Left::Same | Left::Nothing => 0,
@@ -403,6 +425,7 @@ impl Hooked {
             argument,
             outcome,
             left,
+            freed: 0,
             earlier: Weak::new(),
         })
     }
