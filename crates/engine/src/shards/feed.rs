@@ -4,7 +4,7 @@
 //! on at any other member. The oldest go where they take too much memory; what a snapshot brought was
 //! never here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -30,6 +30,9 @@ const PART_BYTES: usize = 4 * 1024 * 1024;
 const ITEM_BYTES: u64 = 400;
 /// What of a value in pieces is taken to be its own: most of them are shared with the next ones.
 const PARTED_BYTES: u64 = 4096;
+/// So many of the last entries stay whatever pieces they alone have: readers that keep up get a value that is larger
+/// than all that may be kept.
+const ENTRIES_SPARED: u64 = 16;
 /// Values up to this length are kept as readers get them: that takes less memory, and less of the caches, than what
 /// they are in the table.
 const COPIED_BYTES_MAX: usize = 256;
@@ -63,6 +66,10 @@ struct Kept {
     range: Option<HashRange>,
     items: VecDeque<(u64, Item)>,
     bytes: u64,
+    /// Beside these: pieces that the table does not have any more.
+    pieces_bytes: u64,
+    /// Up to this entry the table shares nothing with the items.
+    parted_at: u64,
 }
 
 enum Item {
@@ -76,11 +83,16 @@ struct Large {
     version: u64,
     before: Option<Record>,
     after: Option<Record>,
+    /// Of pieces that neither the table has nor a later item.
+    pieces_bytes: u64,
 }
 
 impl Large {
     fn of(changed: &Changed<'_>) -> Self {
+        let after = changed.after.map(|it| &it.value);
+        let pieces_bytes = changed.before.map_or(0, |it| it.value.pieces_beside(after));
         Self {
+            pieces_bytes: pieces_bytes as u64,
             version: changed.version,
             before: changed.before.cloned(),
             after: changed.after.cloned(),
@@ -109,6 +121,13 @@ impl Item {
         ITEM_BYTES + before.iter().chain(after).map(of).sum::<u64>()
     }
 
+    fn pieces_bytes(&self) -> u64 {
+        match self {
+            Self::Encoded(_) => 0,
+            Self::Large(large) => large.pieces_bytes,
+        }
+    }
+
     /// Of a change up to the version `known` a large value is left out: it only keeps its place.
     fn put(&self, index: u64, known: u64, out: &mut Vec<u8>) {
         match self {
@@ -120,6 +139,7 @@ impl Item {
                 version,
                 before,
                 after,
+                ..
             }) => {
                 put_head(out, CHANGED, index, *version);
                 put_key(out, before.as_ref().or(after.as_ref()));
@@ -165,6 +185,27 @@ impl Feed {
     pub fn reset(&self, index: u64, range: Option<HashRange>) {
         *self.kept.lock() = Kept::behind(index, range);
         self.upto.send_replace(index);
+    }
+
+    /// The table was read anew: the values that it shared with the items are now theirs alone.
+    pub(super) fn part_from_table(&self, bytes_max: u64) {
+        let kept = &mut *self.kept.lock();
+        let mut seen = BTreeSet::new();
+        let items = kept.items.iter_mut().rev();
+        for (_, item) in items.take_while(|(index, _)| *index > kept.parted_at) {
+            if let Item::Large(large) = item
+                && let Some(record) = large.after.as_ref().or(large.before.as_ref())
+                && record.value.whole().is_none()
+                && seen.insert(record.key.to_vec())
+                && let Some(after) = &large.after
+            {
+                let bytes = after.value.pieces_beside(None) as u64;
+                large.pieces_bytes += bytes;
+                kept.pieces_bytes += bytes;
+            }
+        }
+        kept.parted_at = kept.upto;
+        kept.trim(bytes_max);
     }
 
     /// What is wanted. Before it stand a byte, which says whether some of that is gone, or the last entry has more; the
@@ -226,12 +267,15 @@ impl Kept {
             range,
             items: VecDeque::new(),
             bytes: 0,
+            pieces_bytes: 0,
+            parted_at: index,
         }
     }
 
     /// An entry was applied, behind which the shard owns this range.
     fn add(&mut self, index: u64, changes: Changes, range: Option<HashRange>) {
         self.bytes += changes.items.iter().map(Item::bytes).sum::<u64>();
+        self.pieces_bytes += changes.items.iter().map(Item::pieces_bytes).sum::<u64>();
         self.items
             .extend(changes.items.into_iter().map(|item| (index, item)));
         self.range = range;
@@ -240,11 +284,15 @@ impl Kept {
 
     /// The oldest go until the others take no more than this.
     fn trim(&mut self, bytes_max: u64) {
-        while self.bytes > bytes_max
-            && let Some((oldest, item)) = self.items.pop_front()
-        {
+        while let Some((oldest, item)) = self.items.front() {
+            let is_spared = oldest + ENTRIES_SPARED > self.upto;
+            if self.bytes + if is_spared { 0 } else { self.pieces_bytes } <= bytes_max {
+                return;
+            }
             self.bytes -= item.bytes();
-            self.since = oldest;
+            self.pieces_bytes -= item.pieces_bytes();
+            self.since = *oldest;
+            self.items.pop_front();
         }
     }
 }

@@ -288,6 +288,7 @@ impl KeptShard {
         }
         follow(&mut equal, state.applied)?;
         let former = std::mem::replace(&mut state.shard, equal);
+        self.feed.part_from_table(self.memory.feed_share());
         self.note(&mut state);
         drop(state);
         drop(former);

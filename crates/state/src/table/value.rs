@@ -84,6 +84,33 @@ impl Value {
         }
     }
 
+    /// About how many bytes of memory its pieces take that it does not share with another value; none where it is in
+    /// one piece.
+    #[must_use]
+    pub fn pieces_beside(&self, other: Option<&Self>) -> usize {
+        let Form::Parted(groups, _) = &self.0 else {
+            return 0;
+        };
+        let Some(other @ Self(Form::Parted(others, _))) = other else {
+            return self.bytes_elsewhere();
+        };
+        let mut others = others.iter().peekable();
+        let mut bytes = size_of_val(groups.as_slice());
+        for group in groups.iter() {
+            // Most are the same, and are not looked into.
+            if others.next_if(|it| Arc::ptr_eq(it, group)).is_some() {
+                continue;
+            }
+            for (number, content) in group.iter() {
+                let is_shared = other.piece(*number).map(<[u8]>::as_ptr) == Some(content.as_ptr());
+                bytes += PIECE_SPARE_BYTES + if is_shared { 0 } else { content.len() };
+            }
+            let last = group[group.len() - 1].0;
+            while others.next_if(|it| it[0].0 <= last).is_some() {}
+        }
+        bytes
+    }
+
     /// Appends the bytes.
     pub fn append_to(&self, out: &mut Vec<u8>) {
         self.pieces()

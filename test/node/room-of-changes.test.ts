@@ -1,0 +1,68 @@
+/** The changes that a node keeps for watches stay within their limit where large Maps are all theirs. */
+import { expect, it } from "vitest";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { expectCode } from "./support/errors.ts";
+import { openNode, scratchDirectory } from "./support/nodes.ts";
+
+const MIB = 2 ** 20;
+const PAGES = 64;
+const PATIENT = { timeout: 20_000 };
+
+type Book = Map<number, string>;
+/** Writes so many pages anew, each of a length; without any the book goes. */
+const books: ValuePerKey<Book, number, [pages: number, length: number], null, null, null> = {
+  command(book = new Map(), _size, _key, [pages, length]) {
+    for (let page = 0; page < pages; page++) book.set(page, `${Math.random()}`.padEnd(length));
+    return [null, 1, pages === 0 ? undefined : book, 1];
+  },
+  query: () => [null, 1],
+};
+
+async function open(memory: number) {
+  const node = await openNode({ dataDir: scratchDirectory(), memory, durability: "buffered" });
+  const shelf = await node.kv.openKeyspace("books", books, null, { maxShards: 1 });
+  const write = (key: number, pages: number, mib = 1) =>
+    shelf.command(key, [pages, (mib * MIB) / PAGES], PATIENT);
+  /** Gives what asks for the first change from now on. */
+  const mark = async () => {
+    await write(-1, 1);
+    const watch = shelf.watch({ present: true });
+    for await (const { key, isPresent } of watch) {
+      if (!isPresent) break;
+      if (key === -1) await write(-1, 1);
+    }
+    return async () => {
+      for await (const { key } of shelf.watch({ from: watch.token })) return key;
+      return undefined;
+    };
+  };
+  return { node, write, mark };
+}
+
+it("forgets changes that have replaced more pieces than may be kept, and not those that share them", async () => {
+  const { write, mark } = await open(1024 * MIB);
+  await write(0, PAGES);
+  const first = await mark();
+  for (let left = 60; left > 0; left--) await write(0, 1);
+  expect(await first()).toBe(0);
+  for (let left = 40; left > 0; left--) await write(0, PAGES);
+  await expectCode(first, "HISTORY_GONE");
+});
+
+it("forgets changes of large Maps that have come to rest since", async () => {
+  const { write, mark } = await open(16 * MIB);
+  for (let key = 0; key < 20; key++) await write(key, PAGES);
+  const first = await mark();
+  for (let at = 0; at < 100; at++) await write(at % 20, 1);
+  await expectCode(first, "HISTORY_GONE");
+});
+
+it("tells of the removal of a Map that is larger than its shard may keep", async () => {
+  const { node, write, mark } = await open(1024 * MIB);
+  for (const name of "abcdefg") await node.kv.openKeyspace(name, books, null, { maxShards: 1 });
+  await write(0, PAGES, 6);
+  const first = await mark();
+  await write(0, 0);
+  await write(1, 1);
+  expect(await first()).toBe(0);
+});
