@@ -120,7 +120,10 @@ export interface LeaderHook<
    * left to do, so it is done at least once, whoever leads by then.
    */
   readonly untilDone?: boolean | undefined;
-  /** A command was committed. `ret` is `undefined` for a command on all keys of a shard. */
+  /**
+   * A command was committed. `ret` is `undefined` for a command on all keys of a shard. Without `untilDone`,
+   * `before` of a value with a large `Map` may be the same object as `after`.
+   */
   onCommandCommitted?(
     before: Value | undefined,
     sizeBefore: number,
