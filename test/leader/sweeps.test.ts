@@ -1,16 +1,30 @@
 /** Commands on all keys: beside those on single ones, when they come twice, and where the leader is in doubt. */
 import { expect, it, vi } from "vitest";
+import { DEFAULT_CALL } from "../../ts/client/call.ts";
+import { groupRoute, NO_KEY } from "../../ts/client/outbox.ts";
 import type { Core } from "../../ts/core/core.ts";
+import type { Replica } from "../../ts/host/replica.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
 import { Leadership } from "../../ts/leader/leadership.ts";
+import { Lines } from "../../ts/leader/lines.ts";
 import { Sweeps } from "../../ts/leader/sweeps.ts";
+import { HASH_END } from "../../ts/limits.ts";
+import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+import { shardCommand } from "../../ts/shard/requests.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { sendSome } from "../node/support/sending.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
+const REMOVE = "-";
+
 const texts: ValuePerKey<string, string, string, null, null, string> = {
-  command: (before = "", _size, _key, letter) => [null, 1, before + letter, 1],
+  command: (before = "", _size, _key, letter) => [
+    null,
+    1,
+    letter === REMOVE ? undefined : before + letter,
+    1,
+  ],
   query: (text) => [text, 1],
 };
 
@@ -22,7 +36,16 @@ async function start(keys: readonly string[]) {
   const keyspace = await node.kv.openKeyspace("texts", texts, null, { maxShards: 1 });
   for (const key of keys) await keyspace.command(key, "a");
   const values = () => Promise.all(keys.map((key) => keyspace.query(key, null)));
-  return { keyspace, core: coreOf(node), values };
+  const core = coreOf(node);
+  const { group } = [...core.host.all()].find(({ kept }) => kept !== null) as Replica;
+  /** Sends the part of a command on all keys that begins at the first one, and so changes them. */
+  const sweep = (letter: string) => {
+    const hash = core.engine.shardKeys(group, 0, 1, 0)?.readUInt32LE(8) as number;
+    const command = shardCommand.allWithin(letter, { start: hash, end: HASH_END });
+    const place = { hash, route: () => groupRoute(group) };
+    return core.client.command(place.route(), NO_KEY, command, { ...DEFAULT_CALL, place });
+  };
+  return { keyspace, core, values, sweep };
 }
 
 /** Keeps the next entry back; the list gets what proposes it. */
@@ -37,7 +60,7 @@ function keepBack({ engine }: Core): (() => void)[] {
 }
 
 it.each(["made here", "sent"])("keep the call order of commands that are %s", async (way) => {
-  const { keyspace, core } = await start(["key"]);
+  const { keyspace, core, sweep } = await start(["key"]);
   sendSome(core, () => way === "sent");
   const late = keepBack(core);
   const added = vi.spyOn(Sweeps.prototype, "add");
@@ -45,9 +68,9 @@ it.each(["made here", "sent"])("keep the call order of commands that are %s", as
   const calls: Promise<unknown>[] = [keyspace.command("key", "b")];
   await eventually("its line to be written", () => late.length > 0);
   // "c" waits for that line, and all that follows for the shard to be idle.
-  calls.push(keyspace.command("key", "c"), keyspace.commandOnAllKeys("*"));
+  calls.push(keyspace.command("key", "c"), sweep("*"));
   await eventually("the command on all keys", () => added.mock.calls.length > 0);
-  calls.push(keyspace.command("key", "d"), keyspace.commandOnAllKeys("*"));
+  calls.push(keyspace.command("key", "d"), sweep("*"));
   await eventually("the next one", () => added.mock.calls.length > 1);
   calls.push(keyspace.command("key", "e"));
   await sleep(50);
@@ -59,7 +82,7 @@ it.each(["made here", "sent"])("keep the call order of commands that are %s", as
 });
 
 it("meet no key again when they come once more after their answer", async () => {
-  const { keyspace, core, values } = await start(KEYS);
+  const { keyspace, core, values, sweep } = await start(KEYS);
   const submit = core.engine.submit.bind(core.engine);
   let again = () => {};
   vi.spyOn(core.engine, "submit").mockImplementationOnce((bytes, length, base) => {
@@ -67,7 +90,7 @@ it("meet no key again when they come once more after their answer", async () => 
     again = () => submit(copy, length, base);
     again();
   });
-  await keyspace.commandOnAllKeys("*");
+  await sweep("*");
   // With this the shard forgets the result.
   await keyspace.command("one", "");
   again();
@@ -85,7 +108,7 @@ it("say that there are no keys only once the log has shown that the node leads",
   await called;
 });
 
-/** Proposes an entry that adds a "b" to a key, after the leader has given it up and read the key anew. */
+/** Has the leader give up an entry that adds a "b" to a key, and read the key anew. Returns what proposes it. */
 async function changeInDoubt({ keyspace, core }: Awaited<ReturnType<typeof start>>, key: string) {
   const late = keepBack(core);
   using flushed = vi.spyOn(Leadership.prototype, "flush");
@@ -97,21 +120,57 @@ async function changeInDoubt({ keyspace, core }: Awaited<ReturnType<typeof start
   // As after an earlier entry that did not come into the log.
   (flushed.mock.contexts.at(-1) as Leadership).giveUp();
   expect(await keyspace.query(key, null)).toBe("a");
-  for (const write of late) write();
+  return late[0] as () => void;
 }
 
 it("are not needed for queries to see what an entry did that was given up", async () => {
   const started = await start(["key"]);
-  await changeInDoubt(started, "key");
+  const propose = await changeInDoubt(started, "key");
+  propose();
   await eventually("its value", async () => (await started.values())[0] === "ab", 2_000);
 });
 
 it.each(KEYS)("meet key %s though an entry that was given up changes it", async (key) => {
   const started = await start(KEYS);
   const { keyspace } = started;
-  await changeInDoubt(started, key);
-  await keyspace.commandOnAllKeys("*");
+  const propose = await changeInDoubt(started, key);
+  const late = keepBack(started.core);
+  const swept = started.sweep("*");
+  await eventually("the next entry", () => late.length > 0);
+  for (const write of [propose, ...late]) write();
+  await swept;
   for (const each of KEYS) {
     expect(await keyspace.query(each, null)).toBe(each === key ? "ab*" : "a*");
   }
+});
+
+it("meet no key again when their answer is lost, and the shard that gave it is split and merged", async () => {
+  const node = await openNode();
+  const { admin } = node.fleet;
+  const { client } = coreOf(node);
+  const keyspace = await node.kv.openKeyspace("texts", texts, null, { maxShards: 3 });
+  const names = async () => (await keyspace.shards()).map(({ name }) => name);
+  const all = Array.from({ length: 40 }, (_, at) => `key ${at}`);
+  for (const key of all) await keyspace.command(key, "a");
+  await admin.split((await names())[0] as string);
+  const { keys } = await admin.keys("texts", { from: (HASH_END / 4) * 3 });
+  for (const key of all) if (!keys.includes(key)) await keyspace.command(key, REMOVE);
+
+  // The lower shard has no keys left, and the upper one none in its lower half.
+  const lost: number[] = [];
+  const settled = client.settled.bind(client);
+  const swept = vi.spyOn(Lines.prototype, "sweep");
+  vi.spyOn(client, "settled").mockImplementation((request, result) => {
+    if (lost.length === 0 && request === swept.mock.calls[0]?.[1].request) lost.push(request);
+    else settled(request, result);
+  });
+  const called = keyspace.commandOnAllKeys("*");
+  await eventually("an answer", () => lost.length > 0);
+  swept.mockRestore();
+  await admin.split((await names())[1] as string);
+  await admin.merge((await names())[1] as string);
+  client.refused(lost[0] as number, COMMAND_REFUSAL.notLeader, true);
+  await called;
+  expect(keys.length).toBeGreaterThan(1);
+  for (const key of keys) expect(await keyspace.query(key as string, null)).toBe("a*");
 });

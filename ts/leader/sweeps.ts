@@ -155,14 +155,23 @@ export class Sweeps {
       return;
     }
     const found = keys.ofPage(page, command.end);
-    // A hook that is far behind would have some keys refused, and other callers too: none is covered for now.
-    if (found.length > 0 && lines.effects.fills(0.5)) {
-      const none = () => resultOf({ type: "covered", end: command.start });
-      this.sweep(found.slice(0, 1), call, none, (key) => lines.refresh(key));
-      return;
-    }
     const covered = (next = Math.min(command.end, page.readUInt32LE(0))) =>
       resultOf({ type: "covered", end: next });
+    // Its result moves with the first key, and a repetition follows the start: the caller is to begin anew at that key.
+    if (found[0]?.hash !== command.start) {
+      this.sweep([], call, () => covered(found[0]?.hash));
+      return;
+    }
+    // A hook that is far behind would have some keys refused, and other callers too: none is covered for now.
+    if (lines.effects.fills(0.5)) {
+      this.sweep(
+        found.slice(0, 1),
+        call,
+        () => covered(command.start),
+        (key) => lines.refresh(key),
+      );
+      return;
+    }
     this.sweep(found, call, covered);
     // Behind what it did to the first key stands the command itself.
     const results = found.map(({ first }) => first?.result);
