@@ -7,7 +7,7 @@ import { ENDED, within } from "../../client/within.ts";
 import type { CallMessage, HostCalls } from "../../cluster/calls.ts";
 import { RaftKVError } from "../../errors.ts";
 import type { Host } from "../../host/host.ts";
-import type { Replica } from "../../host/replica.ts";
+import type { Replica, SelfIdentity } from "../../host/replica.ts";
 import { BACKUP_CALL_MS, BACKUP_IDLE_MS_MAX, BACKUP_READINGS_MAX } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import { describeKey } from "../../shard/describe.ts";
@@ -16,6 +16,9 @@ import type { EntriesReading } from "../../shard/owned-entries.ts";
 
 /** Types of the calls between nodes. */
 const CALL = { open: "backup.open", next: "backup.next", close: "backup.close" } as const;
+
+/** Numbers for each opening of a node's directory: a backup may still ask for a reading of an earlier one. */
+const NUMBERS_PER_INCARNATION: number = 2 ** 24;
 
 /** A range that a node has begun to give. */
 export interface BegunReading {
@@ -41,12 +44,14 @@ export class BackupReadings {
   private readonly calls: HostCalls;
   private readonly node: number;
   private readonly open = new Map<number, Reading>();
-  private begun = 0;
+  /** The number of the last one that was begun. */
+  private begun: number;
 
-  constructor(host: Host, calls: HostCalls, node: number) {
+  constructor(host: Host, calls: HostCalls, { node, incarnation }: SelfIdentity) {
     this.host = host;
     this.calls = calls;
     this.node = node;
+    this.begun = incarnation * NUMBERS_PER_INCARNATION;
     calls.handle(CALL.open, ({ group, from }) => this.beginHere(Number(group), Number(from)));
     calls.handle(CALL.next, ({ reading }) => this.nextHere(Number(reading)));
     calls.handle(CALL.close, ({ reading }) => this.end(Number(reading)));
