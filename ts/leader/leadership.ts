@@ -67,7 +67,7 @@ export interface LeadershipContext {
   expiry(): Expiry | null;
   /** Why the shard does not answer for a hash, if it does not. */
   outside(hash: number): Refusal | null;
-  /** A step of a transfer was applied. */
+  /** A step of a transfer was applied, or may have been. */
   moved(): void;
   /** An entry was taken after all that had been given up: the leader hook has not heard of it. */
   missed(): void;
@@ -311,8 +311,9 @@ export class Leadership {
   /** An entry of this leader was applied; `told` is what the engine says of it. */
   taken(number: number, index: number, since: number, told: Uint8Array): void {
     if (!this.lines.isWaitingFor(number)) {
-      // It was given up, and may have changed keys that were read since.
+      // It was given up, and may have changed keys that were read since, or what the shard owns.
       this.context.keys.forgetValues();
+      this.context.moved();
       this.context.missed();
     }
     const { effects, released } = readTold(told);

@@ -466,12 +466,12 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   private know(): void {
     this.known = this.engine.shardStanding(this.group) ?? NO_STANDING;
-    this.ownedFrom = this.known.start;
-    this.ownedTo = this.known.end;
+    [this.ownedFrom, this.ownedTo] = [this.known.start, this.known.end];
   }
 
   /** A step of a transfer was applied: the shard may own other hashes now. */
   private moved(): void {
+    if (this.known === null) return;
     const hashes = this.ownedTo - this.ownedFrom;
     this.know();
     this.keys.dropMoved();
