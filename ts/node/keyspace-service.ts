@@ -262,6 +262,8 @@ export class KeyspaceService {
    * does not own any more is asked of who does.
    */
   async commandOnKeyspace(name: string, argument: unknown, call: CallSettings): Promise<void> {
+    // Others may know its first shard already, and have given it keys.
+    if (this.known(name).shards.length === 0) await this.catchUp(call);
     const keyspace = this.known(name);
     const parts = keyspace.shards.map((shard) =>
       this.commandWithin(keyspace, shard, argument, call),
@@ -376,14 +378,20 @@ export class KeyspaceService {
     }
     const known = this.findShard(name);
     if (known !== undefined) return known;
-    // The shard may be new: what is known here of the keyspaces has to be up to date.
-    await this.directory({ type: "report", now: Date.now(), shards: [] }).catch((error) => {
-      throw withOutcome(asError(error), "not applied");
-    });
+    // The shard may be new.
+    await this.catchUp();
     const found = this.findShard(name);
     if (found !== undefined) return found;
     if (wasShardName(this.ports.directory(), name)) return null;
     throw this.noSuchShard(name);
+  }
+
+  /** Brings what is known here of the keyspaces up to date, by a command that changes nothing. */
+  private async catchUp(call?: CallSettings): Promise<void> {
+    const nothing = { type: "report", now: Date.now(), shards: [] } as const;
+    await this.ports.command(nothing, call).catch((error) => {
+      throw withOutcome(asError(error), "not applied");
+    });
   }
 
   private findShard(name: string): PlacedShard | undefined {

@@ -80,8 +80,8 @@ export class NodePorts implements WorkflowPorts {
     return this.core.keepsShards;
   }
 
-  async command(command: DirectoryCommand): Promise<DirectoryReply> {
-    return (await this.core.command(this.directoryGroup, command)) as DirectoryReply;
+  async command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {
+    return (await this.core.command(this.directoryGroup, command, call)) as DirectoryReply;
   }
 
   async createGroup({

@@ -1,0 +1,44 @@
+/** Calls on a node that has yet to hear what others did to a keyspace. */
+import { expect, it, vi } from "vitest";
+import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { NodePorts } from "../../../ts/node/workflow-ports.ts";
+import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { counterModule } from "../support/modules.ts";
+import { eventually } from "../support/waiting.ts";
+
+const POLICY = { maxShards: 1 };
+const PATIENT = { retry: 50, retryInterval: 100 };
+
+/** The node that leads the directory, another one, and what cuts that off. */
+async function rolesIn(cluster: TestCluster) {
+  await cluster.settled();
+  const groups = await (cluster.nodes[0] as TestNode).fleet.admin.groups();
+  const { leader: name } = groups.find((group) => group.name === DIRECTORY_NAME) ?? {};
+  const leader = cluster.nodes.find((node) => node.name === name) as TestNode;
+  const [behind, third] = cluster.nodes.filter((node) => node !== leader) as [TestNode, TestNode];
+  return { leader, behind, cutOff: () => cluster.partition([behind], [leader, third]) };
+}
+
+it("a command on all keys meets those of a keyspace whose first shard is not known yet", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.bindKeyspace("kv", counterModule),
+  });
+  const { leader, behind, cutOff } = await rolesIn(cluster);
+  const { createGroup } = NodePorts.prototype;
+  using _ = vi.spyOn(NodePorts.prototype, "createGroup").mockImplementation(async function (
+    this: NodePorts,
+    group,
+  ) {
+    await eventually("the name", async () => (await behind.kv.listKeyspaces()).includes("kv"));
+    cutOff();
+    return createGroup.call(this, group);
+  });
+  const counters = await behind.kv.bindKeyspace("kv", counterModule);
+  await leader.kv.openKeyspace("kv", counterModule, null, POLICY);
+  await leader.kv.command("kv", "key", "add", PATIENT);
+
+  const called = counters.commandOnAllKeys("add", PATIENT);
+  cluster.heal();
+  await called;
+  expect(await counters.query("key", "get", PATIENT)).toBe(2);
+});
