@@ -138,6 +138,12 @@ export class KeyspaceService {
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
   ): Promise<void> {
+    if (this.entry(name) !== undefined) {
+      // Another node may have removed it. Where nobody leads the directory its shards may serve all the same.
+      await this.catchUp().catch((error) => {
+        if (asError(error).action !== "retry") throw error;
+      });
+    }
     if (this.entry(name) === undefined) {
       try {
         return await this.register(name, policy, options);

@@ -42,3 +42,18 @@ it("a command on all keys meets those of a keyspace whose first shard is not kno
   await called;
   expect(await counters.query("key", "get", PATIENT)).toBe(2);
 });
+
+it("opening registers a keyspace that another node has removed", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
+  });
+  const { leader, behind, cutOff } = await rolesIn(cluster);
+  await leader.kv.command("kv", "key", "add");
+  cutOff();
+  await leader.kv.deregisterKeyspace("kv");
+
+  const opened = behind.kv.openKeyspace("kv", counterModule, null, POLICY);
+  cluster.heal();
+  const counters = await opened;
+  expect(await counters.command("key", "add", PATIENT)).toBe(1);
+});
