@@ -139,10 +139,8 @@ export class KeyspaceService {
     options?: RaftOptions,
   ): Promise<void> {
     if (this.entry(name) !== undefined) {
-      // Another node may have removed it. Where nobody leads the directory its shards may serve all the same.
-      await this.catchUp().catch((error) => {
-        if (asError(error).action !== "retry") throw error;
-      });
+      // Another node may have removed it. Where the directory takes no command its shards may serve all the same.
+      await this.catchUp().catch(() => undefined);
     }
     if (this.entry(name) === undefined) {
       try {
