@@ -247,7 +247,7 @@ export class RaftKVFunctions {
   }
 
   /**
-   * Runs a command on every key of one shard: one log entry, more while the shard splits or merges;
+   * Runs a command on every key of one shard: hundreds of them at a time;
    * what it returns for each key is dropped. A shard that was merged away has no keys, as in
    * `listKeysInShard`; `Keyspace.commandOnAllKeys` misses none.
    *
