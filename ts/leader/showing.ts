@@ -25,7 +25,9 @@ export function shownOf(
     return { argument, before, sizeBefore, sizeAfter, endsAfter, change, content };
   };
   if (value === undefined) return shown(former === undefined ? "keep" : "delete");
-  const areSame = alarms === alarmsBefore && (alarms === null || endsBefore === ends);
+  // An alarm that rings was taken from the others before its function ran.
+  const areSame =
+    key.rung === null && alarms === alarmsBefore && (alarms === null || endsBefore === ends);
   if (isPrimitive(value) && Object.is(value, former) && sizeBefore === sizeAfter && areSame) {
     return shown(endsBefore === ends ? "keep" : "renew");
   }

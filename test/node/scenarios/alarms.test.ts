@@ -240,3 +240,35 @@ it.each([
   expect(warnings[0]).toContain("an alarm: nextValue cannot be stored");
   await eventually("another attempt", () => rung > 1);
 });
+
+it.each([false, true])(
+  "count once where they leave a number as it is and a hook hears of them, untilDone: %s",
+  async (untilDone) => {
+    const waiting: ValuePerKey<number, string, "plan" | "left", string[], null, number> = {
+      command(_value, _size, _key, what, context) {
+        if (what === "plan") context.alarms = { soon: context.now, late: context.now + MINUTE_MS };
+        return [Object.keys(context.alarms ?? {}), 1, 7, 1];
+      },
+      query: (value) => [value, 1],
+      alarm: (value, size) => [[], 1, value, size],
+    };
+    const heard: string[] = [];
+    const onAlarm = (_before: number, _size: number, _key: string, name: string) =>
+      void heard.push(name);
+    const dataDir = scratchDirectory();
+    const open = async () => {
+      const node = await openNode({ dataDir });
+      const hook = { untilDone, onAlarm };
+      return {
+        node,
+        keyspace: await node.kv.openKeyspace("waiting", waiting, hook, { maxShards: 1 }),
+      };
+    };
+    const before = await open();
+    await before.keyspace.command("a", "plan");
+    await eventually("the alarm", () => heard.length > 0);
+    await before.node.close();
+    expect(await (await open()).keyspace.command("a", "left")).toEqual(["late"]);
+    expect(heard).toEqual(["soon"]);
+  },
+);
