@@ -237,6 +237,7 @@ export class LiveKey extends ParticularKey {
     if (at > 0) return this.further.splice(at - 1);
     const { line } = this;
     this.empty();
+    this.isShown = false;
     return line;
   }
 

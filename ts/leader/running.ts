@@ -167,13 +167,15 @@ export class Running {
   /**
    * What failed may have changed the value in place. It is made anew as it was at the checkpoint, the
    * commands since then that did not fail run again, and the next checkpoint is here. Where that takes
-   * long, what comes later waits.
+   * long, what comes later waits. So do those of them before which the end of the life or an alarm is due by now.
    */
   private goBack(key: LiveKey): void {
+    const { time, refresh } = this.context;
     const begun = performance.now();
     for (const call of key.goBack()) {
-      if (call.result instanceof Refusal) key.add(call);
-      else this.run(this.context.refresh(key), call);
+      if (!call.isSwept && key.isDue(time.now)) refresh(key).wait(call);
+      else if (call.result instanceof Refusal) key.add(call);
+      else this.run(refresh(key), call);
     }
     try {
       if (key.isFresh) key.capture();
@@ -182,6 +184,6 @@ export class Running {
       // One of the others has left what cannot be stored: it is sought when the line is written.
       key.isClosed = true;
     }
-    if (performance.now() - begun > REVERT_MS_MAX) key.isClosed = true;
+    if (key.waiting.length > 0 || performance.now() - begun > REVERT_MS_MAX) key.isClosed = true;
   }
 }

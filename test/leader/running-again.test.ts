@@ -1,0 +1,86 @@
+/** Commands run again when one behind them fails. What is due of their key by then comes first, as it does otherwise. */
+import { expect, it } from "vitest";
+import type { CommandContext, ValuePerKey } from "../../ts/index.ts";
+import { LiveKey } from "../../ts/leader/live-key.ts";
+import { Running, type RunningContext } from "../../ts/leader/running.ts";
+import { Call } from "../../ts/leader/tickets.ts";
+import { ReplicaContext } from "../../ts/machine/context.ts";
+import { CommandRunner } from "../../ts/shard/command.ts";
+import { openNode } from "../node/support/nodes.ts";
+
+type Step = "hurry" | "look" | "fail";
+
+/** Notes its commands. "hurry" has something be due when it runs for the second time, as the clock might. */
+function notes(hurry: (context: CommandContext) => void) {
+  let runs = 0;
+  const module: ValuePerKey<string[], string, Step, string, null, string> = {
+    command(list = [], _size, _key, step, context) {
+      list.push(step);
+      if (step === "fail") throw new Error("this command fails");
+      if (step === "hurry" && ++runs > 1) hurry(context);
+      return [list.join(), 1, list, 1];
+    },
+    query: (list) => [list.join(), 1],
+    alarm: (list) => ["", 1, [...list, "alarm"], 1],
+  };
+  return module;
+}
+
+async function outcomes(hurry: (context: CommandContext) => void): Promise<string[]> {
+  const { kv } = await openNode();
+  const keyspace = await kv.openKeyspace("notes", notes(hurry), null, { maxShards: 1 });
+  await keyspace.command("a", "look");
+  const steps: Step[] = ["hurry", "look", "fail", "look"];
+  return Promise.all(steps.map((step) => keyspace.command("a", step).catch(({ code }) => code)));
+}
+
+it("the end of its life", async () => {
+  const found = await outcomes((context) => {
+    context.endsAt = context.now;
+  });
+  expect(found).toEqual(["look,hurry", "look", "COMMAND_FAILED", "look,look"]);
+});
+
+it("an alarm", async () => {
+  const found = await outcomes((context) => {
+    context.alarms = { now: context.now };
+  });
+  const rung = "look,hurry,alarm";
+  expect(found).toEqual(["look,hurry", `${rung},look`, "COMMAND_FAILED", `${rung},look,look`]);
+});
+
+it("and nothing stays of those that wait for it", () => {
+  const END = 1_700_000_000_000;
+  const module: ValuePerKey<number[], string, number, null, null, null> = {
+    command(list = [], _size, _key, step, context) {
+      if (list.push(step) === 3) throw new Error("this command fails");
+      context.endsAt = step === 0 ? END : undefined;
+      return [null, 1, list, list.length];
+    },
+    query: () => [null, 1],
+  };
+  const shard = { group: 1, gate: null, owns: () => true, answer: () => undefined };
+  const key = new LiveKey(shard, "a", "a", 0, 0, 0);
+  key.gone();
+  const refresh = () => {
+    if (!key.isFresh) key.renew();
+    return key;
+  };
+  const [runner, time] = [new CommandRunner("lists", module), new ReplicaContext(() => undefined)];
+  runner.whyEndless = () => null;
+  const context = {
+    runner,
+    ringer: runner,
+    time,
+    refresh,
+    observer: () => null,
+    expiry: () => null,
+  };
+  const running = new Running(context as unknown as RunningContext);
+  for (const [step, now] of [END - 1, END - 1, END].entries()) {
+    time.begin(now);
+    running.run(refresh(), Call.here(step, key, 0, step));
+  }
+  expect([key.count, key.waiting.length, key.endsAfter]).toEqual([1, 2, END]);
+  expect([refresh().value, key.size]).toEqual([[0], 1]);
+});
