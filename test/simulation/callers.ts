@@ -6,6 +6,7 @@ import type { Lives } from "./lives.ts";
 import type { RunOptions } from "./summary.ts";
 import type { Sweeps } from "./sweeps.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
+import type { Place, Whims } from "./whims.ts";
 
 /** How many commands fail where engines keep the shards. */
 const FAILED = 0.05;
@@ -13,10 +14,8 @@ const FAILED = 0.05;
 const WITH_OPTIONS = 0.2;
 
 /** A node, as its callers have it. */
-export interface CallingNode {
-  readonly owner: Owner;
+export interface CallingNode extends Place {
   readonly process: string;
-  readonly keyspace: IdKeyspace | undefined;
 }
 
 /** What callers use. */
@@ -26,6 +25,7 @@ interface Surroundings {
   readonly lives: Lives;
   readonly alarms: Alarms;
   readonly sweeps: Sweeps;
+  readonly whims: Whims;
   readonly nodes: readonly CallingNode[];
   readonly keys: readonly string[];
   readonly options: RunOptions;
@@ -47,7 +47,7 @@ export class Callers {
   }
 
   private async caller(node: CallingNode): Promise<void> {
-    const { time, calls, lives, alarms, sweeps, keys } = this.world;
+    const { time, calls, lives, alarms, sweeps, whims, nodes, keys } = this.world;
     const isKept = this.world.options.isKept ?? false;
     const { owner } = node;
     while (this.goOn) {
@@ -57,6 +57,7 @@ export class Callers {
       if (isKept && time.chance(0.15)) await lives.call(keyspace);
       if (isKept && time.chance(0.05)) await alarms.call(keyspace);
       if (isKept && time.chance(0.03)) await sweeps.call(keyspace, owner);
+      if (isKept && time.chance(0.3)) void whims.call({ ...node }, { ...time.pick(nodes)! });
       const key = time.pick(keys)!;
       if (time.chance(0.3)) await calls.query(keyspace, key);
       else {

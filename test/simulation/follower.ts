@@ -6,7 +6,10 @@ import { RaftKVError } from "../../ts/errors.ts";
 import { EXPECTED, type IdKeyspace } from "./calls.ts";
 import type { KeptIds } from "./changing-module.ts";
 import { Followed } from "./invariants/followed.ts";
+import type { Shown } from "./invariants/shown.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
+import { describe } from "./whim.ts";
+import { WHIM_KEYS } from "./whims.ts";
 
 /** A node as long as it has the keyspace. */
 interface Place {
@@ -25,11 +28,13 @@ const SLOW_MS_MAX = 200;
 export class Follower {
   readonly followed: Followed;
   private readonly time: VirtualTime;
+  private readonly shown: Shown;
   private token = "";
   private isTired = false;
   private isOver = false;
 
-  constructor(time: VirtualTime, committed: (key: string) => readonly string[]) {
+  constructor(time: VirtualTime, committed: (key: string) => readonly string[], shown: Shown) {
+    this.shown = shown;
     this.time = time;
     this.followed = new Followed(committed, (error) => time.fail(error));
   }
@@ -62,13 +67,15 @@ export class Follower {
   private async follow(keyspace: IdKeyspace, owner: Owner, signal: AbortSignal): Promise<void> {
     // The process may have stood still since.
     if (signal.aborted) return;
-    const { time, followed, token } = this;
-    if (token === "") followed.begin();
+    const { time, followed, shown, token } = this;
+    if (token === "") for (const judge of [followed, shown]) judge.begin();
     try {
       const changes = keyspace.watch<KeptIds>({ present: true, from: token, signal });
       for await (const change of changes) {
         if (signal.aborted) return;
-        followed.given(change);
+        const { key, before, after, isPresent } = change;
+        if (!WHIM_KEYS.includes(key)) followed.given(change);
+        else shown.given(key, isPresent ? null : describe(before), describe(after));
         this.token = changes.token;
         if (time.chance(0.02)) await time.pause(owner, time.between(0, SLOW_MS_MAX));
       }

@@ -13,6 +13,7 @@ import { checkUsable, USED_MS_MAX } from "./invariants/usable.ts";
 import type { Lives } from "./lives.ts";
 import type { Sweeps } from "./sweeps.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
+import { WHIM_KEYS, type Whims } from "./whims.ts";
 import type { Witness } from "./witness.ts";
 import type { World } from "./world.ts";
 
@@ -34,6 +35,7 @@ export interface Accounts {
   readonly lives: Lives;
   readonly alarms: Alarms;
   readonly sweeps: Sweeps;
+  readonly whims: Whims;
   readonly follower: Follower;
   readonly told: Told | null;
   readonly nodes: readonly JudgedNode[];
@@ -94,9 +96,10 @@ async function allValues({ time, calls, nodes, keys }: Accounts): Promise<Map<st
 
 /** Feeds have told of everything, and lives and alarms come to their ends. */
 async function finishAll(run: Accounts): Promise<void> {
-  const { time, witness, lives, alarms, sweeps, follower, told, nodes, keys } = run;
+  const { time, witness, lives, alarms, sweeps, whims, follower, told, nodes, keys } = run;
   follower.settle();
   await time.until("all changes", () => follower.followed.isUpToDate(keys));
+  await time.until("all whims", () => WHIM_KEYS.every((key) => whims.shown.isFollowed(key)));
   follower.end();
   let isOver = false;
   const { keyspace, owner } = time.pick(nodes)!;
@@ -104,13 +107,14 @@ async function finishAll(run: Accounts): Promise<void> {
     await sweeps.finish(keyspace as IdKeyspace);
     await alarms.finish(keyspace as IdKeyspace, told !== null);
     await lives.finish(keyspace as IdKeyspace, told !== null);
+    await whims.finish(keyspace as IdKeyspace, told !== null);
   };
   const over = () => {
     isOver = true;
   };
   void time.as(owner, finish).then(over, (error: unknown) => time.fail(error));
   await time.until("end of all lives and alarms", () => isOver);
-  const shards = [...witness.kept.values()];
+  const shards = witness.keptShards;
   const kept = shards.reduce((sum, { standing }) => sum + standing.keys, 0);
   if (kept !== keys.length + alarms.keys.length + sweeps.keys.length)
     throw new Error("keys are kept whose life has ended");

@@ -6,13 +6,18 @@ import { writeKey } from "../../ts/codec/key.ts";
 import { Reader, readByte, readVarint } from "../../ts/codec/reader.ts";
 import { Writer } from "../../ts/codec/writer.ts";
 import { readCommitted } from "../../ts/leader/committed.ts";
+import { readTold } from "../../ts/leader/told.ts";
 import type { KeptShardStanding } from "../../ts/native/engine-types.ts";
 import type { KeptShardSettings } from "../../ts/native/kept-shards.ts";
 import { type LoneShard, loneShard } from "../../ts/native/lone-shard.ts";
+import { alarmTimes } from "../../ts/shard/alarms.ts";
 import { readLong } from "../../ts/shard/numbers.ts";
 import { idsOf, type KeptIds } from "./changing-module.ts";
+import type { Explained } from "./invariants/explained.ts";
 import type { Histories } from "./invariants/histories.ts";
 import type { Times } from "./invariants/time.ts";
+import { describe } from "./whim.ts";
+import { GROUP, RESULTS, WHIM_KEYS } from "./whims.ts";
 
 interface WitnessedKey {
   readonly name: string;
@@ -27,6 +32,7 @@ export interface KeptSurroundings {
   /** All keys that clients use. */
   readonly keys: readonly string[];
   readonly histories: Histories;
+  readonly explained: Explained;
   readonly times: Times;
 }
 
@@ -34,6 +40,8 @@ export interface KeptSurroundings {
 export class KeptWitness {
   readonly group: number;
   readonly shard: LoneShard;
+  /** Is it the consensus group, and no shard of the keyspace? */
+  readonly isGroup: boolean;
   standing: KeptShardStanding;
   private readonly keys: readonly WitnessedKey[];
   private readonly surroundings: KeptSurroundings;
@@ -43,9 +51,11 @@ export class KeptWitness {
     this.shard = loneShard(settings);
     this.standing = this.shard.standing();
     this.surroundings = surroundings;
-    this.keys = surroundings.keys.map((name) => {
+    this.isGroup = settings.keyspace === GROUP;
+    const names = this.isGroup ? [GROUP] : [...surroundings.keys, ...WHIM_KEYS];
+    this.keys = names.map((name) => {
       const writer = new Writer(64);
-      writeKey(writer, name);
+      writeKey(writer, this.isGroup ? 0 : name);
       const [encoded, words] = [Buffer.from(writer.copy()), new Uint32Array(2)];
       this.shard.hashKey(encoded, words);
       return { name, encoded, hash: words[0] as number, version: 0 };
@@ -55,12 +65,15 @@ export class KeptWitness {
   /** Applies an entry; whether the shard owns or does something else since. */
   apply(index: number, entry: Uint8Array): boolean {
     const { surroundings, standing: before, shard } = this;
-    const commandsRanAt = timeOf(entry);
+    const bytes = Buffer.from(entry.buffer, entry.byteOffset, entry.length);
+    const { commandsRanAt, sections } = readEntry(bytes);
     if (commandsRanAt !== null) surroundings.times.passed(this.group, commandsRanAt);
-    shard.apply(index, entry);
+    const { effects } = readTold(shard.apply(index, entry));
+    for (const section of sections.filter((_, at) => !effects.has(at))) {
+      for (const [, run] of section.matchAll(RESULTS)) surroundings.explained.took(Number(run));
+    }
     this.standing = shard.standing();
     const { start, end, status } = this.standing;
-    const bytes = Buffer.from(entry.buffer, entry.byteOffset, entry.length);
     const isOther = start !== before.start || end !== before.end || status !== before.status;
     for (const key of this.keys) {
       // Others are named by the entry that changes them.
@@ -81,8 +94,14 @@ export class KeptWitness {
       findPiece: (_group: number, encoded: Uint8Array, piece: number) =>
         shard.findPiece(encoded, piece),
     };
-    const { value } = readCommitted(engine, group, key.encoded);
-    surroundings.histories.follow(key.name, idsOf(value as KeptIds | undefined));
+    const { value, size, ends, alarms } = readCommitted(engine, group, key.encoded);
+    if (surroundings.keys.includes(key.name)) {
+      surroundings.histories.follow(key.name, idsOf(value as KeptIds | undefined));
+      return;
+    }
+    const held = this.isGroup ? (value as unknown[] | undefined)?.[0] : value;
+    const stage = { value: describe(held), size, ends, alarms: { ...alarmTimes(alarms) } };
+    surroundings.explained.found(key.name, stage, this.standing.time);
   }
 }
 
@@ -90,11 +109,20 @@ function isWithin({ hash }: WitnessedKey, { start, end }: KeptShardStanding): bo
   return hash >= start && hash < end;
 }
 
-/** The time that an entry's commands saw; `null`: it has none. */
-function timeOf(entry: Uint8Array): number | null {
+/** The time that an entry's commands saw, `null` if it has none, and its sections as texts. */
+function readEntry(entry: Buffer): { commandsRanAt: number | null; sections: string[] } {
   const reader = new Reader(entry);
   readByte(reader);
   readLong(reader);
   const now = readLong(reader);
-  return readVarint(reader) === 0 ? null : now;
+  const sessions = readVarint(reader);
+  for (let left = 3 * sessions; left > 0; left--) readLong(reader);
+  const sections: string[] = [];
+  while (reader.at < entry.length) {
+    readVarint(reader);
+    const length = readVarint(reader);
+    sections.push(entry.toString("latin1", reader.at, reader.at + length));
+    reader.at += length;
+  }
+  return { commandsRanAt: sessions === 0 ? null : now, sections };
 }

@@ -126,6 +126,12 @@ const KEPT_BUGS: readonly KnownBug[] = [
     seed: 1,
   },
   {
+    name: "commands come before alarms that are due",
+    put: () => patch(LiveKey.prototype, "isDue", () => LiveKey.prototype.hasEnded),
+    breach: /was not what this ran on/,
+    seed: 1,
+  },
+  {
     name: "nobody has keys go whose life has ended",
     put: () => patch(Endings.prototype, "start", () => () => undefined),
     breach: /keys are kept whose life has ended|no hook was told that the life|never came/,
@@ -143,12 +149,12 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /missed|lacks|took effect 0 times|and then undefined/,
-    seed: 4,
+    seed: 5,
   },
   {
     name: "a line is run on a value that is not committed",
     put: () => patch(Lines.prototype, "take", atOnce),
-    breach: /missed|lacks|took effect|overtook|takes no commands|lost|malformed|and then/,
+    breach: /missed|lacks|took effect|overtook|takes no commands|lost|malformed|and then|was told/,
     seed: 1,
   },
   {
@@ -168,7 +174,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 6,
+    seed: 7,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",
@@ -182,7 +188,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /overtook/,
-    seed: 9,
+    seed: 11,
   },
   {
     name: "a command with an id is run again when somebody repeats it",

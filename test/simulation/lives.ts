@@ -17,15 +17,19 @@ export const PREFIX = "life-";
 const KEYS: readonly string[] = ["a", "b", "c", "d"].map((name) => PREFIX + name);
 
 type Module = ValuePerKey<KeptIds, string, string, number, "get", Ids>;
+type Context = Parameters<Module["query"]>[4];
 type Hook = LeaderHook<KeptIds, string, string, number, "get", Ids>;
 
 /** See the head of this file. */
 export class Lives {
   private readonly time: VirtualTime;
   private readonly ended: Ended;
+  private readonly areRenewed: boolean;
   private count = 0;
 
-  constructor(time: VirtualTime) {
+  /** `areRenewed`: the keyspace moves the ends of values that are used. */
+  constructor(time: VirtualTime, areRenewed: boolean) {
+    this.areRenewed = areRenewed;
     this.time = time;
     this.ended = new Ended((error) => time.fail(error));
   }
@@ -36,14 +40,14 @@ export class Lives {
       ...others,
       command: (value, size, key, id, context) => {
         if (!key.startsWith(PREFIX)) return others.command(value, size, key, id, context);
-        if (value !== undefined) this.ended.seen(endOf(value), context.now, `command ${id}`);
+        if (value !== undefined) this.seen(value, context, `command ${id}`);
         // What runs again gives the same life.
         const ends = context.now + Number(id.split("/")[1]);
         context.endsAt = ends;
         return [1, 1, new Map([[ends, id]]), 1];
       },
       query: (value, size, key, arg, context) => {
-        if (key.startsWith(PREFIX)) this.ended.seen(endOf(value), context.now, `query of ${key}`);
+        if (key.startsWith(PREFIX)) this.seen(value, context, `query of ${key}`);
         return others.query(value, size, key, arg, context);
       },
     };
@@ -78,6 +82,10 @@ export class Lives {
     for (const key of KEYS) last.push(await this.set(keyspace, key));
     await this.time.pause(undefined, 4 * LIFE_MS_MAX);
     if (isTold) this.ended.checkTold(last);
+  }
+
+  private seen(value: KeptIds, { now, endsAt }: Context, who: string): void {
+    this.ended.seen(this.areRenewed ? (endsAt ?? 0) : endOf(value), now, who);
   }
 
   private async set(keyspace: IdKeyspace, key: string): Promise<string> {

@@ -26,6 +26,7 @@ import { crowdEntries, fillHeaps } from "./patch.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { Sweeps } from "./sweeps.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
+import { Whims } from "./whims.ts";
 import { Witness } from "./witness.ts";
 import { World } from "./world.ts";
 
@@ -60,6 +61,7 @@ interface SimulatedNode {
   process: string;
   lifecycle: NodeLifecycle | undefined;
   keyspace: IdKeyspace | undefined;
+  fleet: RaftFleetFunctions | undefined;
   starts: number;
 }
 
@@ -109,6 +111,7 @@ class Simulation {
   private readonly lives: Lives;
   private readonly alarms: Alarms;
   private readonly sweeps: Sweeps;
+  private readonly whims: Whims;
   private readonly follower: Follower;
   private readonly callers: Callers;
   /** What leaders' hooks heard, in runs that have hooks. */
@@ -129,21 +132,23 @@ class Simulation {
     this.world = new World(this.time);
     this.world.chaos.keepsOrder = options.keepsOrder ?? true;
     this.calls = new Calls(this.time);
-    this.lives = new Lives(this.time);
+    this.whims = new Whims(this.time, seed);
+    this.lives = new Lives(this.time, this.whims.options.expiry !== undefined);
     this.alarms = new Alarms(this.time);
     this.sweeps = new Sweeps(this.time);
     this.calls.slow = ({ id, key, begun, outcome }) =>
       this.world.trace(`slow: ${id} on ${key}, ${outcome}, begun at`, begun);
     this.keys = Array.from({ length: 30 }, (_, at) => `key-${at}`);
-    const { time, calls, lives, alarms, sweeps, nodes, keys } = this;
-    this.callers = new Callers({ time, calls, lives, alarms, sweeps, nodes, keys, options });
+    const { time, calls, lives, alarms, sweeps, whims, nodes, keys } = this;
+    this.callers = new Callers({ time, calls, lives, alarms, sweeps, whims, nodes, keys, options });
     const happened = (id: string) => this.effects.happened(id);
     this.witness = new Witness({
       ...{ module: idModule(happened) as never, keys: this.keys, happened },
+      explained: whims.explained,
       differs: (error) => this.time.fail(error),
     });
     const { histories } = this.witness;
-    this.follower = new Follower(this.time, (key) => histories.of(key));
+    this.follower = new Follower(this.time, (key) => histories.of(key), whims.shown);
     const told = new Told(time, (key) => histories.of(key), time.chance(0.5));
     this.told = options.isKept && this.time.chance(0.5) ? told : null;
     this.world.watchers.push((group, index, entry) => this.committed(group, index, entry));
@@ -181,7 +186,7 @@ class Simulation {
     const name = `n${++this.named}`;
     const node: SimulatedNode = {
       ...{ name, listen: `${name}:1`, owner: { alive: false }, process: "", starts: 0 },
-      ...{ lifecycle: undefined, keyspace: undefined },
+      ...{ lifecycle: undefined, keyspace: undefined, fleet: undefined },
     };
     this.nodes.push(node);
     return node;
@@ -220,17 +225,11 @@ class Simulation {
       for (;;) {
         try {
           await kv.init();
-          const hook = this.sweeps.hook(
-            this.lives.hook(this.alarms.hook(this.told?.hook(owner) ?? null)),
-          );
-          const module = this.sweeps.module(
-            this.lives.module(this.alarms.module(changingModule())),
-          );
           const keyspace = this.options.isKept
-            ? await kv.openKeyspace(KEYSPACE, module, hook, FEW)
+            ? await this.openKept(fleet, kv, owner)
             : await kv.openKeyspace(KEYSPACE, idModule(), null, FEW);
           sendSome(lifecycle.core(), () => this.time.chance(SENT));
-          if (node.owner === owner) node.keyspace = keyspace;
+          if (node.owner === owner) Object.assign(node, { keyspace, fleet });
           this.starting--;
           return;
         } catch (error) {
@@ -242,6 +241,19 @@ class Simulation {
     } catch (error) {
       this.time.fail(error);
     }
+  }
+
+  private async openKept(
+    fleet: RaftFleetFunctions,
+    kv: RaftKVFunctions,
+    owner: Owner,
+  ): Promise<IdKeyspace> {
+    const { whims, sweeps, lives, alarms } = this;
+    const told = this.told?.hook(owner) ?? null;
+    await whims.addGroup(fleet, told);
+    const hook = whims.hook(sweeps.hook(lives.hook(alarms.hook(told))));
+    const module = whims.module(sweeps.module(lives.module(alarms.module(changingModule()))));
+    return kv.openKeyspace(KEYSPACE, module, hook, FEW, whims.options);
   }
 
   private crash(node: SimulatedNode, away: number): void {
@@ -455,17 +467,18 @@ class Simulation {
 
   private accounts(): Accounts {
     const { time, world, calls, effects, witness, lives, alarms, sweeps, follower, told } = this;
-    const { nodes, keys, options } = this;
+    const { whims, nodes, keys, options } = this;
     const isKept = options.isKept ?? false;
     return {
       ...{ time, world, calls, effects, witness, lives, alarms, sweeps, follower, told },
-      ...{ nodes, keys, isKept },
+      ...{ whims, nodes, keys, isKept },
     };
   }
 
   /** All comes to rest: nodes are up, callers have their answers, workflows are over. */
   private async quiet(): Promise<void> {
     this.callers.goOn = false;
+    this.whims.isQuiet = true;
     this.network(0, 0);
     this.world.chaos.slow = 0;
     await this.time.until(

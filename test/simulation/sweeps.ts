@@ -11,7 +11,7 @@ import type { Owner, VirtualTime } from "./virtual-time.ts";
 const PREFIX = "swept-";
 const KEYS: readonly string[] = ["a", "b", "c", "d"].map((name) => PREFIX + name);
 /** How the arguments of such commands begin. */
-const ALL = "all ";
+export const ALL = "all ";
 /** How long a walk rests at a key now and then, in milliseconds. */
 const WALK_PAUSE_MS_MAX = 300;
 

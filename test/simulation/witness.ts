@@ -26,6 +26,7 @@ import { type StatusReply, shardRead } from "../../ts/shard/requests.ts";
 import type { HashRange } from "../../ts/shard/status.ts";
 import { made } from "./frames.ts";
 import type { Entry, SimulatedGroup } from "./group.ts";
+import type { Explained } from "./invariants/explained.ts";
 import { Histories } from "./invariants/histories.ts";
 import type { Owner } from "./invariants/one-owner.ts";
 import { Times } from "./invariants/time.ts";
@@ -51,6 +52,7 @@ export interface WitnessedShard extends Owner {
 export interface WitnessOptions {
   readonly module: ValuePerKey;
   readonly keys: readonly string[];
+  readonly explained: Explained;
   /** A command's effect is committed, where replicas do not run it. */
   readonly happened: (command: string) => void;
   /** A leader's word on its state is not what is found here. */
@@ -60,7 +62,7 @@ export interface WitnessOptions {
 /** See the head of this file. */
 export class Witness {
   readonly replicas = new Map<number, Replica>();
-  /** Shards whose state the engines keep. */
+  /** Shards and groups whose state the engines keep. */
   readonly kept = new Map<number, KeptWitness>();
   readonly histories: Histories;
   private readonly module: ValuePerKey;
@@ -68,8 +70,10 @@ export class Witness {
   private readonly checks: Checks;
   private readonly times = new Times();
   private readonly keys: readonly string[];
+  private readonly explained: Explained;
 
-  constructor({ module, keys, happened, differs }: WitnessOptions) {
+  constructor({ module, keys, explained, happened, differs }: WitnessOptions) {
+    this.explained = explained;
     this.module = module;
     this.keys = keys;
     this.histories = new Histories(happened);
@@ -81,7 +85,11 @@ export class Witness {
   get shards(): WitnessedShard[] {
     const machines = [...this.replicas.values()].map(({ machine }) => machine);
     const shards = machines.filter((machine) => machine instanceof ShardMachine);
-    return [...shards.map(witnessed), ...[...this.kept.values()].map(witnessedKept)];
+    return [...shards.map(witnessed), ...this.keptShards.map(witnessedKept)];
+  }
+
+  get keptShards(): KeptWitness[] {
+    return [...this.kept.values()].filter(({ isGroup }) => !isGroup);
   }
 
   get directory(): DirectoryState | undefined {
@@ -118,8 +126,13 @@ export class Witness {
     const known = this.kept.get(group.id);
     if (known !== undefined) return known.apply(index, body);
     const { kept } = descriptorOf(group).settings;
-    const { keys, histories, times } = this;
-    const shard = new KeptWitness(group.id, kept as KeptShardSettings, { keys, histories, times });
+    const { keys, histories, explained, times } = this;
+    const shard = new KeptWitness(group.id, kept as KeptShardSettings, {
+      keys,
+      histories,
+      explained,
+      times,
+    });
     this.kept.set(group.id, shard);
     shard.apply(index, body);
     return true;
