@@ -11,6 +11,7 @@ import { Sweeps } from "../../ts/leader/sweeps.ts";
 import { HASH_END } from "../../ts/limits.ts";
 import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
 import { shardCommand } from "../../ts/shard/requests.ts";
+import { createTestCluster } from "../../ts/testing/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { sendSome } from "../node/support/sending.ts";
@@ -173,4 +174,22 @@ it("meet no key again when their answer is lost, and the shard that gave it is s
   await called;
   expect(keys.length).toBeGreaterThan(1);
   for (const key of keys) expect(await keyspace.query(key as string, null)).toBe("a*");
+});
+
+it("pass a value by whose life has ended behind an alarm that is due", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const mortal: ValuePerKey<number, string, "end" | "stay", null, null, number> = {
+    command(_before, _size, _key, wish, context) {
+      context.endsAt = wish === "end" ? context.now + 120_000 : undefined;
+      if (wish === "end") context.alarms = { before: context.now + 60_000 };
+      return [null, 1, 1, 1];
+    },
+    alarm: (value) => [null, 1, value, 1],
+    query: (value) => [value, 1],
+  };
+  const keyspace = await cluster.nodes[0].kv.openKeyspace("mortal", mortal, null, { maxShards: 1 });
+  for (const key of KEYS) await keyspace.command(key, "end");
+  cluster.advanceTime(180_000);
+  await keyspace.commandOnAllKeys("stay");
+  for (const key of KEYS) expect(await keyspace.query(key, null)).toBeUndefined();
 });

@@ -228,7 +228,7 @@ export class Lines {
     keys: readonly LiveKey[],
     call: Call,
     resultOf: (next: number | undefined) => Result,
-    change: (key: LiveKey, swept: Call) => void = (key, swept) => this.run(key, swept),
+    change: (key: LiveKey, swept: Call) => void = (key, swept) => this.runLiving(key, swept),
   ): void {
     const done: LiveKey[] = [];
     let next: number | undefined;
@@ -441,6 +441,11 @@ export class Lines {
   private read({ encoded }: LiveKey): Committed {
     const { engine, group } = this.context;
     return readCommitted(engine, group, encoded);
+  }
+
+  /** The engine lists a key as living while an alarm of it is due, also behind the end of its life. */
+  private runLiving(key: LiveKey, call: Call): void {
+    if (!this.refresh(key).hasEnded(this.context.time.now)) this.run(key, call);
   }
 
   private run(key: LiveKey, call: Call): void {
