@@ -107,7 +107,7 @@ export class Sweeps {
   /** `false`: it has to begin anew, behind what is on its way since. */
   private run(call: Call, command: SweepCommand): boolean {
     if (this.isInDoubt) {
-      this.behindAll(() => {
+      this.behindAll(call, () => {
         this.isInDoubt = false;
       });
       return false;
@@ -124,23 +124,28 @@ export class Sweeps {
     const { sender, request } = call;
     const { node, incarnation } = sender;
     const found = engine.findAnswer(group, node, incarnation, request, key?.encoded ?? null);
-    if (found !== null) settled(call, readAnswer(new Reader(found)) as Result);
-    // The entry would say so itself.
-    else if (request < sender.settled) settled(call, stale());
-    else return false;
+    // The entry would say itself that the command is settled.
+    if (found === null && request >= sender.settled) return false;
+    const answer = found === null ? stale() : (readAnswer(new Reader(found)) as Result);
+    this.behindAll(call, () => settled(call, answer));
     return true;
   }
 
-  /** Calls back once an entry was taken that has nothing: this node led until then, and all before it is applied. */
-  private behindAll(told: () => void): void {
-    this.context.lines.sendAlone({ call: null, write: () => undefined, told });
+  /**
+   * Calls back once an entry was taken that only says how far a command's sender is settled: this node led until
+   * then, all before it is applied, and the shard waits for nothing that the sender has given up.
+   */
+  private behindAll(call: Call, told: () => void): void {
+    const { lines } = this.context;
+    lines.send({ call, write: () => undefined, told });
+    lines.flush();
   }
 
   /** Does something to keys, if there are any; see `Lines.sweep`. */
   private sweep(...[keys, call, resultOf, change]: Parameters<Lines["sweep"]>): void {
     const { lines, settled } = this.context;
     const [first] = keys;
-    if (first === undefined) this.behindAll(() => settled(call, resultOf(undefined)));
+    if (first === undefined) this.behindAll(call, () => settled(call, resultOf(undefined)));
     else if (!this.isAnswered(call, first)) lines.sweep(keys, call, resultOf, change);
   }
 

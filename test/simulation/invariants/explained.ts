@@ -98,9 +98,10 @@ export class Explained {
       const isDue = due <= now && (stage.ends === 0 || due < stage.ends);
       return isDue && isEqual(given, { ...stage, alarms });
     }
-    // One on all keys comes before alarms that are due, also where the life has ended behind these.
+    // One on all keys comes before alarms that are due.
     const isRinging = Object.values(stage.alarms).some((due) => due <= now);
-    if (hasEnded(stage, now) || (kind === "command" && isRinging)) return false;
+    const isOver = stage.ends !== 0 && stage.ends <= now;
+    if (isOver || (kind === "command" && isRinging)) return false;
     const isRenewed = life > 0 && (stage.value === "" || stage.ends !== 0);
     return isEqual(given, isRenewed ? { ...stage, ends: Math.max(stage.ends, now + life) } : stage);
   }
