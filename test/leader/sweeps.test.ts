@@ -187,7 +187,9 @@ it("pass a value by whose life has ended behind an alarm that is due", async () 
     alarm: (value) => [null, 1, value, 1],
     query: (value) => [value, 1],
   };
-  const keyspace = await cluster.nodes[0].kv.openKeyspace("mortal", mortal, null, { maxShards: 1 });
+  const keyspace = await cluster.nodes[0]!.kv.openKeyspace("mortal", mortal, null, {
+    maxShards: 1,
+  });
   for (const key of KEYS) await keyspace.command(key, "end");
   cluster.advanceTime(180_000);
   await keyspace.commandOnAllKeys("stay");

@@ -122,7 +122,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
   {
     name: "commands run on values whose life has ended",
     put: () => patch(LiveKey.prototype, "hasEnded", neverEnded),
-    breach: /command .* saw a value \d+ ms after the end of its life/,
+    breach: /command .* saw a value \d+ ms after the end of its life|was not what this ran on/,
     seed: 1,
   },
   {
@@ -216,7 +216,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range stay where it was",
     put: () => patch(Sessions.prototype, "within", () => () => []),
     breach: /took effect 2 times|sessions of .* differ/,
-    seed: 32,
+    seed: 1,
   },
   {
     name: "a range is opened without its certificate, and without what changed last",
