@@ -2,9 +2,8 @@
  * Keys whose commands set alarms, beside those that all other invariants are about. Each alarm changes the value
  * once, at its time or later, whoever leads by then and whatever clocks say (docs/data-modelling.md).
  */
-import { RaftKVError } from "../../ts/errors.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/shard/module.ts";
-import { EXPECTED, type IdKeyspace, type Ids } from "./calls.ts";
+import { type IdKeyspace, type Ids, isExpected } from "./calls.ts";
 import type { KeptIds } from "./changing-module.ts";
 import type { VirtualTime } from "./virtual-time.ts";
 
@@ -68,8 +67,7 @@ export class Alarms {
     try {
       await this.set(keyspace, this.time.pick(KEYS) as string);
     } catch (error) {
-      if (error instanceof RaftKVError && EXPECTED.includes(error.code)) return;
-      this.time.fail(error);
+      if (!isExpected(error)) this.time.fail(error);
     }
   }
 

@@ -51,6 +51,11 @@ export const EXPECTED: readonly string[] = [
   "ABORTED",
 ];
 
+/** Is it such a failure? */
+export function isExpected(error: unknown): error is RaftKVError {
+  return error instanceof RaftKVError && EXPECTED.includes(error.code);
+}
+
 /** See the head of this file. */
 export class Calls {
   readonly all: Call[] = [];
@@ -160,7 +165,7 @@ export class Calls {
   }
 
   private judged(error: unknown): string | undefined {
-    if (!(error instanceof RaftKVError) || !EXPECTED.includes(error.code)) {
+    if (!isExpected(error)) {
       this.time.fail(error);
       throw error;
     }

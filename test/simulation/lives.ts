@@ -2,9 +2,8 @@
  * Keys whose values end by themselves, beside those that all other invariants are about. Who calls a
  * command on one gives it a life of its own; `invariants/ended.ts` judges what is seen of them.
  */
-import { RaftKVError } from "../../ts/errors.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/shard/module.ts";
-import { EXPECTED, type IdKeyspace, type Ids } from "./calls.ts";
+import { type IdKeyspace, type Ids, isExpected } from "./calls.ts";
 import { idsOf, type KeptIds } from "./changing-module.ts";
 import { Ended } from "./invariants/ended.ts";
 import type { VirtualTime } from "./virtual-time.ts";
@@ -71,8 +70,7 @@ export class Lives {
       if (this.time.chance(0.5)) await this.ask(keyspace, key);
       else await this.set(keyspace, key);
     } catch (error) {
-      if (error instanceof RaftKVError && EXPECTED.includes(error.code)) return;
-      this.time.fail(error);
+      if (!isExpected(error)) this.time.fail(error);
     }
   }
 

@@ -2,9 +2,8 @@
  * Commands on all keys, and walks over them. The commands leave other keys as they are, and are noted by some of their
  * own. Both meet a key once at most, and all that exist throughout (docs/data-modelling.md).
  */
-import { RaftKVError } from "../../ts/errors.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/shard/module.ts";
-import { EXPECTED, type IdKeyspace, type Ids } from "./calls.ts";
+import { type IdKeyspace, type Ids, isExpected } from "./calls.ts";
 import type { KeptIds } from "./changing-module.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
 
@@ -65,8 +64,7 @@ export class Sweeps {
       if (this.time.chance(0.7)) await this.sweep(keyspace);
       else await this.walk(keyspace, owner);
     } catch (error) {
-      if (error instanceof RaftKVError && EXPECTED.includes(error.code)) return;
-      this.time.fail(error);
+      if (!isExpected(error)) this.time.fail(error);
     }
   }
 
