@@ -6,7 +6,7 @@
  *
  * The shard takes each line by itself, and only the first one has the command. So nothing is written before it is
  * certain that all will be taken: the shard is asked what it has against the command, and no entry of former times can
- * still come. Nothing is answered without the log: a leader that was replaced would pass keys by.
+ * still come. No success is told without the log: a leader that was replaced would pass keys by.
  */
 import { Reader } from "../codec/reader.ts";
 import { encodeValue } from "../codec/value.ts";
