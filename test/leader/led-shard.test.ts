@@ -50,6 +50,9 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     shardStanding: () => (isOpen ? standing : null),
     groupTime: () => record.now,
     timeOfDay: () => record.now,
+    goOnFrom: (_group: number, time: number) => {
+      record.now = Math.max(record.now, time);
+    },
     findRecord: () => record.found,
     findRecordNow: () => record.found,
     untold: () => Buffer.concat([Buffer.alloc(24), ...untold.splice(0, 1)]),
@@ -116,6 +119,24 @@ it("gives commands that came before it led the time of the group, not of their l
   readByte(reader);
   readLong(reader);
   expect(readLong(reader)).toBe(GROUP_TIME);
+});
+
+it.each([
+  { fate: "may yet be committed", answer: null, behind: 0 },
+  { fate: "came to nothing", answer: "notTaken", behind: 3_600_000 },
+] as const)("goes on from the time of a former term's entry that $fate", ({ answer, behind }) => {
+  const seen: number[] = [];
+  const record = { found: null, now: GROUP_TIME };
+  const led = ledShard(timesModule(seen), record);
+  led.shard.lead(true, true);
+  led.run(2, 1, [{ request: 0, argument: 1, key: "a" }]);
+  if (answer !== null) led[answer](1);
+  led.shard.lead(false, false);
+  // The clock was set back, and the engine has forgotten the former term's time.
+  record.now -= 3_600_000;
+  led.shard.lead(true, true);
+  led.run(2, 2, [{ request: 1, argument: 1, key: "b" }]);
+  expect(seen).toEqual([GROUP_TIME, GROUP_TIME - behind]);
 });
 
 it("tells a node that commands on a key are to come again in the order of their calls", () => {

@@ -31,6 +31,7 @@ import { ParkedCalls } from "./parked-calls.ts";
 import { beingMoved } from "./reads.ts";
 import { Ringing } from "./ringing.ts";
 import { type Sender, Senders } from "./senders.ts";
+import { ShardClock } from "./shard-clock.ts";
 import { isStep, noLeader, type StepCommand } from "./steps.ts";
 import { Sweeps } from "./sweeps.ts";
 import type { SendResults } from "./ticket-results.ts";
@@ -77,6 +78,7 @@ export interface LeadershipContext {
 
 /** See the head of this file. */
 export class Leadership {
+  readonly clock: ShardClock;
   private readonly context: LeadershipContext;
   private readonly lines: Lines;
   private readonly sweeps: Sweeps;
@@ -87,13 +89,12 @@ export class Leadership {
   private readonly parked = new ParkedCalls();
   /** Who waits for steps of transfers, and hears that nobody knows what came of them. */
   private readonly steps = new Set<() => void>();
-  /** Was the shard's time ahead of the system's clock when the engine was last asked for it? */
-  private isAhead = false;
   /** This node, once a caller of it has made a command since the last entry. */
   private own: Sender | null = null;
 
   constructor(context: LeadershipContext) {
     this.context = context;
+    this.clock = new ShardClock(context);
     this.tickets = new OpenTickets(context.sendResults);
     const { engine, group, node, runner, ringer, time, shard, keys } = context;
     this.lines = new Lines({
@@ -125,13 +126,13 @@ export class Leadership {
     });
     this.endings = new Endings({
       isTold: () => shard.observer?.expired !== undefined,
-      ...{ engine, group, failed: context.failed, now: () => this.now() },
+      ...{ engine, group, failed: context.failed, now: () => this.clock.now() },
       isHookBehind: () => this.lines.effects.holdsUpEndings,
       write: (sections, taken) => this.writeEnded(sections, taken),
       ring: (found, taken) => this.ringing.begin(found, taken),
     });
     this.sweeps = new Sweeps({
-      now: () => this.now(),
+      now: () => this.clock.now(),
       ...{ engine, group, keys, lines: this.lines },
       range: () => shard.range,
       outside: (hash) => context.outside(hash),
@@ -142,7 +143,7 @@ export class Leadership {
       },
     });
     this.ringing = new Ringing({
-      tick: () => time.begin(engine.groupTime(group)),
+      tick: () => this.clock.tick(),
       ...{ keys, heap: context.heap, lines: this.lines, sweeps: this.sweeps },
       flush: () => this.writeNow(),
     });
@@ -157,27 +158,11 @@ export class Leadership {
     return committed;
   }
 
-  /** The shard's time. The engine is only asked for it where the system's clock may be behind. */
-  get time(): number {
-    const { engine, time } = this.context;
-    const shown = engine.timeOfDay();
-    return this.isAhead || shown < time.now ? this.now() : shown;
-  }
-
-  /** The same, which the next commands see as well. */
-  private now(): number {
-    const { engine, group, time } = this.context;
-    const now = engine.groupTime(group);
-    this.isAhead = now > engine.timeOfDay();
-    time.now = Math.max(time.now, now);
-    return time.now;
-  }
-
   /** The life of a value has ended that somebody wants to read: has the log say so. Whether it does. */
   end(key: LiveKey): boolean {
     // What is on its way may be what ends it.
     if (this.isHolding || key.isClosed) return false;
-    this.now();
+    this.clock.now();
     this.lines.end(key);
     return !key.isClosed;
   }
@@ -224,10 +209,9 @@ export class Leadership {
     this.lines.endTurn();
   }
 
-  /** This node leads from now on: its commands see the group's time, whatever clock its first ones had. */
+  /** This node leads from now on. */
   begin(): void {
-    const { engine, group, time } = this.context;
-    time.now = engine.groupTime(group);
+    this.clock.lead(this.lines.written.hasUnanswered);
     this.endings.start();
   }
 
@@ -280,8 +264,7 @@ export class Leadership {
   }
 
   private beginHere(): Sender {
-    const { engine, group, time } = this.context;
-    time.begin(engine.groupTime(group));
+    this.clock.tick();
     return this.ownSender();
   }
 
@@ -310,7 +293,7 @@ export class Leadership {
 
   /** An entry of this leader was applied; `told` is what the engine says of it. */
   taken(number: number, index: number, since: number, told: Uint8Array): void {
-    if (!this.lines.isWaitingFor(number)) {
+    if (!this.lines.written.has(number)) {
       // It was given up, and may have changed keys that were read since, or what the shard owns.
       this.context.keys.forgetValues();
       this.context.moved();
@@ -324,6 +307,12 @@ export class Leadership {
     // Commands that have waited go on: the results of those before need not be kept until further ones are made.
     if (!this.lines.isIdle) this.ownSender();
     this.sweeps.advance();
+  }
+
+  /** An entry of this leader was not, or nobody knows: what else is on its way may be in vain as well. */
+  notTaken(): void {
+    this.lines.written.notTaken();
+    this.giveUp();
   }
 
   /** Has the shard take a step of a transfer. @throws `NO_LEADER`, also when it may have been taken */
@@ -342,7 +331,7 @@ export class Leadership {
         if (fault !== null)
           this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
         if (step.type === "begin") this.lines.forgetIds();
-        this.now();
+        this.clock.now();
         this.sendStep(step, told);
       };
       this.steps.add(giveUp);

@@ -311,8 +311,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       const [number, index, since] = [at, at + 2, at + 4].map((word) => readLong(words, word));
       leadership.taken(number as number, index as number, since as number, readBytes(from, at + 6));
     } else {
-      // What else is on its way may be in vain as well.
-      leadership.giveUp();
+      leadership.notTaken();
       this.endTurn();
     }
   }
@@ -418,7 +417,7 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   /** The shard's time as far as it is known here, which never goes back. */
   get now(): number {
-    if (this.known !== null) return this.leadership.time;
+    if (this.known !== null) return this.leadership.clock.shown;
     return Math.max(this.engine.timeOfDay(), this.standing.time);
   }
 

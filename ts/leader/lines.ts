@@ -74,7 +74,7 @@ export class Lines {
   private sent: Sent[] = [];
   /** Who sent the commands of both. */
   private senders: Sender[] = [];
-  private readonly written = new Written();
+  readonly written: Written = new Written();
   private readonly pace = new Pace();
   private readonly member: Member = { isInLine: false, write: () => this.writeInTurn() };
   private readonly running: Running;
@@ -202,11 +202,6 @@ export class Lines {
   get isIdle(): boolean {
     const isWritten = this.open.length + this.sent.length + this.written.size === 0;
     return isWritten && this.lookups.isIdle && this.admission.isIdle;
-  }
-
-  /** Is an entry of this number on its way, as far as is known here? */
-  isWaitingFor(number: number): boolean {
-    return this.written.has(number);
   }
 
   /** Calls back once the entry that was written last has been applied; `false`: that was before. */

@@ -40,10 +40,17 @@ export class Written {
   // among the old objects.
   private entries: WrittenEntry[] = [];
   private last = 0;
+  /** Of so many the engine has told what came of them, also of those that were forgotten. */
+  private answered = 0;
 
   /** How many there are. */
   get size(): number {
     return this.entries.length;
+  }
+
+  /** Is there one of which the engine has not told yet, forgotten or not? */
+  get hasUnanswered(): boolean {
+    return this.answered < this.last;
   }
 
   /** Is one of this number on its way, as far as is known here? */
@@ -59,9 +66,15 @@ export class Written {
 
   /** It was applied: what was written in it. */
   take(number: number): WrittenEntry {
+    this.answered++;
     const at = this.placeOf(number);
     if (at < 0) return NOTHING;
     return (at === 0 ? this.entries.shift() : this.entries.splice(at, 1)[0]) as WrittenEntry;
+  }
+
+  /** One was not applied, or nobody knows. */
+  notTaken(): void {
+    this.answered++;
   }
 
   /** Has `callback` called once the last one was applied; `false`: that was before. */
