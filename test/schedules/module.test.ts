@@ -6,23 +6,74 @@ import { type Schedule, type ScheduleCommand, scheduleModule } from "../../ts/sc
 const START = Date.UTC(2030, 0, 1);
 const DAY = 86_400_000;
 
-it("has others look once the lease of a run is over, also where the next time is far away", () => {
-  let schedule: Schedule | undefined;
-  let now = START;
-  const send = (command: ScheduleCommand) => {
-    const context = { now } as CommandContext;
-    const [answer, , next] = scheduleModule.command(schedule, 1, "tidy", command, context);
-    schedule = next;
+/** One schedule as its shard keeps it. */
+class Kept {
+  schedule: Schedule | undefined;
+  now = START;
+
+  send(command: ScheduleCommand) {
+    const context = { now: this.now } as CommandContext;
+    const [answer, , next] = scheduleModule.command(this.schedule, 1, "tidy", command, context);
+    this.schedule = next;
     return answer;
-  };
-  const begin = (node: string) => send({ type: "begin", node, lease: 1_000 });
-  send({ type: "set", timing: { every: DAY } });
-  expect(begin("one")).toEqual({ run: null, wait: DAY });
-  now += DAY;
-  const { run } = begin("one");
-  expect(run?.due).toBe(now);
-  now += 400;
-  expect(begin("other")).toEqual({ run: null, wait: 600 });
-  now += 600;
-  expect(begin("other").run).toMatchObject({ due: run?.due, token: (run?.token ?? 0) + 1 });
+  }
+
+  begin(node: string) {
+    return this.send({ type: "begin", node, lease: 1_000 });
+  }
+}
+
+it("has others look once the lease of a run is over, also where the next time is far away", () => {
+  const kept = new Kept();
+  kept.send({ type: "set", timing: { every: DAY } });
+  expect(kept.begin("one")).toEqual({ run: null, wait: DAY });
+  kept.now += DAY;
+  const { run } = kept.begin("one");
+  expect(run?.due).toBe(kept.now);
+  kept.now += 400;
+  expect(kept.begin("other")).toEqual({ run: null, wait: 600 });
+  kept.now += 600;
+  expect(kept.begin("other").run).toMatchObject({ due: run?.due, token: (run?.token ?? 0) + 1 });
+});
+
+const SET = { type: "set", timing: { every: 10 } } as const;
+
+/** A schedule that was removed just as a run had begun. */
+function removed() {
+  const kept = new Kept();
+  kept.send(SET);
+  kept.now += 10;
+  const { token } = kept.begin("one").run!;
+  kept.send({ type: "remove" });
+  return { kept, token };
+}
+
+it("keeps the lease of a removed run, however often the schedule comes and goes", () => {
+  const { kept, token } = removed();
+  kept.send({ type: "remove" });
+  kept.send(SET);
+  kept.send({ type: "remove" });
+  kept.send({ type: "set", timing: { every: 20 } });
+  kept.send(SET);
+  const due = kept.now + 10;
+  kept.now += 400;
+  expect(kept.send({ type: "renew", token, lease: 1_000 }).run).toBeNull();
+  expect(kept.begin("other")).toEqual({ run: null, wait: 600 });
+  kept.now += 600;
+  expect(kept.begin("other").run).toMatchObject({ due, token: token + 1 });
+  expect(kept.schedule?.last).toBeNull();
+});
+
+it("forgets a removed schedule whose process died once the lease is over", () => {
+  const { kept } = removed();
+  expect(kept.begin("other")).toEqual({ run: null, wait: 1_000 });
+  kept.now += 1_000;
+  expect(kept.begin("other")).toEqual({ run: null, wait: null });
+  expect(kept.schedule).toBeUndefined();
+});
+
+it("forgets a removed schedule whose run is given back", () => {
+  const { kept, token } = removed();
+  kept.send({ type: "renew", token, lease: 0 });
+  expect(kept.schedule).toBeUndefined();
 });

@@ -26,7 +26,9 @@ class Kept {
       ...{ node: "node", lease },
       command: (_name, command) => way(command, () => this.apply(command)),
       query: async () => this.schedule,
-      names: () => expect.unreachable(),
+      async *names() {
+        yield "tidy";
+      },
       failed: () => {},
     });
     onTestFinished(() => void schedules.close());
@@ -150,6 +152,38 @@ it("waits in remove for work that stops at its signal", async () => {
   await eventually("a run", () => state === "working");
   await jobs.remove("tidy");
   expect(state).toBe("over");
+});
+
+it("begins no run of a schedule that is back while one from before its removal goes on", async () => {
+  const kept = new Kept();
+  const said: string[] = [];
+  await kept.open().run("tidy", OFTEN, async ({ signal }) => {
+    if (said.length > 0) return;
+    said.push("old begins");
+    await aborted(signal);
+    await sleep(50);
+    said.push("old ends");
+  });
+  await eventually("a run", () => said.length > 0);
+  const other = kept.open();
+  await other.remove("tidy");
+  expect(await other.list()).toEqual([]);
+  await other.run("tidy", OFTEN, () => said.push("new"));
+  await eventually("both", () => said.includes("new") && said.includes("old ends"));
+  expect(said.slice(0, 3)).toEqual(["old begins", "old ends", "new"]);
+});
+
+it("keeps nothing of a removed schedule once its run has stopped", async () => {
+  const kept = new Kept();
+  let until: number | undefined;
+  await kept.open(undefined, 4_000).run("tidy", OFTEN, ({ signal }) => {
+    until = kept.schedule?.running?.until;
+    return aborted(signal);
+  });
+  await eventually("a run", () => until);
+  await kept.open().remove("tidy");
+  await eventually("its end", () => kept.schedule === undefined);
+  expect(Date.now()).toBeLessThan(until!);
 });
 
 it.each(["close", "remove"] as const)("waits in close for work, also after %s", async (before) => {

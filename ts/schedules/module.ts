@@ -3,6 +3,7 @@
  *
  * A run belongs to one process, as long as that says so again within its lease. Each has a greater token
  * than all before it, by which others can refuse what comes late from a process that lost its run.
+ * A schedule that is removed during a run leaves that lease behind, so that its name has one run at a time.
  */
 import type { ValuePerKey } from "../shard/module.ts";
 import { nextTime, type Timing } from "./timing.ts";
@@ -37,6 +38,8 @@ export interface Schedule {
   readonly token: number;
   readonly running: BegunRun | null;
   readonly last: EndedRun | null;
+  /** The lease of a run from before the schedule was removed. It is not renewed, and no run begins beside it. */
+  readonly former?: Pick<BegunRun, "token" | "until">;
 }
 
 /** What processes say of a schedule. */
@@ -65,6 +68,17 @@ export interface ScheduleAnswer {
 /** A run that begins later than this after its time was missed, in milliseconds. */
 const LATE_MS = 5_000;
 
+/**
+ * What stands for a removed schedule, beside its `former` lease. To earlier releases it is one that is never
+ * due, with a timing that any other replaces.
+ */
+const REMOVED = { timing: { every: 0 }, next: null, running: null, last: null } as const;
+
+/** Whether it is only kept for the lease of its last run. */
+export function isRemoved({ timing }: Schedule): boolean {
+  return "every" in timing && timing.every === REMOVED.timing.every;
+}
+
 /** The code of a keyspace of schedules. */
 export const scheduleModule: ValuePerKey<
   Schedule,
@@ -76,7 +90,7 @@ export const scheduleModule: ValuePerKey<
 > = {
   kind: "schedules",
   command: (schedule, _size, _name, command, { now }) => {
-    const next = command.type === "remove" ? undefined : changed(schedule, command, now);
+    const next = changed(schedule && withoutFormer(schedule, command, now), command, now);
     const run = next?.running ?? null;
     const token = command.type === "renew" ? command.token : (schedule?.token ?? 0) + 1;
     const isOwn = (command.type === "begin" || command.type === "renew") && run?.token === token;
@@ -88,11 +102,12 @@ export const scheduleModule: ValuePerKey<
 
 function changed(
   schedule: Schedule | undefined,
-  command: Exclude<ScheduleCommand, { type: "remove" }>,
+  command: ScheduleCommand,
   now: number,
 ): Schedule | undefined {
   if (command.type === "set") return withTiming(schedule, command.timing, now);
   if (schedule === undefined) return undefined;
+  if (command.type === "remove") return removed(schedule, now);
   if (command.type === "begin") return begun(withoutLost(schedule, now), command, now);
   const { running } = schedule;
   if (running?.token !== command.token) return schedule;
@@ -104,11 +119,30 @@ function changed(
   return ended(schedule, running, now, error === null ? "done" : "failed", error);
 }
 
+function removed({ token, running, former }: Schedule, now: number): Schedule | undefined {
+  const lease = running ?? former;
+  if (lease === undefined || lease.until <= now) return undefined;
+  return { ...REMOVED, token, former: { token: lease.token, until: lease.until } };
+}
+
+/** Without a `former` lease that is over, or of whose run the command says so. */
+function withoutFormer(
+  schedule: Schedule,
+  command: ScheduleCommand,
+  now: number,
+): Schedule | undefined {
+  const { former, ...rest } = schedule;
+  if (former === undefined) return schedule;
+  const ends = command.type === "end" || (command.type === "renew" && command.lease === 0);
+  if (former.until > now && !(ends && command.token === former.token)) return schedule;
+  return isRemoved(schedule) ? undefined : rest;
+}
+
 function withTiming(schedule: Schedule | undefined, timing: Timing, now: number): Schedule {
   if (JSON.stringify(schedule?.timing) === JSON.stringify(timing)) return schedule as Schedule;
   // One that was removed and comes back has greater tokens than before.
   const { token = now, running = null, last = null } = schedule ?? {};
-  return { timing, next: nextTime(timing, now, now), token, running, last };
+  return { ...schedule, timing, next: nextTime(timing, now, now), token, running, last };
 }
 
 function begun(
@@ -116,8 +150,8 @@ function begun(
   { node, lease }: { readonly node: string; readonly lease: number },
   now: number,
 ): Schedule {
-  const { timing, next: due, running } = schedule;
-  if (running !== null || due === null || due > now) return schedule;
+  const { timing, next: due, running, former } = schedule;
+  if (running !== null || former !== undefined || due === null || due > now) return schedule;
   const next = nextTime(timing, due, now);
   if (timing.missed === "skip" && now - due > LATE_MS) return { ...schedule, next };
   const token = schedule.token + 1;
@@ -145,7 +179,7 @@ function ended(
 }
 
 /** While a run goes on its process may die: then the next one can begin once its lease is over. */
-function waitOf({ next, running }: Schedule, now: number): number | null {
-  const at = running?.until ?? next;
+function waitOf({ next, running, former }: Schedule, now: number): number | null {
+  const at = (running ?? former)?.until ?? next;
   return at === null ? null : Math.max(0, at - now);
 }

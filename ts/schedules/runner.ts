@@ -129,11 +129,10 @@ export class Runner {
     const { signal } = lost;
     const closing = () => lost.abort(this.closing.signal.reason);
     onceAborted(this.closing.signal, closing);
-    const holding = this.hold(token, until, over.signal).then(() => {
-      if (over.signal.aborted) return;
-      lost.abort(
-        new RaftKVError("TIMEOUT", `run ${token} of ${name} may be another process's now`),
-      );
+    const holding = this.hold(token, until, over.signal).then((isRefused) => {
+      const message = `run ${token} of ${name} may be another process's now`;
+      if (!over.signal.aborted) lost.abort(new RaftKVError("TIMEOUT", message));
+      return isRefused;
     });
     let isHeard = false;
     const run = {
@@ -152,25 +151,27 @@ export class Runner {
     }
     over.abort();
     forgetAborted(this.closing.signal, closing);
-    await holding;
-    // Work that may have stopped because its run was lost has not done it.
-    if (isHeard && signal.aborted && signal.reason !== this.closing.signal.reason) return;
-    await this.send({ type: "end", token, error });
+    const isRefused = await holding;
+    // Work that may have stopped because its run was lost has not done it. The end of a run that was refused
+    // counts for nothing, but frees the lease that a removal has left.
+    const isLost = isHeard && signal.aborted && signal.reason !== this.closing.signal.reason;
+    if (isRefused || !isLost) await this.send({ type: "end", token, error });
   }
 
-  /** Keeps a run this process's; resolves once it may not be any more, or is over. */
-  private async hold(token: number, first: number, over: AbortSignal): Promise<void> {
+  /** Keeps a run this process's; resolves once it may not be any more, or is over. `true`: it was refused. */
+  private async hold(token: number, first: number, over: AbortSignal): Promise<boolean> {
     const { command, lease } = this.ports;
     let until = first;
     while (!over.aborted && performance.now() < until) {
       await pause(Math.min(lease / RENEWALS, until - performance.now()), over);
-      if (over.aborted) return;
+      if (over.aborted) break;
       const askedAt = performance.now();
       const renewing = command({ type: "renew", token, lease }).catch(() => undefined);
       const answer = await Promise.race([renewing, pause(until - askedAt, over)]);
       if (answer === undefined) continue;
-      if (answer.run === null) return;
+      if (answer.run === null) return true;
       until = askedAt + lease * HELD;
     }
+    return false;
   }
 }

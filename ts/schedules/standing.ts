@@ -1,5 +1,5 @@
 /** How schedules stand, as programs and operators see it. */
-import type { BegunRun, EndedRun, Schedule } from "./module.ts";
+import { type BegunRun, type EndedRun, isRemoved, type Schedule } from "./module.ts";
 import type { Timing } from "./timing.ts";
 
 /** A run, with its times in ISO 8601. */
@@ -41,7 +41,7 @@ export async function standings(
   const sorted = [...names].sort();
   const schedules = await Promise.all(sorted.map(read));
   return schedules.flatMap((schedule, at) =>
-    schedule === undefined ? [] : [standing(sorted[at] as string, schedule)],
+    schedule === undefined || isRemoved(schedule) ? [] : [standing(sorted[at] as string, schedule)],
   );
 }
 
