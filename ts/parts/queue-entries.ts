@@ -101,7 +101,7 @@ export interface QueueState {
   bringingUntil: number;
   /** Until when nobody is told again that there is no room for it. */
   crowdedUntil?: number;
-  /** How many jobs were removed that waited by their numbers. */
+  /** How many jobs were removed that waited by their numbers, and how often pages were sealed. */
   removals: number;
   /** That of the last lease. */
   token: number;

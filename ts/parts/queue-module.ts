@@ -22,7 +22,6 @@ import {
   bring,
   isCrowded,
   isLarge,
-  isLeft,
   type NewPage,
   needsPage,
   nextPage,
@@ -32,6 +31,7 @@ import {
   pageTask,
   release,
   removeFrom,
+  seal,
   type WrittenPage,
 } from "./queue-pages.ts";
 import { activeRoom, leasedUntil, updateTally } from "./queue-tally.ts";
@@ -84,9 +84,11 @@ export type QueueCommand =
       readonly writtenAt: number;
     }
   | { readonly type: "bring"; readonly name: string; readonly jobs: Page }
+  /** See `seal`. Earlier releases do nothing, and give `undefined`. */
+  | { readonly type: "seal" }
   /** To the key of a page: it has these jobs. Gives when that was. */
   | { readonly type: "write page"; readonly jobs: Page }
-  /** It is needed no more, or if `isUnknown` its queue does not know it. */
+  /** It is needed no more. With `isUnknown` an earlier release only supposes so, and the page stays. */
   | { readonly type: "remove page"; readonly isUnknown: boolean };
 
 /** The numbers of jobs that were added; see `add`. */
@@ -151,7 +153,7 @@ export const queueModule: ValuePerKey<
     }
     if (command.type === "remove page") {
       const page = before as WrittenPage | undefined;
-      const stays = page !== undefined && command.isUnknown && !isLeft(page, now);
+      const stays = page !== undefined && command.isUnknown;
       return [!stays, 1, stays ? page : undefined, stays ? page.jobs.length : 0];
     }
     const state = (before as QueueState | undefined) ?? emptyQueue(now);
@@ -209,6 +211,8 @@ function carryOut(
       return release(state, command.name, command.page, now - command.writtenAt);
     case "bring":
       return bring(state, command.name, command.jobs);
+    case "seal":
+      return seal(state);
   }
 }
 

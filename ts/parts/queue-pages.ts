@@ -26,7 +26,7 @@ export interface NewPage {
   /** Its stretch of numbers, without `to`. */
   readonly from: number;
   readonly to: number;
-  /** How many jobs had been removed by then: after another one the page is worth nothing. */
+  /** What the queue had as this by then: after another one the page is worth nothing. */
   readonly removals: number;
   readonly jobs: Page;
 }
@@ -47,9 +47,8 @@ const LARGE_BYTES = 6 * 1024 * 1024;
 const KEPT_BYTES = 3 * 1024 * 1024;
 const PAGE_BYTES = 512 * 1024;
 const PAGE_BYTES_MIN = 64 * 1024;
-/** A page that a queue has not heard of by then it never takes, and after some more time it may be removed. */
+/** A page that a queue has not heard of by then it never takes: earlier releases remove such pages by age. */
 const RELEASE_MS_MAX = 600_000;
-const LEFT_MS = 3_600_000;
 /** When so many numbers are left before the pages, the first one is to be brought back. */
 const NEAR = 5_000;
 /** If somebody does not bring it so soon, another one is to. */
@@ -180,9 +179,10 @@ export function pageNames(state: QueueState): string[] {
   return names;
 }
 
-/** Whether a page that its queue does not know was left behind by a process that died. */
-export function isLeft({ writtenAt }: WrittenPage, now: number): boolean {
-  return now - writtenAt > LEFT_MS;
+/** Gives the names of all pages, and takes no other that was begun before: its writer has to begin anew. */
+export function seal(state: QueueState): string[] {
+  state.removals++;
+  return pageNames(state);
 }
 
 function nameOf({ entries }: QueueState, place: number): string | null {

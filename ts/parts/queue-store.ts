@@ -119,13 +119,21 @@ export class QueueStore {
     return true;
   }
 
-  /** Removes pages of processes that died before the queue knew them, or after it did not need them. */
+  /**
+   * Removes pages of processes that died before the queue knew them, or after it did not need them. The keys
+   * are read first: a page that was there before `seal`, and is not among its answer, is never needed.
+   */
   private async tidy(): Promise<void> {
-    const known = new Set((await this.query<string[]>("pages"))?.map(keyOf));
+    const names: string[] = [];
     for await (const key of this.keyspace.keys()) {
-      if (key === KEY || known.has(key)) continue;
-      await this.keyspace.command(key, { type: "remove page", isUnknown: true });
+      if (key !== KEY) names.push(key.slice(keyOf("").length));
     }
+    if (names.length === 0) return;
+    const needed = await this.command<string[] | undefined>({ type: "seal" });
+    // The queue's leader is of an earlier release.
+    if (needed === undefined) return;
+    const known = new Set(needed);
+    for (const name of names) if (!known.has(name)) await this.removePage(name);
   }
 
   /** Brings a page back. */

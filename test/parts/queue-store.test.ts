@@ -1,0 +1,131 @@
+/** Pages that nobody needs are removed, and no others: whoever stands still, and whatever clocks do. */
+import { expect, it } from "vitest";
+import { newJob } from "../../ts/parts/queue-job.ts";
+import { type QueueCommand, type QueueQuery, queueModule } from "../../ts/parts/queue-module.ts";
+import { type QueueKeyspace, QueueStore } from "../../ts/parts/queue-store.ts";
+import { sleep } from "../node/support/waiting.ts";
+import { START } from "./kept-queue.ts";
+
+const HOURS = 2 * 3_600_000;
+
+/** What a call of a process waits for on its way. */
+type Way = (call: QueueCommand["type"] | "keys") => unknown;
+
+/** The keyspace of a queue that is to be relieved. */
+class Keys {
+  now = START;
+  /** By so much the clock of the shard with the pages is ahead. */
+  ahead = 0;
+  readonly values = new Map<string, Parameters<typeof queueModule.query>[0]>();
+
+  constructor() {
+    const jobs = Array.from({ length: 50 }, () => newJob("x".repeat(100_000), undefined));
+    this.command("queue", { type: "add", jobs, isAgain: true });
+  }
+
+  /** The pages that the queue needs, and those that there are. */
+  get pages(): [needed: string[], kept: string[]] {
+    const needed = (this.query("queue", "pages") as string[]).map((name) => `page ${name}`);
+    return [needed.sort(), [...this.values.keys()].filter((key) => key !== "queue").sort()];
+  }
+
+  /** The store of one more process. */
+  open(way: Way = () => {}): QueueStore {
+    const { values } = this;
+    return new QueueStore({
+      command: async (key: string, command: QueueCommand) => {
+        await way(command.type);
+        return this.command(key, command);
+      },
+      query: async (key: string, query: QueueQuery) => this.query(key, query),
+      async *keys() {
+        await way("keys");
+        yield* [...values.keys()];
+      },
+    } as unknown as QueueKeyspace);
+  }
+
+  command(key: string, command: QueueCommand): unknown {
+    const before = this.values.get(key);
+    const [answer, , next] = queueModule.command(before, 1, key, command, this.context(key));
+    if (next === undefined) this.values.delete(key);
+    else this.values.set(key, next);
+    return answer;
+  }
+
+  private query(key: string, query: QueueQuery): unknown {
+    const value = this.values.get(key);
+    return value && queueModule.query(value, 1, key, query, this.context(key))[0];
+  }
+
+  private context(key: string) {
+    return { now: this.now + (key === "queue" ? 0 : this.ahead), random: Math.random };
+  }
+}
+
+/** Holds up the calls of one kind until it is opened. */
+function gate(held: Parameters<Way>[0]): { way: Way; open(): void } {
+  let open = (): void => undefined;
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return { way: (call) => call === held && opened, open };
+}
+
+async function expectNeededAlone(keys: Keys): Promise<void> {
+  await sleep(10);
+  const [needed, kept] = keys.pages;
+  expect(needed).not.toEqual([]);
+  expect(kept).toEqual(needed);
+}
+
+it("keeps pages that were written while the process that tidies stood still", async () => {
+  const keys = new Keys();
+  const { way, open } = gate("keys");
+  await keys.open(way).makeRoom();
+  keys.now += HOURS;
+  open();
+  await expectNeededAlone(keys);
+});
+
+it("takes no page that was removed on its way, by a clock that jumped", async () => {
+  const keys = new Keys();
+  const { way, open } = gate("release");
+  const slow = keys.open(way).makeRoom();
+  await sleep(10);
+  keys.ahead = HOURS;
+  // This one dies before it has written anything.
+  void keys.open(gate("write page").way).makeRoom();
+  await sleep(10);
+  open();
+  await slow;
+  await expectNeededAlone(keys);
+});
+
+it("removes the page of a process that died", async () => {
+  const keys = new Keys();
+  void keys.open(gate("release").way).makeRoom();
+  await sleep(10);
+  keys.now += HOURS;
+  await keys.open().makeRoom();
+  await expectNeededAlone(keys);
+});
+
+it("removes nothing where the queue's leader does not know how to seal", async () => {
+  const keys = new Keys();
+  await keys.open().makeRoom();
+  const jobs = Array.from({ length: 10 }, () => newJob("x".repeat(100_000), undefined));
+  keys.command("queue", { type: "add", jobs, isAgain: true });
+  const command = keys.command.bind(keys);
+  keys.command = (key, said) => (said.type === "seal" ? undefined : command(key, said));
+  await keys.open().makeRoom();
+  await expectNeededAlone(keys);
+});
+
+it("keeps pages that a process of an earlier release takes for unknown", async () => {
+  const keys = new Keys();
+  await keys.open().makeRoom();
+  keys.now += HOURS;
+  for (const key of keys.pages[1]) keys.command(key, { type: "remove page", isUnknown: true });
+  await expectNeededAlone(keys);
+});
