@@ -1,5 +1,6 @@
 /** A lock that a process has: it is renewed, and its signal aborted in time, until it is released. */
 import { RaftKVError } from "../index.ts";
+import { HELD } from "./part.ts";
 
 /** What a lock acts through. */
 export interface LockPorts {
@@ -17,8 +18,6 @@ export interface LockPorts {
 
 /** The lock is renewed so many times within its lease. */
 const RENEWALS = 4;
-/** Without word the signal is aborted after this part of the lease: the rest is for work to stop in. */
-const HELD = 0.75;
 
 /** A lock that this process has. Made by `Locks`. */
 export class Lock implements AsyncDisposable {

@@ -1,4 +1,4 @@
-/** What all parts share: the keyspace that each keeps its data in. */
+/** What all parts share: the keyspace that each keeps its data in, and how far a lease is trusted. */
 import {
   type Keyspace,
   type Policy,
@@ -16,6 +16,9 @@ export interface PartOptions {
   /** When its shards are split and merged. By default there is one for each 100,000 keys. */
   readonly policy?: Policy;
 }
+
+/** Without word a signal is aborted after this part of its lease: the rest is for work to stop in. */
+export const HELD = 0.75;
 
 const POLICY: Policy = { maxShards: 64, maxKeysPerShard: 100_000 };
 

@@ -1,5 +1,6 @@
 /** The jobs that a worker has: it has those that it got together for the same time, by the same token. */
 import { RaftKVError } from "../index.ts";
+import { HELD } from "./part.ts";
 import type { TakenJob } from "./queue-changes.ts";
 import { readRecord } from "./queue-job.ts";
 
@@ -19,8 +20,6 @@ export interface Job<Data = unknown> {
   readonly signal: AbortSignal;
 }
 
-/** Without word signals are aborted after this part of the lease: the rest is for work to stop in. */
-const HELD = 0.75;
 /** So many times within a lease it looks whether jobs are to be renewed, or lost. */
 const LOOKS = 8;
 
