@@ -86,6 +86,21 @@ it("does not keep what was made of old data", async () => {
   expect(await b.get("/lamps", PAGE)).toBeNull();
 });
 
+it("does not keep what was made of old data while the cache was out of reach", async () => {
+  const [a, b] = requests.map((request) => request()) as [PageCache, PageCache];
+  await a.set("/chairs", page("1"), {});
+  await found(b, "/chairs");
+  cluster.partition(cluster.nodes.slice(0, 1), cluster.nodes.slice(1));
+  await eventually("the cut", async () => (await a.get("/chairs", PAGE)) === null);
+  expect(await a.get("/lamps", PAGE)).toBeNull();
+  cluster.heal();
+  await cluster.settled();
+  await b.revalidateTag("lamps");
+  await found(requests[0]!(), "/chairs");
+  await a.set("/lamps", page("old", "lamps"), {});
+  expect(await b.get("/lamps", PAGE)).toBeNull();
+});
+
 it("keeps the pages of each build apart, and shares what was fetched", async () => {
   const [{ kv }] = cluster.nodes as [TestCluster["nodes"][0]];
   const Cache = pageCache("pages", { kv });

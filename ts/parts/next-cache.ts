@@ -26,15 +26,15 @@ export interface Found {
   readonly content?: Uint8Array | undefined;
   /** Whether it may only be used until there is another one. */
   readonly isStale?: boolean;
-  /** For `set`, with what is computed from now on; `undefined`: nobody knows. */
-  readonly version?: number;
+  /** For `set`, with what is computed from now on. */
+  readonly version: number;
 }
 
 /** What is set. */
 export interface Computed {
   readonly content: Uint8Array;
   readonly tags: readonly string[];
-  /** What `get` had found before this was computed. */
+  /** What `get` had found before this was computed; `undefined`: it was not asked. */
   readonly version: number | undefined;
   /** In seconds. */
   readonly expire: number | undefined;
@@ -46,7 +46,8 @@ const LIFETIME_MS_MAX = 30 * 86_400_000;
 const KEY_LENGTH_MAX = 1_000;
 /** Who waits for a new leader could have rendered the page. */
 const QUICK: CallOptions = { retry: 0 };
-const NONE: Found = {};
+/** Where marks cannot be read, any of them may come after what is computed now. */
+const NONE: Found = { version: 0 };
 const UNMARKED: Standing = { type: "standing", last: 0, gone: 0, stale: 0 };
 
 /** See the head of this file. Its keyspace is opened when it is first used: Next.js loads it before there is a node. */
