@@ -167,6 +167,12 @@ it("refuses what cannot be meant", async () => {
   );
 });
 
+it("takes its defaults for options that are undefined", async () => {
+  const [{ node }] = programs;
+  const options = { kv: node.kv, heartbeatInterval: undefined, heartbeatTimeout: undefined };
+  expect(await openSocketAdapter("sockets", options)).toBeTypeOf("function");
+});
+
 it("warns once of messages for which there is no room, and sends later ones", async () => {
   const [a, b] = programs;
   const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);

@@ -95,7 +95,8 @@ export async function openSocketAdapter(
 
 function heartbeatsOf(options: SocketAdapterOptions): Heartbeats {
   checkOptions(options, ["kv", "policy", ...Object.keys(HEARTBEATS)]);
-  const { heartbeatInterval, heartbeatTimeout } = { ...HEARTBEATS, ...options };
+  const { heartbeatInterval = HEARTBEATS.heartbeatInterval } = options;
+  const { heartbeatTimeout = HEARTBEATS.heartbeatTimeout } = options;
   const interval = checkTime("option heartbeatInterval", heartbeatInterval);
   const timeout = checkTime("option heartbeatTimeout", heartbeatTimeout);
   if (timeout > interval) return { heartbeatInterval: interval, heartbeatTimeout: timeout };
