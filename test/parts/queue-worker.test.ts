@@ -80,3 +80,20 @@ it("count a job as done that took too long, if its handler has no use for signal
   await idle(near);
   expect(calls).toBe(1);
 });
+
+it("begin no job at hand whose lease has ended while a handler held up the process", async () => {
+  const { near } = await start(() => expect.unreachable());
+  const [count, slow] = [400, "200"];
+  await near.addMany(Array.from({ length: count }, (_, at) => ({ data: `${at}` })));
+  let ended: number | undefined;
+  const late: string[] = [];
+  await using _ = near.work(({ data, token }) => {
+    if (token === ended) late.push(data);
+    if (data !== slow || ended !== undefined) return;
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1.2 * LEASE);
+    ended = token;
+  });
+  await idle(near);
+  expect(late).toEqual([]);
+  expect(await near.dead()).toEqual([]);
+});

@@ -181,6 +181,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 
   private begin(): void {
     while (this.running < this.concurrency) {
+      const [, first] = this.line[0] ?? [];
+      // After a handler that held up the event loop no timer has yet found that jobs are lost.
+      if (first !== undefined && performance.now() > first.until) this.giveBack();
       const next = this.line.shift();
       if (next === undefined) return;
       if (next[1].isLost) continue;
