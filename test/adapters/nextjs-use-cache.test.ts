@@ -59,7 +59,7 @@ it("gives stale entries while there is no other, for as long as the profile says
   expect(await found(a, "price")).toMatchObject({ revalidate: -1, expire: 3600 });
   cluster.advanceTime(600_000);
   expect(await a.get("price", [])).toBeUndefined();
-  await a.set("price", Promise.resolve(entry("20", "lamps")));
+  await b.set("price", Promise.resolve(entry("20", "lamps")));
   await b.updateTags(["lamps"], {});
   cluster.advanceTime(600_000);
   expect(await found(a, "price")).toMatchObject({ revalidate: -1 });
