@@ -1,8 +1,14 @@
-/** Backups and restores while something happens to the leader of a shard between two of their steps. */
-import { join } from "node:path";
-import { expect, it, vi } from "vitest";
+/** Backups and restores while something happens to a keyspace, or a shard's leader, between two of their steps. */
+import { readdirSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { describe, expect, it, vi } from "vitest";
 import { ClusterSource } from "../../ts/admin/backup/source.ts";
+import { ClusterTarget } from "../../ts/admin/backup/target.ts";
 import type { AdminPorts } from "../../ts/admin/ports.ts";
+import { restoreBackup } from "../../ts/backup/restore.ts";
+import { saveBackup } from "../../ts/backup/save.ts";
+import { Connection } from "../../ts/cli/connection.ts";
+import { RemoteCluster } from "../../ts/cli/remote.ts";
 import type { RaftKVNode } from "../../ts/index.ts";
 import { Leadership } from "../../ts/leader/leadership.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -27,13 +33,13 @@ it("a backup gets no entries of another one from a node that was started again",
   const dataDir = scratchDirectory();
   const before = await openNode({ dataDir });
   await fill(before, "first");
-  const { reading } = await sourceOf(before).open("first", 0);
+  const { reading } = await sourceOf(before).open({ name: "first" }, 0);
   await before.close();
 
   const after = await openNode({ dataDir });
   await fill(after, "second");
   const source = sourceOf(after);
-  const other = await source.open("second", 0);
+  const other = await source.open({ name: "second" }, 0);
   await expectCode(() => source.next(reading), "NO_LEADER");
   await source.close(reading);
   expect(await source.next(other.reading)).toMatchObject({ count: KEYS.length });
@@ -72,4 +78,61 @@ it("a restore loses no key to a hand-over that its leader had given up", async (
   mayRepeat = true;
   await Promise.all([restored, split]);
   expect((await collect(counters.keys())).length).toBe(KEYS.length);
+});
+
+/** Has a keyspace removed and registered again before the second call of a method. */
+function replaceBeforeSecond<T extends object>(node: RaftKVNode, of: T, method: keyof T & string) {
+  const methods = of as Record<string, (...given: unknown[]) => Promise<unknown>>;
+  const original = methods[method] as (...given: unknown[]) => Promise<unknown>;
+  let first: Promise<unknown> | undefined;
+  let replaced: Promise<unknown> | undefined;
+  return vi.spyOn(methods, method as string).mockImplementation(async function (this: T, ...given) {
+    if (first === undefined) {
+      first = original.apply(this, given);
+      return first;
+    }
+    replaced ??= first.then(async () => {
+      await node.kv.deregisterKeyspace("kv");
+      await node.kv.openKeyspace("kv", counterModule, null, POLICY);
+    });
+    await replaced;
+    return original.apply(this, given);
+  });
+}
+
+describe.each(["its program", "its admin server"])("asked of a node by %s", (way) => {
+  /** A node with keys in two shards, and how backups are made and restored there. */
+  async function twoShards() {
+    const node = await openNode({ admin: { port: 0 } });
+    await fill(node, "kv");
+    await node.fleet.admin.split("kv_0");
+    const directory = join(scratchDirectory(), "backup");
+    const { admin } = node.fleet;
+    const [host, port] = (node.fleet.adminAddress as string).split(":") as [string, string];
+    const settings = { host, port: Number(port), token: undefined, tls: undefined };
+    const remote = new RemoteCluster(new Connection(settings));
+    const isHere = way === "its program";
+    const backup = () => (isHere ? admin.backup(directory) : saveBackup(remote, directory));
+    const restore = () =>
+      isHere ? admin.restore(directory) : restoreBackup(directory, remote.target);
+    return { node, directory, backup, restore };
+  }
+
+  it("a backup fails whose keyspace is removed and registered again", async () => {
+    const { node, directory, backup } = await twoShards();
+    using _ = replaceBeforeSecond(node, ClusterSource.prototype, "open");
+    const { message } = await expectCode(backup, "NO_SUCH_KEYSPACE");
+    expect(message).toContain("kv was removed during the backup");
+    expect(readdirSync(dirname(directory))).toEqual([]);
+  });
+
+  it("a restore fails whose keyspace is, and places nothing in the new one", async () => {
+    const { node, backup, restore } = await twoShards();
+    await backup();
+    using _ = replaceBeforeSecond(node, ClusterTarget.prototype, "place");
+    const { message } = await expectCode(restore, "NO_SUCH_KEYSPACE");
+    expect(message).toContain("kv was removed during the restore");
+    expect(await collect(node.kv.keys("kv"))).toEqual([]);
+    expect(await restore()).toMatchObject({ keyspaces: [{ placed: KEYS.length }] });
+  });
 });

@@ -185,11 +185,11 @@ describe("one node", () => {
     // What a node knows may be behind for a moment: here it is until entries were sent once.
     let looks = 0;
     const late: AdminPorts = Object.create(ports, {
-      directory: { value: () => (looks++ < 3 ? before : ports.directory()) },
+      directory: { value: () => (looks++ < 4 ? before : ports.directory()) },
     });
     await restoreBackup(directory, new ClusterTarget(late));
     for (let at = 0; at < 300; at++) expect(await to.kv.query("kv", at, "get")).toBe(1);
-    expect(looks).toBeGreaterThan(3);
+    expect(looks).toBeGreaterThan(4);
   });
 
   test("a key that has another value is left alone, unless it is to be overwritten", async () => {

@@ -20,6 +20,7 @@ describe("verbs over HTTP", () => {
       ["backup/open", { keyspace: "kv" }],
       ["backup/open", { keyspace: "kv", from: 2 ** 27 }],
       ["backup/open", { keyspace: "kv", from: -0.5 }],
+      ["backup/open", { keyspace: "kv", number: "1", from: 0 }],
       ["backup/next", { reading: "none" }],
       ["backup/close", {}],
       ["restore/begin", { keyspaces: "kv" }],

@@ -14,7 +14,7 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { beforeAll, describe, expect, test } from "vitest";
 import { descriptionText } from "../../ts/backup/format.ts";
-import type { BackupSource, EntriesPiece } from "../../ts/backup/ports.ts";
+import type { BackupSource, EntriesPiece, Registration } from "../../ts/backup/ports.ts";
 import { piecesOf, verifyBackup } from "../../ts/backup/reader.ts";
 import { saveBackup } from "../../ts/backup/save.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
@@ -46,7 +46,7 @@ class Shards implements BackupSource {
     return { clusterName: "shop", clusterId: "id", keyspaces: KEYSPACES };
   }
 
-  async open(keyspace: string, start: number) {
+  async open({ name: keyspace }: Registration, start: number) {
     const reading = `${++this.begun}`;
     this.open_.set(reading, { keyspace, start, piece: 0 });
     const end = RANGES.find((limit) => limit > start) as number;

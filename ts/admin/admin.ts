@@ -193,9 +193,9 @@ export class AdminFunctions {
    * programs added are not in it, nor is what retries of commands are told from.
    *
    * @param directory - does not exist yet, or is empty; it gets its name once the backup is whole
-   * @throws `INVALID_ARGUMENT` for a directory in use; `NO_SUCH_KEYSPACE`; `BACKUP_FAILED` when
-   * files cannot be written; `NO_LEADER` when a shard has no leader for long; `DATA_CLONE` for a
-   * value too large to be restored; `ABORTED`
+   * @throws `INVALID_ARGUMENT` for a directory in use; `NO_SUCH_KEYSPACE`, also for one that is
+   * removed meanwhile; `BACKUP_FAILED` when files cannot be written; `NO_LEADER` when a shard has
+   * no leader for long; `DATA_CLONE` for a value too large to be restored; `ABORTED`
    */
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupView> {
     const given = checkBackupOptions(options);
@@ -224,7 +224,7 @@ export class AdminFunctions {
    * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`; `RESTORE_CONFLICT` for a key that exists with
    * another value, unless `overwrite`: what was placed before stays; `MODULE_NOT_BOUND` when no
    * node has the code of a keyspace; `INVALID_ARGUMENT` while nodes run different versions;
-   * `NO_LEADER`; `ABORTED`
+   * `NO_SUCH_KEYSPACE` for one that is removed meanwhile; `NO_LEADER`; `ABORTED`
    */
   async restore(directory: string, options: RestoreOptions = {}): Promise<RestoreView> {
     const given = checkRestoreOptions(options);

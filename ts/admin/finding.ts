@@ -1,4 +1,5 @@
 /** Finds what an operator names, and guesses what was meant where there is no such thing. */
+import type { Registration } from "../backup/ports.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -34,6 +35,20 @@ export function findKeyspace(ports: AdminPorts, name: string): KeyspaceEntry {
   const keyspace = keyspaces.get(name);
   if (keyspace !== undefined) return keyspace;
   throw missing("NO_SUCH_KEYSPACE", "keyspace", name, [...keyspaces.keys()]);
+}
+
+/** The keyspace that a backup or a restore began with. @throws `NO_SUCH_KEYSPACE`, `NOT_ACTIVE` */
+export function findRegistered(
+  ports: AdminPorts,
+  { name, number }: Registration,
+  work: "backup" | "restore",
+): KeyspaceEntry {
+  if (number === undefined) return findKeyspace(ports, name);
+  const keyspace = ports.directory().keyspaces.get(name);
+  if (keyspace?.number === number) return keyspace;
+  const since = keyspace === undefined ? "" : ", and another one has its name now";
+  const message = `the keyspace ${name} was removed during the ${work}${since}`;
+  throw new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace: name });
 }
 
 /** The shard of a name. @throws `NO_SUCH_SHARD`, `NOT_ACTIVE` */

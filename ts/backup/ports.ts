@@ -4,11 +4,21 @@ import type { BackupKeyspace } from "./types.ts";
 /** A keyspace, as it has to be to take what is restored. */
 export type KeyspaceDescription = Pick<BackupKeyspace, "name" | "policy" | "replicas">;
 
+/**
+ * One registration of a keyspace's name. Work on it fails with `NO_SUCH_KEYSPACE` once it was removed, whatever has
+ * the name by then.
+ */
+export interface Registration {
+  readonly name: string;
+  /** Earlier releases neither say nor ask for it: then the name alone counts. */
+  readonly number?: number | undefined;
+}
+
 /** The cluster that a backup is made of. */
 export interface ClusterDescription {
   readonly clusterName: string;
   readonly clusterId: string | null;
-  readonly keyspaces: readonly KeyspaceDescription[];
+  readonly keyspaces: readonly (KeyspaceDescription & Registration)[];
 }
 
 /** A range that is being read, as it is at one index of its shard's log. */
@@ -35,7 +45,7 @@ export interface EntriesPiece {
 export interface BackupSource {
   describe(): Promise<ClusterDescription>;
   /** Begins to read the shard that owns a hash, from that hash on. */
-  open(keyspace: string, from: number): Promise<OpenedRange>;
+  open(keyspace: Registration, from: number): Promise<OpenedRange>;
   /** The next entries; `null` after the last. A reading that ended rejects with `NO_LEADER`. */
   next(reading: string): Promise<EntriesPiece | null>;
   /** Ends a reading early. */
@@ -54,8 +64,8 @@ export interface PlacedEntries {
 
 /** What a backup is restored into. */
 export interface RestoreTarget {
-  /** Makes sure that there are these keyspaces. @throws `MODULE_NOT_BOUND` */
-  begin(keyspaces: readonly KeyspaceDescription[]): Promise<void>;
+  /** Makes sure that there are these keyspaces, and says which they are. @throws `MODULE_NOT_BOUND` */
+  begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly Registration[]>;
   /** Places entries with their present owners. May be repeated. */
-  place(keyspace: string, entries: Uint8Array, overwrite: boolean): Promise<PlacedEntries>;
+  place(keyspace: Registration, entries: Uint8Array, overwrite: boolean): Promise<PlacedEntries>;
 }

@@ -6,7 +6,7 @@
 import { RaftKVError } from "../errors.ts";
 import { RESTORE_PIECES_AT_ONCE } from "../limits.ts";
 import { chosen, endedBy } from "./choice.ts";
-import type { EntriesPiece, RestoreTarget } from "./ports.ts";
+import type { EntriesPiece, PlacedEntries, RestoreTarget } from "./ports.ts";
 import { piecesOf, verifyBackup } from "./reader.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
@@ -19,7 +19,9 @@ export async function restoreBackup(
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = chosen(backup.keyspaces, keyspaces, "the backup");
-    await target.begin(wanted.map(({ name, policy, replicas }) => ({ name, policy, replicas })));
+    const registered = await target.begin(
+      wanted.map(({ name, policy, replicas }) => ({ name, policy, replicas })),
+    );
     const total = wanted.reduce((sum, { keys }) => sum + keys, 0);
     const restored: RestoredKeyspace[] = [];
     let before = 0;
@@ -29,7 +31,9 @@ export async function restoreBackup(
         const done = total === 0 ? 1 : (keysBefore + keys) / total;
         onProgress?.({ step: "place", keyspace: keyspace.name, keys: keysBefore + keys, done });
       };
-      const work = new KeyspaceRestore(target, keyspace, overwrite, tell);
+      const into = registered.find(({ name }) => name === keyspace.name) ?? { name: keyspace.name };
+      const place = (entries: Uint8Array) => target.place(into, entries, overwrite);
+      const work = new KeyspaceRestore(place, keyspace, overwrite, tell);
       restored.push(await work.run(piecesOf(directory, keyspace), signal));
       before += keyspace.keys;
     }
@@ -41,7 +45,7 @@ export async function restoreBackup(
 
 /** Places the entries of one keyspace, a bounded number of pieces at a time. */
 class KeyspaceRestore {
-  private readonly target: RestoreTarget;
+  private readonly send: Send;
   private readonly keyspace: BackupKeyspace;
   private readonly overwrite: boolean;
   private readonly tell: OnDone;
@@ -52,8 +56,8 @@ class KeyspaceRestore {
   private equal = 0;
   private overwritten = 0;
 
-  constructor(target: RestoreTarget, keyspace: BackupKeyspace, overwrite: boolean, tell: OnDone) {
-    this.target = target;
+  constructor(send: Send, keyspace: BackupKeyspace, overwrite: boolean, tell: OnDone) {
+    this.send = send;
     this.keyspace = keyspace;
     this.overwrite = overwrite;
     this.tell = tell;
@@ -90,11 +94,7 @@ class KeyspaceRestore {
 
   private async place({ count, entries }: EntriesPiece): Promise<void> {
     const { name } = this.keyspace;
-    const { placed, equal, differing, example } = await this.target.place(
-      name,
-      entries,
-      this.overwrite,
-    );
+    const { placed, equal, differing, example } = await this.send(entries);
     this.placed += placed;
     this.equal += equal;
     if (differing > 0 && !this.overwrite) throw conflict(name, example);
@@ -104,6 +104,7 @@ class KeyspaceRestore {
   }
 }
 
+type Send = (entries: Uint8Array) => Promise<PlacedEntries>;
 type OnDone = (keys: number) => void;
 
 function conflict(keyspace: string, example: string): RaftKVError {

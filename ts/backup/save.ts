@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
 import { BACKUP_ATTEMPTS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
 import { chosen, endedBy } from "./choice.ts";
-import type { BackupSource, EntriesPiece, OpenedRange } from "./ports.ts";
+import type { BackupSource, EntriesPiece, OpenedRange, Registration } from "./ports.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
 
@@ -28,7 +28,7 @@ export async function saveBackup(
         onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
       };
       for (let from = 0; from < HASH_END; ) {
-        from = await saveRange(source, file, keyspace.name, from, tell, signal);
+        from = await saveRange(source, file, keyspace, from, tell, signal);
       }
       keys += file.count;
       await writer.end();
@@ -44,7 +44,7 @@ export async function saveBackup(
 async function saveRange(
   source: BackupSource,
   file: KeyspaceWriter,
-  keyspace: string,
+  keyspace: Registration,
   from: number,
   tell: (hash: number) => void,
   signal: AbortSignal | undefined,

@@ -6,6 +6,7 @@ import type {
   KeyspaceDescription,
   OpenedRange,
   PlacedEntries,
+  Registration,
   RestoreTarget,
 } from "../backup/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
@@ -23,8 +24,8 @@ export class RemoteCluster implements BackupSource {
     return this.call("backup/describe", {});
   }
 
-  open(keyspace: string, from: number): Promise<OpenedRange> {
-    return this.call("backup/open", { keyspace, from });
+  open({ name, number }: Registration, from: number): Promise<OpenedRange> {
+    return this.call("backup/open", { keyspace: name, number, from });
   }
 
   async next(reading: string): Promise<EntriesPiece | null> {
@@ -43,11 +44,21 @@ export class RemoteCluster implements BackupSource {
   get target(): RestoreTarget {
     return {
       begin: async (keyspaces: readonly KeyspaceDescription[]) => {
-        await this.call("restore/begin", { keyspaces });
+        const begun = await this.call<{ readonly keyspaces?: readonly Registration[] }>(
+          "restore/begin",
+          { keyspaces },
+        );
+        // Earlier releases say nothing.
+        return begun.keyspaces ?? [];
       },
-      place: (keyspace: string, bytes: Uint8Array, overwrite: boolean) => {
+      place: ({ name, number }: Registration, bytes: Uint8Array, overwrite: boolean) => {
         const entries = Buffer.from(bytes).toString("base64");
-        return this.call<PlacedEntries>("restore/place", { keyspace, entries, overwrite });
+        return this.call<PlacedEntries>("restore/place", {
+          keyspace: name,
+          number,
+          entries,
+          overwrite,
+        });
       },
     };
   }

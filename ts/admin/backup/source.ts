@@ -4,11 +4,12 @@ import type {
   ClusterDescription,
   EntriesPiece,
   OpenedRange,
+  Registration,
 } from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
 import { RaftKVError } from "../../errors.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
-import { findKeyspace } from "../finding.ts";
+import { findKeyspace, findRegistered } from "../finding.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";
 
@@ -26,12 +27,13 @@ export class ClusterSource implements BackupSource {
     await ports.directoryCommand({ type: "report", now: Date.now(), shards: [] });
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => ({
       ...{ name, policy, replicas },
+      number: findKeyspace(ports, name).number,
     }));
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };
   }
 
-  async open(keyspace: string, from: number): Promise<OpenedRange> {
+  async open(keyspace: Registration, from: number): Promise<OpenedRange> {
     if (!Number.isInteger(from) || from < 0 || from >= HASH_END) {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is no hash`);
     }
@@ -39,10 +41,10 @@ export class ClusterSource implements BackupSource {
     const end = performance.now() + BACKUP_OWNER_WAIT_MS;
     for (;;) {
       ports.checkOpen();
-      const { shards } = findKeyspace(ports, keyspace);
+      const { shards } = findRegistered(ports, keyspace, "backup");
       const shard = shards.find((known) => known.start <= from && from < known.end);
       try {
-        if (shard === undefined) throw noLeader(keyspace);
+        if (shard === undefined) throw noLeader(keyspace.name);
         const leader = await ports.leader(shard.group);
         if (leader === 0) throw noLeader(shard.name);
         const begun = await ports.readings.begin(leader, shard.group, from);

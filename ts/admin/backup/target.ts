@@ -2,7 +2,12 @@
  * The cluster that a backup is restored into, seen from one of its nodes. Entries are sent to the
  * shards that own them; those whose range moved meanwhile are sent again, to the new owner.
  */
-import type { KeyspaceDescription, PlacedEntries, RestoreTarget } from "../../backup/ports.ts";
+import type {
+  KeyspaceDescription,
+  PlacedEntries,
+  Registration,
+  RestoreTarget,
+} from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
 import { Reader, Writer, writeKey } from "../../codec/index.ts";
 import { RaftKVError } from "../../errors.ts";
@@ -10,7 +15,7 @@ import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, BACKUP_PIECE_BYTES } from "
 import { describeKey } from "../../shard/describe.ts";
 import { type EntryImage, readEntry, writeImage } from "../../shard/entry-bytes.ts";
 import { type PlacedReply, shardCommand } from "../../shard/requests.ts";
-import { findKeyspace } from "../finding.ts";
+import { findKeyspace, findRegistered } from "../finding.ts";
 import type { AdminPorts } from "../ports.ts";
 import { checkOneVersion } from "../versions.ts";
 
@@ -34,7 +39,7 @@ export class ClusterTarget implements RestoreTarget {
     this.ports = ports;
   }
 
-  async begin(keyspaces: readonly KeyspaceDescription[]): Promise<void> {
+  async begin(keyspaces: readonly KeyspaceDescription[]): Promise<Registration[]> {
     const { ports } = this;
     checkOneVersion(ports.fleet());
     // As with a backup: what is known here of the keyspaces has to be up to date.
@@ -44,16 +49,21 @@ export class ClusterTarget implements RestoreTarget {
       if (!ports.isBound(name)) throw notBound(name);
       await ports.register(name, policy, replicas);
     }
+    return keyspaces.map(({ name }) => ({ name, number: findKeyspace(ports, name).number }));
   }
 
-  async place(keyspace: string, entries: Uint8Array, overwrite: boolean): Promise<PlacedEntries> {
+  async place(
+    keyspace: Registration,
+    entries: Uint8Array,
+    overwrite: boolean,
+  ): Promise<PlacedEntries> {
     const { ports } = this;
     const end = performance.now() + BACKUP_OWNER_WAIT_MS;
     const total = { placed: 0, equal: 0, differing: 0, example: "" };
     let left = this.placeables(keyspace, entries);
     for (;;) {
       let failure: unknown;
-      const parcels = parcelsOf(left, findKeyspace(ports, keyspace).shards);
+      const parcels = parcelsOf(left, findRegistered(ports, keyspace, "restore").shards);
       left = parcels.unowned;
       const work = parcels.list.map(async ({ group, entries }) => {
         try {
@@ -69,7 +79,7 @@ export class ClusterTarget implements RestoreTarget {
       if (failure !== undefined) throw failure;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
       ports.checkOpen();
-      if (performance.now() > end) throw nobody(keyspace);
+      if (performance.now() > end) throw nobody(keyspace.name);
       await pause(BACKUP_OWNER_POLL_MS);
     }
   }
@@ -85,8 +95,8 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   /** The entries one by one, with the hashes that their keys have here. */
-  private placeables(keyspace: string, entries: Uint8Array): Placeable[] {
-    const { number } = findKeyspace(this.ports, keyspace);
+  private placeables(keyspace: Registration, entries: Uint8Array): Placeable[] {
+    const { number } = findRegistered(this.ports, keyspace, "restore");
     const found: Placeable[] = [];
     const reader = new Reader(entries);
     const key = new Writer();
@@ -96,7 +106,7 @@ export class ClusterTarget implements RestoreTarget {
       key.reset();
       writeKey(key, image.key);
       const hashes = this.ports.hashOf(number, key.copy());
-      if (hashes === null) throw nobody(keyspace);
+      if (hashes === null) throw nobody(keyspace.name);
       const { hash } = hashes;
       const fingerprint = hashes.fingerprint | 0;
       let bytes = entries.subarray(from, reader.at);

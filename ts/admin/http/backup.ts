@@ -2,7 +2,12 @@
  * Backups over HTTP: the one who asks has the files, this node reads and places entries. Entries are
  * bytes in base64 within JSON, a bounded piece in each request.
  */
-import type { BackupSource, KeyspaceDescription, RestoreTarget } from "../../backup/ports.ts";
+import type {
+  BackupSource,
+  KeyspaceDescription,
+  Registration,
+  RestoreTarget,
+} from "../../backup/ports.ts";
 import { RaftKVError } from "../../errors.ts";
 import { RESTORE_BODY_BYTES_MAX } from "../../limits.ts";
 import type { Json } from "../types.ts";
@@ -15,7 +20,7 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
   return [
     post("/v1/backup/describe", async () => ({ ...(await source().describe()) })),
     post("/v1/backup/open", async (body) => ({
-      ...(await source().open(text(body, "keyspace"), number(body, "from"))),
+      ...(await source().open(registration(body), number(body, "from"))),
     })),
     post("/v1/backup/next", async (body) => {
       const piece = await source().next(text(body, "reading"));
@@ -27,15 +32,14 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
       await source().close(text(body, "reading"));
       return {};
     }),
-    post("/v1/restore/begin", async (body) => {
-      await target().begin(keyspaces(body));
-      return {};
-    }),
+    post("/v1/restore/begin", async (body) => ({
+      keyspaces: await target().begin(keyspaces(body)),
+    })),
     {
       ...post("/v1/restore/place", async (body) => {
         const entries = new Uint8Array(Buffer.from(text(body, "entries"), "base64"));
         const overwrite = body.overwrite === true;
-        return { ...(await target().place(text(body, "keyspace"), entries, overwrite)) };
+        return { ...(await target().place(registration(body), entries, overwrite)) };
       }),
       bodyBytesMax: RESTORE_BODY_BYTES_MAX,
     },
@@ -61,6 +65,11 @@ function number(body: Body, name: string): number {
   const value = body[name];
   if (typeof value === "number") return value;
   throw wrong(`${name} has to be a number`);
+}
+
+function registration(body: Body): Registration {
+  const name = text(body, "keyspace");
+  return body.number === undefined ? { name } : { name, number: number(body, "number") };
 }
 
 function keyspaces(body: Body): readonly KeyspaceDescription[] {
