@@ -5,13 +5,11 @@
 import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
-import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
-import { turnDue } from "../client/event-loop.ts";
+import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { asError, withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { pause } from "../client/pause.ts";
 import type { Key } from "../codec/key.ts";
-import { decodeValue, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { ShardStanding } from "../core/shard-survey.ts";
 import type { DirectoryCommand, DirectoryReplies, DirectoryReply } from "../directory/commands.ts";
@@ -22,19 +20,19 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { EFFECTS_ROOM_WAIT_MS, KEYS_PAGE } from "../limits.ts";
-import { EncodedResult, Refusal } from "../machine/machine.ts";
+import { EFFECTS_ROOM_WAIT_MS } from "../limits.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
 import { ownOptions } from "../own-options.ts";
 import { SplitMergePolicy, type SplitMergePolicyFields } from "../policy.ts";
 import type { HostedShard } from "../shard/hosted.ts";
-import { type KeysReply, type ShardReply, shardCommand, shardRead } from "../shard/requests.ts";
+import { type ShardReply, shardCommand } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
 import { WorkflowExecutor } from "../workflow/executor.ts";
 import { TransferPauses } from "../workflow/pauses.ts";
 import type { Cancel, TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
 import { StatisticsReporter } from "../workflow/reporter.ts";
+import { KeyPages } from "./key-pages.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
 import { ShardOptions } from "./shard-options.ts";
@@ -43,14 +41,10 @@ import { NodePorts } from "./workflow-ports.ts";
 
 /** Replicas of a shard, unless the program says otherwise. */
 const REPLICAS_DEFAULT = 3;
-/** How long to wait before a shard that moved is looked for again, in milliseconds. */
-const SHARD_POLL_MS = 2;
 /** How often a command on all keys looks whether a hook has room again, in milliseconds. */
 const HOOK_POLL_MS = 20;
 /** How long after a command the figures of its shard are looked at, in milliseconds. */
 const SHARD_LOOK_MS = 20;
-/** How long a page of keys is waited for while its shard moves, in milliseconds. */
-const PAGE_WAIT_MS = 10_000;
 
 type Success<T extends DirectoryCommand["type"]> = Extract<DirectoryReplies[T], { ok: true }>;
 
@@ -67,6 +61,7 @@ export class KeyspaceService {
   private readonly ports: NodePorts;
   private readonly reporter: StatisticsReporter;
   private readonly pauses = new TransferPauses();
+  private readonly pages: KeyPages;
   private readonly shardOptions: ShardOptions;
   /** Made anew for each time that this node leads the directory. */
   private executor: WorkflowExecutor | undefined;
@@ -78,6 +73,7 @@ export class KeyspaceService {
     this.core = core;
     this.keyspaces = keyspaces;
     this.ports = new NodePorts(core, keyspaces, directoryGroup, (event) => this.tell(event));
+    this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
     this.shardOptions = new ShardOptions(core, () => this.ports.directory());
     this.reporter = new StatisticsReporter(
       new NodeReporterPorts(this.ports, keyspaces),
@@ -217,14 +213,8 @@ export class KeyspaceService {
   async keysInShard(shardName: string): Promise<Key[]> {
     const found = await this.shard(shardName);
     if (found === null) return [];
-    const { keyspace, shard } = found;
-    const keys: Key[] = [];
-    for (let from = shard.start; from < shard.end; ) {
-      const page = await this.page(keyspace, from);
-      if (page === undefined) throw this.noSuchShard(shardName);
-      keys.push(...(page.keys as Key[]));
-      from = page.next;
-    }
+    const keys = await this.pages.within(found.keyspace, found.shard);
+    if (keys === undefined) throw this.noSuchShard(shardName);
     return keys;
   }
 
@@ -234,7 +224,7 @@ export class KeyspaceService {
     from: number,
     limit: number,
   ): Promise<{ readonly keys: readonly unknown[]; readonly next: number }> {
-    const page = await this.page(this.known(name), from, limit);
+    const page = await this.pages.from(this.known(name), from, limit);
     if (page === undefined) throw this.missing(name);
     return page;
   }
@@ -244,7 +234,7 @@ export class KeyspaceService {
     const entry = this.entry(name);
     if (entry === undefined) throw this.missing(name);
     for (let from = 0; from < HASHES; ) {
-      const page = await this.page(entry, from);
+      const page = await this.pages.from(entry, from);
       if (page === undefined) throw this.missing(name);
       yield* page.keys as Key[];
       from = page.next;
@@ -311,37 +301,6 @@ export class KeyspaceService {
     }
   }
 
-  private async page(
-    keyspace: KeyspaceEntry,
-    from: number,
-    limit: number = KEYS_PAGE,
-  ): Promise<KeysReply | undefined> {
-    const { core } = this;
-    // Pages of this node's shards come at once.
-    await turnDue();
-    const end = performance.now() + PAGE_WAIT_MS;
-    const request = encodeValue(shardRead.keys(from, limit));
-    const target = { keyspace: keyspace.name };
-    let group = core.engine.findGroup(keyspace.number, from);
-    for (;;) {
-      if (this.entry(keyspace.name)?.number !== keyspace.number) return undefined;
-      if (group !== null) {
-        const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target);
-        const reply = typeof attempt === "object" ? attempt.result : undefined;
-        if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;
-        if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
-          group = reply.group;
-          continue;
-        }
-      }
-      core.checkOpen();
-      if (performance.now() > end)
-        throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
-      await pause(SHARD_POLL_MS);
-      group = core.engine.findGroup(keyspace.number, from);
-    }
-  }
-
   private information(
     shard: ShardEntry,
     leader: number,
@@ -367,6 +326,11 @@ export class KeyspaceService {
 
   private entry(name: string): KeyspaceEntry | undefined {
     return this.ports.directory().keyspaces.get(name);
+  }
+
+  /** Was it removed? Another one may have its name. */
+  private isGone({ name, number }: KeyspaceEntry): boolean {
+    return this.entry(name)?.number !== number;
   }
 
   private known(name: string): KeyspaceEntry {

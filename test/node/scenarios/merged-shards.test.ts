@@ -1,6 +1,7 @@
 /** Loops over the names of shards go on while the shards merge under them. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { RaftKVNode } from "../../../ts/index.ts";
+import { NodePorts } from "../../../ts/node/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
@@ -48,6 +49,31 @@ it("goes through all names while a shard merges", async () => {
     }
     await merge;
   }
+});
+
+it("lists each key for one shard, whatever step a merge is at", async () => {
+  const { kv, fleet } = await openNode();
+  const counters = await kv.registerKeyspace("kv", counterModule, null, { maxShards: 4 });
+  const keys = Array.from({ length: 50 }, (_, at) => `key-${at}`).sort();
+  for (const key of keys) await counters.command(key, "add");
+  await fleet.admin.split("kv_0");
+  const names = await shardNames({ kv }, "kv");
+
+  const listings: unknown[] = [];
+  const { command } = NodePorts.prototype;
+  using _ = vi.spyOn(NodePorts.prototype, "command").mockImplementation(async function (
+    this: NodePorts,
+    ...given
+  ) {
+    if (given[0].type === "advance") {
+      const listed = await Promise.all(names.map((name) => kv.listKeysInShard(name)));
+      listings.push(listed.flat().sort());
+    }
+    return command.apply(this, given);
+  });
+  await fleet.admin.merge(names[1] as string);
+  expect(listings.length).toBeGreaterThan(1);
+  for (const listed of listings) expect(listed).toEqual(keys);
 });
 
 it("never takes a shard for empty that another node has just heard of", async () => {

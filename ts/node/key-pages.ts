@@ -1,0 +1,84 @@
+/** Reads the keys of a keyspace in the order of their hashes, from whichever shard owns them by then. */
+import { callError, DEFAULT_CALL } from "../client/call.ts";
+import { turnDue } from "../client/event-loop.ts";
+import { pause } from "../client/pause.ts";
+import { type Key, writeKey } from "../codec/key.ts";
+import { decodeValue, encodeValue } from "../codec/value.ts";
+import { Writer } from "../codec/writer.ts";
+import type { Core } from "../core/core.ts";
+import type { KeyspaceEntry } from "../directory/state.ts";
+import { KEYS_PAGE } from "../limits.ts";
+import { EncodedResult, Refusal } from "../machine/machine.ts";
+import { type KeysReply, shardRead } from "../shard/requests.ts";
+import type { HashRange } from "../shard/status.ts";
+
+/** How long to wait before a shard that moved is looked for again, in milliseconds. */
+const SHARD_POLL_MS = 2;
+/** How long a page of keys is waited for while its shard moves, in milliseconds. */
+const PAGE_WAIT_MS = 10_000;
+
+/** See the head of this file. `undefined` comes for a keyspace that was removed. */
+export class KeyPages {
+  private readonly core: Core;
+  private readonly isGone: (keyspace: KeyspaceEntry) => boolean;
+
+  constructor(core: Core, isGone: (keyspace: KeyspaceEntry) => boolean) {
+    this.core = core;
+    this.isGone = isGone;
+  }
+
+  /** All keys whose hashes are in a range. */
+  async within(keyspace: KeyspaceEntry, { start, end }: HashRange): Promise<Key[] | undefined> {
+    const keys: Key[] = [];
+    const writer = new Writer();
+    for (let from = start; from < end; ) {
+      const page = await this.from(keyspace, from);
+      if (page === undefined) return undefined;
+      for (const key of page.keys as Key[]) {
+        // A shard that has taken its neighbour's keys gives these too.
+        if (page.next > end) {
+          writer.reset();
+          writeKey(writer, key);
+          const place = this.core.engine.hashKey(keyspace.number, writer.copy());
+          if (place === null) return undefined;
+          if (place.hash >= end) continue;
+        }
+        keys.push(key);
+      }
+      from = page.next;
+    }
+    return keys;
+  }
+
+  /** About `limit` keys with hashes from `from` on, all of one shard. */
+  async from(
+    keyspace: KeyspaceEntry,
+    from: number,
+    limit: number = KEYS_PAGE,
+  ): Promise<KeysReply | undefined> {
+    const { core } = this;
+    // Pages of this node's shards come at once.
+    await turnDue();
+    const end = performance.now() + PAGE_WAIT_MS;
+    const request = encodeValue(shardRead.keys(from, limit));
+    const target = { keyspace: keyspace.name };
+    let group = core.engine.findGroup(keyspace.number, from);
+    for (;;) {
+      if (this.isGone(keyspace)) return undefined;
+      if (group !== null) {
+        const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target);
+        const reply = typeof attempt === "object" ? attempt.result : undefined;
+        if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;
+        if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
+          group = reply.group;
+          continue;
+        }
+      }
+      core.checkOpen();
+      if (performance.now() > end)
+        throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
+      await pause(SHARD_POLL_MS);
+      group = core.engine.findGroup(keyspace.number, from);
+    }
+  }
+}
