@@ -58,7 +58,8 @@ export function rejected(error: RaftKVError): Promise<never> {
 
 /** The same error, saying what is known of the command's effect. */
 export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
-  return new RaftKVError(error.code, error.message, { cause: error, outcome });
+  const { code, message, keyspace } = error;
+  return new RaftKVError(code, message, { cause: error, outcome, keyspace });
 }
 
 /** The error of a request whose node's storage failed. */

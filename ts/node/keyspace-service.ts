@@ -33,7 +33,7 @@ import { TransferPauses } from "../workflow/pauses.ts";
 import type { Cancel, TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
 import { StatisticsReporter } from "../workflow/reporter.ts";
 import { KeyPages } from "./key-pages.ts";
-import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
+import { keyspaceModule, type LocalKeyspaces, removedUnderCommand } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { divided, served } from "./shard-waits.ts";
@@ -295,8 +295,11 @@ export class KeyspaceService {
         // Its hook is far behind.
         if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
         else [from, wentOnAt] = [reply.end, performance.now()];
-      } catch (error) {
-        throw partly(asError(error), from > start);
+      } catch (thrown) {
+        const error = asError(thrown);
+        const isRemoved = error.code === "NO_SUCH_SHARD" && this.isGone(keyspace);
+        const isBegun = from > start || (isRemoved && error.outcome === "unknown");
+        throw partly(isRemoved ? removedUnderCommand(keyspace.name) : error, isBegun);
       }
     }
   }

@@ -58,6 +58,8 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private readonly core: Core;
   private readonly byName = new Map<string, LocalKeyspace>();
   private readonly byNumber = new Map<number, LocalKeyspace>();
+  /** Names of removed keyspaces by their numbers, for commands that are under way; the last of each name. */
+  private readonly removedNames = new Map<number, string>();
   private readonly routes = new Map<number, string>();
   /** Entries of the directory that routes and shards follow; one that changes is another object. */
   private readonly followed = new WeakSet<KeyspaceEntry>();
@@ -252,11 +254,21 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   absence(route: number): RaftKVError | undefined {
     const keyspace = this.byNumber.get(route);
-    const absence = keyspace === undefined ? undefined : this.absenceOf(keyspace);
+    if (keyspace === undefined) return this.removal(route);
+    const absence = this.absenceOf(keyspace);
     if (absence?.code !== "MODULE_NOT_BOUND") return absence;
     // Other nodes serve it: a shard that cannot be called from here yet is about to be.
     const shards = this.directory?.keyspaces.get(absence.keyspace ?? "")?.shards ?? [];
     return shards.some(({ group }) => this.core.reads.isElsewhere(group)) ? undefined : absence;
+  }
+
+  /** The error of a command whose keyspace was removed after it was called, if so. */
+  private removal(number: number): RaftKVError | undefined {
+    const { directory } = this;
+    // As in `absenceOf`. Numbers are never given twice.
+    if (directory === undefined || number >= directory.nextKeyspace) return undefined;
+    for (const entry of directory.keyspaces.values()) if (entry.number === number) return undefined;
+    return removedUnderCommand(this.removedNames.get(number));
   }
 
   /** Why a keyspace cannot be called on this node, if so. */
@@ -291,7 +303,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   /** Gives the engine the routes of every keyspace whose shards changed. */
   directoryChanged(): void {
-    const { engine } = this.core;
+    const { client, engine } = this.core;
     const known = this.directory?.keyspaces;
     if (known === undefined) return;
     for (const keyspace of this.byName.values()) this.number(keyspace);
@@ -303,8 +315,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const numbers = new Set([...known.values()].map(({ number }) => number));
     for (const number of [...this.routes.keys()]) {
       if (numbers.has(number)) continue;
+      client.routesChanging(number, () => true);
       engine.removeRoutes(number);
       this.routes.delete(number);
+      client.routesChanged();
     }
     this.onDirectoryChange?.();
   }
@@ -379,7 +393,12 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private number(keyspace: LocalKeyspace): void {
     const number = this.directory?.keyspaces.get(keyspace.name)?.number ?? -1;
     if (keyspace.number === number) return;
-    if (keyspace.number >= 0) keyspace.index = new Map();
+    if (keyspace.number >= 0) {
+      keyspace.index = new Map();
+      this.removedNames.delete(keyspace.formerNumber);
+      this.removedNames.set(keyspace.number, keyspace.name);
+      keyspace.formerNumber = keyspace.number;
+    }
     this.byNumber.delete(keyspace.number);
     keyspace.number = number;
     if (number < 0) return;
@@ -423,6 +442,13 @@ function ownerOf(shards: readonly ShardEntry[], hash: number): number | undefine
 
 /** The range of a keyspace's first shard. */
 export const WHOLE_RANGE = { start: 0, end: HASH_SPACE } as const;
+
+/** The error of a command that was under way when its keyspace was removed. */
+export function removedUnderCommand(keyspace: string | undefined): RaftKVError {
+  const which = keyspace === undefined ? "the keyspace" : `the keyspace ${keyspace}`;
+  const message = `${which} was removed while the command was under way`;
+  return new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace });
+}
 
 /** Two kinds of values in one keyspace would end each other. */
 function checkKind(keyspace: string, before: string | undefined, now: string | undefined): void {

@@ -35,6 +35,8 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** Does the engine keep the state of a shard on this node? */
   private hasKeptShard = false;
   number = -1;
+  /** The number that it had before it was last removed. */
+  formerNumber = -1;
   module: ValuePerKey | undefined;
   /** What judges calls, where the module says which there are. */
   checks: ReturnType<typeof callChecks>;

@@ -1,0 +1,132 @@
+/** Commands that are under way when their keyspace is removed. */
+import { expect, it, vi } from "vitest";
+import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { expectCode } from "../support/errors.ts";
+import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
+import { sendSome } from "../support/sending.ts";
+import { eventually, sleep } from "../support/waiting.ts";
+
+const POLICY = { maxShards: 1 };
+/** Longer than a test may take: no time limit ends these calls. */
+const PATIENT = { timeout: 3_600_000, retryInterval: 3_600_000 };
+
+/** Keeps the next commands of a node from its engine; what comes back hands them over. */
+function holdNext(node: RaftKVNode): () => void {
+  const core = coreOf(node);
+  sendSome(core, () => true);
+  core.client.flush();
+  const submit = core.engine.submit.bind(core.engine);
+  let send: () => void = () => undefined;
+  vi.spyOn(core.engine, "submit").mockImplementationOnce((bytes, length, base) => {
+    const copy = bytes.slice();
+    send = () => submit(copy, length, base);
+  });
+  return () => send();
+}
+
+it.each([false, true])("end with NO_SUCH_KEYSPACE; registered again: %s", async (isAgain) => {
+  const node = await openNode();
+  const { kv } = node;
+  const counters = await kv.openKeyspace("kv", counterModule, null, POLICY);
+  const send = holdNext(node);
+  const command = expectCode(() => counters.command("key", "add"), "NO_SUCH_KEYSPACE");
+  await sleep(1);
+  await kv.deregisterKeyspace("kv");
+  if (isAgain) await kv.openKeyspace("kv", counterModule, null, POLICY);
+
+  send();
+  const error = await command;
+  expect(error.message).toContain("kv was removed");
+  expect(error.keyspace).toBe("kv");
+  if (isAgain) expect(await counters.query("key", "get")).toBeUndefined();
+});
+
+it("so does a command on all keys", async () => {
+  const node = await openNode();
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, POLICY);
+  const send = holdNext(node);
+  const command = expectCode(() => counters.commandOnAllKeys("add"), "NO_SUCH_KEYSPACE");
+  await sleep(1);
+  await node.kv.deregisterKeyspace("kv");
+  await eventually("its shard to go", () => coreOf(node).group("kv_0") === undefined);
+  send();
+  await command;
+});
+
+it("none waits for its time limit, or denies what it did", async () => {
+  const applied = new Set<string>();
+  const module: ValuePerKey<number, string, null, null, null, null> = {
+    command: () => [null, 1, 1, 1],
+    query: () => [null, 1],
+  };
+  const hook = {
+    onCommandCommitted: (_before: unknown, _size: number, key: string) => void applied.add(key),
+  };
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.bindKeyspace("kv", module, hook),
+  });
+  for (const [round, remover] of cluster.nodes.entries()) {
+    await Promise.all(cluster.nodes.map(({ kv }) => kv.openKeyspace("kv", module, hook, POLICY)));
+    const call = async ({ kv, name }: TestNode, caller: number) => {
+      for (let count = 0; ; count++) {
+        const key = `${round}/${name}/${caller}/${count}`;
+        try {
+          await kv.command("kv", key, null, PATIENT);
+        } catch (error) {
+          return { key, error: error as RaftKVError };
+        }
+      }
+    };
+    const callers = cluster.nodes.flatMap((node) => [0, 1, 2, 3].map((at) => call(node, at)));
+    await sleep(50);
+    await remover.kv.deregisterKeyspace("kv");
+    for (const { key, error } of await Promise.all(callers)) {
+      expect(error.code).toBe("NO_SUCH_KEYSPACE");
+      if (applied.has(key)) expect(error.outcome).toBe("unknown");
+    }
+  }
+  expect(applied.size).toBeGreaterThan(0);
+});
+
+it("those that wait for a leader of their shard end too", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY, { replicas: 1 }),
+  });
+  await cluster.settled();
+  const holder = await cluster.leaderOf("kv_0");
+  const { kv } = cluster.nodes.find((node) => node !== holder) as TestNode;
+  await cluster.kill(holder);
+  const commands = ["a", "a", "b"].map((key) =>
+    expectCode(() => kv.command("kv", key, "add", PATIENT), "NO_SUCH_KEYSPACE"),
+  );
+  await kv.deregisterKeyspace("kv");
+  await Promise.all(commands);
+});
+
+it("one whose answer was lost may have been applied", async () => {
+  let onRun: () => void = () => undefined;
+  const module: typeof counterModule = {
+    ...counterModule,
+    command: (...given) => {
+      onRun();
+      return counterModule.command(...given);
+    },
+  };
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", module, null, POLICY, { replicas: 1 }),
+  });
+  await cluster.settled();
+  const holder = await cluster.leaderOf("kv_0");
+  const { kv } = cluster.nodes.find((node) => node !== holder) as TestNode;
+  const others = cluster.nodes.filter((node) => node !== holder);
+  const ran = new Promise<void>((resolve) => {
+    onRun = () => resolve(cluster.partition([holder], others));
+  });
+  const command = expectCode(() => kv.command("kv", "key", "add", PATIENT), "NO_SUCH_KEYSPACE");
+  await ran;
+  await kv.deregisterKeyspace("kv");
+  expect((await command).outcome).toBe("unknown");
+});
