@@ -134,9 +134,11 @@ export class KeyspaceService {
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
   ): Promise<void> {
-    if (this.entry(name) !== undefined) {
-      // Another node may have removed it. Where the directory takes no command its shards may serve all the same.
-      await this.catchUp().catch(() => undefined);
+    const known = this.entry(name);
+    if (known !== undefined) {
+      // Another node may have removed it. Where the directory does not answer its shards may serve all the same.
+      const latest = await this.ports.keyspace(name).catch(() => known);
+      if (latest?.number !== this.entry(name)?.number) await this.catchUp();
     }
     if (this.entry(name) === undefined) {
       try {

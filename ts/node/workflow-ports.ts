@@ -5,11 +5,12 @@ import { refusalOf } from "../client/failure.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import { schedule } from "../core/schedule.ts";
-import type { DirectoryCommand, DirectoryReply } from "../directory/commands.ts";
-import type { DirectoryState } from "../directory/state.ts";
+import type { DirectoryCommand, DirectoryQuery, DirectoryReply } from "../directory/commands.ts";
+import type { DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
+import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { ownOptions } from "../own-options.ts";
@@ -82,6 +83,14 @@ export class NodePorts implements WorkflowPorts {
 
   async command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {
     return (await this.core.command(this.directoryGroup, command, call)) as DirectoryReply;
+  }
+
+  /** A keyspace as the directory's leader has it, which this node's replica may be behind. */
+  async keyspace(name: string): Promise<KeyspaceEntry | null> {
+    const request = encodeValue({ type: "keyspace", name } satisfies DirectoryQuery);
+    const result = await this.core.reads.read(this.directoryGroup, request, DEFAULT_CALL, {});
+    if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
+    return resultValue(result) as KeyspaceEntry | null;
   }
 
   async createGroup({

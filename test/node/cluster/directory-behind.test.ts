@@ -57,3 +57,17 @@ it("opening registers a keyspace that another node has removed", async () => {
   const counters = await opened;
   expect(await counters.command("key", "add", PATIENT)).toBe(1);
 });
+
+it("opening a keyspace that is there writes nothing to the directory", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
+  });
+  await cluster.settled();
+  using commands = vi.spyOn(NodePorts.prototype, "command");
+  for (const { kv } of cluster.nodes) await kv.openKeyspace("kv", counterModule, null, POLICY);
+  // Statistics are reported at their own times.
+  const empty = commands.mock.calls.filter(
+    ([it]) => it.type === "report" && it.shards.length === 0,
+  );
+  expect(empty).toEqual([]);
+});
