@@ -2,7 +2,7 @@
 import { type Key, keyIdentity, Reader, readKey, Writer, writeKey } from "../codec/index.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
-import type { KeptShardStanding, NativeEngine } from "../native/engine-types.ts";
+import { BY_THE_LOG, type KeptShardStanding, type NativeEngine } from "../native/engine-types.ts";
 import type { ShardEntry } from "../shard/entry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
 import type {
@@ -61,7 +61,7 @@ export function answerRead(
       // Earlier releases take no parts of entries.
       return feed(engine.changes(shard.group, read.after, read.known ?? -1, FEED_BATCH_BYTES));
     case "present":
-      return feed(engine.presentKeys(shard.group, read.from, shard.now, read.maxBytes));
+      return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
     case "chunk":
       return shard.copying.chunk(read);
     case "changes":

@@ -11,6 +11,12 @@ import type {
 
 export type * from "./shard-types.ts";
 
+/**
+ * In place of a time: all keys live that the log has not ended. Who follows the log may leave none out by a
+ * clock, for a renewal may be on its way, and that is no change of the value.
+ */
+export const BY_THE_LOG = 0;
+
 /** How to open an engine; defaults are the business of the API. */
 export interface EngineOptions {
   /** Where the log and snapshots live; ":memory:" keeps nothing. */

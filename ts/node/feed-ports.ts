@@ -15,6 +15,7 @@ import type { FeedPorts } from "../feeds/watch.ts";
 import { isForgotten } from "../fleet/state.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
+import { BY_THE_LOG } from "../native/engine-types.ts";
 import { type FeedReply, type ShardRead, shardRead } from "../shard/requests.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
@@ -66,7 +67,7 @@ class NodeFeeds {
       present: async (group, from, maxBytes) => {
         await turnDue();
         const { engine } = this.core;
-        const bytes = engine.presentKeys(group, from, engine.timeOfDay(), maxBytes);
+        const bytes = engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
         if (bytes !== null) return readPage(bytes);
         const isHere = engine.shardStanding(group) !== null;
         return isHere ? null : this.ask(group, shardRead.present(from, maxBytes), readPage);

@@ -245,3 +245,39 @@ it("get in parts what one entry did to many large values, and go on in the middl
   const longest = Math.max(...read.mock.results.map(({ value }) => value.length));
   expect(longest).toBeLessThan(5 * 2 ** 20);
 });
+
+it.each([
+  ["renewed", 600_000, []],
+  ["ended", 1, [[1, undefined]]],
+])("get a key that only their node takes for ended, and is then %s", async (_what, life, later) => {
+  const leases: ValuePerKey<number, string, number, null, null, number> = {
+    command: (value = 1, _size, _key, milliseconds, context) => {
+      context.endsAt = context.now + milliseconds;
+      return [null, 1, value, 1];
+    },
+    query: (value) => [value, 1],
+  };
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", leases, null, { maxShards: 1 }),
+  });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("kv_0");
+  const follower = cluster.nodes.find((node) => node !== leader) as TestNode;
+  const keyspace = await follower.kv.bindKeyspace("kv", leases);
+  await keyspace.command("a", 300_000, PATIENT);
+  await keyspace.command("first", 600_000, PATIENT);
+
+  const { engine } = coreOf(follower);
+  const ahead = vi.spyOn(engine, "timeOfDay").mockImplementation(() => cluster.now + 400_000);
+  const seen: unknown[] = [];
+  for await (const { key, before, after } of keyspace.watch({ present: true })) {
+    if (key === "last") break;
+    if (key === "a") seen.push([before, after]);
+    if (key !== "first") continue;
+    ahead.mockRestore();
+    await keyspace.command("a", life, PATIENT);
+    await eventually("the end", async () => life > 1 || !(await keyspace.query("a", null)));
+    await keyspace.command("last", 600_000, PATIENT);
+  }
+  expect(seen).toEqual([[undefined, 1], ...later]);
+});
