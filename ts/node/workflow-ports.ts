@@ -10,6 +10,7 @@ import type { DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
+import { isReachable } from "../fleet/state.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -112,6 +113,7 @@ export class NodePorts implements WorkflowPorts {
     };
     const kept = isKept === true ? { kept: mark } : {};
     const settings: ShardSettings = { keyspace: keyspace.name, range, ...kept };
+    await this.freeName(name);
     await this.core.duties.gathered(isKept === true ? null : keyspaceModule(keyspace.name));
     const reply = (await this.core.fleetRequest({
       type: "addGroup",
@@ -125,6 +127,20 @@ export class NodePorts implements WorkflowPorts {
     const group = reply.ok ? this.core.group(name) : undefined;
     if (group !== undefined) await this.core.groups.ready(group);
     return reply;
+  }
+
+  /**
+   * A removed shard keeps its name until all its members have deleted their replicas. Those that are out of
+   * reach are not waited for: they do that when they find that the fleet has forgotten the group.
+   */
+  private async freeName(name: string): Promise<void> {
+    const { fleet } = this.core;
+    const former = fleet.groups.get(name);
+    if (former?.state !== "removing") return;
+    for (const node of former.members) {
+      if (isReachable(fleet, node)) continue;
+      await this.core.fleetCommand({ type: "confirmRemoved", group: former.id, node });
+    }
   }
 
   async removeGroup({ name, token }: GroupReference): Promise<void> {
