@@ -65,6 +65,21 @@ test("any node shows the schedules of others, those that failed, were lost or ar
   expect(JSON.stringify(await asked.fleet.admin.sysdump())).not.toContain('"tidy"');
 });
 
+test("one that was removed during a run is not shown, though its lease is kept", async () => {
+  const node = await openNode();
+  const jobs = await node.kv.openSchedules("jobs");
+  const stored = await node.kv.bindKeyspace("jobs", scheduleModule);
+  await jobs.run("stays", { every: DAY }, nothing);
+  await stored.command("goes", { type: "set", timing: { every: 1 } });
+  await eventually("a run", async () => {
+    const { run } = await stored.command("goes", { type: "begin", node: "another", lease: DAY });
+    return run !== null;
+  });
+  await jobs.remove("goes");
+  const { schedules } = await node.fleet.admin.status();
+  expect(schedules).toMatchObject({ total: 1, lookedAt: 1, shown: [{ name: "stays" }] });
+});
+
 test("of very many a few are shown, and all are counted", async () => {
   const node = await openNode();
   const jobs = await node.kv.openSchedules("jobs");

@@ -10,7 +10,7 @@ import {
   SCHEDULES_READ_MAX,
   SCHEDULES_SHOWN_MAX,
 } from "../limits.ts";
-import type { EndedRun, Schedule } from "../schedules/module.ts";
+import { type EndedRun, isRemoved, type Schedule } from "../schedules/module.ts";
 import type { ScheduleReads } from "./ports.ts";
 import { isSchedule } from "./schedules.ts";
 import type { SchedulesView, ScheduleView } from "./types.ts";
@@ -46,10 +46,11 @@ export async function schedulesView(reads: ScheduleReads): Promise<SchedulesView
     }),
   );
   const now = reads.now();
-  const views = found.flat().map((one) => viewOf(one, now));
+  const removed = found.flat().filter(({ schedule }) => isRemoved(schedule));
+  const views = found.flat().flatMap((one) => (isRemoved(one.schedule) ? [] : viewOf(one, now)));
   return {
     at: iso(now),
-    total: counted.reduce((sum, { total }) => sum + total, 0),
+    total: counted.reduce((sum, { total }) => sum + total, 0) - removed.length,
     lookedAt: views.length,
     inTrouble: views.filter(({ trouble }) => trouble !== null).length,
     shown: views.sort(compare).slice(0, SCHEDULES_SHOWN_MAX),
@@ -72,10 +73,14 @@ function lastView({ node, begunAt, endedAt, outcome }: EndedRun): ScheduleView["
   return { node, begunAt: iso(begunAt), endedAt: iso(endedAt), outcome };
 }
 
-function troubleOf({ next, running, last }: Schedule, now: number): ScheduleView["trouble"] {
+function troubleOf(
+  { next, running, last, former }: Schedule,
+  now: number,
+): ScheduleView["trouble"] {
   const late = now - SCHEDULE_LATE_MS_MAX;
   // A run that takes longer than it is to the next time holds nobody up but itself.
-  if (running === null && next !== null && next < late) return "overdue";
+  if (running === null && next !== null && Math.max(next, former?.until ?? 0) < late)
+    return "overdue";
   // Nobody has taken it over yet, which would have said the same.
   if (running !== null && running.until < late) return "lost";
   return last === null || last.outcome === "done" ? null : last.outcome;
