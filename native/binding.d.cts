@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c055d1e46423c611) by `npm run build`. Private.
+// Generated from crates/addon/src (9587c8d51976cf85) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -6,8 +6,9 @@ import type { ShardObserver } from "../../ts/shard/observer.ts";
 
 /** As the engine gives commands on one key, whose argument is the index of their entry. */
 function page(indexes: readonly number[], from: number, bytes: number): Buffer {
-  const head = Buffer.alloc(24);
+  const head = Buffer.alloc(32);
   head.writeDoubleLE(indexes.length);
+  head.writeDoubleLE(indexes[0] ?? 0, 24);
   const writer = new Writer(16);
   writeKey(writer, "a");
   const part = (it: Uint8Array) => [it.length, ...it];

@@ -55,7 +55,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     },
     findRecord: () => record.found,
     findRecordNow: () => record.found,
-    untold: () => Buffer.concat([Buffer.alloc(24), ...untold.splice(0, 1)]),
+    untold: () => Buffer.concat([Buffer.alloc(32), ...untold.splice(0, 1)]),
     endedKeys: () => Promise.resolve(Buffer.alloc(16)),
     ran: (ticket: number) => answered.push(ticket) > 0,
     propose: (_group: number, _number: number, entry: Uint8Array, length: number) => {

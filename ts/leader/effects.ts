@@ -160,8 +160,10 @@ export class Effects {
     const { engine, group, told } = this.context;
     const page = new UntoldPage(engine.untold(group, told.hookedUpTo, from, bytes, false));
     this.hashes ??= page.hashes;
-    // Some have left, with their keys or as done, and those that stay are at other positions.
-    if (page.hashes !== this.hashes || this.isOvertaken()) {
+    // Another leader, of whom this host has yet to hear, may have had the log say that the first ones are done.
+    const isOvertaken = page.first !== (this.all[0]?.index ?? page.first);
+    // Those that stay are at other positions then, as when some have left with their keys.
+    if (isOvertaken || page.hashes !== this.hashes) {
       this.begin();
       return null;
     }
@@ -169,20 +171,6 @@ export class Effects {
     this.unread = Math.max(0, page.count - this.all.length);
     this.keptBytes = page.keptBytes;
     return page;
-  }
-
-  /** Has another leader, of whom this host has yet to hear, had the log say that the first ones are done? */
-  private isOvertaken(): boolean {
-    const { engine, group } = this.context;
-    const [first] = this.all;
-    if (first === undefined) return false;
-    const behind = (index: number) =>
-      new UntoldPage(engine.untold(group, index, 0, 0, false)).count;
-    for (;;) {
-      const [later, withFirst] = [behind(first.index), behind(first.index - 1)];
-      // The engine may have applied an entry between these.
-      if (behind(first.index) === later) return withFirst === later;
-    }
   }
 
   /** Large values take long: all of them are made twice for each call. */

@@ -15,7 +15,7 @@ import { readAmount, readLong } from "../shard/numbers.ts";
 import type { HookCall, ShardObserver } from "../shard/observer.ts";
 import { PartedValue, type Piece } from "./parted-value.ts";
 
-const HEAD_BYTES = 24;
+const HEAD_BYTES = 32;
 const NOTHING = Buffer.alloc(HEAD_BYTES);
 /** Stands where the mark of the value before would: the change is one of pieces. */
 const IN_PIECES = 2;
@@ -70,6 +70,8 @@ export class UntoldPage {
   readonly keptBytes: number;
   /** How many hashes the shard owns. */
   readonly hashes: number;
+  /** Index of the entry that brought the first of all; 0: there is none. */
+  readonly first: number;
   /** Bytes of those that are here. */
   readonly length: number;
   private readonly reader: Reader;
@@ -81,6 +83,7 @@ export class UntoldPage {
     this.count = bytes.readDoubleLE(0);
     this.keptBytes = bytes.readDoubleLE(8);
     this.hashes = bytes.readDoubleLE(16);
+    this.first = bytes.readDoubleLE(24);
     this.length = bytes.length - HEAD_BYTES;
     this.reader = new Reader(bytes, HEAD_BYTES);
   }

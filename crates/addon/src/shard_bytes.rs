@@ -114,6 +114,7 @@ pub fn untold_bytes(untold: &Untold) -> Buffer {
         untold.count as f64,
         untold.bytes as f64,
         untold.hashes.into(),
+        untold.first as f64,
     ];
     [head.map(f64::to_le_bytes).as_flattened(), &untold.commands]
         .concat()

@@ -37,6 +37,8 @@ pub struct Untold {
     pub bytes: usize,
     /// How many hashes the shard owns. Where that changes, commands have come or gone with their keys.
     pub hashes: u32,
+    /// The entry that brought the first of all behind that one; 0 = there is none.
+    pub first: u64,
 }
 
 impl Shard {
@@ -83,6 +85,7 @@ impl Shard {
             count: behind.len(),
             bytes,
             hashes: self.range.map_or(0, |own| own.end() - own.start()),
+            first: behind.first().map_or(0, |hooked| hooked.index),
         }
     }
 }
