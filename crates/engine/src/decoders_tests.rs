@@ -8,7 +8,7 @@ use crate::raft::codec::{
     decode_entry, decode_log_id, decode_snapshot_meta, encode_entry, encode_log_id,
     encode_snapshot_meta,
 };
-use crate::raft::snapshot_wire::{Header, Joiner, Outcome, PIECE_HEADER_BYTES, frame};
+use crate::raft::snapshot_wire::{Header, Joiner, Outcome, PIECE_HEADER_BYTES};
 use crate::raft::{
     Entry, LogId, MemberRecord, Membership, Payload, Removal, SnapshotMeta, StoredMembership, Vote,
 };
@@ -75,7 +75,7 @@ fn good() -> Vec<Bytes> {
         encode_entry(entry(Payload::Membership(members()))),
         header.encode(),
         Outcome::Installed(WireVote::default()).encode(),
-        frame(b"piece"),
+        Bytes::from_static(b"\x05\0\0\0piece"),
     ]
 }
 
@@ -94,12 +94,8 @@ fn decode_as_everything(bytes: &Bytes) {
         let log_id = entry.log_id;
         assert_eq!(decode_entry(encode_entry(entry)).unwrap().log_id, log_id);
     }
-    let mut joiner = Joiner::default();
-    joiner.add(bytes);
-    let mut given = 0;
-    while let Ok(Some(piece)) = joiner.next() {
-        given += PIECE_HEADER_BYTES + piece.len();
-    }
+    let pieces = Joiner::default().add(bytes.clone()).unwrap_or_default();
+    let given: usize = pieces.iter().map(|it| PIECE_HEADER_BYTES + it.len()).sum();
     assert!(given <= bytes.len());
 }
 

@@ -33,6 +33,9 @@ pub const LEASE_SLOTS_MAX: usize = 64 * 1024;
 /// Bytes of the pieces of one snapshot that may wait to be written before the host is to pause.
 pub const SNAPSHOT_WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// From so many bytes on pieces of a snapshot set out for another node: three of a shard, which the transport does not cut.
+pub const PIECES_TOGETHER_BYTES: usize = 192 * 1024;
+
 /// Snapshots of one engine that are written at the same time.
 pub const SNAPSHOTS_AT_ONCE_MAX: usize = 8;
 

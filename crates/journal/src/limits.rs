@@ -130,6 +130,9 @@ pub const INDEX_END: u64 = 1 << 53;
 /// keeps. What was written again because rounds were removed comes late.
 pub const ENTRY_GAP_MAX: u64 = 1 << 24;
 
+/// So many bytes of a snapshot are synced together while the next ones are written.
+pub const UNSYNCED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
 /// Room on the disk that no snapshot takes: without snapshots the log goes on, without room for the
 /// log the node ends.
 pub const LOG_ROOM_BYTES: u64 = 8 * 1024 * 1024;

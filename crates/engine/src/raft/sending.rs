@@ -6,13 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use raft_kv_state::PIECE_LENGTH;
 
+use crate::limits::PIECES_TOGETHER_BYTES;
 use crate::network::{self, Links, Member};
 use crate::raft::ids::vote_out;
 use crate::raft::replica::Replica;
 use crate::raft::shard_snapshot::is_damage;
 use crate::raft::snapshot::StoredSnapshot;
-use crate::raft::snapshot_wire::{Header, Outcome, PIECE_HEADER_BYTES, frame};
+use crate::raft::snapshot_wire::{Header, Outcome, PIECE_HEADER_BYTES, put_piece};
 use crate::raft::types::{TypeConfig, Vote};
 use crate::raft::whole_snapshot::{WholeSnapshot, open};
 use crate::world;
@@ -62,22 +64,33 @@ fn not_read(replica: &Replica, error: &io::Error) {
     }
 }
 
-/// The pieces from an offset on, at which one begins.
+/// The pieces from an offset on, at which one begins; a few at a time, since each change of threads takes as long
+/// as reading one does.
 fn pieces(reader: WholeSnapshot, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
-    stream::try_unfold((reader, offset), |(mut reader, mut before)| async move {
-        loop {
-            let Some((piece, rest)) = reader.next().await? else {
-                return Ok(None);
-            };
-            reader = rest;
-            if before == 0 {
-                return Ok(Some((frame(&piece), (reader, 0))));
+    stream::try_unfold((reader, offset), |(mut reader, before)| async move {
+        let read = move || {
+            pass_by(&mut reader, before)?;
+            let mut bytes = Vec::with_capacity(PIECES_TOGETHER_BYTES + PIECE_LENGTH);
+            while bytes.len() < PIECES_TOGETHER_BYTES
+                && let Some(piece) = reader.read()?
+            {
+                put_piece(&mut bytes, &piece);
             }
-            let length = (PIECE_HEADER_BYTES + piece.len()) as u64;
-            before = before.checked_sub(length).ok_or_else(|| {
-                io::Error::other("the receiver wants a snapshot from within a piece")
-            })?;
-        }
+            Ok((!bytes.is_empty()).then(|| (bytes.into(), (reader, 0))))
+        };
+        world::blocking(read).await?
     })
     .boxed()
+}
+
+/// Reads the pieces that take so many bytes on their way.
+fn pass_by(reader: &mut WholeSnapshot, mut bytes: u64) -> io::Result<()> {
+    while bytes > 0
+        && let Some(piece) = reader.read()?
+    {
+        let left = bytes.checked_sub((PIECE_HEADER_BYTES + piece.len()) as u64);
+        let within = || io::Error::other("the receiver wants a snapshot from within a piece");
+        bytes = left.ok_or_else(within)?;
+    }
+    Ok(())
 }

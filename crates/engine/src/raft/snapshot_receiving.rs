@@ -54,12 +54,10 @@ async fn store(
     pieces.start_at(offset);
     let mut joiner = Joiner::default();
     while let Some(bytes) = pieces.next().await {
-        joiner.add(&bytes?);
-        while let Some(piece) = joiner.next()? {
-            // On a task of its own: the connection may end at any time, and with it this.
-            let writing = spawn(write(replica.clone(), attempt, piece));
-            writing.await.map_err(io::Error::other)??;
-        }
+        let whole = joiner.add(bytes?)?;
+        // On a task of its own: the connection may end at any time, and with it this.
+        let writing = spawn(write(replica.clone(), attempt, whole));
+        writing.await.map_err(io::Error::other)??;
     }
     if !joiner.is_empty() {
         return Err(io::Error::other("a snapshot ends within a piece"));
@@ -98,14 +96,19 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
     Ok((attempt, 0))
 }
 
-async fn write(replica: Arc<Replica>, attempt: u64, piece: Bytes) -> io::Result<()> {
+async fn write(replica: Arc<Replica>, attempt: u64, pieces: Vec<Bytes>) -> io::Result<()> {
     let mut receiving = replica.snapshots.receiving.lock().await;
     let mut known = receiving
         .take_if(|known| known.attempt == attempt)
         .ok_or_else(gone)?;
-    known.offset += (PIECE_HEADER_BYTES + piece.len()) as u64;
+    let lengths = pieces.iter().map(|piece| PIECE_HEADER_BYTES + piece.len());
+    known.offset += lengths.sum::<usize>() as u64;
     let mut writer = known.writer;
-    known.writer = blocking(move || writer.write(&piece).map(|()| writer)).await?;
+    known.writer = blocking(move || {
+        pieces.iter().try_for_each(|piece| writer.write(piece))?;
+        Ok(writer)
+    })
+    .await?;
     *receiving = Some(known);
     Ok(())
 }

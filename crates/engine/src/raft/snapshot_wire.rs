@@ -113,12 +113,10 @@ impl Outcome {
     }
 }
 
-/// A piece with its length before it.
-pub(crate) fn frame(piece: &[u8]) -> Bytes {
-    let mut bytes = BytesMut::with_capacity(PIECE_HEADER_BYTES + piece.len());
-    bytes.put_u32_le(piece.len() as u32);
-    bytes.put_slice(piece);
-    bytes.freeze()
+/// Appends a piece with its length before it.
+pub(crate) fn put_piece(into: &mut Vec<u8>, piece: &[u8]) {
+    into.put_u32_le(piece.len() as u32);
+    into.put_slice(piece);
 }
 
 /// Puts pieces together from what came in.
@@ -126,31 +124,37 @@ pub(crate) fn frame(piece: &[u8]) -> Bytes {
 pub(crate) struct Joiner(BytesMut);
 
 impl Joiner {
-    /// Takes what came in.
-    pub(crate) fn add(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
-    }
-
-    /// The next whole piece.
-    pub(crate) fn next(&mut self) -> io::Result<Option<Bytes>> {
-        let Some(head) = self.0.first_chunk::<PIECE_HEADER_BYTES>() else {
-            return Ok(None);
-        };
-        let length = u32::from_le_bytes(*head) as usize;
-        if length > SNAPSHOT_PIECE_BYTES_MAX {
-            return Err(damaged("piece"));
+    /// Takes what came in, and gives the pieces that are whole by it.
+    pub(crate) fn add(&mut self, mut bytes: Bytes) -> io::Result<Vec<Bytes>> {
+        let mut pieces = Vec::new();
+        // Mostly it begins and ends with a piece, and nothing is copied.
+        if self.0.is_empty() {
+            take_pieces(&mut bytes, &mut pieces)?;
         }
-        if self.0.len() < PIECE_HEADER_BYTES + length {
-            return Ok(None);
-        }
-        self.0.advance(PIECE_HEADER_BYTES);
-        Ok(Some(self.0.split_to(length).freeze()))
+        self.0.extend_from_slice(&bytes);
+        take_pieces(&mut self.0, &mut pieces)?;
+        Ok(pieces)
     }
 
     /// Whether everything that came in was a part of a piece that was given.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+fn take_pieces(from: &mut impl Buf, pieces: &mut Vec<Bytes>) -> io::Result<()> {
+    while let Some(head) = from.chunk().first_chunk::<PIECE_HEADER_BYTES>() {
+        let length = u32::from_le_bytes(*head) as usize;
+        if length > SNAPSHOT_PIECE_BYTES_MAX {
+            return Err(damaged("piece"));
+        }
+        if from.remaining() < PIECE_HEADER_BYTES + length {
+            break;
+        }
+        from.advance(PIECE_HEADER_BYTES);
+        pieces.push(from.copy_to_bytes(length));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -186,20 +190,19 @@ mod tests {
     #[test]
     fn pieces_are_put_together_wherever_they_were_cut() {
         let pieces: [&[u8]; 4] = [b"one", b"", b"and", b"another"];
-        let all: Vec<u8> = pieces.iter().flat_map(|piece| frame(piece)).collect();
-        for cut in 1..all.len() {
+        let mut all = Vec::new();
+        for piece in pieces {
+            put_piece(&mut all, piece);
+        }
+        for cut in 1..=all.len() {
             let (mut joiner, mut joined) = (Joiner::default(), Vec::new());
             for part in all.chunks(cut) {
-                joiner.add(part);
-                while let Some(piece) = joiner.next().unwrap() {
-                    joined.push(piece);
-                }
+                joined.extend(joiner.add(Bytes::copy_from_slice(part)).unwrap());
             }
             assert!(joiner.is_empty());
             assert_eq!(joined, pieces, "cut every {cut}");
         }
-        let mut joiner = Joiner::default();
-        joiner.add(&u32::MAX.to_le_bytes());
-        assert!(joiner.next().is_err());
+        let too_long = Bytes::from_static(&[0xff; PIECE_HEADER_BYTES]);
+        assert!(Joiner::default().add(too_long).is_err());
     }
 }

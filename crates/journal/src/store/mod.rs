@@ -14,6 +14,7 @@ mod reading;
 mod sled_store;
 mod snapshot_reader;
 mod snapshots;
+mod syncing;
 mod unfinished_snapshot;
 
 use crate::error::JournalError;

@@ -17,6 +17,7 @@ use crate::limits::{LOG_ROOM_BYTES, SNAPSHOT_PIECE_BYTES_MAX};
 use super::files::{rename, sync_directory};
 use super::memory::MemorySnapshots;
 use super::snapshot_reader::{SnapshotFileReader, index_of};
+use super::syncing::Syncing;
 
 /// How many files this process has begun. A writer may outlive its journal, whose successor gives the same names
 /// again; and some file systems keep the name of a deleted file while it is open, so the two would share one.
@@ -42,6 +43,7 @@ enum Sink {
 pub(crate) struct UnfinishedSnapshot {
     name: SnapshotName,
     sink: Sink,
+    syncing: Syncing,
     pieces: u64,
     bytes: u64,
 }
@@ -70,6 +72,7 @@ impl UnfinishedSnapshot {
         UnfinishedSnapshot {
             name,
             sink,
+            syncing: Syncing::default(),
             pieces: 0,
             bytes: 0,
         }
@@ -105,6 +108,7 @@ impl UnfinishedSnapshot {
                     .write_all(&(piece.len() as u32).to_le_bytes())
                     .and_then(|()| writer.write_all(&checksum.to_le_bytes()))
                     .and_then(|()| writer.write_all(piece))
+                    .and_then(|()| self.syncing.wrote(writer.get_ref(), piece.len()))
                     .map_err(|error| write_error(&error))?;
             }
         }
@@ -141,6 +145,7 @@ impl UnfinishedSnapshot {
         writer
             .write_all(&snapshot_end(self.pieces, self.bytes))
             .and_then(|()| writer.flush())
+            .and_then(|()| self.syncing.wait())
             .map_err(|error| finish_error(&error))
     }
 

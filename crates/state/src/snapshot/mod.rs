@@ -161,9 +161,8 @@ impl Snapshot {
             return None;
         }
         self.given += content.len();
-        let piece = seal(self.checksum, content);
         self.checksum = checksum(self.checksum, content);
-        Some(piece)
+        Some([&self.checksum.to_le_bytes(), content].concat())
     }
 
     /// The state that the snapshot is of.
