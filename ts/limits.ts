@@ -286,6 +286,8 @@ export const MEMBERSHIP_FAILURES_TOLD = 32;
 export const MEMBER_LAG_MAX = 64;
 /** Milliseconds that a node is out of reach before the fleet hears of it. */
 export const UNREACHABLE_AFTER_MS = 3_000;
+/** Milliseconds after which it has heard, also if it had to elect a leader, unless that one reaches the node. */
+export const UNREACHABLE_KNOWN_MS = 8_000;
 /** Milliseconds that the fleet's leader has missed a node itself before it replaces it, at most. */
 export const PURGE_OBSERVED_MS = 30_000;
 /** Milliseconds before a command of the watch that failed is sent again. */

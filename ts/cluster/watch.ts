@@ -20,6 +20,7 @@ import {
   OPTION_TIME_MAX_MS,
   PURGE_OBSERVED_MS,
   UNREACHABLE_AFTER_MS,
+  UNREACHABLE_KNOWN_MS,
   WATCH_RETRY_MS,
 } from "../limits.ts";
 import type { Cancel } from "./membership.ts";
@@ -118,6 +119,12 @@ export class NodeWatch {
   /** Does a node answer this one, as far as is known? */
   isReachable(node: number): boolean {
     return typeof this.down.get(node) !== "number";
+  }
+
+  /** Does a node not answer this one, for so short a time that the fleet may be yet to hear of it? */
+  hasJustGone(node: number): boolean {
+    const since = this.down.get(node) ?? null;
+    return since !== null && this.ports.elapsed() < since + UNREACHABLE_KNOWN_MS;
   }
 
   /** The nodes of the fleet that do not answer this one, and since when. */

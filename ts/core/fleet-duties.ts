@@ -105,6 +105,21 @@ export class FleetDuties {
     }
   }
 
+  /**
+   * Resolves once the fleet would not give a new group of so many replicas a majority that needs nodes
+   * which have just gone away. Such a group could not begin, nor move, until they are back.
+   */
+  async placeable(replicas: number): Promise<void> {
+    const { core, watch } = this;
+    const isAtRisk = () => {
+      const nodes = eligibleNodes(core.fleet, null);
+      const voters = Math.min(replicas, nodes.length);
+      const away = nodes.filter(({ id }) => watch.hasJustGone(id)).length;
+      return away > 0 && voters - away < majority(voters);
+    };
+    while (core.isOpen && isAtRisk()) await pause(GATHER_POLL_MS);
+  }
+
   /** The fleet's state has changed, of its groups these. */
   fleetChanged(changed: readonly GroupChange[]): void {
     this.arrivals.fleetChanged(this.core.fleet, changed);
