@@ -5,7 +5,7 @@ import type { RecoverOptions, RecoveryResult } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
-import { noIdsYet, queryError } from "../client/failure.ts";
+import { afterEffect, noIdsYet, queryError } from "../client/failure.ts";
 import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { GroupWithoutLeader } from "../core/group-survey.ts";
@@ -194,7 +194,7 @@ export class RaftFleetFunctions {
       token: randomUUID(),
     });
     const added = core.group(name);
-    if (added !== undefined) await core.groups.ready(added);
+    if (added !== undefined) await core.groups.ready(added).catch(afterEffect);
   }
 
   /**

@@ -58,8 +58,13 @@ export function rejected(error: RaftKVError): Promise<never> {
 
 /** The same error, saying what is known of the command's effect. */
 export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
-  const { code, message, keyspace } = error;
-  return new RaftKVError(code, message, { cause: error, outcome, keyspace });
+  const { code, message, keyspace, group } = error;
+  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group });
+}
+
+/** Ends a call whose command has taken effect, and which failed while it waited for what follows from that. */
+export function afterEffect(error: unknown): never {
+  throw withOutcome(asError(error), "unknown");
 }
 
 /** The error of a request whose node's storage failed. */

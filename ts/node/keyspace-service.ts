@@ -6,7 +6,7 @@ import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
-import { asError, withOutcome } from "../client/failure.ts";
+import { afterEffect, asError, withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { pause } from "../client/pause.ts";
 import type { Key } from "../codec/key.ts";
@@ -124,8 +124,8 @@ export class KeyspaceService {
       token: randomUUID(),
       ...this.ownership(),
     });
-    await served(this.core, () => this.known(name));
-    await divided(this.core, () => this.known(name));
+    await served(this.core, () => this.known(name)).catch(afterEffect);
+    await divided(this.core, () => this.known(name)).catch(afterEffect);
   }
 
   /** Registers a keyspace unless it is; resolves when all its shards serve. */
@@ -187,7 +187,8 @@ export class KeyspaceService {
     checkOneVersion(this.core.fleet);
     checkGroupsCanHave(this.core, options);
     await this.directory({ type: "setKeyspaceOptions", name, options });
-    await this.shardOptions.align();
+    // The options are set. Where the fleet does not answer this node, the directory's leader tells it.
+    await this.shardOptions.align().catch(() => undefined);
   }
 
   /** The names of a keyspace's shards, in ascending order of their ranges. */

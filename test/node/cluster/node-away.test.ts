@@ -1,10 +1,15 @@
 /** What programs and operators ask for while nodes are away works, or fails with what is true. */
 import { afterEach, expect, it, vi } from "vitest";
+import { callError } from "../../../ts/client/call.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { failure } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
 import { sumModule } from "../support/placement.ts";
 
 const POLICY = { maxShards: 1 };
+const noLeader = () => callError("NO_LEADER", "not applied", {});
 
 afterEach(() => {
   vi.restoreAllMocks();
@@ -33,4 +38,25 @@ it("gives no new group a majority that needs a node which has just died", async 
   } finally {
     await cluster.close();
   }
+});
+
+it("has set the options of a keyspace also where the fleet does not answer this node", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("counts", counterModule, null, POLICY);
+  vi.spyOn(coreOf(node), "fleetCommand").mockRejectedValue(noLeader());
+  await node.kv.setKeyspaceOptions("counts", { replicas: 5 });
+  expect(await node.fleet.admin.keyspaces()).toMatchObject([{ replicas: 5 }]);
+});
+
+it("does not say that nothing was added where what was added does not serve", async () => {
+  const node = await openNode();
+  const { groups, reads } = coreOf(node);
+  vi.spyOn(reads, "attempt").mockRejectedValue(noLeader());
+  const keyspace = await failure(() => node.kv.registerKeyspace("a", counterModule, null, POLICY));
+  expect(keyspace).toMatchObject({ code: "NO_LEADER", outcome: "unknown" });
+  vi.spyOn(groups, "ready").mockRejectedValue(
+    callError("NO_LEADER", "not applied", { group: "b" }),
+  );
+  const group = await failure(() => node.fleet.addConsensusGroup("b", 1, { module: sumModule }));
+  expect(group).toMatchObject({ code: "NO_LEADER", outcome: "unknown", group: "b" });
 });
