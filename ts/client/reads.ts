@@ -52,7 +52,7 @@ export type Miss = "no leader" | "no answer";
 export type Attempt = { readonly result: Result } | Miss;
 
 /** The error of a call whose time is over. */
-function missError(miss: Miss, target: CallTarget): RaftKVError {
+export function missError(miss: Miss, target: CallTarget): RaftKVError {
   return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
 }
 

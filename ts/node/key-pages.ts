@@ -2,6 +2,7 @@
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
+import { type Miss, missError } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
@@ -14,7 +15,7 @@ import type { HashRange } from "../shard/status.ts";
 
 /** How long to wait before a shard that moved is looked for again, in milliseconds. */
 const SHARD_POLL_MS = 2;
-/** How long a page of keys is waited for while its shard moves, in milliseconds. */
+/** How long a page of keys is waited for while its shard moves or has no leader, in milliseconds. */
 const PAGE_WAIT_MS = 10_000;
 
 /** See the head of this file. `undefined` comes for a keyspace that was removed. */
@@ -65,8 +66,10 @@ export class KeyPages {
     let group = core.engine.findGroup(keyspace.number, from);
     for (;;) {
       if (this.isGone(keyspace)) return undefined;
+      let miss: Miss | undefined;
       if (group !== null) {
         const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target);
+        if (typeof attempt === "string") miss = attempt;
         const reply = typeof attempt === "object" ? attempt.result : undefined;
         if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;
         if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
@@ -75,8 +78,11 @@ export class KeyPages {
         }
       }
       core.checkOpen();
-      if (performance.now() > end)
+      // An attempt with next to no time would blame a leader that had no time to answer.
+      if (performance.now() + DEFAULT_CALL.timeout > end) {
+        if (miss !== undefined) throw missError(miss, target);
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
+      }
       await pause(SHARD_POLL_MS);
       group = core.engine.findGroup(keyspace.number, from);
     }

@@ -7,6 +7,7 @@ import { failure } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { sumModule } from "../support/placement.ts";
+import { collect } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
 const noLeader = () => callError("NO_LEADER", "not applied", {});
@@ -59,4 +60,18 @@ it("does not say that nothing was added where what was added does not serve", as
   );
   const group = await failure(() => node.fleet.addConsensusGroup("b", 1, { module: sumModule }));
   expect(group).toMatchObject({ code: "NO_LEADER", outcome: "unknown", group: "b" });
+});
+
+it("blames no split for keys that no leader gives", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("counts", counterModule, null, POLICY);
+  const now = performance.now.bind(performance);
+  vi.spyOn(coreOf(node).reads, "attempt").mockImplementation(async (_id, _read, _call, until) => {
+    // The time is over, as it is without a leader after some seconds.
+    const rest = until - now();
+    vi.spyOn(performance, "now").mockImplementation(() => now() + rest + 1);
+    return "no leader";
+  });
+  const error = await failure(() => collect(node.kv.keys("counts")));
+  expect(error).toMatchObject({ code: "NO_LEADER", keyspace: "counts" });
 });
