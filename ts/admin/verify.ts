@@ -42,11 +42,10 @@ function named(ports: AdminPorts, name: string): FleetGroup {
 }
 
 async function checksumsOf(ports: AdminPorts, group: FleetGroup): Promise<GroupChecksums> {
-  let last = await attempt(ports, group);
-  for (let more = 1; more < ATTEMPTS && last.result === "incomplete"; more++) {
-    last = await attempt(ports, group);
+  for (let attempts = 1; ; attempts++) {
+    const { wasEnded, ...checksums } = await attempt(ports, group);
+    if (checksums.result !== "incomplete" || !wasEnded || attempts === ATTEMPTS) return checksums;
   }
-  return last;
 }
 
 async function attempt(ports: AdminPorts, group: FleetGroup) {
@@ -63,5 +62,7 @@ async function attempt(ports: AdminPorts, group: FleetGroup) {
   const complete = replicas.every(({ checksum }) => checksum !== null);
   const result: GroupChecksums["result"] =
     known.size > 1 ? "different" : complete ? "equal" : "incomplete";
-  return { group: name, index, replicas, result };
+  // A leader or member that does not answer has had its time.
+  const wasEnded = [...found.values()].includes(null);
+  return { group: name, index, replicas, result, wasEnded };
 }

@@ -75,3 +75,16 @@ it("blames no split for keys that no leader gives", async () => {
   const error = await failure(() => collect(node.kv.keys("counts")));
   expect(error).toMatchObject({ code: "NO_LEADER", keyspace: "counts" });
 });
+
+it("verifies a group once whose leader or member does not answer", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("counts", counterModule, null, POLICY);
+  const { client, reports } = coreOf(node);
+  const incomplete = { verified: false, groups: [{ result: "incomplete" }] };
+  const asked = vi.spyOn(reports, "checksums").mockResolvedValue(new Map());
+  expect(await node.fleet.admin.verify("counts_0")).toMatchObject(incomplete);
+  expect(asked).toHaveBeenCalledOnce();
+  const sent = vi.spyOn(client, "command").mockRejectedValue(noLeader());
+  expect(await node.fleet.admin.verify("counts_0")).toMatchObject(incomplete);
+  expect(sent.mock.calls.filter(([, , what]) => Object(what).type === "begin")).toHaveLength(1);
+});
