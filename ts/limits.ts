@@ -288,6 +288,12 @@ export const MEMBER_LAG_MAX = 64;
 export const UNREACHABLE_AFTER_MS = 3_000;
 /** Milliseconds after which it has heard, also if it had to elect a leader, unless that one reaches the node. */
 export const UNREACHABLE_KNOWN_MS = 8_000;
+/** Milliseconds between two looks at whether others reach a node that this one misses. */
+export const CUT_LOOK_MS = 500;
+/** Milliseconds for which they have done so before it counts as a cut: more than between two diallings. */
+export const CUT_AFTER_MS = 2_500;
+/** Milliseconds for which a node counts as an end of a cut after that was last said. */
+export const CUT_KNOWN_MS = 5_000;
 /** Milliseconds that the fleet's leader has missed a node itself before it replaces it, at most. */
 export const PURGE_OBSERVED_MS = 30_000;
 /** Milliseconds before a command of the watch that failed is sent again. */

@@ -148,6 +148,7 @@ describe("the next step", () => {
     const members = [...voters.map(member(true)), ...learners.map(member(false))];
     return {
       ...{ node: 1, fleet: fleet.state, group, confirmed: false, reachable: () => true },
+      isCut: () => false,
       status: {
         ...{ role: "leader", term: 1, leader: 1, changing, lastIndex: 1000, bound: true },
         ...{ lastTerm: 1, voterSets: [voters] },
@@ -225,6 +226,14 @@ describe("the next step", () => {
     expect(nextStep(input([1, 2, 3], [], led))).toEqual({ type: "transfer", to: 1 });
     expect(nextStep(input([1, 2, 3], [], { ...led, behind: [1] }))).toMatchObject({ type: "wait" });
     expect(nextStep(input([1, 2, 4], [], { node: 4 }))).toEqual({ type: "transfer", to: 1 });
+  });
+
+  test("has a node lead that is at no cut, and leaves it there", () => {
+    const isCut = (node: number) => node <= 2;
+    const step = (change: object) => nextStep(input([1, 2, 3], [], { isCut, ...change }));
+    expect(step({})).toEqual({ type: "transfer", to: 3 });
+    expect(step({ confirmed: true, node: 3 })).toEqual({ type: "done" });
+    expect(step({ confirmed: true, node: 2, behind: [3] })).toMatchObject({ type: "wait" });
   });
 });
 

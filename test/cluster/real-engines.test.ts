@@ -144,6 +144,7 @@ class RealNode {
       world.tellAll();
     };
     this.worker = new GroupMembership({
+      isCut: () => false,
       node: this.id,
       engine,
       fleet: () => fleet.state,

@@ -147,6 +147,7 @@ export class Simulation extends SeededTime {
     const call = <T>(group: number, name: string, effect: () => Promise<T>) =>
       this.call(node, mine, group, name, effect);
     const worker: GroupMembership = new GroupMembership({
+      isCut: () => false,
       node: id,
       fleet: () => node.view,
       leads: (group) => node.alive && this.rafts.get(group)?.leader === id,

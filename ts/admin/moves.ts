@@ -27,6 +27,10 @@ export async function transferLeader(
     const message = `${node.name} is out of reach, so it cannot lead ${group.name} now`;
     throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
   }
+  if (ports.isCut(node.id)) {
+    const message = `${node.name} is cut off from some nodes, so it is not to lead ${group.name} now`;
+    throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
+  }
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => (await ports.leader(group.id)) === node.id;
   await until(ports, `${node.name} leads ${group.name}`, reached);

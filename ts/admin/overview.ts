@@ -43,6 +43,9 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const problems = [
     ...problemsOf(nodes, groups),
+    ...[...fleet.nodes.values()]
+      .filter(({ id }) => ports.isCut(id))
+      .map(({ name }) => `node ${name} is cut off from some nodes, and not from others`),
     ...problemsOfCode(ports),
     ...reportedProblems(ports, found.reports),
   ];

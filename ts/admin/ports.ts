@@ -51,6 +51,8 @@ export interface AdminPorts {
   readonly hasDirectory: boolean;
   /** The nodes that do not answer this one, and since when. */
   unreachable(): Map<number, Date>;
+  /** Is a node cut off from one that others reach? */
+  isCut(node: number): boolean;
   /** The name of a node. */
   nameOf(node: number): string;
   /** Who leads a group, 0 = nobody that is known. */

@@ -44,6 +44,8 @@ export interface StepInput {
   readonly confirmed: boolean;
   /** Does a node answer, as far as this one and the fleet know? */
   reachable(node: number): boolean;
+  /** Is a node cut off from one that others reach? It leads only what no other can. */
+  isCut(node: number): boolean;
 }
 
 /** A group's members, looked at from the target. */
@@ -87,9 +89,14 @@ class Comparison {
 
 /** See the head of this file. */
 export function nextStep(input: StepInput): MembershipStep {
-  const { node, fleet, group, status } = input;
+  const { node, fleet, group, status, isCut } = input;
   if (status.role !== "leader") return { type: "wait", why: "this node does not lead" };
   const now = new Comparison(input);
+  if (isCut(node) && !status.changing) {
+    // Before all else: the fleet's leader, which has to hear of the rest, may be at the other end.
+    const heir = group.members.find((one) => !isCut(one) && now.couldTakeOver(one));
+    if (heir !== undefined) return { type: "transfer", to: heir };
+  }
   if (!group.members.includes(node) && !status.changing) {
     // A leader that has to go hands over first, so that its group stops once and not twice.
     const heir = group.members.find((one) => now.couldTakeOver(one));
@@ -167,10 +174,11 @@ function withoutNewVoter(now: Comparison): MembershipStep {
 
 /** The members are right. */
 function conclusion(now: Comparison): MembershipStep {
-  const { node, fleet, group, confirmed, reachable } = now.input;
+  const { node, fleet, group, confirmed, reachable, isCut } = now.input;
   if (!confirmed && group.confirmed !== group.version) return { type: "confirm" };
+  if (isCut(node)) return { type: "wait", why: "no node that reaches all can lead" };
   const first = group.members[0];
-  if (first === undefined || first === node || !canLead(fleet, group, first)) {
+  if (first === undefined || first === node || !canLead(fleet, group, first) || isCut(first)) {
     return { type: "done" };
   }
   if (!now.couldTakeOver(first)) {

@@ -41,6 +41,8 @@ export interface MembershipPorts {
   leads(group: number): boolean;
   /** Does a node answer this one? */
   reachable(node: number): boolean;
+  /** Is a node cut off from one that others reach? */
+  isCut(node: number): boolean;
   /** Tells the fleet that the members are at the target of this version. */
   confirmMembers(group: number, version: number, members: readonly number[]): Promise<void>;
   /** Tells the fleet that the target of this version is given up for these voters. */
@@ -147,9 +149,10 @@ export class GroupMembership {
 
   /** What has to be the same for a group to be still in order. */
   private mark(group: FleetGroup): number {
+    const { node, fleet, isCut } = this.ports;
     const [first] = group.members;
-    const led = first !== undefined && canLead(this.ports.fleet(), group, first);
-    return group.version * 2 + (led ? 1 : 0);
+    const led = first !== undefined && canLead(fleet(), group, first) && !isCut(first);
+    return group.version * 4 + (isCut(node) ? 2 : 0) + (led ? 1 : 0);
   }
 
   private isDue(group: FleetGroup): boolean {
@@ -218,8 +221,8 @@ export class GroupMembership {
         if (group === undefined || !this.isDue(group)) return false;
         const confirmed = this.confirmed.get(id) === group.version;
         const fleet = ports.fleet();
-        const { node } = ports;
-        const step = nextStep({ node, fleet, group, status, confirmed, reachable });
+        const { node, isCut } = ports;
+        const step = nextStep({ node, fleet, group, status, confirmed, reachable, isCut });
         if (step.type === "wait") return true;
         if (step.type === "done") {
           this.inOrder.set(id, this.mark(group));

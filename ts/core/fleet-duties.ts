@@ -6,6 +6,7 @@ import { pause } from "../client/pause.ts";
 import { Arrivals } from "../cluster/arrivals.ts";
 import { Confirmations } from "../cluster/confirmations.ts";
 import { GroupMembership } from "../cluster/membership.ts";
+import { PartialCuts } from "../cluster/partial-cuts.ts";
 import { NodeWatch } from "../cluster/watch.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
@@ -27,6 +28,7 @@ export class FleetDuties {
   private readonly ownOptions: GroupsOwnOptions;
   private readonly membership: GroupMembership;
   private readonly watch: NodeWatch;
+  private readonly cuts: PartialCuts;
   private readonly forgotten: ForgottenGroups;
   /** Nodes that the program was told of as out of reach. */
   private readonly unreachable = new Set<number>();
@@ -57,6 +59,7 @@ export class FleetDuties {
       ...{ node, fleet, leads, schedule },
       engine: core.engine,
       reachable: (other) => this.watch.isReachable(other),
+      isCut: (other) => this.isCut(other),
       confirmMembers: (group, version, members) =>
         confirmations.confirm({ group, version, members }),
       keepMembers: async (group, version, members) => {
@@ -76,12 +79,23 @@ export class FleetDuties {
       },
       core.settings,
     );
+    this.cuts = new PartialCuts({
+      ...{ node, fleet, schedule, elapsed },
+      calls: core.calls,
+      leadsFleet: () => leads(FLEET_GROUP),
+      reachable: (other) => this.watch.isReachable(other),
+      found: (other) => {
+        core.log("warn", `${core.nameOf(other)} is cut off from some nodes, and not from others`);
+        this.membership.fleetChanged();
+      },
+    });
   }
 
   /** Starts; the node is in its cluster. */
   start(): void {
     this.membership.start();
     this.watch.start();
+    this.cuts.start();
     this.forgotten.start();
   }
 
@@ -89,6 +103,7 @@ export class FleetDuties {
   stop(): void {
     this.membership.stop();
     this.watch.stop();
+    this.cuts.stop();
     this.forgotten.stop();
   }
 
@@ -128,6 +143,7 @@ export class FleetDuties {
     this.ownOptions.follow(changed);
     this.membership.fleetChanged(changed);
     this.watch.fleetChanged();
+    this.cuts.changed();
     this.forgotten.changed();
   }
 
@@ -136,12 +152,14 @@ export class FleetDuties {
     this.membership.leaderChanged(replica.group);
     if (replica.group !== FLEET_GROUP) return;
     this.watch.leaderChanged();
+    this.cuts.changed();
     this.forgotten.changed();
   }
 
   /** Another node is reached, or is not. */
   peerChanged(node: number, state: PeerState): void {
     this.watch.peerChanged(node, state !== "down");
+    this.cuts.changed();
     this.membership.fleetChanged();
     this.cancelLook?.();
     this.cancelLook = schedule(UNREACHABLE_AFTER_MS, () => this.tellOfMajority());
@@ -150,6 +168,11 @@ export class FleetDuties {
   /** The nodes that do not answer this one, and since when. */
   unreachableNodes(): Map<number, Date> {
     return this.watch.unreachable();
+  }
+
+  /** Is a node cut off from one that others reach? */
+  isCut(node: number): boolean {
+    return this.cuts.isCut(node);
   }
 
   /** Do the groups that say what the cluster has get their first voters at this moment? */

@@ -82,6 +82,10 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.duties.unreachableNodes();
   }
 
+  isCut(node: number): boolean {
+    return this.core.duties.isCut(node);
+  }
+
   nameOf(node: number): string {
     return this.core.nameOf(node);
   }
