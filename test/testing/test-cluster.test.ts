@@ -171,6 +171,13 @@ it("closes a node as a service does, and restarts one that runs", async () => {
   expect(await count(second)).toBe(2);
 });
 
+it("settles with a node that is drained", async () => {
+  await using cluster = await createTestCluster({ nodes: 2 });
+  const [first, second] = cluster.nodes as [TestNode, TestNode];
+  await first.fleet.admin.drain(second.name);
+  await cluster.settled();
+});
+
 it("leaves nothing behind, and says what is wrong", async () => {
   const cluster = await createTestCluster({ nodes: 1 });
   const [node] = cluster.nodes as [TestNode];

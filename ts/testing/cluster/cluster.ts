@@ -251,7 +251,9 @@ export class TestCluster implements AsyncDisposable {
   private async isSettled(node: ClusterNode, running: readonly ClusterNode[]): Promise<boolean> {
     const { admin } = node.fleet;
     const [nodes, groups] = await Promise.all([admin.nodes(), admin.groups()]);
-    const reached = nodes.filter(({ state, leads }) => state === "active" && leads !== null);
+    const reached = nodes.filter(
+      ({ state, leads }) => (state === "active" || state === "drained") && leads !== null,
+    );
     const names = new Set(reached.map(({ name }) => name));
     return (
       running.every(({ name }) => names.has(name)) && groups.every(({ state }) => state === "ok")
