@@ -1,4 +1,5 @@
 /** Moves leaders and replicas as an operator wants, and says whether a node may be stopped. */
+import type { Outcome } from "../client/call.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { inTheWayOf } from "../fleet/state.ts";
@@ -23,16 +24,26 @@ export async function transferLeader(
     const message = `${node.name} is no voter of ${group.name}, so it cannot lead it; ${voters} can`;
     throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
   }
-  if (node.unreachableSince !== null || ports.unreachable().has(node.id)) {
-    const message = `${node.name} is out of reach, so it cannot lead ${group.name} now`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
-  }
-  if (ports.isCut(node.id)) {
-    const message = `${node.name} is cut off from some nodes, so it is not to lead ${group.name} now`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
-  }
+  const checkReach = (outcome: Outcome) => {
+    const { id, unreachableSince } = findNode(ports, node.name);
+    const isAway = unreachableSince !== null || ports.unreachable().has(id);
+    if (!isAway && !ports.isCut(id)) return;
+    const why = isAway ? "is out of reach" : "is cut off from some nodes";
+    const message = `${node.name} ${why}, so it cannot lead ${group.name} now`;
+    throw new RaftKVError("INVALID_ARGUMENT", message, {
+      group: group.name,
+      node: node.name,
+      outcome,
+    });
+  };
+  checkReach("not applied");
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
-  const reached = async () => (await ports.leader(group.id)) === node.id;
+  const reached = async () => {
+    if ((await ports.leader(group.id)) === node.id) return true;
+    // It is preferred all the same, and leads once it is back.
+    checkReach("unknown");
+    return false;
+  };
   await until(ports, `${node.name} leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
 }

@@ -5,6 +5,7 @@
  */
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
+import { isRemoved } from "../fleet/state.ts";
 import { VERIFIED_AT_ONCE } from "../limits.ts";
 import { findGroup } from "./finding.ts";
 import { membershipsOf } from "./members.ts";
@@ -20,7 +21,10 @@ export async function verify(ports: AdminPorts, name?: string): Promise<VerifyVi
   const groups: GroupChecksums[] = [];
   const work = async () => {
     for (let group = left.shift(); group !== undefined; group = left.shift()) {
-      groups.push(await checksumsOf(ports, group));
+      const checksums = await checksumsOf(ports, group);
+      // One that was removed meanwhile, as by a merge, has nothing to answer for.
+      const isGone = checksums.result === "incomplete" && isRemoved(ports.fleet(), group.id);
+      if (!isGone || name !== undefined) groups.push(checksums);
     }
   };
   await Promise.all(Array.from({ length: VERIFIED_AT_ONCE }, work));

@@ -6,8 +6,8 @@ import { coreOf } from "../support/checksums.ts";
 import { failure } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { sumModule } from "../support/placement.ts";
-import { collect } from "../support/waiting.ts";
+import { groupsOf, leadsFleet, sumModule } from "../support/placement.ts";
+import { collect, eventually } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
 const noLeader = () => callError("NO_LEADER", "not applied", {});
@@ -87,4 +87,44 @@ it("verifies a group once whose leader or member does not answer", async () => {
   const sent = vi.spyOn(client, "command").mockRejectedValue(noLeader());
   expect(await node.fleet.admin.verify("counts_0")).toMatchObject(incomplete);
   expect(sent.mock.calls.filter(([, , what]) => Object(what).type === "begin")).toHaveLength(1);
+});
+
+it("leaves a group out of what it verifies that is removed meanwhile", async () => {
+  const node = await openNode();
+  for (const name of ["a", "b"]) await node.fleet.addConsensusGroup(name, 1, { module: sumModule });
+  await eventually("both", () => groupsOf(node).every(({ created }) => created));
+  const { reports } = coreOf(node);
+  const members = reports.members.bind(reports);
+  let removed: Promise<void> | undefined;
+  vi.spyOn(reports, "members").mockImplementation(async (...asked) => {
+    removed ??= node.fleet.removeConsensusGroup("a");
+    await removed;
+    await eventually("its end", () => coreOf(node).fleet.groups.get("a") === undefined);
+    return members(...asked);
+  });
+  expect(await node.fleet.admin.verify()).toMatchObject({
+    verified: true,
+    groups: [{ group: "b" }],
+  });
+});
+
+it("does not wait for a node to lead that has died meanwhile", async () => {
+  const cluster = await createTestCluster();
+  try {
+    await cluster.settled();
+    const leader = await cluster.waitFor("a leader", () => cluster.nodes.find(leadsFleet));
+    const heir = cluster.nodes.find((node) => node !== leader) as TestNode;
+    const core = coreOf(leader);
+    const send = core.fleetCommand.bind(core);
+    vi.spyOn(core, "fleetCommand").mockImplementation(async (command) => {
+      if (command.type === "preferLeader") await cluster.kill(heir);
+      return send(command);
+    });
+    const error = await failure(() =>
+      leader.fleet.admin.transferLeader("RaftFleet.Fleet", heir.name),
+    );
+    expect(error).toMatchObject({ code: "INVALID_ARGUMENT", outcome: "unknown", node: heir.name });
+  } finally {
+    await cluster.close();
+  }
 });
