@@ -82,7 +82,15 @@ class Shard {
       more: () => pause(5),
       isForgotten: () => false,
     });
-    return { keyspace: "kv", tails, groups: () => [3], head, present: async () => null, hashOf };
+    return {
+      keyspace: "kv",
+      number: () => 1,
+      tails,
+      groups: () => [3],
+      head,
+      present: async () => null,
+      hashOf,
+    };
   }
 
   private read(after: number, known: number): FeedBatch {

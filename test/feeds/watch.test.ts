@@ -76,7 +76,7 @@ function portsOf(
   given: Omit<GroupPorts, "more"> & Pick<FeedPorts, "groups" | "present">,
 ): FeedPorts {
   const tails = new Tails({ ...given, more: () => new Promise(() => undefined) });
-  return { ...given, keyspace: "kv", tails, hashOf: () => HASH };
+  return { ...given, keyspace: "kv", tails, number: () => 1, hashOf: () => HASH };
 }
 
 it("has each change once, also of a key that had moved and was back when its value was given", async () => {
@@ -160,7 +160,14 @@ it("is told at the first look that a shard has gone with changes that were not r
     present: async () => null,
   });
   const positions = [{ group: 4, after: 1, given: 0 }];
-  const from = { keyspace: "kv", positions, handed: [], presentFrom: 2 ** 27, pages: [] };
+  const from = {
+    keyspace: "kv",
+    number: null,
+    positions,
+    handed: [],
+    presentFrom: 2 ** 27,
+    pages: [],
+  };
   const reading = (async () => {
     const plan = { keys: null, present: false, from, signal: undefined };
     for await (const _ of new Watch(ports, plan));

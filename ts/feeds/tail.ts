@@ -279,7 +279,8 @@ function concerns({ batch }: Span, { hashes }: Follower, { after }: Cursor): boo
   return batch.hasFrom(batch.firstBehind(after), hashes);
 }
 
-function historyGone(): RaftKVError {
+/** The error of a watch that has to begin anew. */
+export function historyGone(): RaftKVError {
   return new RaftKVError(
     "HISTORY_GONE",
     "the changes that come next are not kept any more. Begin anew, with the option present and without from",

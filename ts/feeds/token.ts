@@ -24,6 +24,8 @@ export interface Given {
 /** What a token says. */
 export interface Place {
   readonly keyspace: string;
+  /** Which keyspace of that name it is. Earlier releases neither write nor read it. */
+  readonly number: number | null;
   readonly positions: readonly Position[];
   /** Transfers of which the sender's changes were all given, and the receiver's were not begun. */
   readonly handed: readonly string[];
@@ -36,12 +38,13 @@ export interface Place {
 const VERSION = 1;
 
 /** Makes a token. */
-export function tokenOf({ keyspace, positions, handed, presentFrom, pages }: Place): string {
+export function tokenOf(given: Place): string {
+  const { keyspace, number, positions, handed, presentFrom, pages } = given;
   const groups = positions.map(({ group, after, given }) => [group, after, given]);
   const ranges = pages.map(({ group, index, start, end, heirs }) => {
     return [group, index, start, end, ...heirs];
   });
-  const place = [VERSION, keyspace, groups, handed, presentFrom, ranges];
+  const place = [VERSION, keyspace, groups, handed, presentFrom, ranges, number];
   return Buffer.from(JSON.stringify(place)).toString("base64url");
 }
 
@@ -55,10 +58,10 @@ export function placeIn(token: unknown, keyspace: string): Place {
   if (typeof token !== "string") throw invalid("no text");
   try {
     const place = JSON.parse(Buffer.from(token, "base64url").toString());
-    const [version, name, groups, handed, presentFrom, ranges] = place;
+    const [version, name, groups, handed, presentFrom, ranges, number = null] = place;
     if (version !== VERSION) throw invalid("of another release");
     if (name !== keyspace) throw invalid(`of the keyspace ${String(name).slice(0, 80)}`);
-    const numbers = [[presentFrom], ...groups, ...ranges].flat();
+    const numbers = [[presentFrom, number ?? 0], ...groups, ...ranges].flat();
     if (!numbers.every(Number.isSafeInteger)) throw invalid("damaged");
     const positions = (groups as number[][]).map(([group = 0, after = 0, given = 0]) => {
       return { group, after, given };
@@ -68,7 +71,8 @@ export function placeIn(token: unknown, keyspace: string): Place {
         return { group, index, start, end, heirs: new Set(heirs) };
       },
     );
-    return { keyspace, positions, handed: (handed as unknown[]).map(String), presentFrom, pages };
+    const transfers = (handed as unknown[]).map(String);
+    return { keyspace, number, positions, handed: transfers, presentFrom, pages };
   } catch (error) {
     throw error instanceof RaftKVError ? error : invalid("damaged");
   }

@@ -15,7 +15,7 @@ import { RaftKVError } from "../errors.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
-import { Cursor, type Follower, LOOK_AGAIN_MS, SETTLE_MS } from "./tail.ts";
+import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS, SETTLE_MS } from "./tail.ts";
 import type { Tails } from "./tails.ts";
 import { type Given, type Place, tokenOf } from "./token.ts";
 
@@ -23,6 +23,8 @@ import { type Given, type Place, tokenOf } from "./token.ts";
 export interface FeedPorts {
   readonly keyspace: string;
   readonly tails: Tails;
+  /** The number of the keyspace that has the name, as far as this node knows now. @throws if none has */
+  number(): number;
   /**
    * Groups of the keyspace's shards, as far as this node knows now; first the one that owns a hash.
    * @throws once the keyspace is gone
@@ -104,6 +106,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private arrived: Arrival[] = [];
   /** By the transfers that they wait for. */
   private readonly blocked = new Map<string, Arrival>();
+  /** That of the keyspace that it began with. */
+  private number: number | null;
   private presentFrom: number;
   private pages: Given[];
   private failure: unknown;
@@ -118,6 +122,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.ports = ports;
     this.plan = plan;
     const { from, present } = plan;
+    this.number = from?.number ?? null;
     this.handed = new Set(from?.handed);
     this.presentFrom = from?.presentFrom ?? (present ? 0 : HASHES);
     this.pages = [...(from?.pages ?? [])];
@@ -133,9 +138,9 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   get token(): string {
     if (this.cursors.size === 0) return "";
     this.settle();
-    const { presentFrom, pages, ports } = this;
+    const { number, presentFrom, pages, ports } = this;
     const [positions, handed] = [[...this.cursors.values()], [...this.handed]];
-    return tokenOf({ keyspace: ports.keyspace, positions, handed, presentFrom, pages });
+    return tokenOf({ keyspace: ports.keyspace, number, positions, handed, presentFrom, pages });
   }
 
   /** Gives the changes; leaving the loop ends the watch. @throws `HISTORY_GONE`, `ABORTED`, `NO_LEADER` */
@@ -153,7 +158,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     if (signal?.aborted === true) abort();
     if (signal !== undefined) onceAborted(signal, abort);
     try {
-      if (from === null) await this.begin();
+      await (from === null ? this.begin() : this.findKeyspace());
       yield* this.presentKeys();
       if (this.failure === undefined) this.join();
       for (;;) {
@@ -215,11 +220,28 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     });
   }
 
+  /** Those of its own keyspace; none while this node has yet to hear of that. @throws if it is gone */
+  private groups(hash?: number): readonly number[] {
+    const known = this.ports.number();
+    this.number ??= known;
+    if (known > this.number) throw historyGone();
+    return known < this.number ? [] : this.ports.groups(hash);
+  }
+
+  /** A token may come from a node that knows more than this one. */
+  private async findKeyspace(): Promise<void> {
+    for (const begunAt = performance.now(); this.groups().length === 0; ) {
+      if (this.failure !== undefined) throw this.failure;
+      if (performance.now() > begunAt + SETTLE_MS) throw historyGone();
+      await beforeAnotherLook(begunAt);
+    }
+  }
+
   /** Finds a moment of each shard at which together they have every key once. */
   private async begin(): Promise<void> {
     for (const begunAt = performance.now(); ; ) {
       if (this.failure !== undefined) throw this.failure;
-      const groups = [...this.ports.groups()];
+      const groups = [...this.groups()];
       const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
       const parts = heads.flatMap((head, at) => {
         if (head === null || head.start === head.end) return [];
@@ -255,7 +277,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         sought === null ? this.presentFrom : sought.find((it) => it >= this.presentFrom);
       if (start === undefined) break;
       let found: { group: number; page: FeedPage } | undefined;
-      for (const group of this.ports.groups(start)) {
+      for (const group of this.groups(start)) {
         const page = await this.ports.present(group, start, sought === null ? FEED_BATCH_BYTES : 1);
         // A member that is behind what will be read next lacks what comes between.
         if (page === null || page.index < (this.cursors.get(group)?.after ?? 0)) continue;

@@ -61,6 +61,7 @@ class NodeFeeds {
     return {
       keyspace,
       tails: this.tails,
+      number: () => this.entry(keyspace).number,
       groups: (hash) => this.groups(keyspace, hash),
       head: (group) => this.head(group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,

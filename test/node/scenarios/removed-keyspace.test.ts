@@ -1,4 +1,4 @@
-/** Commands that are under way when their keyspace is removed. */
+/** Commands and watches that are under way when their keyspace is removed. */
 import { expect, it, vi } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
@@ -130,3 +130,31 @@ it("one whose answer was lost may have been applied", async () => {
   await kv.deregisterKeyspace("kv");
   expect((await command).outcome).toBe("unknown");
 });
+
+it.each(["goes on", "is taken up"])(
+  "a watch that %s gives nothing of the next keyspace",
+  async (way) => {
+    const { kv } = await openNode();
+    const fill = async () => {
+      const counters = await kv.openKeyspace("kv", counterModule, null, {
+        minShards: 2,
+        maxShards: 2,
+      });
+      await Promise.all([..."abcdefgh"].map((key) => counters.command(key, "add")));
+      return counters;
+    };
+    const counters = await fill();
+    const first = counters.watch({ present: true });
+    const changes = first[Symbol.asyncIterator]();
+    await changes.next();
+    await kv.deregisterKeyspace("kv");
+    await (await fill()).commandOnAllKeys("add");
+
+    const rest = way === "goes on" ? changes : counters.watch({ from: first.token });
+    const values = new Set<unknown>();
+    await expectCode(async () => {
+      for await (const { after } of rest) values.add(after);
+    }, "HISTORY_GONE");
+    expect(values).not.toContain(2);
+  },
+);
