@@ -237,6 +237,21 @@ describe("the next step", () => {
   });
 });
 
+test("a group that was to shrink goes on when a voter that was to stay is lost", async () => {
+  const world = start(3, 3, 3);
+  await settle(world);
+  const group = () => world.fleet.groups.get("g2") as FleetGroup;
+  world.tell({ type: "setGroupOptions", groups: [group().id], replicas: 2 });
+  world.balance(8);
+  const lost = group().members[1] as number;
+  world.die(lost);
+  world.tell({ type: "markUnreachable", node: lost, since: world.time });
+  world.tell({ type: "purgeNode", node: lost, now: world.time, window: 0 });
+  await settle(world);
+  expect(group().members).not.toContain(lost);
+  expect(group().members).toHaveLength(2);
+});
+
 test("people hear of a step that fails for a minute, and of none that mends itself", async () => {
   const world = start(3, 3, 6);
   await settle(world);

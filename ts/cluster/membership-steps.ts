@@ -133,7 +133,7 @@ function change(now: Comparison): MembershipStep | null {
     const next = isAlone
       ? [...new Set([...voters, ...wanted])]
       : nextVoters(voters, wanted, stepFacts(now));
-    if (next === null) return { type: "wait", why: "too few of its voters answer" };
+    if (next === null) return withoutVoter(now);
     if (isAlone && next.length === 2 && !now.isLost(missing)) {
       return { type: "wait", why: "a third voter does not answer" };
     }
@@ -169,6 +169,15 @@ function changeTo(now: Comparison, voters: readonly number[]): MembershipStep {
 function withoutNewVoter(now: Comparison): MembershipStep {
   if (!now.isLost(now.missing) || now.input.status.changing)
     return { type: "wait", why: "a new member does not answer" };
+  return { type: "keep", voters: now.voters };
+}
+
+/** No step is safe. Where that is for a voter which was to stay and is gone, the target is given up too. */
+function withoutVoter(now: Comparison): MembershipStep {
+  const { group, status, reachable } = now.input;
+  const silent = now.voters.filter((node) => group.members.includes(node) && !reachable(node));
+  if (silent.length === 0 || !now.isLost(silent) || status.changing)
+    return { type: "wait", why: "too few of its voters answer" };
   return { type: "keep", voters: now.voters };
 }
 
