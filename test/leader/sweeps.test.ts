@@ -43,7 +43,7 @@ async function start(keys: readonly string[]) {
   const sweep = (letter: string) => {
     const hash = core.engine.shardKeys(group, 0, 1, 0)?.readUInt32LE(8) as number;
     const command = shardCommand.allWithin(letter, { start: hash, end: HASH_END });
-    const place = { hash, route: () => groupRoute(group) };
+    const place = { keyspace: 1, hash, route: () => groupRoute(group) };
     return core.client.command(place.route(), NO_KEY, command, { ...DEFAULT_CALL, place });
   };
   return { keyspace, core, values, sweep };

@@ -188,7 +188,8 @@ export class Attempts {
 
   private unknownGroup(state: SlowRequest): void {
     state.route = homeOf(state);
-    const absence = this.context.absence(state.route);
+    // Of a shard that is gone another one has the hash, though this node may have yet to hear which.
+    const absence = this.context.absence(state.call.place?.keyspace ?? state.route);
     if (absence !== undefined) {
       this.fail(state, withOutcome(absence, outcomeOf(state)));
       return;

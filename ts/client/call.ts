@@ -27,6 +27,8 @@ export interface CallSettings {
 
 /** Where a command without a key begins in a keyspace's hash space: at the shard that owns a hash. */
 export interface CallPlace {
+  /** The number of the keyspace. */
+  readonly keyspace: number;
   /** Results that are kept for retries go where this hash goes. */
   readonly hash: number;
   /** The route to the group that owns the hash now, if it is known. */

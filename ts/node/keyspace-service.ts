@@ -33,7 +33,7 @@ import { TransferPauses } from "../workflow/pauses.ts";
 import type { Cancel, TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
 import { StatisticsReporter } from "../workflow/reporter.ts";
 import { KeyPages } from "./key-pages.ts";
-import { keyspaceModule, type LocalKeyspaces, removedUnderCommand } from "./keyspaces.ts";
+import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { divided, served } from "./shard-waits.ts";
@@ -291,18 +291,15 @@ export class KeyspaceService {
       const first = route();
       if (first === undefined) throw partly(this.missing(keyspace.name), from > start);
       const command = shardCommand.allWithin(argument, { start: hash, end });
-      const placed = { ...call, place: { hash, route } };
+      const placed = { ...call, place: { keyspace: keyspace.number, hash, route } };
       try {
         const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
         // Its hook is far behind.
         if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
         else [from, wentOnAt] = [reply.end, performance.now()];
-      } catch (thrown) {
-        const error = asError(thrown);
-        const isRemoved = error.code === "NO_SUCH_SHARD" && this.isGone(keyspace);
-        const isBegun = from > start || (isRemoved && error.outcome === "unknown");
-        throw partly(isRemoved ? removedUnderCommand(keyspace.name) : error, isBegun);
+      } catch (error) {
+        throw partly(asError(error), from > start);
       }
     }
   }

@@ -444,7 +444,7 @@ function ownerOf(shards: readonly ShardEntry[], hash: number): number | undefine
 export const WHOLE_RANGE = { start: 0, end: HASH_SPACE } as const;
 
 /** The error of a command that was under way when its keyspace was removed. */
-export function removedUnderCommand(keyspace: string | undefined): RaftKVError {
+function removedUnderCommand(keyspace: string | undefined): RaftKVError {
   const which = keyspace === undefined ? "the keyspace" : `the keyspace ${keyspace}`;
   const message = `${which} was removed while the command was under way`;
   return new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace });

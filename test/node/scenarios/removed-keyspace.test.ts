@@ -1,6 +1,7 @@
 /** Commands and watches that are under way when their keyspace is removed. */
 import { expect, it, vi } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { expectCode } from "../support/errors.ts";
@@ -54,6 +55,29 @@ it("so does a command on all keys", async () => {
   await eventually("its shard to go", () => coreOf(node).group("kv_0") === undefined);
   send();
   await command;
+});
+
+it("a command on all keys waits for its node to hear where the keys of a removed shard are", async () => {
+  const node = await openNode();
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, { maxShards: 2 });
+  const keys = [..."abcdefgh"];
+  await Promise.all(keys.map((key) => counters.command(key, "add")));
+  const { to } = await node.fleet.admin.split("kv_0");
+  // The fleet and the directory are two groups: a node may hear of either first.
+  const routes = vi.spyOn(LocalKeyspaces.prototype, "directoryChanged").mockReturnValue();
+  const send = holdNext(node);
+  const command = counters.commandOnAllKeys("add", { timeout: 60_000, retryInterval: 20 });
+  await sleep(1);
+  await node.fleet.admin.merge(to);
+  await eventually("the shard to go", () => coreOf(node).group(to) === undefined);
+  send();
+  const failure = command.catch((error: unknown) => error);
+  await sleep(100);
+  routes.mockRestore();
+  await node.kv.setKeyspacePolicy("kv", POLICY);
+
+  expect(await failure).toBeUndefined();
+  for (const key of keys) expect(await counters.query(key, "get")).toBe(2);
 });
 
 it("none waits for its time limit, or denies what it did", async () => {
