@@ -2,7 +2,7 @@
 import type { Outcome } from "../client/call.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { inTheWayOf } from "../fleet/state.ts";
+import { type FleetNode, groupById, inTheWayOf } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import { ADMIN_DRAIN_MS } from "../limits.ts";
 import { findGroup, findNode } from "./finding.ts";
@@ -19,33 +19,36 @@ export async function transferLeader(
 ): Promise<TransferredLeader> {
   const group = findGroup(ports, groupName);
   const node = findNode(ports, nodeName);
-  if (!group.members.includes(node.id)) {
-    const voters = group.members.map((id) => ports.nameOf(id)).join(", ");
-    const message = `${node.name} is no voter of ${group.name}, so it cannot lead it; ${voters} can`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, { group: group.name, node: node.name });
-  }
-  const checkReach = (outcome: Outcome) => {
-    const { id, unreachableSince } = findNode(ports, node.name);
-    const isAway = unreachableSince !== null || ports.unreachable().has(id);
-    if (!isAway && !ports.isCut(id)) return;
-    const why = isAway ? "is out of reach" : "is cut off from some nodes";
-    const message = `${node.name} ${why}, so it cannot lead ${group.name} now`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, {
-      group: group.name,
-      node: node.name,
-      outcome,
-    });
-  };
-  checkReach("not applied");
+  checkAble(ports, group, node, "not applied");
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
+    const present = groupById(ports.fleet(), group.id);
+    if (present?.state !== "active") {
+      const message = `${group.name} was removed before ${node.name} led it`;
+      throw new RaftKVError("NOT_FOUND", message, { group: group.name });
+    }
     if ((await ports.leader(group.id)) === node.id) return true;
-    // It is preferred all the same, and leads once it is back.
-    checkReach("unknown");
+    // One that is away is preferred all the same, and leads once it is back.
+    checkAble(ports, present, findNode(ports, node.name), "unknown");
     return false;
   };
   await until(ports, `${node.name} leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
+}
+
+function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode, outcome: Outcome): void {
+  const details = { group: group.name, node: node.name, outcome };
+  const refusal = (why: string) =>
+    new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
+  if (!group.members.includes(node.id)) {
+    const voters = group.members.map((id) => ports.nameOf(id)).join(", ");
+    throw refusal(`is no voter of ${group.name}, so it cannot lead it; ${voters} can`);
+  }
+  const unable = `so it cannot lead ${group.name} now`;
+  if (node.unreachableSince !== null || ports.unreachable().has(node.id)) {
+    throw refusal(`is out of reach, ${unable}`);
+  }
+  if (ports.isCut(node.id)) throw refusal(`is cut off from some nodes, ${unable}`);
 }
 
 /** How a node is drained. */
