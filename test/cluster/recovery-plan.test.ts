@@ -36,6 +36,13 @@ describe("a group without its lost members", () => {
     expect(recoveryStep(facts(two, [1])).type).toBe("wait");
   });
 
+  test("begins anew without a purged node, and is not forced past one", () => {
+    const memory = { forgets: true, purged: [3] };
+    expect(recoveryStep(facts([], [], [3], memory)).type).toBe("lost");
+    expect(recoveryStep(facts([], [], [2, 3], memory)).type).toBe("wait");
+    expect(recoveryStep(facts([[1, holding(9)]], [], [3], memory)).type).toBe("wait");
+  });
+
   test("goes on with the newest log, which the other holders follow", () => {
     const voters = { voterSets: [[1, 2, 3, 4, 5]], members: [1, 2, 3, 4, 5, 6] };
     const held = [

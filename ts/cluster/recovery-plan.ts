@@ -37,6 +37,8 @@ export interface GroupFacts {
   isLost(node: number): boolean;
   /** Does a node that is not lost give no answer? */
   isSilent(node: number): boolean;
+  /** Nodes of a group in memory that the fleet has purged, if they are too few to serve it by themselves. */
+  readonly purged?: readonly number[];
 }
 
 /** What is to be done about a group. */
@@ -73,7 +75,10 @@ export function recoveryStep(facts: GroupFacts): RecoveryStep {
   const silent = [...new Set([...facts.known, ...named])].filter(
     (node) => !facts.isLost(node) && facts.isSilent(node),
   );
-  if (silent.length > 0) return wait("nodes that may hold a replica do not answer", silent);
+  // Unlike a lost node a purged one may come back: no log is forced past it, but nobody waits for it to begin anew.
+  const isGone = held.size === 0 && silent.every((node) => facts.purged?.includes(node));
+  if (silent.length > 0 && !isGone)
+    return wait("nodes that may hold a replica do not answer", silent);
   if (held.size === 0) return { type: facts.created ? "lost" : "kept" };
   const [best] = [...held].sort(newestFirst) as [[number, Holding]];
   const term = Math.max(...[...held.values()].map((holding) => holding.term));

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import type { RaftKVError, RaftKVNode } from "../../../ts/index.ts";
+import type { NodeOptions, RaftKVError, RaftKVNode } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { counterModule, mapModule, registerModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
@@ -11,9 +11,10 @@ import { eventually, sleep } from "../support/waiting.ts";
 const MEMORY = { durability: "memory" } as const;
 const KEYS = 40;
 
-async function start(nodes: number): Promise<TestCluster> {
+async function start(nodes: number, options: NodeOptions = {}): Promise<TestCluster> {
   return createTestCluster({
     nodes,
+    options,
     start: async ({ kv, fleet }) => {
       await kv.init();
       await kv.openKeyspace("counts", counterModule, null, { maxShards: 4 }, MEMORY);
@@ -75,6 +76,16 @@ it("begin anew, empty, when all nodes end; what is on disks does not", async () 
   for (const node of cluster.nodes) await isReady(node);
   expect(await addToAll(first, "counts")).toEqual(each(1));
   expect(await addToAll(first, "kept")).toEqual(each(2));
+});
+
+it("begin anew also when one of the nodes that ended never comes back", async () => {
+  await using cluster = await start(3, { nodePurgeFailureTimeWindow: 3_000 });
+  const [first, second] = cluster.nodes as [TestNode, TestNode];
+  await addToAll(first, "counts");
+  await cluster.settled();
+  await Promise.all(cluster.nodes.map((node) => cluster.kill(node)));
+  await Promise.all([first, second].map((node) => cluster.restart(node)));
+  expect(await addToAll(first, "counts")).toEqual(each(1));
 });
 
 it("come to be although their only node dies while they are made", async () => {
