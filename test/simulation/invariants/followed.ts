@@ -5,7 +5,6 @@
 import type { Change } from "../../../ts/feeds/watch.ts";
 import type { Ids } from "../calls.ts";
 import { idsOf, type KeptIds } from "../changing-module.ts";
-import { PREFIX } from "../lives.ts";
 
 /** See the head of this file. */
 export class Followed {
@@ -32,7 +31,7 @@ export class Followed {
     const [former, next] = [idsOf(before), idsOf(after)];
     if (isPresent && known.length > 0) {
       this.fail(new Error(`${key} is said to be there once more`));
-    } else if (!isPresent && former.join() !== known.join() && !hadEnded(key, known)) {
+    } else if (!isPresent && former.join() !== known.join()) {
       const [said, had] = [former, known].map((ids) => `${ids.length} up to ${ids.at(-1)}`);
       this.fail(new Error(`the change of ${key} is of ${said}, and it had ${had}`));
     }
@@ -48,9 +47,4 @@ export class Followed {
       return given.length === committed.length;
     });
   }
-}
-
-/** A value whose life is over is not there for who begins, and goes by a change that comes later. */
-function hadEnded(key: string, known: Ids): boolean {
-  return known.length === 0 && key.startsWith(PREFIX);
 }

@@ -41,11 +41,9 @@ export class Shown {
 
   /** It is given a change; `before` is `null` for what is there as it begins. */
   given(key: string, before: string | null, after: string): void {
-    let from = this.followed.get(key);
-    const isUnknown = from === undefined;
+    const from = this.followed.get(key) ?? 0;
+    const isUnknown = !this.followed.has(key);
     const stages = this.explained.of(key);
-    // A value whose life is over is not there for who begins, and goes by a change that comes later.
-    from ??= Math.max(0, this.mortal(key, before));
     const place = this.placeOf(key, after, from + 1);
     if (place < 0 || (before === null ? !isUnknown : before !== stages[from]?.value)) {
       this.fail(`${key} is said to change from "${before}" to "${after}" behind stage ${from}`);
@@ -58,9 +56,7 @@ export class Shown {
   isFollowed(key: string): boolean {
     const stages = this.explained.of(key);
     const { value } = stages.at(-1)!;
-    // What had ended by the clock of the node at which it began may have been renewed, which is no change.
-    const from = this.followed.get(key) ?? Math.max(0, this.mortal(key, value));
-    return stages[from]?.value === value;
+    return stages[this.followed.get(key) ?? 0]?.value === value;
   }
 
   /** A hook hears of a command; `before` is `null` where it need not be a copy. */
@@ -90,10 +86,6 @@ export class Shown {
   checkTold(all: Iterable<string>): void {
     const untold = [...all].find((it) => !this.heard.has(it));
     if (untold !== undefined) throw new Error(`no hook was told of ${untold}`);
-  }
-
-  private mortal(key: string, value: string | null): number {
-    return this.explained.of(key).findIndex((stage) => stage.value === value && stage.ends !== 0);
   }
 
   private know(key: string, place: number): void {
