@@ -6,6 +6,9 @@ import { FAILING } from "./changing-module.ts";
 import { checkVisible } from "./invariants/visible.ts";
 import type { VirtualTime } from "./virtual-time.ts";
 
+/** The keyspace that they call. */
+export const KEYSPACE = "ids";
+
 /** One command. */
 export interface Call {
   readonly id: string;
@@ -47,7 +50,7 @@ const SLOW_MS = 2_000;
 
 /** Why calls may fail while nodes and shards come and go. */
 export const EXPECTED: readonly string[] = [
-  ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE", "NO_SUCH_SHARD"],
+  ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE"],
   "ABORTED",
 ];
 
@@ -135,9 +138,14 @@ export class Calls {
     if (call.hasId) this.toRepeat.push(call);
   }
 
+  /** The commands on a key that somebody knows to have taken effect by now. */
+  acknowledgedOn(key: string): Set<string> {
+    return new Set(this.acknowledged.get(key));
+  }
+
   /** Asks a key, and judges the answer. */
   async query(keyspace: IdKeyspace, key: string): Promise<Ids | undefined> {
-    const before = new Set(this.acknowledged.get(key));
+    const before = this.acknowledgedOn(key);
     const begun = this.time.now;
     try {
       const found = (await keyspace.query(key, "get")) ?? [];

@@ -39,7 +39,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     const nowhere: SubmittedRecord[] = [];
     for (const record of recordsOf(bytes, byteLength, acknowledged)) {
       const group = this.target(record);
-      if (group === null || !(this.disk.stored.has(group) || this.elsewhere.has(group))) {
+      if (group === null || !this.knows(group)) {
         nowhere.push(record);
         continue;
       }
@@ -53,6 +53,12 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
       this.lines.set(group, line);
       line.add(++this.batches, acknowledged, records);
     }
+  }
+
+  /** What kind of line a group needs is not known before it is made. */
+  private knows(group: number): boolean {
+    const isMade = this.lines.has(group) || this.world.groups.has(group);
+    return isMade && (this.disk.stored.has(group) || this.elsewhere.has(group));
   }
 
   private lineTo(group: number): CommandLine {
@@ -341,7 +347,13 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   }
 
   statistics(): EngineStatistics {
-    throw new Error("nobody asks for statistics here");
+    return {
+      ...{ groups: this.open.size, groupsLeftOver: 0, groupsInDoubt: 0, snapshots: 0 },
+      ...{ commands: 0, entriesProposed: 0, entriesApplied: 0, commandsRefused: 0 },
+      ...{ pendingCommands: 0, pendingBytes: 0, eventBytes: 0, shardBytes: 0 },
+      ...{ journalRounds: 0, journalFlushes: 0, journalDiskBytes: 0, journalCachedBytes: 0 },
+      journalLastFlushNanoseconds: 0,
+    };
   }
 
   timeOfDay(): number {

@@ -2,6 +2,7 @@
 import type { NodeLifecycle } from "../../ts/node/lifecycle.ts";
 import type { Alarms } from "./alarms.ts";
 import type { Calls, IdKeyspace, Ids } from "./calls.ts";
+import type { AllErrands } from "./errands/all.ts";
 import type { Follower } from "./follower.ts";
 import { checkCallOrder } from "./invariants/call-order.ts";
 import { checkEqual, checkEqualState } from "./invariants/equal-replicas.ts";
@@ -37,6 +38,7 @@ export interface Accounts {
   readonly sweeps: Sweeps;
   readonly whims: Whims;
   readonly follower: Follower;
+  readonly errands: AllErrands;
   readonly told: Told | null;
   readonly nodes: readonly JudgedNode[];
   readonly keys: readonly string[];
@@ -51,6 +53,7 @@ export async function judge(run: Accounts): Promise<void> {
   checkCounts(calls.all, values);
   effects.check(calls.all);
   checkCallOrder(calls.all, values);
+  run.errands.check(values);
   checkOneOwner(witness.shards);
   if (!isKept) {
     checkReplicas(run);

@@ -4,6 +4,7 @@
  *
  * The state is the real one. It may be ahead of what the host has heard, also between two calls.
  */
+import { RaftKVError } from "../../ts/errors.ts";
 import type {
   KeptShardReading,
   KeptShardStanding,
@@ -188,6 +189,7 @@ export class KeptEngine extends EngineCore implements NativeShards {
   }
 
   changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {
+    this.checkOpen();
     return this.shard(group)?.changes(after, known, maxBytes) ?? null;
   }
 
@@ -202,6 +204,7 @@ export class KeptEngine extends EngineCore implements NativeShards {
   }
 
   presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null {
+    this.checkOpen();
     return this.shard(group)?.presentKeys(from, now, maxBytes) ?? null;
   }
 
@@ -240,6 +243,10 @@ export class KeptEngine extends EngineCore implements NativeShards {
 
   rebuildShard(group: number): Promise<boolean> {
     return Promise.reject(this.differs(group));
+  }
+
+  private checkOpen(): void {
+    if (!this.isRunning) throw new RaftKVError("CLOSED", "the engine is closed");
   }
 
   /** No state is another than its leader's here, unless a guard is missing. */

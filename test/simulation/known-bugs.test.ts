@@ -19,15 +19,15 @@ async function breachFrom(first: number, options: RunOptions = {}): Promise<stri
 }
 
 test.each(KNOWN_BUGS)("finds that $name", { timeout: 180_000 }, async (bug) => {
-  const { put, breach, seed, isKept = false } = bug;
+  const { put, breach, seed, isKept = false, errands = [] } = bug;
   const takeBack = put();
   try {
-    expect(await breachFrom(seed, { isKept })).toMatch(breach);
+    expect(await breachFrom(seed, { isKept, errands })).toMatch(breach);
   } finally {
     takeBack();
   }
 });
 
 test("finds that an engine lets later commands of a node pass refused ones", async () => {
-  expect(await breachFrom(1, { keepsOrder: false })).toMatch(/overtook/);
+  expect(await breachFrom(1, { keepsOrder: false, errands: [] })).toMatch(/overtook/);
 });

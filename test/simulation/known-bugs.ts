@@ -2,11 +2,13 @@
  * Bugs that the simulation must find: each puts a patched copy of one function in the place of the
  * real one until it is taken back. A simulation that passes with any of them proves nothing.
  */
+import { BackupReadings } from "../../ts/admin/backup/readings.ts";
 import { HereCalls } from "../../ts/client/here-calls.ts";
 import { Lanes } from "../../ts/client/lanes.ts";
 import { Retries } from "../../ts/client/retries.ts";
 import type { SlowRequest } from "../../ts/client/slow-request.ts";
 import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
+import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
 import { Host } from "../../ts/host/host.ts";
 import { Leases } from "../../ts/host/leases.ts";
 import { CommandId } from "../../ts/leader/command-id.ts";
@@ -19,6 +21,7 @@ import { type Answer, RUN_AGAIN } from "../../ts/leader/told.ts";
 import { ReplicaContext } from "../../ts/machine/context.ts";
 import type { Command } from "../../ts/machine/machine.ts";
 import { isFinal, Sessions } from "../../ts/machine/sessions.ts";
+import { ShardOptions } from "../../ts/node/shard-options.ts";
 import { ShardMachine } from "../../ts/shard/machine.ts";
 import type { ShardCommand } from "../../ts/shard/requests.ts";
 import type { ShardState } from "../../ts/shard/state.ts";
@@ -28,6 +31,7 @@ import { made } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
 import { KeptEngine } from "./kept-engine.ts";
 import { patch } from "./patch.ts";
+import type { ErrandKind } from "./summary.ts";
 
 /** A bug, what puts it there and what takes it back, and what the breach says. */
 export interface KnownBug {
@@ -36,6 +40,8 @@ export interface KnownBug {
   readonly breach: RegExp;
   /** Is it one of shards that the engines keep? */
   readonly isKept?: boolean;
+  /** Those that show it. */
+  readonly errands?: readonly ErrandKind[];
   /** A seed that found it soon when this was written; later ones are tried too. */
   readonly seed: number;
 }
@@ -116,6 +122,13 @@ function readyTooSoon(real: EngineCore["becomeLeader"]) {
 /** Whatever the clock says. */
 function neverEnded() {
   return () => false;
+}
+
+/** Reads whichever keyspace has the name. */
+function byName() {
+  return function groups(this: { ports: FeedPorts }, hash?: number) {
+    return this.ports.groups(hash);
+  };
 }
 
 const KEPT_BUGS: readonly KnownBug[] = [
@@ -204,8 +217,32 @@ const KEPT_BUGS: readonly KnownBug[] = [
   },
 ];
 
+const ERRAND_BUGS: readonly KnownBug[] = [
+  {
+    name: "a backup is given none of the keys of a range",
+    put: () => patch(BackupReadings.prototype, "next", () => async () => null),
+    breach: /a backup lacks/,
+    errands: ["backups"],
+    seed: 1,
+  },
+  {
+    name: "a watch goes by the name of its keyspace",
+    put: () => patch(Watch.prototype, "groups", byName),
+    breach: /registrations .* are seen together/,
+    errands: ["removals"],
+    seed: 1,
+  },
+  {
+    name: "shards keep the options that they were made with",
+    put: () => patch(ShardOptions.prototype, "align", () => async () => undefined),
+    breach: /has another .* than its keyspace/,
+    errands: ["options"],
+    seed: 1,
+  },
+];
+
 export const KNOWN_BUGS: readonly KnownBug[] = [
-  ...KEPT_BUGS.map((bug) => ({ ...bug, isKept: true })),
+  ...[...KEPT_BUGS, ...ERRAND_BUGS].map((bug) => ({ ...bug, isKept: true })),
   {
     name: "a retry is applied again: its result is not looked for",
     put: () => patch(Sessions.prototype, "find", () => () => undefined),

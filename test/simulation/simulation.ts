@@ -2,7 +2,8 @@
  * A cluster of whole nodes over simulated engines, in virtual time: clients count, shards split and
  * merge, groups and their leaders move, messages are lost, nodes die at any step and come back.
  *
- * One seed decides everything. The invariants stand in `invariants/`; the first breach ends the run.
+ * Operators and other programs have their errands meanwhile (`errands/`). One seed decides everything.
+ * The invariants stand in `invariants/`; the first breach ends the run.
  */
 
 import { RaftFleetFunctions } from "../../ts/api/raft-fleet.ts";
@@ -12,8 +13,9 @@ import { makeEarlierShards } from "../node/support/earlier-shards.ts";
 import { sendSome } from "../node/support/sending.ts";
 import { Alarms } from "./alarms.ts";
 import { Callers } from "./callers.ts";
-import { Calls, type IdKeyspace, idModule } from "./calls.ts";
+import { Calls, type IdKeyspace, idModule, KEYSPACE } from "./calls.ts";
 import { changingModule } from "./changing-module.ts";
+import { AllErrands } from "./errands/all.ts";
 import { Follower } from "./follower.ts";
 import { checkBoundedTime } from "./invariants/bounded-time.ts";
 import { Effects } from "./invariants/exactly-once.ts";
@@ -23,6 +25,7 @@ import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
 import { crowdEntries, fillHeaps } from "./patch.ts";
+import { changePolicies, FEW } from "./policies.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { Sweeps } from "./sweeps.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
@@ -33,9 +36,6 @@ import { World } from "./world.ts";
 /** How many commands of a leader's own callers go by its engine. */
 const SENT = 0.1;
 
-const KEYSPACE = "ids";
-const MANY = { maxShards: 5, maxKeysPerShard: 6 };
-const FEW = { maxShards: 5, maxKeysPerShard: 10_000 };
 /** Steps of shards that a crash is tried at most at. */
 const STEPS: readonly string[] = ["copying", "handedOver", "awaiting", "extending", "drained"];
 
@@ -114,6 +114,7 @@ class Simulation {
   private readonly whims: Whims;
   private readonly follower: Follower;
   private readonly callers: Callers;
+  private readonly errands: AllErrands;
   /** What leaders' hooks heard, in runs that have hooks. */
   private readonly told: Told | null;
   private readonly nodes: SimulatedNode[] = [];
@@ -149,6 +150,11 @@ class Simulation {
     });
     const { histories } = this.witness;
     this.follower = new Follower(this.time, (key) => histories.of(key), whims.shown);
+    const { world, witness } = this;
+    const { shown } = whims;
+    const restart = (owner: Owner) => this.restart(owner);
+    const run = { world, witness, calls, shown, nodes, keys, options, restart };
+    this.errands = new AllErrands(run, seed);
     const told = new Told(time, (key) => histories.of(key), time.chance(0.5));
     this.told = options.isKept && this.time.chance(0.5) ? told : null;
     this.world.watchers.push((group, index, entry) => this.committed(group, index, entry));
@@ -165,7 +171,8 @@ class Simulation {
     for (const node of this.nodes) this.callers.start(node);
     if (this.options.isKept) void this.follower.run(() => time.pick(this.nodes)!);
     this.trouble();
-    this.policies();
+    changePolicies(this.world, this.nodes, () => this.callers.goOn);
+    this.errands.start();
     this.watchTime();
     this.watchGroups();
     await time.run(this.options.duration ?? DURATION);
@@ -177,7 +184,7 @@ class Simulation {
     const { steps } = time;
     const outage = this.served.longest;
     const counted = { commands: all.length, queries, moves, crashes, replaced };
-    return { hash, steps, ...counted, slowest, outage, failures };
+    return { hash, steps, ...counted, slowest, outage, failures, errands: this.errands.outcomes };
   }
 
   // Nodes
@@ -225,6 +232,7 @@ class Simulation {
       for (;;) {
         try {
           await kv.init();
+          await this.errands.bind({ fleet, kv, owner });
           const keyspace = this.options.isKept
             ? await this.openKept(fleet, kv, owner)
             : await kv.openKeyspace(KEYSPACE, idModule(), null, FEW);
@@ -273,6 +281,21 @@ class Simulation {
       this.callers.start(node);
       this.strikeAgain();
     });
+  }
+
+  /** As in a deployment: no call is left without an answer. */
+  private async restart(owner: Owner): Promise<void> {
+    const node = this.nodes.find((one) => one.owner === owner);
+    const lifecycle = node?.lifecycle;
+    if (node === undefined || lifecycle === undefined || this.starting > 0) return;
+    if (!this.world.canMiss(lifecycle.core().nodeId)) return;
+    node.keyspace = undefined;
+    this.starting++;
+    await lifecycle.close();
+    await this.time.pause(owner, 1);
+    const open = [...this.calls.pending].find(({ process }) => process === node.process);
+    if (open !== undefined) throw new Error(`${open.id} is not settled, and its node is closed`);
+    this.crash(node, this.time.between(50, 2_500));
   }
 
   // Faults
@@ -339,6 +362,7 @@ class Simulation {
     const isLost = !this.hasLost && this.world.canLose(id) && this.time.chance(0.5);
     if (!isEverybody && !isLost) return;
     for (const one of isEverybody ? up : [node]) this.crash(one, this.time.between(50, 2_500));
+    if (isEverybody) this.errands.loseMemory();
     if (!isLost) return;
     this.hasLost = true;
     this.world.trace(`${node.name} loses its directory`);
@@ -408,31 +432,6 @@ class Simulation {
     this.world.chaos.doubled = doubled;
   }
 
-  /** Has shards split, then merged, again and again. */
-  private policies(): void {
-    const { time } = this;
-    let policy = MANY;
-    const next = () => {
-      time.schedule(undefined, time.between(500, 4_000), () => {
-        if (!this.callers.goOn) return;
-        const node = time.pick(this.nodes.filter(({ keyspace }) => keyspace !== undefined));
-        if (node?.lifecycle !== undefined) this.setPolicy(node, policy);
-        policy = policy === MANY ? FEW : MANY;
-        next();
-      });
-    };
-    next();
-  }
-
-  private setPolicy(node: SimulatedNode, policy: typeof MANY): void {
-    const kv = new RaftKVFunctions(node.lifecycle as NodeLifecycle);
-    void this.time.as(node.owner, () =>
-      kv.setKeyspacePolicy(KEYSPACE, policy).catch((error: unknown) => {
-        this.world.trace(`no policy: ${messageOf(error)}`);
-      }),
-    );
-  }
-
   // Invariants
 
   private committed(...[group, index, entry]: Parameters<World["watchers"][number]>): void {
@@ -467,17 +466,18 @@ class Simulation {
 
   private accounts(): Accounts {
     const { time, world, calls, effects, witness, lives, alarms, sweeps, follower, told } = this;
-    const { whims, nodes, keys, options } = this;
+    const { whims, nodes, keys, options, errands } = this;
     const isKept = options.isKept ?? false;
     return {
       ...{ time, world, calls, effects, witness, lives, alarms, sweeps, follower, told },
-      ...{ whims, nodes, keys, isKept },
+      ...{ whims, nodes, keys, isKept, errands },
     };
   }
 
   /** All comes to rest: nodes are up, callers have their answers, workflows are over. */
   private async quiet(): Promise<void> {
     this.callers.goOn = false;
+    this.errands.stop();
     this.whims.isQuiet = true;
     this.network(0, 0);
     this.world.chaos.slow = 0;
@@ -486,10 +486,7 @@ class Simulation {
       () => this.starting === 0 && this.nodes.every(({ keyspace }) => keyspace !== undefined),
     );
     await this.time.until("answer of all calls", () => this.calls.pending.size === 0);
-    await this.time.until(
-      "end of all workflows",
-      () => this.witness.directory?.workflows.size === 0,
-    );
+    await this.errands.finish();
     await this.time.run(8_000);
   }
 }

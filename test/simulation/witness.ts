@@ -1,5 +1,5 @@
 /**
- * A replica of every group outside of all nodes, which applies each entry at the moment when it is
+ * A replica of the cluster's own groups and of those that callers use, outside of all nodes, which applies each entry at the moment when it is
  * committed: what is true of the whole is read from it, and never half a message late.
  */
 import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
@@ -19,11 +19,13 @@ import { Sessions } from "../../ts/machine/sessions.ts";
 import { drained } from "../../ts/native/drained.ts";
 import { EVENT } from "../../ts/native/frames.ts";
 import { type KeptShardSettings, keptShardMarkLength } from "../../ts/native/kept-shards.ts";
+import { keyspaceModule } from "../../ts/node/keyspaces.ts";
 import type { KeyIndex } from "../../ts/shard/entry.ts";
 import { ShardMachine } from "../../ts/shard/machine.ts";
 import type { ValuePerKey } from "../../ts/shard/module.ts";
 import { type StatusReply, shardRead } from "../../ts/shard/requests.ts";
 import type { HashRange } from "../../ts/shard/status.ts";
+import { KEYSPACE } from "./calls.ts";
 import { made } from "./frames.ts";
 import type { Entry, SimulatedGroup } from "./group.ts";
 import type { Explained } from "./invariants/explained.ts";
@@ -31,6 +33,7 @@ import { Histories } from "./invariants/histories.ts";
 import type { Owner } from "./invariants/one-owner.ts";
 import { Times } from "./invariants/time.ts";
 import { KeptWitness } from "./kept-witness.ts";
+import { GROUP } from "./whims.ts";
 
 interface Descriptor {
   readonly name: string;
@@ -97,11 +100,15 @@ export class Witness {
     return (replica?.machine as DataMachine<DirectoryState> | undefined)?.state;
   }
 
+  get fleet(): FleetState | undefined {
+    return (this.replicas.get(FLEET_GROUP)?.machine as DataMachine<FleetState> | undefined)?.state;
+  }
+
   /** Is a group there to serve, and not being removed? */
   isWanted(group: number): boolean {
-    const fleet = this.replicas.get(FLEET_GROUP)?.machine as DataMachine<FleetState> | undefined;
+    const { fleet } = this;
     if (group === FLEET_GROUP || fleet === undefined) return true;
-    return groupById(fleet.state, group)?.state === "active";
+    return groupById(fleet, group)?.state === "active";
   }
 
   /** Applies an entry; whether it may have changed what shards own. */
@@ -126,8 +133,9 @@ export class Witness {
     const known = this.kept.get(group.id);
     if (known !== undefined) return known.apply(index, body);
     const { kept } = descriptorOf(group).settings;
+    if (kept?.keyspace !== KEYSPACE && kept?.keyspace !== GROUP) return false;
     const { keys, histories, explained, times } = this;
-    const shard = new KeptWitness(group.id, kept as KeptShardSettings, {
+    const shard = new KeptWitness(group.id, kept, {
       keys,
       histories,
       explained,
@@ -163,7 +171,7 @@ export class Witness {
       machine = new DataMachine(fleetModule, fleetImage) as DataMachine<never>;
     } else if (name === DIRECTORY_NAME) {
       machine = new DataMachine(directoryModule) as DataMachine<never>;
-    } else if (module.startsWith("keyspace:")) {
+    } else if (module === keyspaceModule(KEYSPACE)) {
       const { index } = this;
       const { keyspace, range } = settings;
       const common = { keyspace, module: this.module, group: id, index, range };

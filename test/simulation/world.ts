@@ -122,6 +122,12 @@ export class World {
     for (const group of disk?.stored.keys() ?? []) this.left(group, disk?.node ?? 0);
   }
 
+  /** All who had a group in memory alone have ended. */
+  forget(id: number): void {
+    for (const { stored } of this.disks.values()) stored.delete(id);
+    this.left(id, 0);
+  }
+
   /** A node can be reached. */
   started(engine: EngineCore): void {
     const { node, incarnation } = engine.disk;
@@ -215,7 +221,7 @@ export class World {
   left(id: number, node: number): void {
     const group = this.groups.get(id);
     if (group === undefined) return;
-    if (group.leader === node) group.depose(true);
+    if (node !== 0 && group.leader === node) group.depose(true);
     if ([...this.disks.values()].some(({ stored }) => stored.has(id))) return;
     group.end();
     this.groups.delete(id);

@@ -17,11 +17,13 @@ export function checkOneOwner(shards: readonly Owner[]): void {
   const owned = shards.map(({ range }) => range).filter(({ start, end }) => start < end);
   owned.sort((a, b) => a.start - b.start);
   const handedOver = shards.flatMap((shard) => shard.handedOver ?? []);
+  // Neighbours may move at the same time.
+  const isUnderWay = (from: number, to: number): boolean =>
+    from === to || handedOver.some(({ start, end }) => start === from && isUnderWay(end, to));
   let at = 0;
   for (const { start, end } of [...owned, { start: END, end: END }]) {
     if (start < at) throw new Error(`[${start}, ${at}) has two owners`);
-    const isUnderWay = handedOver.some((range) => range.start === at && range.end === start);
-    if (start > at && !isUnderWay) throw new Error(`[${at}, ${start}) has no owner`);
+    if (!isUnderWay(at, start)) throw new Error(`[${at}, ${start}) has no owner`);
     at = end;
   }
 }

@@ -1,0 +1,133 @@
+/** The errands of a run. A seed has some of them: all at once would leave each little room. */
+import { isInMemory } from "../../../ts/durability.ts";
+import type { Calls, Ids } from "../calls.ts";
+import { Registrations } from "../invariants/registrations.ts";
+import { Saved } from "../invariants/saved.ts";
+import type { Shown } from "../invariants/shown.ts";
+import { untidy } from "../invariants/tidy.ts";
+import type { ErrandKind, RunOptions } from "../summary.ts";
+import type { Owner } from "../virtual-time.ts";
+import type { Witness } from "../witness.ts";
+import type { World } from "../world.ts";
+import { Backups, RESTORED, restoredModule } from "./backups.ts";
+import { type AnyNode, type Errand, Errands, type Site } from "./errands.ts";
+import { Jobs } from "./jobs.ts";
+import { Operator } from "./operator.ts";
+import { guestsModule, PASSING_GROUP, PassingGroup } from "./passing-group.ts";
+import { PASSING, PassingKeyspace } from "./passing-keyspace.ts";
+
+/** How many runs have each kind. */
+const CHOSEN = 0.5;
+/** How long the cluster has to tidy up, in milliseconds. */
+const TIDY_MS_MAX = 60_000;
+
+interface Surroundings {
+  readonly world: World;
+  readonly witness: Witness;
+  readonly calls: Calls;
+  readonly shown: Shown;
+  readonly nodes: readonly AnyNode[];
+  readonly keys: readonly string[];
+  readonly options: RunOptions;
+  /** Closes a node, and has it started again. */
+  restart(owner: Owner): Promise<void>;
+}
+
+/** See the head of this file. */
+export class AllErrands {
+  private readonly run: Surroundings;
+  private readonly errands: Errands;
+  private readonly saved: Saved;
+  private readonly passing: PassingKeyspace;
+  private readonly keyspaces: Registrations;
+  private readonly groups: Registrations;
+  private readonly group: PassingGroup;
+  private readonly jobs: Jobs;
+  private readonly kinds: readonly ErrandKind[];
+  private readonly chosen: readonly Errand[];
+
+  constructor(run: Surroundings, seed: number) {
+    const { world, witness, calls, shown, nodes, keys, options } = run;
+    const isKept = options.isKept ?? false;
+    const errands = new Errands(world, nodes, seed);
+    const present = () => witness.directory?.keyspaces.get(PASSING)?.number ?? -1;
+    this.run = run;
+    this.errands = errands;
+    this.saved = new Saved(calls, shown, keys);
+    this.keyspaces = new Registrations(present);
+    this.passing = new PassingKeyspace(world.time, errands, this.keyspaces, isKept);
+    const { backup, restore } = new Backups(errands, this.saved);
+    this.jobs = new Jobs(world.time, errands);
+    const operator = new Operator(errands, calls, keys, isKept);
+    const group = () => {
+      const found = witness.fleet?.groups.get(PASSING_GROUP);
+      return found?.state === "active" ? found.id : -1;
+    };
+    this.groups = new Registrations(group);
+    this.group = new PassingGroup(errands, this.groups, isKept);
+    const kinds: Record<ErrandKind, Errand[]> = {
+      backups: [backup, restore],
+      removals: this.passing.all(),
+      options: operator.options(),
+      groups: this.group.all(),
+      moves: operator.moves(),
+      looks: operator.looks(),
+      restarts: [{ name: "restart", pause: 3_000, work: ({ owner }) => run.restart(owner) }],
+      schedules: isKept ? this.jobs.all() : [],
+    };
+    const drawn = (Object.keys(kinds) as ErrandKind[]).filter(() => errands.chance.chance(CHOSEN));
+    this.kinds = options.errands ?? drawn;
+    this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
+  }
+
+  /** How often each kind came to what. */
+  get outcomes(): ReadonlyMap<string, number> {
+    return this.errands.outcomes;
+  }
+
+  /** Gives a process that begins the code which they need. */
+  async bind(site: Pick<Site, "fleet" | "kv" | "owner">): Promise<void> {
+    if (this.chosen.length === 0) return;
+    await site.kv.bindKeyspace(RESTORED, restoredModule);
+    await site.fleet.bindGroupModule(PASSING_GROUP, guestsModule);
+    await this.passing.bind(site);
+    await this.jobs.bind(site);
+  }
+
+  start(): void {
+    for (const errand of this.chosen) void this.errands.repeat(errand);
+  }
+
+  /** All nodes have ended: what passes is lost if it is in memory. Of the callers' keyspace the world keeps that too. */
+  loseMemory(): void {
+    const { world, witness } = this.run;
+    for (const group of witness.fleet?.groups.values() ?? []) {
+      if (!isInMemory(group)) continue;
+      if (group.settings.keyspace === PASSING) this.keyspaces.lost();
+      else if (group.name === PASSING_GROUP) this.groups.lost();
+      else continue;
+      world.forget(group.id);
+    }
+  }
+
+  /** No further ones are begun. */
+  stop(): void {
+    this.errands.goOn = false;
+  }
+
+  /** Waits for those that are under way, and until nothing is left of them. */
+  async finish(): Promise<void> {
+    const { world, witness } = this.run;
+    await world.time.until("end of all errands", () => this.errands.underWay === 0);
+    await this.jobs.finish();
+    if (this.kinds.includes("removals")) await this.errands.succeed(this.passing.use);
+    if (this.kinds.includes("groups")) await this.errands.succeed(this.group.use);
+    const problem = () => untidy(world, witness.fleet!, witness.directory!);
+    if (!(await world.time.run(TIDY_MS_MAX, () => !problem()))) throw new Error(problem());
+  }
+
+  /** `values` has what the keys have come to. */
+  check(values: ReadonlyMap<string, Ids>): void {
+    this.saved.check(values);
+  }
+}

@@ -1,0 +1,158 @@
+/**
+ * What operators and programs do now and then, at any node, while the callers go on. Each errand settles in bounded
+ * time, unless its process dies, and fails only as it says it may.
+ */
+import type { RaftFleetFunctions } from "../../../ts/api/raft-fleet.ts";
+import { RaftKVFunctions } from "../../../ts/api/raft-kv.ts";
+import { RaftKVError } from "../../../ts/errors.ts";
+import type { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
+import type { IdKeyspace } from "../calls.ts";
+import { type Owner, VirtualTime } from "../virtual-time.ts";
+import type { World } from "../world.ts";
+
+/** The longest waits of the product are a minute, and a node may stand still besides. In milliseconds. */
+const ERRAND_MS_MAX = 90_000;
+/** How often it is looked whether an errand's process lives, in milliseconds. */
+const LOOK_MS = 100;
+/** What a node says that has left. */
+const LEFT: readonly string[] = ["NOT_ACTIVE", "CLOSED"];
+
+/** A node, which may be down. */
+export interface AnyNode {
+  readonly name: string;
+  readonly owner: Owner;
+  readonly lifecycle: NodeLifecycle | undefined;
+  readonly keyspace: IdKeyspace | undefined;
+  readonly fleet: RaftFleetFunctions | undefined;
+}
+
+/** A process in which an errand is done. */
+export interface Site {
+  readonly name: string;
+  readonly owner: Owner;
+  readonly lifecycle: NodeLifecycle;
+  readonly fleet: RaftFleetFunctions;
+  readonly kv: RaftKVFunctions;
+  readonly keyspace: IdKeyspace;
+}
+
+/** A kind of errand. */
+export interface Errand {
+  readonly name: string;
+  /** The longest pause between two of them, in milliseconds. */
+  readonly pause: number;
+  /** Codes that it may fail with, besides those that say to try again. */
+  readonly codes?: readonly string[];
+  work(site: Site): Promise<unknown>;
+}
+
+/** See the head of this file. */
+export class Errands {
+  /** A stream of their own: the seed's is left to callers and faults. */
+  readonly chance: VirtualTime;
+  /** How often each kind came to what. */
+  readonly outcomes = new Map<string, number>();
+  /** False once all is to come to rest. */
+  goOn = true;
+  underWay = 0;
+  private readonly open = new Set<Site>();
+  private readonly world: World;
+  readonly nodes: readonly AnyNode[];
+
+  constructor(world: World, nodes: readonly AnyNode[], seed: number) {
+    this.world = world;
+    this.nodes = nodes;
+    this.chance = new VirtualTime(seed ^ 0x55555555);
+  }
+
+  /** Has it done again and again, one after the other. */
+  async repeat(errand: Errand): Promise<void> {
+    for (;;) {
+      await this.world.time.pause(undefined, this.chance.between(0, errand.pause));
+      if (!this.goOn) return;
+      await this.once(errand);
+    }
+  }
+
+  /** Has it done at some node that is up; whether it succeeded. */
+  async once(errand: Errand): Promise<boolean> {
+    const { time } = this.world;
+    const node = this.chance.pick(this.nodes.filter(({ keyspace }) => keyspace !== undefined));
+    if (node?.lifecycle === undefined || node.fleet === undefined) return false;
+    const { name, owner, lifecycle, fleet } = node;
+    const site = {
+      name,
+      owner,
+      lifecycle,
+      fleet,
+      keyspace: node.keyspace!,
+      kv: new RaftKVFunctions(lifecycle),
+    };
+    this.underWay++;
+    const outcome = await Promise.race([
+      time.as(owner, () => this.carryOut(errand, site)).then((it) => it),
+      this.death(errand, site),
+    ]);
+    this.open.delete(site);
+    this.underWay--;
+    const line = `${errand.name}: ${outcome}`;
+    this.outcomes.set(line, (this.outcomes.get(line) ?? 0) + 1);
+    this.world.trace(`at ${name} ${line}`);
+    return outcome === "done";
+  }
+
+  /** Has it done until it succeeds, as it soon has to once all is quiet. */
+  async succeed(errand: Errand): Promise<void> {
+    const { time } = this.world;
+    let isDone = false;
+    const again = async () => {
+      while (!(await this.once(errand))) await time.pause(undefined, LOOK_MS);
+      isDone = true;
+    };
+    void again();
+    await time.until(`success of ${errand.name}`, () => isDone, ERRAND_MS_MAX);
+  }
+
+  /** Rests for so many milliseconds at most. */
+  rest({ owner }: Site, most: number): Promise<void> {
+    return this.world.time.pause(owner, this.chance.between(0, most));
+  }
+
+  /** Rests now and then, for so many milliseconds at most. */
+  async linger({ owner }: Site, most: number): Promise<void> {
+    const { chance, world } = this;
+    if (chance.chance(0.2)) await world.time.pause(owner, most * chance.random() ** 3);
+  }
+
+  private async carryOut(errand: Errand, site: Site): Promise<string> {
+    this.world.trace(`at ${site.name} ${errand.name} begins`);
+    try {
+      await errand.work(site);
+      return "done";
+    } catch (error) {
+      if (error instanceof RaftKVError) {
+        const { code, action } = error;
+        const hasLeft = LEFT.includes(code) && site.lifecycle.activeCore() === undefined;
+        if (action === "retry" || hasLeft || errand.codes?.includes(code)) return code;
+      }
+      const what = error instanceof RaftKVError ? `${error.code}, ${error.message}` : error;
+      this.world.time.fail(new Error(`${errand.name} at ${site.name}: ${what}`, { cause: error }));
+      return "failed";
+    }
+  }
+
+  private async death({ name }: Errand, site: Site): Promise<string> {
+    const { time } = this.world;
+    this.open.add(site);
+    for (const end = time.now + ERRAND_MS_MAX; site.owner.alive && this.open.has(site); ) {
+      if (time.now > end) time.fail(new Error(`${name} at ${site.name} is not settled`));
+      await time.pause(undefined, LOOK_MS);
+    }
+    return "died";
+  }
+}
+
+/** Has it this code? */
+export function hasCode(error: unknown, ...codes: readonly string[]): error is RaftKVError {
+  return error instanceof RaftKVError && codes.includes(error.code);
+}

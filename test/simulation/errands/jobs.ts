@@ -1,0 +1,94 @@
+/**
+ * A schedule that processes take up, give up and remove. No two runs have one token, a run is told to stop before a
+ * later one begins, and runs go on in the end (docs/schedules.md).
+ */
+import { scheduleModule } from "../../../ts/schedules/module.ts";
+import type { Schedules } from "../../../ts/schedules/schedules.ts";
+import type { Owner, VirtualTime } from "../virtual-time.ts";
+import type { Errand, Errands, Site } from "./errands.ts";
+
+const KEYSPACE = "jobs";
+const NAME = "job";
+/** In milliseconds. */
+const LEASE_MS = 2_000;
+const EVERY_MS = 300;
+const WORK_MS_MAX = 3_000;
+const STEP_MS = 20;
+const NEXT_RUN_MS_MAX = 30_000;
+
+/** See the head of this file. */
+export class Jobs {
+  private readonly time: VirtualTime;
+  private readonly errands: Errands;
+  private readonly opened = new Map<Owner, Schedules>();
+  private readonly tokens = new Set<number>();
+  private latest = 0;
+  /** A leader whose clock is ahead ends leases early. */
+  private haveClocksAgreed = true;
+
+  constructor(time: VirtualTime, errands: Errands) {
+    this.time = time;
+    this.errands = errands;
+  }
+
+  private readonly join: Errand = {
+    name: "take a schedule up",
+    pause: 500,
+    work: async (site) => {
+      const schedules = await this.at(site);
+      await schedules.run(NAME, { every: EVERY_MS }, (run) => this.work(site, run));
+    },
+  };
+
+  /** All that is done to it. */
+  all(): Errand[] {
+    const errand = (name: string, pause: number, work: (it: Schedules) => Promise<unknown>) => {
+      return { name, pause, work: async (site: Site) => work(await this.at(site)) };
+    };
+    return [
+      this.join,
+      errand("give schedules up", 3_000, (it) => it.close()),
+      errand("remove a schedule", 6_000, (it) => it.remove(NAME)),
+      errand("list schedules", 1_000, (it) => it.list()),
+    ];
+  }
+
+  /** Gives a process that begins the code. */
+  async bind({ kv }: Pick<Site, "kv">): Promise<void> {
+    await kv.bindKeyspace(KEYSPACE, scheduleModule);
+  }
+
+  /** Once all is quiet another run comes; then nobody does the work any more. */
+  async finish(): Promise<void> {
+    if (this.opened.size === 0) return;
+    const before = this.tokens.size;
+    void this.errands.once(this.join);
+    await this.time.until("next run", () => this.tokens.size > before, NEXT_RUN_MS_MAX);
+    for (const [owner, schedules] of this.opened) void this.time.as(owner, () => schedules.close());
+  }
+
+  private async at({ kv, owner }: Site): Promise<Schedules> {
+    const opened =
+      this.opened.get(owner) ?? (await kv.openSchedules(KEYSPACE, { lease: LEASE_MS }));
+    if (!this.opened.has(owner)) this.opened.set(owner, opened);
+    return this.opened.get(owner)!;
+  }
+
+  private async work(site: Site, run: { token: number; signal: AbortSignal }): Promise<void> {
+    const { time } = this;
+    const { token, signal } = run;
+    if (this.tokens.has(token)) time.fail(new Error(`two runs have the token ${token}`));
+    this.tokens.add(token);
+    this.latest = Math.max(this.latest, token);
+    const end = time.now + WORK_MS_MAX * this.errands.chance.random() ** 2;
+    while (time.now < end && !signal.aborted) {
+      // A process that has stood still gets a step in which to hear its signal.
+      const isOvertaken = this.latest > token;
+      await time.pause(site.owner, STEP_MS);
+      this.haveClocksAgreed &&= this.errands.nodes.every(({ owner }) => !owner.ahead);
+      if (isOvertaken && this.haveClocksAgreed && !signal.aborted) {
+        time.fail(new Error(`run ${token} at ${site.name} goes on beside ${this.latest}`));
+      }
+    }
+  }
+}

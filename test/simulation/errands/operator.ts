@@ -1,0 +1,175 @@
+/** What an operator does to the callers' keyspace and to the nodes while they are busy, and what he looks at. */
+import type { GroupOptions } from "../../../ts/options/raft-options.ts";
+import { type Calls, type Ids, KEYSPACE } from "../calls.ts";
+import { idsOf, type KeptIds } from "../changing-module.ts";
+import { checkVisible } from "../invariants/visible.ts";
+import { GROUP } from "../whims.ts";
+import type { Errand, Errands, Site } from "./errands.ts";
+
+const REPLICAS: readonly number[] = [1, 2, 3, 3, 3, 4, 5];
+const ELECTION_TIMEOUTS: readonly number[] = [1_000, 2_000];
+/** How long a node stays drained at most, in milliseconds. */
+const DRAINED_MS_MAX = 3_000;
+/** How long a watch goes on before it has to catch up, and between two looks at it, at most. */
+const WATCH_MS_MAX = 3_000;
+const LOOK_MS_MAX = 100;
+
+/** See the head of this file. */
+export class Operator {
+  private readonly errands: Errands;
+  private readonly calls: Calls;
+  private readonly keys: readonly string[];
+  private readonly isKept: boolean;
+
+  constructor(errands: Errands, calls: Calls, keys: readonly string[], isKept: boolean) {
+    this.errands = errands;
+    this.calls = calls;
+    this.keys = keys;
+    this.isKept = isKept;
+  }
+
+  /** Changes of options. */
+  options(): Errand[] {
+    const keyspace = ({ kv }: Site) => kv.setKeyspaceOptions(KEYSPACE, this.someOptions(true));
+    const group = ({ fleet }: Site) =>
+      fleet.setConsensusGroupOptions(GROUP, this.someOptions(false));
+    return [
+      { name: "options", pause: 3_000, work: keyspace },
+      ...(this.isKept ? [{ name: "options of a group", pause: 3_000, work: group }] : []),
+    ];
+  }
+
+  /** Moves of keys, leaders and replicas. */
+  moves(): Errand[] {
+    const codes = ["NO_SUCH_SHARD", "SPLIT_IMPOSSIBLE", "MERGE_IMPOSSIBLE"];
+    const wrongNode = ["NOT_FOUND", "INVALID_ARGUMENT"];
+    return [
+      { name: "split or merge", pause: 1_500, codes, work: (site) => this.move(site) },
+      { name: "transfer", pause: 2_000, codes: wrongNode, work: (site) => this.transfer(site) },
+      { name: "drain", pause: 6_000, codes: wrongNode, work: (site) => this.drain(site) },
+    ];
+  }
+
+  /** What changes nothing. */
+  looks(): Errand[] {
+    const admin = (name: string, work: (admin: Site["fleet"]["admin"]) => Promise<unknown>) => {
+      return { name, pause: 2_000, work: ({ fleet }: Site) => work(fleet.admin) };
+    };
+    return [
+      { name: "verify", pause: 2_000, work: (site) => this.verify(site) },
+      { name: "keys", pause: 1_000, work: (site) => this.pages(site) },
+      { name: "query", pause: 300, work: (site) => this.query(site) },
+      { name: "keys in shard", pause: 1_000, work: (site) => this.keysInShard(site) },
+      ...(this.isKept
+        ? [
+            {
+              name: "watch",
+              pause: 300,
+              codes: ["HISTORY_GONE"],
+              work: (site: Site) => this.watch(site),
+            },
+          ]
+        : []),
+      admin("get", (it) => it.get(KEYSPACE, this.errands.chance.pick(this.keys)!)),
+      admin("status", (it) => it.status()),
+      admin("groups", (it) => it.groups()),
+      admin("shards", (it) => it.shards(KEYSPACE)),
+      admin("top", (it) => it.top()),
+    ];
+  }
+
+  private someOptions(mayMove: boolean): GroupOptions {
+    const { chance } = this.errands;
+    const places = mayMove && this.isKept ? (["memory", "memory"] as const) : [];
+    return chance.pick<GroupOptions>([
+      { replicas: chance.pick(REPLICAS)! },
+      { durability: chance.pick(["fsync", "buffered", ...places] as const)! },
+      { replicas: chance.pick(REPLICAS)!, electionTimeout: chance.pick(ELECTION_TIMEOUTS)! },
+    ])!;
+  }
+
+  private async someShard({ kv }: Site): Promise<string> {
+    const names = await kv.reduceKeyspaceShardNames(KEYSPACE, [] as string[], (name, all) => [
+      ...all,
+      name,
+    ]);
+    return this.errands.chance.pick(names)!;
+  }
+
+  private async someNode({ fleet }: Site): Promise<string> {
+    return this.errands.chance.pick(Object.values(await fleet.activeNodes()).flat())!;
+  }
+
+  private async move(site: Site): Promise<void> {
+    const verb = this.errands.chance.pick(["split", "merge"] as const)!;
+    await site.fleet.admin[verb](await this.someShard(site));
+  }
+
+  private async transfer(site: Site): Promise<void> {
+    await site.fleet.admin.transferLeader(await this.someShard(site), await this.someNode(site));
+  }
+
+  private async drain(site: Site): Promise<void> {
+    const node = await this.someNode(site);
+    await site.fleet.admin.drain(node, { wait: false });
+    await site.fleet.admin.safeToStop(node);
+    await this.errands.rest(site, DRAINED_MS_MAX);
+    await site.fleet.admin.drain(node, { undo: true });
+  }
+
+  private async verify({ fleet }: Site): Promise<void> {
+    const { groups } = await fleet.admin.verify();
+    const different = groups.find(({ result }) => result === "different");
+    if (different !== undefined) throw new Error(`${different.group} is said to differ`);
+  }
+
+  private async pages(site: Site): Promise<void> {
+    const there = this.keys.filter((key) => this.calls.acknowledgedOn(key).size > 0);
+    const found: unknown[] = [];
+    for (let from: number | null = 0; from !== null; ) {
+      const page = await site.fleet.admin.keys(KEYSPACE, { from, limit: 7 });
+      found.push(...page.keys);
+      from = page.next;
+      await this.errands.linger(site, 1_000);
+    }
+    if (new Set(found).size < found.length) throw new Error(`pages have a key twice: ${found}`);
+    const missing = there.find((key) => !found.includes(key));
+    if (missing !== undefined) throw new Error(`pages lack ${missing}`);
+  }
+
+  private async query({ fleet }: Site): Promise<void> {
+    const key = this.errands.chance.pick(this.keys)!;
+    const before = this.calls.acknowledgedOn(key);
+    const found = await fleet.admin.query(KEYSPACE, key, "get");
+    checkVisible(key, before, Array.isArray(found) ? (found as string[]) : []);
+  }
+
+  /** Follows a few keys until it has all that was acknowledged on them a while after it began. */
+  private async watch(site: Site): Promise<void> {
+    const keys = [0, 1, 2].map(() => this.errands.chance.pick(this.keys)!);
+    const values = new Map<string, Ids>();
+    const leaving = new AbortController();
+    const options = { keys, present: true, signal: leaving.signal };
+    const follow = async () => {
+      for await (const { key, before, after } of site.keyspace.watch<KeptIds>(options)) {
+        const isNext = idsOf(before).join() === (values.get(key) ?? []).join();
+        if (!keys.includes(key) || !isNext) throw new Error(`a watch is not to get this of ${key}`);
+        values.set(key, idsOf(after));
+      }
+    };
+    const catchUp = async () => {
+      await this.errands.rest(site, WATCH_MS_MAX);
+      for (const key of keys) {
+        const { size } = this.calls.acknowledgedOn(key);
+        const isBehind = () => (values.get(key)?.length ?? 0) < size && !leaving.signal.aborted;
+        while (isBehind()) await this.errands.rest(site, LOOK_MS_MAX);
+      }
+    };
+    await Promise.race([follow(), catchUp()]).finally(() => leaving.abort());
+  }
+
+  private async keysInShard(site: Site): Promise<void> {
+    const keys = await site.kv.listKeysInShard(await this.someShard(site));
+    if (new Set(keys).size < keys.length) throw new Error(`a shard lists a key twice: ${keys}`);
+  }
+}

@@ -1,0 +1,83 @@
+/** A consensus group that is removed and added again under its name, as the keyspace of `passing-keyspace.ts` is. */
+import type { DataModule } from "../../../ts/index.ts";
+import type { Ids } from "../calls.ts";
+import type { Registrations } from "../invariants/registrations.ts";
+import { type Errand, type Errands, hasCode, type Site } from "./errands.ts";
+
+/** Its name. */
+export const PASSING_GROUP = "guests";
+const CODES: readonly string[] = ["NOT_FOUND", "ALREADY_ADDED"];
+
+/** Keeps the ids of its commands. */
+export const guestsModule: DataModule<Ids, string, null, null, Ids> = {
+  init: () => [],
+  command: (ids, id) => [null, [...ids, id]],
+  query: (ids) => ids,
+};
+
+/** See the head of this file. */
+export class PassingGroup {
+  private readonly errands: Errands;
+  private readonly isKept: boolean;
+  private readonly registrations: Registrations;
+  private count = 0;
+
+  constructor(errands: Errands, registrations: Registrations, isKept: boolean) {
+    this.errands = errands;
+    this.isKept = isKept;
+    this.registrations = registrations;
+  }
+
+  /** Adds it unless it is there, and calls it. */
+  readonly use: Errand = this.errand("use", 0, async (site) => {
+    if (numberAt(site) < 0) await this.add(site);
+    await this.command(site);
+  });
+
+  /** All that is done to it. */
+  all(): Errand[] {
+    return [
+      this.errand("add", 600, (site) => this.add(site)),
+      this.errand("remove", 3_000, ({ fleet }) => fleet.removeConsensusGroup(PASSING_GROUP)),
+      this.errand("command", 100, (site) => this.command(site)),
+      this.errand("query", 100, (site) => this.query(site)),
+      this.errand("leader", 500, ({ fleet }) => fleet.whereisLeader(PASSING_GROUP)),
+    ];
+  }
+
+  private errand(name: string, pause: number, work: Errand["work"]): Errand {
+    const judged = async (site: Site) => {
+      const isTrue = this.registrations.mayMiss(site.owner, numberAt(site));
+      await work(site).catch((error: unknown) => {
+        if (!hasCode(error, "NOT_FOUND") || isTrue()) throw error;
+        throw new Error(`"${error.message}", and it is there`, { cause: error });
+      });
+    };
+    return { name: `${name} (${PASSING_GROUP})`, pause, codes: CODES, work: judged };
+  }
+
+  private async add(site: Site): Promise<void> {
+    const durability = this.isKept && this.errands.chance.chance(0.5) ? "memory" : "fsync";
+    await site.fleet.addConsensusGroup(PASSING_GROUP, 3, { module: guestsModule, durability });
+    this.registrations.opened(site.owner, numberAt(site));
+  }
+
+  private async command(site: Site): Promise<void> {
+    const id = `${numberAt(site)}/${++this.count}`;
+    await this.registrations.command(
+      "",
+      id,
+      site.fleet.command.bind(site.fleet, PASSING_GROUP, id),
+    );
+  }
+
+  private async query({ fleet }: Site): Promise<void> {
+    const judge = this.registrations.asks("");
+    judge((await fleet.query(PASSING_GROUP, null)) as Ids);
+  }
+}
+
+/** The number of the group that a node knows; -1: none. */
+function numberAt({ lifecycle }: Site): number {
+  return lifecycle.gateway().core.group(PASSING_GROUP)?.id ?? -1;
+}

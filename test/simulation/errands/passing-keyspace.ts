@@ -1,0 +1,190 @@
+/**
+ * A keyspace that is removed and opened again under its name, from any node, while it is called and watched.
+ * `invariants/registrations.ts` judges what is seen of it.
+ */
+import type { Keyspace } from "../../../ts/index.ts";
+import type { GroupOptions } from "../../../ts/options/raft-options.ts";
+import { type Ids, idModule } from "../calls.ts";
+import type { Registrations } from "../invariants/registrations.ts";
+import type { VirtualTime } from "../virtual-time.ts";
+import { type Errand, type Errands, hasCode, type Site } from "./errands.ts";
+
+/** Its name. */
+export const PASSING = "passing";
+const KEYS: readonly string[] = ["a", "b", "c", "d", "e", "f"];
+const POLICIES = [
+  { maxShards: 1 },
+  { maxShards: 3, maxKeysPerShard: 3 },
+  { minShards: 2, maxShards: 2 },
+];
+/** How long a watch goes on at most, and how long after the removal of its keyspace, in milliseconds. */
+const WATCH_MS_MAX = 8_000;
+const WATCH_END_MS_MAX = 25_000;
+const LOOK_MS = 100;
+
+type Passing = Keyspace<string, string, number, "get", Ids>;
+
+/** See the head of this file. */
+export class PassingKeyspace {
+  private readonly time: VirtualTime;
+  private readonly errands: Errands;
+  private readonly registrations: Registrations;
+  private readonly isKept: boolean;
+  private readonly handles = new WeakMap<object, Passing>();
+  /** Where the last watch was, and the registration that it was shown. */
+  private left = { token: "", number: 0 };
+  private count = 0;
+
+  constructor(time: VirtualTime, errands: Errands, registrations: Registrations, isKept: boolean) {
+    this.isKept = isKept;
+    this.time = time;
+    this.errands = errands;
+    this.registrations = registrations;
+  }
+
+  /** A process has its handle, and keeps that whatever becomes of the keyspace. */
+  async bind({ kv, owner }: Pick<Site, "kv" | "owner">): Promise<void> {
+    this.handles.set(owner, await kv.bindKeyspace(PASSING, idModule()));
+  }
+
+  /** Opens it, and calls every key. */
+  readonly use: Errand = this.errand("use", 0, async (site) => {
+    await this.open(site);
+    await Promise.all(KEYS.map((key) => this.at(site).command(key, "last")));
+  });
+
+  /** All that is done to it; watches only where the engines keep shards. */
+  all(): Errand[] {
+    const command = this.errand("command", 100, (site) => this.commands(site));
+    return [
+      this.errand("open", 600, (site) => this.open(site)),
+      this.errand("open", 2_000, (site) => this.open(site)),
+      this.errand("remove", 4_000, (site) => this.remove(site)),
+      this.errand("options", 2_000, ({ kv }) => kv.setKeyspaceOptions(PASSING, this.someOptions())),
+      ...[command, command],
+      this.errand("query", 100, (site) => this.query(site)),
+      this.errand("walk", 500, (site) => this.walk(site)),
+      this.errand("command on all keys", 1_000, (site) => this.sweep(site)),
+      ...(this.isKept ? [this.errand("watch", 300, (site) => this.watch(site))] : []),
+    ];
+  }
+
+  private errand(name: string, pause: number, work: Errand["work"]): Errand {
+    const judged = async (site: Site) => {
+      const isTrue = this.registrations.mayMiss(site.owner, numberAt(site));
+      try {
+        await work(site);
+      } catch (error) {
+        if (hasCode(error, "NO_SUCH_KEYSPACE") && !isTrue()) {
+          throw new Error(`"${error.message}", and it is there`, { cause: error });
+        }
+        throw error;
+      }
+    };
+    const codes = ["NO_SUCH_KEYSPACE", ...(name === "watch" ? ["HISTORY_GONE"] : [])];
+    return { name: `${name} (${PASSING})`, pause, codes, work: judged };
+  }
+
+  private async open(site: Site): Promise<void> {
+    const { chance } = this.errands;
+    await site.kv.openKeyspace(
+      PASSING,
+      idModule(),
+      null,
+      chance.pick(POLICIES)!,
+      this.someOptions(),
+    );
+    this.registrations.opened(site.owner, numberAt(site));
+  }
+
+  private someOptions(): GroupOptions {
+    return { durability: this.isKept && this.errands.chance.chance(0.5) ? "memory" : "fsync" };
+  }
+
+  private async remove(site: Site): Promise<void> {
+    const judge = this.registrations.removes();
+    await site.kv.deregisterKeyspace(PASSING);
+    judge();
+    if (this.errands.chance.chance(0.5)) await this.open(site);
+  }
+
+  private async commands(site: Site): Promise<void> {
+    const { chance } = this.errands;
+    const sent = Array.from({ length: chance.pick([1, 1, 3])! }, () => this.command(site));
+    await Promise.allSettled(sent);
+    await Promise.all(sent);
+  }
+
+  /** Its id, and some keys, name the registration that its node knows. */
+  private async command(site: Site): Promise<void> {
+    const { registrations, errands } = this;
+    const number = numberAt(site);
+    const key = errands.chance.pick([...KEYS, `${number}/own`])!;
+    const id = `${number}/${++this.count}`;
+    const options = this.isKept && errands.chance.chance(0.2) ? { id } : {};
+    await registrations.command(key, id, () => this.at(site).command(key, id, options));
+  }
+
+  private async sweep(site: Site): Promise<void> {
+    await this.at(site).commandOnAllKeys(`all ${++this.count}`);
+  }
+
+  private async query(site: Site): Promise<void> {
+    const key = this.errands.chance.pick(KEYS)!;
+    const judge = this.registrations.asks(key);
+    judge((await this.at(site).query(key, "get")) ?? []);
+  }
+
+  private async walk(site: Site): Promise<void> {
+    const names: string[] = [];
+    for await (const key of this.at(site).keys()) {
+      if (names.includes(key)) throw new Error(`a walk met ${key} twice`);
+      names.push(key);
+      await this.errands.linger(site, 2_000);
+    }
+    this.registrations.numberOf(names);
+  }
+
+  /** Some go on where the last one was. */
+  private async watch(site: Site): Promise<void> {
+    const { chance } = this.errands;
+    const leaving = new AbortController();
+    let { token, number } = chance.chance(0.5) ? this.left : { token: "", number: 0 };
+    const keys = chance.chance(0.3) && token === "" ? { keys: KEYS.slice(0, 3) } : {};
+    const options = { present: true, from: token, signal: leaving.signal, ...keys };
+    const changes = this.at(site).watch<Ids>(options);
+    void this.leave(site, leaving, () => number);
+    try {
+      for await (const { before = [], after = [] } of changes) {
+        number = this.registrations.shown(
+          [`${number}/`, ...before, ...after].slice(number === 0 ? 1 : 0),
+        );
+        if (!("keys" in keys)) this.left = { token: changes.token, number };
+        await this.errands.linger(site, 2_000);
+      }
+    } finally {
+      leaving.abort();
+    }
+  }
+
+  /** Ends a watch after a while, unless its keyspace is gone: then it has to end by itself. */
+  private async leave(site: Site, leaving: AbortController, number: () => number): Promise<void> {
+    const { time, registrations } = this;
+    await time.pause(site.owner, this.errands.chance.between(0, WATCH_MS_MAX));
+    const end = time.now + WATCH_END_MS_MAX;
+    while (number() !== 0 && number() !== registrations.present() && !leaving.signal.aborted) {
+      if (time.now > end) time.fail(new Error(`a watch at ${site.name} outlives its keyspace`));
+      await time.pause(site.owner, LOOK_MS);
+    }
+    leaving.abort();
+  }
+
+  private at({ owner }: Site): Passing {
+    return this.handles.get(owner)!;
+  }
+}
+
+/** The number of the registration that a node knows; -1: none. */
+function numberAt({ lifecycle }: Site): number {
+  return lifecycle.gateway().keyspaces.get(PASSING).number;
+}

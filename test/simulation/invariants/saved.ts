@@ -1,0 +1,50 @@
+/**
+ * A backup has all that was acknowledged before it began, and only values that their keys really had
+ * (docs/operations.md).
+ */
+import type { EntryImage } from "../../../ts/shard/entry-bytes.ts";
+import type { Calls, Ids } from "../calls.ts";
+import { idsOf, type KeptIds } from "../changing-module.ts";
+import { describe } from "../whim.ts";
+import { WHIM_KEYS } from "../whims.ts";
+import type { Shown } from "./shown.ts";
+
+/** See the head of this file. */
+export class Saved {
+  private readonly calls: Calls;
+  private readonly shown: Shown;
+  private readonly keys: readonly string[];
+  private readonly values: [key: string, value: Ids][] = [];
+
+  constructor(calls: Calls, shown: Shown, keys: readonly string[]) {
+    this.calls = calls;
+    this.shown = shown;
+    this.keys = keys;
+  }
+
+  /** A backup begins; what comes back takes its entries. */
+  begins(): (entries: ReadonlyMap<string, EntryImage>) => void {
+    const before = this.keys.map((key) => [key, this.calls.acknowledgedOn(key)] as const);
+    const whims = WHIM_KEYS.map((key) => [key, this.shown.asks(key, false)] as const);
+    return (entries) => {
+      for (const [key, acknowledged] of before) {
+        const value = idsOf(entries.get(key)?.value as KeptIds | undefined);
+        const missing = [...acknowledged].find((id) => !value.includes(id));
+        if (missing !== undefined) throw new Error(`a backup lacks ${missing} on ${key}`);
+        this.values.push([key, value]);
+      }
+      // What has ended by the leader's clock is left out before the log says so.
+      for (const [key, judge] of whims) {
+        if (entries.has(key)) judge(describe(entries.get(key)?.value));
+      }
+    };
+  }
+
+  /** `last` has what the keys have come to in the end. */
+  check(last: ReadonlyMap<string, Ids>): void {
+    for (const [key, value] of this.values) {
+      const wrong = value.find((id, at) => id !== last.get(key)?.[at]);
+      if (wrong !== undefined) throw new Error(`a backup has ${wrong} where ${key} never had it`);
+    }
+  }
+}

@@ -1,0 +1,49 @@
+/**
+ * Once nothing happens any more no workflow is left, no group that nobody has a use for, and shards have the options
+ * of their keyspaces and the voters that these ask for (docs/internals/cluster.md).
+ */
+import { type DirectoryState, isToMove } from "../../../ts/directory/state.ts";
+import { FLEET_GROUP, type FleetState, groupById } from "../../../ts/fleet/state.ts";
+import type { World } from "../world.ts";
+
+/** What is not so yet. */
+export function untidy(
+  world: World,
+  fleet: FleetState,
+  directory: DirectoryState,
+): string | undefined {
+  const [workflow] = directory.workflows.values();
+  if (workflow !== undefined) return `a workflow is left: ${JSON.stringify(workflow)}`;
+  const shards = new Set<number>();
+  for (const keyspace of directory.keyspaces.values()) {
+    const { settings } = keyspace;
+    for (const shard of keyspace.shards) {
+      const { name, group: id } = shard;
+      shards.add(id);
+      const group = groupById(fleet, id);
+      if (group?.state !== "active") return `${name} has no group`;
+      // A move that was given up is tried again after minutes.
+      if (isToMove(keyspace, shard) && shard.changedBy === "attempt") continue;
+      const options = ["replicas", "durability", "electionTimeout"] as const;
+      const other = options.find((option) => group[option] !== settings[option]);
+      if (other !== undefined) return `${name} has another ${other} than its keyspace`;
+    }
+  }
+  const usable = [...fleet.nodes.values()].filter(({ drained }) => !drained).length;
+  for (const { id, name, state, module, system, replicas, members } of fleet.groups.values()) {
+    const isUnused = module.startsWith("keyspace:") && !shards.has(id);
+    if (state !== "active" || isUnused) return `the group ${name} is left, ${state}`;
+    const voters = world.groups.get(id)?.voters ?? [];
+    const isPlaced = voters.length === members.length && voters.every((it) => members.includes(it));
+    const isFull = system || voters.length >= Math.min(replicas, usable);
+    if (!isPlaced || !isFull || (!system && voters.length > replicas)) {
+      return `${name} is to have ${replicas} voters, ${members}, and has ${voters}`;
+    }
+  }
+  for (const { node, disk } of world.running) {
+    const isLeft = (id: number) => id !== FLEET_GROUP && groupById(fleet, id) === undefined;
+    const left = [...disk.stored.keys()].find(isLeft);
+    if (left !== undefined) return `node ${node} still stores group ${left}`;
+  }
+  return undefined;
+}

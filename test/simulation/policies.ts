@@ -1,0 +1,27 @@
+/** Has the shards of the callers' keyspace split, then merged, again and again. */
+import { RaftKVFunctions } from "../../ts/api/raft-kv.ts";
+import { KEYSPACE } from "./calls.ts";
+import type { AnyNode } from "./errands/errands.ts";
+import type { World } from "./world.ts";
+
+const MANY = { maxShards: 5, maxKeysPerShard: 6 };
+/** The policy that it begins with. */
+export const FEW = { maxShards: 5, maxKeysPerShard: 10_000 };
+
+/** See the head of this file. */
+export function changePolicies(world: World, nodes: readonly AnyNode[], goOn: () => boolean): void {
+  const { time } = world;
+  const next = (policy: typeof MANY) => {
+    time.schedule(undefined, time.between(500, 4_000), () => {
+      if (!goOn()) return;
+      const node = time.pick(nodes.filter(({ keyspace }) => keyspace !== undefined));
+      if (node?.lifecycle !== undefined) {
+        const kv = new RaftKVFunctions(node.lifecycle);
+        const failed = (error: Error) => world.trace(`no policy: ${error.message}`);
+        void time.as(node.owner, () => kv.setKeyspacePolicy(KEYSPACE, policy).catch(failed));
+      }
+      next(policy === MANY ? FEW : MANY);
+    });
+  };
+  next(MANY);
+}
