@@ -15,7 +15,9 @@ export class Served {
 
   look(groups: readonly SimulatedGroup[], now: number): void {
     for (const group of groups) {
-      if (group.isServed || !this.last.has(group)) this.last.set(group, now);
+      // Other voters, who were alive all the time, say nothing of the time before they were voters.
+      const isExcused = group.majoritySince > now;
+      if (group.isServed || isExcused || !this.last.has(group)) this.last.set(group, now);
       const since = Math.max(this.last.get(group) ?? now, group.majoritySince);
       const outage = Math.round(now - since);
       this.longest = Math.max(this.longest, outage);
