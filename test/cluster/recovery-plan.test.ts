@@ -1,6 +1,11 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { type GroupFacts, type Holding, recoveryStep } from "../../ts/cluster/recovery-plan.ts";
+import {
+  type GroupFacts,
+  type Holding,
+  purgedFew,
+  recoveryStep,
+} from "../../ts/cluster/recovery-plan.ts";
 
 const A_B_S = [[1, 2, 3]];
 
@@ -41,6 +46,18 @@ describe("a group without its lost members", () => {
     expect(recoveryStep(facts([], [], [3], memory)).type).toBe("lost");
     expect(recoveryStep(facts([], [], [2, 3], memory)).type).toBe("wait");
     expect(recoveryStep(facts([[1, holding(9)]], [], [3], memory)).type).toBe("wait");
+  });
+
+  test("waits for purged nodes that could serve it by themselves", () => {
+    const three = { members: [1, 2, 3], leaving: [], version: 2, confirmed: 2 };
+    const isFirst = (node: number) => node === 1;
+    expect(purgedFew(three, isFirst)).toEqual([1]);
+    expect(purgedFew({ ...three, members: [2, 3], leaving: [1], version: 3 }, isFirst)).toEqual([
+      1,
+    ]);
+    expect(purgedFew(three, (node) => node < 3)).toEqual([]);
+    const growing = { ...three, confirmed: 1 };
+    expect(purgedFew(growing, isFirst)).toEqual([]);
   });
 
   test("goes on with the newest log, which the other holders follow", () => {

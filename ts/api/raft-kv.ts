@@ -154,7 +154,12 @@ export class RaftKVFunctions {
     });
   }
 
-  /** Removes a keyspace with its data. @throws `NO_SUCH_KEYSPACE` */
+  /**
+   * Removes a keyspace with its data. Nodes that are cut off with a majority of a shard's replicas go on
+   * serving that to their own callers, until they hear of it.
+   *
+   * @throws `NO_SUCH_KEYSPACE`
+   */
   async deregisterKeyspace(name: string): Promise<void> {
     const service = await this.lifecycle.service();
     checkKeyspaceName(name);

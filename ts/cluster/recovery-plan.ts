@@ -6,6 +6,7 @@
  * that its log names, and where everybody who may hold a replica has spoken: then the one with the
  * newest log has all that any survivor knows to be committed, and may go on as the only voter.
  */
+import type { FleetGroup } from "../fleet/group.ts";
 
 /** What a node holds of a group. */
 export interface Holding {
@@ -115,4 +116,16 @@ function newestFirst([a, one]: [number, Holding], [b, other]: [number, Holding])
   if (isNewer(one, other)) return -1;
   if (isNewer(other, one)) return 1;
   return Number(other.bound) - Number(one.bound) || a - b;
+}
+
+type Placed = Pick<FleetGroup, "members" | "leaving" | "version" | "confirmed">;
+
+/** The purged nodes of a group, unless they could be a majority of its voters. */
+export function purgedFew(group: Placed, isPurged: (node: number) => boolean): number[] {
+  const { members, leaving, version, confirmed } = group;
+  // One that grows may still have its only voter, however many its target has.
+  if (confirmed !== version && leaving.length === 0) return [];
+  const nodes = [...members, ...leaving];
+  const purged = nodes.filter(isPurged);
+  return purged.length * 2 < nodes.length ? purged : [];
 }

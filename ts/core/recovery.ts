@@ -11,11 +11,16 @@
 import type { RecoveredGroup, RecoveryResult } from "../admin/types.ts";
 import { isEstablished } from "../client/established.ts";
 import { pause } from "../client/pause.ts";
-import { type GroupFacts, type Holding, recoveryStep } from "../cluster/recovery-plan.ts";
+import {
+  type GroupFacts,
+  type Holding,
+  purgedFew,
+  recoveryStep,
+} from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
 import { type FleetGroup, isPartOf } from "../fleet/group.ts";
-import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById } from "../fleet/state.ts";
+import { FLEET_GROUP, FLEET_NAME, groupById } from "../fleet/state.ts";
 import {
   HOLDINGS_CALL_MS,
   LOST_CALL_MS,
@@ -239,7 +244,9 @@ export class GroupRecovery {
       known: nodesOf(group),
       created: forgets || (group?.created ?? true),
       forgets,
-      purged: forgets ? purgedFew(core.fleet, group) : [],
+      purged: forgets
+        ? purgedFew(group, (node) => core.fleet.nodes.get(node)?.purged === true)
+        : [],
       isLost: (node) => lost.has(node),
       isSilent: (node) => silent.has(node),
     };
@@ -381,11 +388,4 @@ function checkedNames(options: unknown): string[] {
     }
     return [...new Set(names as string[])];
   });
-}
-
-/** The purged nodes of a group, unless they could be a majority of it. */
-function purgedFew(fleet: FleetState, group: FleetGroup): number[] {
-  const nodes = nodesOf(group);
-  const purged = nodes.filter((node) => fleet.nodes.get(node)?.purged === true);
-  return purged.length * 2 < nodes.length ? purged : [];
 }
