@@ -55,6 +55,7 @@ class Shard {
   /** What is up to this entry is gone. */
   since = 0;
   isSilent = false;
+  exists = true;
   reads = 0;
   underWay = 0;
   mostUnderWay = 0;
@@ -81,6 +82,7 @@ class Shard {
       },
       more: () => pause(5),
       isForgotten: () => false,
+      exists: () => this.exists,
     });
     return {
       keyspace: "kv",
@@ -235,9 +237,18 @@ it("gives a shard that is silent as much time for a watch that comes late as for
   shard.apply(1);
   await vi.advanceTimersByTimeAsync(100);
   expect([first, second]).toEqual([
-    { values: [], code: "HISTORY_GONE" },
+    { values: [], code: "NO_LEADER" },
     { values: [1], code: "" },
   ]);
+});
+
+it("takes the changes of a silent shard for gone only where the cluster has it no more", async () => {
+  const shard = new Shard();
+  shard.isSilent = true;
+  shard.exists = false;
+  const got = collect(watch(shard.node(), { from: tokenAt(0) }));
+  await vi.advanceTimersByTimeAsync(11_000);
+  expect(got.code).toBe("HISTORY_GONE");
 });
 
 it("looks ever more seldom at a shard that is not there when a watch begins", async () => {

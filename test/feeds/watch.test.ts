@@ -73,9 +73,13 @@ function page(index: number, value: number): FeedPage {
 }
 
 function portsOf(
-  given: Omit<GroupPorts, "more"> & Pick<FeedPorts, "groups" | "present">,
+  given: Omit<GroupPorts, "more" | "exists"> & Pick<FeedPorts, "groups" | "present">,
 ): FeedPorts {
-  const tails = new Tails({ ...given, more: () => new Promise(() => undefined) });
+  const tails = new Tails({
+    ...given,
+    exists: () => true,
+    more: () => new Promise(() => undefined),
+  });
   return { ...given, keyspace: "kv", tails, number: () => 1, hashOf: () => HASH };
 }
 

@@ -24,6 +24,8 @@ export interface GroupPorts {
   more(group: number, after: number): Promise<unknown>;
   /** Was a group removed, and with it what nobody has read? */
   isForgotten(group: number): boolean;
+  /** Has the cluster a group that is to serve? Then its changes are not gone where nobody says them. */
+  exists(group: number): boolean;
 }
 
 /** Somebody who follows groups. */
@@ -264,13 +266,14 @@ export class Tail {
     }
   }
 
-  /** Asks until somebody says: the group's members may be on their way. @throws `HISTORY_GONE` */
+  /** Asks until somebody says: the group's members may be on their way. @throws `HISTORY_GONE`, `NO_LEADER` */
   private async patiently(ask: () => Promise<FeedBatch | null>): Promise<FeedBatch> {
     for (const end = performance.now() + SETTLE_MS; ; await pause(LOOK_AGAIN_MS)) {
       const batch = await ask();
       if (batch !== null) return batch;
-      const isGone = this.common.ports.isForgotten(this.group) || performance.now() > end;
-      if (isGone || this.isOver) throw historyGone();
+      const { ports } = this.common;
+      if (ports.isForgotten(this.group) || this.isOver) throw historyGone();
+      if (performance.now() > end) throw ports.exists(this.group) ? outOfReach() : historyGone();
     }
   }
 }
@@ -284,5 +287,12 @@ export function historyGone(): RaftKVError {
   return new RaftKVError(
     "HISTORY_GONE",
     "the changes that come next are not kept any more. Begin anew, with the option present and without from",
+  );
+}
+
+function outOfReach(): RaftKVError {
+  return new RaftKVError(
+    "NO_LEADER",
+    "a shard of the keyspace cannot be read; the majority of its nodes may be down. Go on later from the token",
   );
 }

@@ -12,7 +12,7 @@ import { RaftKVError } from "../errors.ts";
 import { FeedBatch, type FeedPage, readPage } from "../feeds/items.ts";
 import { Tails } from "../feeds/tails.ts";
 import type { FeedPorts } from "../feeds/watch.ts";
-import { isForgotten } from "../fleet/state.ts";
+import { groupById, isForgotten } from "../fleet/state.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { BY_THE_LOG } from "../native/engine-types.ts";
@@ -53,6 +53,7 @@ class NodeFeeds {
           ? pause(REMOTE_LOOK_MS)
           : core.engine.changesCome(group, after, WAIT_MS),
       isForgotten: (group) => isForgotten(core.fleet, group),
+      exists: (group) => groupById(core.fleet, group)?.state === "active",
     });
   }
 
