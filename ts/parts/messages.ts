@@ -114,7 +114,7 @@ export class Messages {
     return this.waiting.splice(0, count);
   }
 
-  /** Hears messages from now on. `begun` is called with each thing that is heard, `failed` if the node closes before any. */
+  /** Hears messages from now on. `begun` is called with each thing that is heard, `failed` if the watch fails before any. */
   private async follow(begun: () => void, failed: (error: unknown) => void): Promise<void> {
     let hasBegun = false;
     for (;;) {
@@ -126,7 +126,7 @@ export class Messages {
           if (!isPresent) for (const message of after ?? []) this.hear(message);
         }
       } catch (error) {
-        if (!hasBegun && isClosed(error)) return failed(error);
+        if (!hasBegun) return failed(error);
         // It was too slow, or the node is closed, which may be active again later.
         await sleep(LOOK_AGAIN_MS, undefined, { ref: false });
       }
