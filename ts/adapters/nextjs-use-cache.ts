@@ -7,7 +7,7 @@
  */
 import { deserialize, serialize } from "node:v8";
 import type { PartOptions } from "../parts/index.ts";
-import { NextCache } from "../parts/next-cache.ts";
+import { briefly, NextCache } from "../parts/next-cache.ts";
 
 /** What a component or function came to. Times are in seconds, but for `timestamp`. */
 export interface ComponentEntry {
@@ -40,7 +40,7 @@ const KEYS_MAX = 10_000;
 export function componentCache(name: string, options: PartOptions = {}): ComponentCache {
   const cache = new NextCache(name, options);
   const versions = new Map<string, number | undefined>();
-  const underWay = new Map<string, Promise<void>>();
+  const underWay = new Map<string, Promise<unknown>>();
 
   function remember(key: string, version: number | undefined): void {
     versions.delete(key);
@@ -49,15 +49,21 @@ export function componentCache(name: string, options: PartOptions = {}): Compone
     if (versions.size > KEYS_MAX) versions.delete(oldest);
   }
 
-  async function keep(key: string, pending: Promise<ComponentEntry>): Promise<void> {
+  /** Resolves once the next request for the key is to wait no longer: where nobody answers, before all is stored. */
+  async function keep(
+    key: string,
+    pending: Promise<ComponentEntry>,
+  ): Promise<{ readonly storing?: Promise<void> }> {
     const version = versions.get(key);
     const { value, ...entry } = await pending;
     // What broke off is made anew for the next request; Next.js tells of the reason.
     const bytes = await new Response(value).arrayBuffer().catch(() => null);
     const { tags, expire } = entry;
     // Without a life it is for one request.
-    if (bytes === null || expire === 0) return;
-    await cache.set(key, { content: serialize([entry, bytes]), tags, version, expire });
+    if (bytes === null || expire === 0) return {};
+    const storing = cache.set(key, { content: serialize([entry, bytes]), tags, version, expire });
+    await briefly(storing);
+    return { storing };
   }
 
   return {
@@ -76,7 +82,7 @@ export function componentCache(name: string, options: PartOptions = {}): Compone
       underWay.set(key, ended);
       await ended;
       if (underWay.get(key) === ended) underWay.delete(key);
-      await kept;
+      await (await kept).storing;
     },
     updateTags: (tags, durations) =>
       cache.revalidate(tags, durations && (durations.expire ?? Infinity)),

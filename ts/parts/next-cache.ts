@@ -46,6 +46,10 @@ const LIFETIME_MS_MAX = 30 * 86_400_000;
 const KEY_LENGTH_MAX = 1_000;
 /** Who waits for a new leader could have rendered the page. */
 const QUICK: CallOptions = { retry: 0 };
+/** As long as such a call takes where nobody answers: no request waits longer for anything else. */
+const WAIT_MS = 500;
+/** The node was activated again, or the keyspace removed. No program can open it again in place of the cache. */
+const TO_OPEN: ReadonlySet<string> = new Set(["MODULE_NOT_BOUND", "NO_SUCH_KEYSPACE"]);
 /** Where marks cannot be read, any of them may come after what is computed now. */
 const NONE: Found = { version: 0 };
 const UNMARKED: Standing = { type: "standing", last: 0, gone: 0, stale: 0 };
@@ -54,6 +58,9 @@ const UNMARKED: Standing = { type: "standing", last: 0, gone: 0, stale: 0 };
 export class NextCache {
   private readonly open: () => Promise<NextCacheKeyspace>;
   private opened: Promise<NextCacheKeyspace> | undefined;
+  /** Set while `opened` has resolved. */
+  private keyspace: NextCacheKeyspace | undefined;
+  private hadNode = false;
 
   /** @throws `INVALID_OPTION` */
   constructor(name: string, options: PartOptions) {
@@ -65,7 +72,9 @@ export class NextCache {
   async get(key: string, tags: readonly string[]): Promise<Found> {
     if (isBuilding()) return NONE;
     try {
-      return await this.look(shortened(key), tags);
+      if (this.keyspace === undefined) await briefly(this.opening());
+      if (this.keyspace === undefined) return NONE;
+      return await look(this.keyspace, shortened(key), tags);
     } catch (error) {
       this.checkPassing(error);
       return NONE;
@@ -77,9 +86,11 @@ export class NextCache {
     if (isBuilding()) return;
     const lifetime = Math.min((expire ?? Number.POSITIVE_INFINITY) * 1000, LIFETIME_MS_MAX);
     try {
-      const known = version ?? (await this.standing([])).last;
-      const entry: NextCacheEntry = { type: "entry", content, tags, version: known };
-      await (await this.keyspace()).command(shortened(key), { type: "set", entry, lifetime });
+      await this.write(async (keyspace) => {
+        const known = version ?? (await standing(keyspace, [])).last;
+        const entry: NextCacheEntry = { type: "entry", content, tags, version: known };
+        await keyspace.command(shortened(key), { type: "set", entry, lifetime });
+      });
     } catch (error) {
       this.checkPassing(error);
     }
@@ -88,36 +99,74 @@ export class NextCache {
   /** Has all be gone that has one of these tags: at once, or stale first, and gone after so many seconds. */
   async revalidate(tags: readonly string[], seconds?: number): Promise<void> {
     const after = seconds === undefined ? {} : { after: seconds * 1000 };
-    await (await this.keyspace()).command(MARKS, { type: "mark", tags, ...after });
+    await this.write((keyspace) => keyspace.command(MARKS, { type: "mark", tags, ...after }));
   }
 
-  private async look(key: string, tags: readonly string[]): Promise<Found> {
-    const entry = await (await this.keyspace()).query(key, [], QUICK);
-    if (entry?.type !== "entry") return { version: (await this.standing([])).last };
-    const { last, gone, stale } = await this.standing([...entry.tags, ...tags]);
-    if (entry.version < gone) return { version: last };
-    return { content: entry.content, isStale: entry.version < stale, version: last };
+  /** Does something with the keyspace, and once more if that has to be opened again. */
+  private async write(work: (keyspace: NextCacheKeyspace) => Promise<unknown>): Promise<void> {
+    try {
+      await work(await this.opening());
+    } catch (error) {
+      if (!this.forgetAfter(error)) throw error;
+      await work(await this.opening());
+    }
   }
 
-  private async standing(tags: readonly string[]): Promise<Standing> {
-    const standing = await (await this.keyspace()).query(MARKS, tags, QUICK);
-    return standing?.type === "standing" ? standing : UNMARKED;
-  }
-
-  private keyspace(): Promise<NextCacheKeyspace> {
-    this.opened ??= this.open().catch((error) => {
-      this.opened = undefined;
-      throw error;
-    });
+  private opening(): Promise<NextCacheKeyspace> {
+    this.opened ??= this.open().then(
+      (keyspace) => {
+        this.keyspace = keyspace;
+        this.hadNode = true;
+        return keyspace;
+      },
+      (error) => {
+        this.opened = undefined;
+        throw error;
+      },
+    );
     return this.opened;
+  }
+
+  /** Has the next call open the keyspace, if an error says that it must. Whether it does. */
+  private forgetAfter(error: unknown): boolean {
+    if (!(error instanceof RaftKVError && TO_OPEN.has(error.code))) return false;
+    if (this.keyspace !== undefined) this.opened = undefined;
+    this.keyspace = undefined;
+    return true;
   }
 
   /** Requests go on without a cache, but not in a program that never had a node. @throws all other errors */
   private checkPassing(error: unknown): void {
+    if (this.forgetAfter(error)) return;
     const { action, code } = error instanceof RaftKVError ? error : {};
-    const wasClosed = action === "reopen" || (code === "NOT_ACTIVE" && this.opened !== undefined);
+    const wasClosed = action === "reopen" || (code === "NOT_ACTIVE" && this.hadNode);
     if (action !== "retry" && !wasClosed) throw error;
   }
+}
+
+/** Waits for something as long as a request may. It goes on, and a later failure is nobody's concern. */
+export function briefly(work: Promise<unknown>): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    const timer = setTimeout(resolve, WAIT_MS);
+    void work.then(resolve, reject).finally(() => clearTimeout(timer));
+  });
+}
+
+async function look(
+  keyspace: NextCacheKeyspace,
+  key: string,
+  tags: readonly string[],
+): Promise<Found> {
+  const entry = await keyspace.query(key, [], QUICK);
+  if (entry?.type !== "entry") return { version: (await standing(keyspace, [])).last };
+  const { last, gone, stale } = await standing(keyspace, [...entry.tags, ...tags]);
+  if (entry.version < gone) return { version: last };
+  return { content: entry.content, isStale: entry.version < stale, version: last };
+}
+
+async function standing(keyspace: NextCacheKeyspace, tags: readonly string[]): Promise<Standing> {
+  const found = await keyspace.query(MARKS, tags, QUICK);
+  return found?.type === "standing" ? found : UNMARKED;
 }
 
 function shortened(key: string): string {

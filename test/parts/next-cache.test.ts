@@ -1,0 +1,48 @@
+/** The caches for Next.js open their keyspace by themselves, whatever becomes of it or of their node. */
+import { afterEach, expect, it, vi } from "vitest";
+import { componentCache } from "../../ts/adapters/nextjs-use-cache.ts";
+import { NextCache } from "../../ts/parts/next-cache.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const computed = { content: Uint8Array.of(1), tags: ["t"], version: undefined, expire: undefined };
+const never = () => new Promise<never>(() => undefined);
+
+it("goes on when its node is active again, and when its keyspace was removed", async () => {
+  const node = await openNode({ dataDir: scratchDirectory() });
+  const cache = new NextCache("pages", { kv: node.kv });
+  const isKept = async () => (await cache.get("key", [])).content !== undefined;
+  await cache.set("key", computed);
+  await node.close();
+  expect(await isKept()).toBe(false);
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  await eventually("it is found again", isKept);
+  await node.kv.deregisterKeyspace("pages");
+  await cache.revalidate(["t"]);
+  expect(await isKept()).toBe(false);
+  await cache.set("key", computed);
+  await eventually("it is kept again", isKept);
+});
+
+it("lets no request wait for a keyspace that does not open, or an entry that is not stored", async () => {
+  vi.useFakeTimers();
+  const cache = componentCache("components", { kv: { openKeyspace: never } as never });
+  const found = vi.fn();
+  void cache.get("key", []).then(found);
+  await vi.advanceTimersByTimeAsync(500);
+  expect(found).toHaveBeenCalledExactlyOnceWith(undefined);
+
+  const storing = vi.spyOn(NextCache.prototype, "set");
+  const times = { stale: 30, timestamp: 0, expire: 3600, revalidate: 60 };
+  void cache.set("key", Promise.resolve({ value: new Blob([]).stream(), tags: [], ...times }));
+  await vi.waitFor(() => expect(storing).toHaveBeenCalled());
+  void cache.get("key", []).then(found);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(found).toHaveBeenCalledTimes(2);
+});
