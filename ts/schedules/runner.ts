@@ -99,7 +99,7 @@ export class Runner {
       try {
         return await this.ports.command(command);
       } catch (error) {
-        if (error instanceof RaftKVError && OVER.has(error.code)) return undefined;
+        if (isOver(error)) return undefined;
       }
       if (this.closing.signal.aborted) return undefined;
       await pause(RETRY_MS, this.closing.signal);
@@ -163,15 +163,23 @@ export class Runner {
     const { command, lease } = this.ports;
     let until = first;
     while (!over.aborted && performance.now() < until) {
-      await pause(Math.min(lease / RENEWALS, until - performance.now()), over);
+      // No pause holds the process alive: that is the node's business.
+      await pause(Math.min(lease / RENEWALS, until - performance.now()), over, true);
       if (over.aborted) break;
       const askedAt = performance.now();
-      const renewing = command({ type: "renew", token, lease }).catch(() => undefined);
-      const answer = await Promise.race([renewing, pause(until - askedAt, over)]);
+      const renewing = command({ type: "renew", token, lease }).catch((error) =>
+        isOver(error) ? null : undefined,
+      );
+      const answer = await Promise.race([renewing, pause(until - askedAt, over, true)]);
+      if (answer === null) break;
       if (answer === undefined) continue;
       if (answer.run === null) return true;
       until = askedAt + lease * HELD;
     }
     return false;
   }
+}
+
+function isOver(error: unknown): boolean {
+  return error instanceof RaftKVError && OVER.has(error.code);
 }
