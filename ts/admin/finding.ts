@@ -34,14 +34,15 @@ export function findKeyspace(ports: AdminPorts, name: string): KeyspaceEntry {
   const { keyspaces } = ports.directory();
   const keyspace = keyspaces.get(name);
   if (keyspace !== undefined) return keyspace;
+  ports.checkInitialized();
   throw missing("NO_SUCH_KEYSPACE", "keyspace", name, [...keyspaces.keys()]);
 }
 
-/** The keyspace that a backup or a restore began with. @throws `NO_SUCH_KEYSPACE`, `NOT_ACTIVE` */
+/** The keyspace that some work began with. @throws `NO_SUCH_KEYSPACE`, `NOT_ACTIVE` */
 export function findRegistered(
   ports: AdminPorts,
   { name, number }: Registration,
-  work: "backup" | "restore",
+  work: "backup" | "restore" | "split" | "merge",
 ): KeyspaceEntry {
   if (number === undefined) return findKeyspace(ports, name);
   const keyspace = ports.directory().keyspaces.get(name);
@@ -56,6 +57,7 @@ export function findShard(ports: AdminPorts, name: string): ShardEntry {
   const shards = [...ports.directory().keyspaces.values()].flatMap((keyspace) => keyspace.shards);
   const shard = shards.find((known) => known.name === name);
   if (shard !== undefined) return shard;
+  ports.checkInitialized();
   const names = shards.map((known) => known.name);
   throw missing("NO_SUCH_SHARD", "shard", name, names);
 }

@@ -49,6 +49,8 @@ export interface AdminPorts {
   directory(): DirectoryState;
   /** Did this node's program call `RaftKV.init`? */
   readonly hasDirectory: boolean;
+  /** Until `RaftKV.init` is over the directory may be an old one. @throws `NOT_ACTIVE` then */
+  checkInitialized(): void;
   /** The nodes that do not answer this one, and since when. */
   unreachable(): Map<number, Date>;
   /** Is a node cut off from one that others reach? */

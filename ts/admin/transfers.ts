@@ -1,8 +1,10 @@
 /** Splits and merges that an operator asks for: started, followed to their end, and judged. */
+
+import { keyspaceOfShardName } from "../directory/state.ts";
 import type { TransferWorkflow, Workflow } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import { shardRead } from "../shard/requests.ts";
-import { findShard } from "./finding.ts";
+import { findRegistered, findShard } from "./finding.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { MovedShard } from "./types.ts";
 import { until } from "./waiting.ts";
@@ -29,8 +31,9 @@ async function carryOut(
   type: "split" | "merge",
   shard: string,
 ): Promise<MovedShard> {
+  const before = ports.directory().keyspaces.get(keyspaceOfShardName(shard) ?? "")?.number;
   const { workflow } = await ports.directoryCommand({ type, shard, ...ports.ownership() });
-  const { id, sender, receiver } = workflow as TransferWorkflow;
+  const { id, keyspace, sender, receiver } = workflow as TransferWorkflow;
   let last: Workflow = workflow;
   await until(ports, `the ${type} of ${shard}`, () => {
     const { workflows, nextWorkflow } = ports.directory();
@@ -38,6 +41,7 @@ async function carryOut(
     // The answer may be here before this node's state of the directory is.
     return nextWorkflow > id && !workflows.has(id);
   });
+  findRegistered(ports, { name: keyspace, number: before }, type);
   if (!isDone(ports, workflow as TransferWorkflow)) {
     const why = last.reason === null ? "" : `: ${last.reason}`;
     const message = `the ${type} of ${shard} was given up, and nothing was moved${why}`;

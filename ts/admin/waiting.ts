@@ -1,10 +1,14 @@
 /** Waiting for the cluster to get where an operator wants it. */
+import { afterEffect } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
 import { ADMIN_POLL_MS, ADMIN_WAIT_MS } from "../limits.ts";
 import type { AdminPorts } from "./ports.ts";
 
-/** Resolves once `reached` says so. @throws `TIMEOUT`: what was asked for goes on by itself */
+/**
+ * Resolves once `reached` says so. What was asked for has begun: whatever ends the wait, its outcome is unknown.
+ * @throws `TIMEOUT`: it goes on by itself
+ */
 export async function until(
   ports: AdminPorts,
   what: string,
@@ -12,8 +16,12 @@ export async function until(
   limit: number = ADMIN_WAIT_MS,
 ): Promise<void> {
   const end = performance.now() + limit;
-  while (!(await reached())) {
+  const look = async () => {
+    if (await reached()) return true;
     ports.checkOpen();
+    return false;
+  };
+  while (!(await look().catch(afterEffect))) {
     if (performance.now() > end) {
       const seconds = Math.round(limit / 1000);
       const message = `${what}: not within ${seconds} s. It goes on by itself; look at it again later`;

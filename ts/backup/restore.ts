@@ -16,12 +16,14 @@ export async function restoreBackup(
   target: RestoreTarget,
   { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions = {},
 ): Promise<RestoreView> {
+  let isBegun = false;
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = chosen(backup.keyspaces, keyspaces, "the backup");
     const registered = await target.begin(
       wanted.map(({ name, policy, replicas }) => ({ name, policy, replicas })),
     );
+    isBegun = true;
     const total = wanted.reduce((sum, { keys }) => sum + keys, 0);
     const restored: RestoredKeyspace[] = [];
     let before = 0;
@@ -38,8 +40,12 @@ export async function restoreBackup(
       before += keyspace.keys;
     }
     return { directory, keys: total, keyspaces: restored };
-  } catch (error) {
-    throw endedBy(signal, error);
+  } catch (thrown) {
+    const error = endedBy(signal, thrown);
+    if (!isBegun || error.outcome !== "not applied") throw error;
+    // That is said of one piece: others may be placed.
+    const { code, message, keyspace } = error;
+    throw new RaftKVError(code, message, { cause: error, keyspace, outcome: "unknown" });
   }
 }
 

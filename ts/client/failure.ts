@@ -58,8 +58,8 @@ export function rejected(error: RaftKVError): Promise<never> {
 
 /** The same error, saying what is known of the command's effect. */
 export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
-  const { code, message, keyspace, group } = error;
-  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group });
+  const { code, message, keyspace, group, node } = error;
+  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group, node });
 }
 
 /** Ends a call whose command has taken effect, and which failed while it waited for what follows from that. */

@@ -129,7 +129,8 @@ export class Queries {
     writeKey(writer, key);
     const found = this.engine.hashKey(number, writer.bytes.subarray(0, writer.length));
     if (found === null) {
-      throw this.keyspace.absence() ?? callError("NO_SUCH_SHARD", "not applied", this.target);
+      // A keyspace that is there and has no routes is about to get its first shard.
+      throw this.keyspace.absence() ?? callError("NO_LEADER", "not applied", this.target);
     }
     const { hash, fingerprint, group } = found;
     const request = encodeValue(shardRead.value(key, hash, fingerprint));

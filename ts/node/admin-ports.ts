@@ -78,6 +78,13 @@ export class NodeAdminPorts implements AdminPorts {
     });
   }
 
+  checkInitialized(): void {
+    if (this.keyspaces.isJoined) return;
+    const message =
+      "this node does not know the keyspaces yet: RaftKV.init() is not over, or was not called";
+    throw new RaftKVError("NOT_ACTIVE", message, { outcome: "not applied" });
+  }
+
   unreachable(): Map<number, Date> {
     return this.core.duties.unreachableNodes();
   }
