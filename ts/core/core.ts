@@ -310,8 +310,9 @@ export class Core implements CoreView, HostListener {
     await this.fleetCommand({ type: "bindModules", node: this.nodeId, modules });
   }
 
-  /** Tells the program about something that ended no call. */
+  /** Tells the program about something that ended no call; not once all fails because the engine ends. */
   warn(message: string, cause: unknown): void {
+    if (this.engine.isEnding) return;
     const reason = namedText(cause instanceof Error ? cause.message : String(cause), this.names);
     this.tell(new RaftKVError("INTERNAL", `${message}: ${reason}`, { cause }));
   }

@@ -453,6 +453,8 @@ export interface NativeEngine extends NativeGroups, NativeLinks, NativeShards {
   ref(): void;
   /** Lets the process end although the engine is open. */
   unref(): void;
+  /** Is it being closed or killed, or was it? */
+  readonly isEnding?: boolean;
   /** Flushes, stops everything, and gives `onEvents` what was still queued. Idempotent. */
   close(): Promise<void>;
 }

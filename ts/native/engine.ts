@@ -393,6 +393,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.unref());
   }
 
+  get isEnding(): boolean {
+    return this.#closing !== undefined;
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#end(() => this.#native.close());
     return this.#closing;

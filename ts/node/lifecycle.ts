@@ -10,7 +10,7 @@ import type { AdminSettings } from "../admin/http/settings.ts";
 import type { AdminPorts } from "../admin/ports.ts";
 import type { CallTarget } from "../client/call.ts";
 import { refuse, turnDue } from "../client/event-loop.ts";
-import { withOutcome } from "../client/failure.ts";
+import { asError, withOutcome } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { Core } from "../core/core.ts";
 import { RaftKVEventEmitter } from "../core/events.ts";
@@ -368,7 +368,8 @@ export class NodeLifecycle implements AdministeredNode {
     } catch (error) {
       await server?.close();
       this.state = { name: "inactive" };
-      if (!signal.aborted) core.warn("the node could not be opened again; activate it", error);
+      const message = `the node could not be opened again; activate it: ${asError(error).message}`;
+      if (!signal.aborted) core.tell(new RaftKVError("INTERNAL", message, { cause: error }));
     }
   }
 
@@ -456,9 +457,13 @@ export class NodeLifecycle implements AdministeredNode {
   }
 
   private async stop({ core, service }: Active, last?: () => Promise<void>): Promise<void> {
-    const running = await service?.catch(() => undefined);
-    running?.close();
+    // Not awaited first: a start that is under way may wait for other nodes, until the core closes.
+    const stopping = service?.then(
+      (running) => running.close(),
+      () => undefined,
+    );
     await last?.();
     await core.close();
+    await stopping;
   }
 }

@@ -1,0 +1,164 @@
+/** What calls and warnings say while their node comes and goes, or their keyspace does. */
+import { once } from "node:events";
+import { join } from "node:path";
+import { afterEach, expect, it, vi } from "vitest";
+import { Core } from "../../../ts/core/core.ts";
+import { LocalGroups } from "../../../ts/core/groups.ts";
+import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { RaftKVError, type ScheduledRun } from "../../../ts/index.ts";
+import { NodeAdminPorts } from "../../../ts/node/admin-ports.ts";
+import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
+import { Runner, type RunnerPorts } from "../../../ts/schedules/runner.ts";
+import { createTestCluster } from "../../../ts/testing/index.ts";
+import { expectCode } from "../support/errors.ts";
+import { counterModule } from "../support/modules.ts";
+import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
+import { nothingUnhandled } from "../support/unhandled.ts";
+import { eventually, sleep } from "../support/waiting.ts";
+
+nothingUnhandled();
+afterEach(() => void vi.restoreAllMocks());
+const policy = { maxShards: 4 };
+
+/** Has something happen between an operator's command to the directory and its answer. */
+function afterDirectoryCommand(happen: () => Promise<unknown>): void {
+  const { directoryCommand } = NodeAdminPorts.prototype;
+  const spy = vi.spyOn(NodeAdminPorts.prototype, "directoryCommand");
+  spy.mockImplementationOnce(async function (this: NodeAdminPorts, command) {
+    const reply = await directoryCommand.call(this, command);
+    await happen();
+    return reply;
+  });
+}
+
+it("closes a node whose init waits for others", async () => {
+  const node = newNode();
+  await node.fleet.activate("zone");
+  const waiting = vi.spyOn(LocalKeyspaces.prototype, "openDirectory");
+  waiting.mockImplementation(async function (this: LocalKeyspaces) {
+    const { core } = this as unknown as { core: Core };
+    // As for a directory of which nobody makes this node a member.
+    return core.groups.open({ id: 1_000, name: "directory", created: true } as never);
+  });
+  const init = expectCode(() => node.kv.init(), "CLOSED");
+  await eventually("init waits", () => waiting.mock.calls.length > 0);
+  await node.close();
+  await init;
+});
+
+it("warns of nothing that fails because the node is killed", async () => {
+  const warnings: string[] = [];
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const node = cluster.nodes[0]!;
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
+  await node.close();
+  const { reconcile } = LocalGroups.prototype;
+  let killing: Promise<void> | undefined;
+  vi.spyOn(LocalGroups.prototype, "reconcile").mockImplementation(function (this: LocalGroups) {
+    if (this.isBound(DIRECTORY_NAME)) killing ??= cluster.kill(node);
+    reconcile.call(this);
+  });
+  // As where the activation takes longer to end than the engine does.
+  const { close } = Core.prototype;
+  vi.spyOn(Core.prototype, "close").mockImplementationOnce(async function (this: Core) {
+    await sleep(20);
+    await close.call(this);
+  });
+  await node.fleet.activate(node.zone);
+  await killing;
+  expect(warnings).toEqual([]);
+});
+
+it("does not say of a split that goes on after a restart that it was not applied", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("k", counterModule, null, policy);
+  afterDirectoryCommand(() => node.close());
+  const { outcome } = await expectCode(() => node.fleet.admin.split("k_0"), "CLOSED");
+  expect(outcome).toBe("unknown");
+});
+
+it("says of a split or merge that its keyspace was removed", async () => {
+  const node = await openNode();
+  for (const verb of ["split", "merge"] as const) {
+    await node.kv.openKeyspace(verb, counterModule, null, policy);
+    const shard = verb === "split" ? "split_0" : (await node.fleet.admin.split("merge_0")).to;
+    afterDirectoryCommand(() => node.kv.deregisterKeyspace(verb));
+    await expectCode(() => node.fleet.admin[verb](shard), "NO_SUCH_KEYSPACE");
+  }
+});
+
+it("does not say of a restore that has placed keys that it was not applied", async () => {
+  const node = await openNode();
+  const directory = join(scratchDirectory(), "backup");
+  for (const name of ["a", "b"]) {
+    await (await node.kv.openKeyspace(name, counterModule, null, policy)).command("key", "add");
+  }
+  await node.fleet.admin.backup(directory);
+  const { shardCommand } = NodeAdminPorts.prototype;
+  const placing = vi.spyOn(NodeAdminPorts.prototype, "shardCommand");
+  placing.mockImplementationOnce(shardCommand).mockImplementationOnce(async function (
+    this: NodeAdminPorts,
+    ...call
+  ) {
+    await node.close();
+    return shardCommand.apply(this, call);
+  });
+  const { outcome } = await expectCode(() => node.fleet.admin.restore(directory), "CLOSED");
+  expect(outcome).toBe("unknown");
+});
+
+it("tells operators of no missing keyspace or shard while it starts, or makes one", async () => {
+  const node = await openNode({ dataDir: scratchDirectory() });
+  const { admin } = node.fleet;
+  const codes = new Set<string>();
+  const lookDuring = async (work: Promise<unknown>) => {
+    let isOver = false;
+    const done = work.finally(() => (isOver = true));
+    while (!isOver) {
+      await admin.get("k", "key").catch(({ code }) => codes.add(code));
+      await new Promise(setImmediate);
+    }
+    await done;
+  };
+  await lookDuring(node.kv.openKeyspace("k", counterModule, null, policy));
+  expect.soft(codes).not.toContain("NO_SUCH_SHARD");
+  await node.close();
+  await node.fleet.activate("zone");
+  await expectCode(() => admin.keys("k"), "NOT_ACTIVE");
+  await expectCode(() => admin.merge("k_1"), "NOT_ACTIVE");
+  await node.kv.init();
+  await expectCode(() => admin.keys("other"), "NO_SUCH_KEYSPACE");
+});
+
+it("holds no process alive for the run of a schedule once its node is closed", async () => {
+  const node = await openNode();
+  const schedules = await node.kv.openSchedules("jobs", { lease: 600_000 });
+  const timers = () => process.getActiveResourcesInfo().filter((it) => it === "Timeout").length;
+  let isBegun = false;
+  await schedules.run("job", { every: 100 }, ({ signal }) => {
+    isBegun = true;
+    return new Promise((resolve) => signal.addEventListener("abort", resolve));
+  });
+  await eventually("a run", () => isBegun);
+  await node.close();
+  const before = timers();
+  await schedules.close();
+  expect(timers()).toBe(before);
+});
+
+it("tells the run of a schedule that its node is closed, with the next renewal", async () => {
+  const aborted = vi.fn();
+  const command = vi.fn<RunnerPorts["command"]>();
+  command.mockResolvedValueOnce({
+    run: { token: 1, due: 0, node: "node", begunAt: 0, until: 0 },
+    wait: null,
+  });
+  command.mockRejectedValue(new RaftKVError("CLOSED", "the node is closed"));
+  vi.useFakeTimers();
+  const ports = { name: "job", node: "node", lease: 10_000, command, failed: vi.fn() };
+  const work = ({ signal }: ScheduledRun) => once(signal, "abort").then(aborted);
+  void new Runner(ports, work, undefined);
+  await vi.advanceTimersByTimeAsync(2_500);
+  vi.useRealTimers();
+  expect(aborted).toHaveBeenCalled();
+});
