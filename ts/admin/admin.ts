@@ -73,7 +73,9 @@ export class AdminFunctions {
 
   /** All keyspaces, by name. @throws `NOT_ACTIVE` before `RaftKV.init` */
   async keyspaces(): Promise<KeyspaceView[]> {
-    return keyspaceViews((await this.ports()).directory());
+    const ports = await this.ports();
+    ports.checkInitialized();
+    return keyspaceViews(ports.directory());
   }
 
   /** The shards of a keyspace, in the order of their ranges. @throws `NO_SUCH_KEYSPACE` */
@@ -195,7 +197,8 @@ export class AdminFunctions {
    * @param directory - does not exist yet, or is empty; it gets its name once the backup is whole
    * @throws `INVALID_ARGUMENT` for a directory in use; `NO_SUCH_KEYSPACE`, also for one that is
    * removed meanwhile; `BACKUP_FAILED` when files cannot be written; `NO_LEADER` when a shard has
-   * no leader for long; `DATA_CLONE` for a value too large to be restored; `ABORTED`
+   * no leader for long; `DATA_CLONE` for a value too large to be restored; `ABORTED`;
+   * `NOT_ACTIVE` until `RaftKV.init` is over
    */
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupView> {
     const given = checkBackupOptions(options);

@@ -24,6 +24,7 @@ export class ClusterSource implements BackupSource {
   async describe(): Promise<ClusterDescription> {
     const { ports } = this;
     // Nobody is asked for the keyspaces, so what is known of them here has to be up to date.
+    ports.checkInitialized();
     await ports.directoryCommand({ type: "report", now: Date.now(), shards: [] });
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => ({
       ...{ name, policy, replicas },
