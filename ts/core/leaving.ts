@@ -2,6 +2,7 @@
  * How a node leaves its cluster: it says so to the fleet, goes on serving while other nodes take over
  * what it holds, and is done once the fleet has dropped it, or nobody stays that could take the rest.
  */
+import { afterEffect } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -61,7 +62,7 @@ export class Leaving {
     this.isUnderWay = true;
     const { incarnation } = core.engine.identity();
     await core.fleetCommand({ type: "leaveNode", node: core.nodeId, incarnation, now: Date.now() });
-    await this.left();
+    await this.left().catch(afterEffect);
     if (!this.context.isInFleet()) return;
     core.log("info", "leaving: no node stays that could take over groups; closing with them");
     // The others have to hear that all leave while there is a majority to tell them.

@@ -355,6 +355,7 @@ export class Leadership {
 
   /** The engine is not to be asked for anything any more. */
   close(): void {
+    for (const step of this.steps) step();
     this.lines.effects.stop();
     this.lines.clear();
     this.ringing.clear();

@@ -6,6 +6,7 @@ import { Core } from "../../../ts/core/core.ts";
 import { LocalGroups } from "../../../ts/core/groups.ts";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
 import { RaftKVError, type ScheduledRun } from "../../../ts/index.ts";
+import { Leadership } from "../../../ts/leader/leadership.ts";
 import { NodeAdminPorts } from "../../../ts/node/admin-ports.ts";
 import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { Runner, type RunnerPorts } from "../../../ts/schedules/runner.ts";
@@ -126,6 +127,9 @@ it("tells operators of no missing keyspace or shard while it starts, or makes on
   await node.fleet.activate("zone");
   await expectCode(() => admin.keys("k"), "NOT_ACTIVE");
   await expectCode(() => admin.merge("k_1"), "NOT_ACTIVE");
+  // It would have only those keyspaces that the node knows by then.
+  await expectCode(() => admin.backup(join(scratchDirectory(), "backup")), "NOT_ACTIVE");
+  await expectCode(() => admin.keyspaces(), "NOT_ACTIVE");
   await node.kv.init();
   await expectCode(() => admin.keys("other"), "NO_SUCH_KEYSPACE");
 });
@@ -161,4 +165,30 @@ it("tells the run of a schedule that its node is closed, with the next renewal",
   await vi.advanceTimersByTimeAsync(2_500);
   vi.useRealTimers();
   expect(aborted).toHaveBeenCalled();
+});
+
+it("ends a step of a transfer that is under way, whose time limit would hold the process alive", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("k", counterModule, null, policy);
+  const stepping = vi.spyOn(Leadership.prototype, "step");
+  const unanswered = Leadership.prototype as unknown as { sendStep(): void };
+  vi.spyOn(unanswered, "sendStep").mockImplementation(() => undefined);
+  const split = expectCode(() => node.fleet.admin.split("k_0"), "CLOSED");
+  await eventually("a step", () => stepping.mock.calls.length > 0);
+  await node.close();
+  await split;
+  expect(stepping.mock.settledResults[0]?.type).toBe("rejected");
+});
+
+it("does not say of a leaving that the fleet knows of that it was not applied", async () => {
+  await using cluster = await createTestCluster({ nodes: 2 });
+  const node = cluster.nodes[1]!;
+  const { fleetCommand } = Core.prototype;
+  vi.spyOn(Core.prototype, "fleetCommand").mockImplementation(async function (this: Core, command) {
+    const reply = await fleetCommand.call(this, command);
+    if (command.type === "leaveNode") setImmediate(() => void node.close());
+    return reply;
+  });
+  const { outcome } = await expectCode(() => node.fleet.deactivate(), "CLOSED");
+  expect(outcome).toBe("unknown");
 });
