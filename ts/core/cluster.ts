@@ -140,6 +140,12 @@ export class ClusterOfNode {
     this.enterSoon();
   }
 
+  /** Why commands to the fleet are not to be tried again, if so: `deactivate` would wait for them. */
+  absenceOfFleet(): RaftKVError | undefined {
+    if (this.fleetStored || !this.leaving.isUnderWay) return undefined;
+    return new RaftKVError("CLOSED", "the node has left its cluster");
+  }
+
   /** The node is to be closed: joining ends where it would wait for other nodes. */
   cancelJoining(): void {
     this.cancelled.abort();

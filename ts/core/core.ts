@@ -487,9 +487,9 @@ export class Core implements CoreView, HostListener {
     if ((route & ROUTE_GROUP) === 0) return this.keyspaces?.absence(route);
     const id = (route & ~ROUTE_GROUP) >>> 0;
     if (isRemoved(this.fleet, id)) return callError("NO_SUCH_SHARD", "not applied", {});
+    if (id === FLEET_GROUP) return this.cluster.absenceOfFleet();
     const group = groupById(this.fleet, id);
-    if (group === undefined || id === FLEET_GROUP) return undefined;
-    if (this.groups.isBound(group.module) || this.reads.isElsewhere(id)) return undefined;
+    if (!group || this.groups.isBound(group.module) || this.reads.isElsewhere(id)) return undefined;
     return new RaftKVError(
       "MODULE_NOT_BOUND",
       `this node's program has not bound the code of group ${group.name}; ` +

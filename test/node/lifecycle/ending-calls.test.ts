@@ -5,12 +5,14 @@ import { afterEach, expect, it, vi } from "vitest";
 import { Core } from "../../../ts/core/core.ts";
 import { LocalGroups } from "../../../ts/core/groups.ts";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { FLEET_GROUP } from "../../../ts/fleet/state.ts";
 import { RaftKVError, type ScheduledRun } from "../../../ts/index.ts";
 import { Leadership } from "../../../ts/leader/leadership.ts";
 import { NodeAdminPorts } from "../../../ts/node/admin-ports.ts";
 import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { Runner, type RunnerPorts } from "../../../ts/schedules/runner.ts";
 import { createTestCluster } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
@@ -191,4 +193,15 @@ it("does not say of a leaving that the fleet knows of that it was not applied", 
   });
   const { outcome } = await expectCode(() => node.fleet.deactivate(), "CLOSED");
   expect(outcome).toBe("unknown");
+});
+
+it("ends commands to the fleet at once on a node that has left it", async () => {
+  await using cluster = await createTestCluster({ nodes: 3 });
+  const core = coreOf(cluster.nodes[2]!);
+  await cluster.settled();
+  await core.cluster.leave();
+  core.memberRemoved(FLEET_GROUP);
+  await core.engine.removeGroup(FLEET_GROUP);
+  const command = { type: "bindModules", node: core.nodeId, modules: [] } as const;
+  await expectCode(() => core.fleetCommand(command), "CLOSED");
 });
