@@ -2,6 +2,7 @@
 import { afterEach, expect, it, vi } from "vitest";
 import { componentCache } from "../../ts/adapters/nextjs-use-cache.ts";
 import { NextCache } from "../../ts/parts/next-cache.ts";
+import { createTestCluster } from "../../ts/testing/index.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 
@@ -45,4 +46,14 @@ it("lets no request wait for a keyspace that does not open, or an entry that is 
   void cache.get("key", []).then(found);
   await vi.advanceTimersByTimeAsync(1_000);
   expect(found).toHaveBeenCalledTimes(2);
+});
+
+it("goes on in a cluster in which no other node has its code, when its node is active again", async () => {
+  await using cluster = await createTestCluster({ nodes: 3 });
+  const node = cluster.nodes[0]!;
+  const cache = new NextCache("pages", { kv: node.kv });
+  await cache.set("key", computed);
+  await cluster.settled();
+  await cluster.restart(node);
+  await eventually("it is found again", async () => (await cache.get("key", [])).content);
 });

@@ -61,6 +61,7 @@ export class NextCache {
   /** Set while `opened` has resolved. */
   private keyspace: NextCacheKeyspace | undefined;
   private hadNode = false;
+  private isBinding = false;
 
   /** @throws `INVALID_OPTION` */
   constructor(name: string, options: PartOptions) {
@@ -129,10 +130,22 @@ export class NextCache {
 
   /** Has the next call open the keyspace, if an error says that it must. Whether it does. */
   private forgetAfter(error: unknown): boolean {
-    if (!(error instanceof RaftKVError && TO_OPEN.has(error.code))) return false;
+    if (!(error instanceof RaftKVError)) return false;
+    if (error.action === "retry") this.bindAgain();
+    if (!TO_OPEN.has(error.code)) return false;
     if (this.keyspace !== undefined) this.opened = undefined;
     this.keyspace = undefined;
     return true;
+  }
+
+  /** Nobody may lead because nodes that are active again lack the code. Meanwhile other shards go on serving. */
+  private bindAgain(): void {
+    if (this.keyspace === undefined || this.isBinding) return;
+    this.isBinding = true;
+    const over = () => {
+      this.isBinding = false;
+    };
+    this.open().then(over, over);
   }
 
   /** Requests go on without a cache, but not in a program that never had a node. @throws all other errors */
