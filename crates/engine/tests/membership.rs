@@ -209,19 +209,49 @@ async fn voters_of_whom_most_are_silent_are_refused_and_the_group_goes_on() {
     has(&cluster, other, 50).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_new_member_gets_a_snapshot_and_goes_on_where_it_was_interrupted() {
-    let cluster = Cluster::start(2, 13, |options| options.snapshot_log_bytes_min = 50_000);
+/// Two nodes, of which the first has a group whose 2,000 commands are no longer all in its log.
+async fn with_a_snapshot(seed: u64) -> Cluster {
+    let cluster = Cluster::start(2, seed, |options| options.snapshot_log_bytes_min = 50_000);
     cluster.create(&[0]).await;
     let engine = cluster.node(0).engine.clone();
     for round in 0..40 {
         engine
             .submit(&frame(GROUP, round * 50, 50, 100), 0)
-            .unwrap();
+            .expect("it is taken");
         has(&cluster, 0, (round as usize + 1) * 50).await;
     }
-    let is_purged = || async { engine.inspect(GROUP, u64::MAX).unwrap().purged.is_some() };
+    let is_purged = || async {
+        engine
+            .inspect(GROUP, u64::MAX)
+            .expect("it is open")
+            .purged
+            .is_some()
+    };
     until("purged", is_purged).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_member_that_is_opened_anew_is_not_sent_the_rest_of_a_snapshot_in_vain() {
+    let cluster = with_a_snapshot(21).await;
+    let (leader, member) = (&cluster.node(0).engine, &cluster.node(1).engine);
+    let parts = || cluster.router.pieces.load(Ordering::SeqCst);
+    cluster.router.hold_pieces_from(3);
+    leader.add_learner(GROUP, cluster.member(1)).await.unwrap();
+    cluster.bind_wanted(1).await;
+    until("the first parts", || async { parts() == 3 }).await;
+    member.close_group(GROUP).await.unwrap();
+    member.bind_group(GROUP).await.unwrap();
+    cluster.router.hold_pieces_from(u64::MAX);
+    has(&cluster, 1, 2000).await;
+    let sent = cluster.router.snapshots_sent.load(Ordering::SeqCst);
+    assert_eq!(sent, 1, "sent to their ends");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_new_member_gets_a_snapshot_and_goes_on_where_it_was_interrupted() {
+    let cluster = with_a_snapshot(13).await;
+    let engine = cluster.node(0).engine.clone();
     // Of some 400 parts a few are lost, and behind each the leader pauses.
     cluster.router.disturb(0.02, Duration::ZERO);
     engine.add_learner(GROUP, cluster.member(1)).await.unwrap();

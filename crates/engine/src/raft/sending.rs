@@ -21,6 +21,10 @@ use crate::world;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnapshot>;
 
+/// Left free before pieces. AMD's processors take 25 times as long for a copy that lies less than 32 bytes further on in
+/// its page, as it would behind the header of a piece, and again behind that of a message.
+const LEAD_BYTES: usize = 128;
+
 /// Sends the snapshot that counts, and returns the receiver's vote.
 pub(crate) async fn send(
     links: &Links,
@@ -70,13 +74,15 @@ fn pieces(reader: WholeSnapshot, offset: u64) -> BoxStream<'static, io::Result<B
     stream::try_unfold((reader, offset), |(mut reader, before)| async move {
         let read = move || {
             pass_by(&mut reader, before)?;
-            let mut bytes = Vec::with_capacity(PIECES_TOGETHER_BYTES + PIECE_LENGTH);
-            while bytes.len() < PIECES_TOGETHER_BYTES
+            let mut bytes = Vec::with_capacity(LEAD_BYTES + PIECES_TOGETHER_BYTES + PIECE_LENGTH);
+            bytes.resize(LEAD_BYTES, 0);
+            while bytes.len() - LEAD_BYTES < PIECES_TOGETHER_BYTES
                 && let Some(piece) = reader.read()?
             {
                 put_piece(&mut bytes, &piece);
             }
-            Ok((!bytes.is_empty()).then(|| (bytes.into(), (reader, 0))))
+            let bytes = Bytes::from(bytes).slice(LEAD_BYTES..);
+            Ok((!bytes.is_empty()).then_some((bytes, (reader, 0))))
         };
         world::blocking(read).await?
     })

@@ -54,6 +54,10 @@ async fn store(
     pieces.start_at(offset);
     let mut joiner = Joiner::default();
     while let Some(bytes) = pieces.next().await {
+        // As when its program binds the code: the rest would come in vain, and all of it again behind that.
+        if replica.stop.load(Ordering::SeqCst) {
+            return Err(io::Error::other("this member was closed meanwhile"));
+        }
         let whole = joiner.add(bytes?)?;
         // On a task of its own: the connection may end at any time, and with it this.
         let writing = spawn(write(replica.clone(), attempt, whole));

@@ -48,6 +48,10 @@ pub struct Router {
     pub appends: AtomicU64,
     pub calls: AtomicU64,
     pub pieces: AtomicU64,
+    /// How many snapshots were sent to their ends.
+    pub snapshots_sent: AtomicU64,
+    /// From so many parts of snapshots on further ones are held back.
+    pieces_max: AtomicU64,
 }
 
 impl Router {
@@ -71,6 +75,8 @@ impl Router {
             calls: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             pieces: AtomicU64::new(0),
+            snapshots_sent: AtomicU64::new(0),
+            pieces_max: AtomicU64::new(u64::MAX),
         })
     }
 
@@ -122,6 +128,12 @@ impl Router {
             faults.still.remove(&to);
         }
         drop(faults);
+        self.released.notify_waiters();
+    }
+
+    /// Holds back parts of snapshots once so many have gone in all.
+    pub fn hold_pieces_from(&self, count: u64) {
+        self.pieces_max.store(count, Ordering::SeqCst);
         self.released.notify_waiters();
     }
 
@@ -281,12 +293,16 @@ async fn feed(
                 if router.passes(from, to).is_none() {
                     return;
                 }
+                let count = |of: &AtomicU64| of.load(Ordering::SeqCst);
+                let is_held = |_: &Faults| count(&router.pieces) >= count(&router.pieces_max);
+                router.wait_while(is_held).await;
                 router.pieces.fetch_add(1, Ordering::SeqCst);
                 if sender.send(Ok(part)).await.is_err() {
                     break;
                 }
             }
         }
+        router.snapshots_sent.fetch_add(1, Ordering::SeqCst);
     }
     drop(sender);
     std::future::pending().await

@@ -61,7 +61,7 @@ impl UnfinishedSnapshot {
         let count = BEGUN.fetch_add(1, Ordering::Relaxed);
         let path = folder.join(format!("{}.{count}.writing", name.file()));
         let file = File::create(&path).map_err(|error| write_error(&error))?;
-        let mut writer = BufWriter::with_capacity(256 * 1024, file);
+        let mut writer = BufWriter::new(file);
         let begun = writer.write_all(&name.header());
         begun.map_err(|error| write_error(&error))?;
         let sink = Sink::File(writer, path, folder.join(name.file()));

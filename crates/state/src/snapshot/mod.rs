@@ -18,7 +18,7 @@ use crate::coding::{put_bytes, put_number};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
 use crate::shard::{HookPart, Shard, Unsaved};
-use crate::table::{Table, Walk, Walks};
+use crate::table::{Record, Table, Walk, Walks};
 
 use blocks::Blocks;
 
@@ -86,6 +86,8 @@ pub struct Snapshot {
     content: Vec<u8>,
     /// How many bytes came before `stream`.
     position: u64,
+    /// Behind room for a checksum, so that a piece is copied to where it stands in its page: AMD's processors take
+    /// 25 times as long for a copy that lies a few bytes further on.
     stream: Vec<u8>,
     /// How much of the stream was given.
     given: usize,
@@ -119,7 +121,7 @@ impl Snapshot {
             blocks: None,
             content: Vec::new(),
             position: 0,
-            stream: Vec::new(),
+            stream: vec![0; CHECKSUM_BYTES],
             given: 0,
             checksum: 0,
         }
@@ -149,20 +151,22 @@ impl Snapshot {
 
     /// The next piece; `None` after the last.
     pub fn next_piece(&mut self) -> Option<Vec<u8>> {
-        if self.stream.len() - self.given < PIECE_BYTES {
+        if self.stream.len() - self.given < PIECE_LENGTH {
             self.stream.drain(..self.given);
             self.position += self.given as u64;
             self.given = 0;
-            while self.stream.len() < PIECE_BYTES && self.write_unit() {}
+            while self.stream.len() < PIECE_LENGTH && self.write_unit() {}
         }
         let rest = &self.stream[self.given..];
-        let content = &rest[..rest.len().min(PIECE_BYTES)];
+        let mut piece = rest[..rest.len().min(PIECE_LENGTH)].to_vec();
+        let (head, content) = piece.split_at_mut(CHECKSUM_BYTES);
         if content.is_empty() {
             return None;
         }
         self.given += content.len();
         self.checksum = checksum(self.checksum, content);
-        Some([&self.checksum.to_le_bytes(), content].concat())
+        head.copy_from_slice(&self.checksum.to_le_bytes());
+        Some(piece)
     }
 
     /// The state that the snapshot is of.
@@ -179,27 +183,38 @@ impl Snapshot {
 
     /// Appends the next unit to the stream, if there is one.
     fn write_unit(&mut self) -> bool {
-        let (kind, record) = loop {
+        loop {
             if let Next::Record(keys) = &mut self.next
                 && let Some((record, is_gone)) = keys.next()
             {
-                record.put(&mut self.content);
-                self.records += 1;
-                let kind = if is_gone { unit::GONE } else { unit::RECORD };
-                break (kind, Some(record));
+                self.append_key(if is_gone { unit::GONE } else { unit::RECORD }, &record);
+                return true;
             }
             match self.write_next() {
-                Some(kind) => break (kind, None),
+                Some(kind) => {
+                    self.append(kind);
+                    return true;
+                }
                 None if matches!(self.next, Next::Nothing) => return false,
                 None => {}
             }
-        };
-        let start = self.stream.len();
-        self.append(kind);
-        if let (Some(blocks), Some(record)) = (&mut self.blocks, record) {
-            blocks.add(self.position + start as u64, &self.stream[start..], &record);
         }
-        true
+    }
+
+    /// Appends the unit of a key. Its value goes straight into the stream, and makes way if its length needs that.
+    fn append_key(&mut self, kind: u64, record: &Record) {
+        let start = self.stream.len();
+        put_number(&mut self.stream, kind);
+        let at = self.stream.len();
+        self.stream.push(0);
+        record.put(&mut self.stream);
+        put_number(&mut self.content, (self.stream.len() - at - 1) as u64);
+        self.stream.splice(at..=at, self.content.drain(..));
+        self.records += 1;
+        if let Some(blocks) = &mut self.blocks {
+            let place = self.position + (start - CHECKSUM_BYTES) as u64;
+            blocks.add(place, &self.stream[start..], record);
+        }
     }
 
     /// Appends a unit with the content that was written.
@@ -309,7 +324,7 @@ fn index(shard: &Shard, since: Option<u64>, blocks: &Blocks) -> Vec<u8> {
     }
     index.append(unit::RUNS);
     while index.write_unit() {}
-    seal(0, &index.stream)
+    seal(0, &index.stream[CHECKSUM_BYTES..])
 }
 
 /// The checksum of a piece that comes after one with the checksum `before`.
