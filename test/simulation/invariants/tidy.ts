@@ -22,8 +22,9 @@ export function untidy(
       shards.add(id);
       const group = groupById(fleet, id);
       if (group?.state !== "active") return `${name} has no group`;
-      // A move that was given up is tried again after minutes.
-      if (isToMove(keyspace, shard) && shard.changedBy === "attempt") continue;
+      // A move waits for minutes if it was given up, or if a clock that was ahead has dated the shard.
+      const isAhead = shard.changedAt > world.time.wallTime(undefined);
+      if (isToMove(keyspace, shard) && (shard.changedBy === "attempt" || isAhead)) continue;
       const options = ["replicas", "durability", "electionTimeout"] as const;
       const other = options.find((option) => group[option] !== settings[option]);
       if (other !== undefined) return `${name} has another ${other} than its keyspace`;
