@@ -1,5 +1,4 @@
 /** Moves leaders and replicas as an operator wants, and says whether a node may be stopped. */
-import type { Outcome } from "../client/call.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { type FleetNode, groupById, inTheWayOf } from "../fleet/state.ts";
@@ -19,7 +18,7 @@ export async function transferLeader(
 ): Promise<TransferredLeader> {
   const group = findGroup(ports, groupName);
   const node = findNode(ports, nodeName);
-  checkAble(ports, group, node, "not applied");
+  checkAble(ports, group, node);
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
     const present = groupById(ports.fleet(), group.id);
@@ -29,15 +28,15 @@ export async function transferLeader(
     }
     if ((await ports.leader(group.id)) === node.id) return true;
     // One that is away is preferred all the same, and leads once it is back.
-    checkAble(ports, present, findNode(ports, node.name), "unknown");
+    checkAble(ports, present, findNode(ports, node.name));
     return false;
   };
   await until(ports, `${node.name} leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
 }
 
-function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode, outcome: Outcome): void {
-  const details = { group: group.name, node: node.name, outcome };
+function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {
+  const details = { group: group.name, node: node.name, outcome: "not applied" } as const;
   const refusal = (why: string) =>
     new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
   if (!group.members.includes(node.id)) {

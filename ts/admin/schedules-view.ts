@@ -46,11 +46,12 @@ export async function schedulesView(reads: ScheduleReads): Promise<SchedulesView
     }),
   );
   const now = reads.now();
-  const removed = found.flat().filter(({ schedule }) => isRemoved(schedule));
-  const views = found.flat().flatMap((one) => (isRemoved(one.schedule) ? [] : viewOf(one, now)));
+  const all = found.flat();
+  const views = all.filter(({ schedule }) => !isRemoved(schedule)).map((one) => viewOf(one, now));
+  const removed = all.length - views.length;
   return {
     at: iso(now),
-    total: counted.reduce((sum, { total }) => sum + total, 0) - removed.length,
+    total: counted.reduce((sum, { total }) => sum + total, 0) - removed,
     lookedAt: views.length,
     inTrouble: views.filter(({ trouble }) => trouble !== null).length,
     shown: views.sort(compare).slice(0, SCHEDULES_SHOWN_MAX),

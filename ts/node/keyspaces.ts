@@ -58,8 +58,6 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private readonly core: Core;
   private readonly byName = new Map<string, LocalKeyspace>();
   private readonly byNumber = new Map<number, LocalKeyspace>();
-  /** Names of removed keyspaces by their numbers, for commands that are under way; the last of each name. */
-  private readonly removedNames = new Map<number, string>();
   private readonly routes = new Map<number, string>();
   /** Entries of the directory that routes and shards follow; one that changes is another object. */
   private readonly followed = new WeakSet<KeyspaceEntry>();
@@ -268,7 +266,8 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     // As in `absenceOf`. Numbers are never given twice.
     if (directory === undefined || number >= directory.nextKeyspace) return undefined;
     for (const entry of directory.keyspaces.values()) if (entry.number === number) return undefined;
-    return removedUnderCommand(this.removedNames.get(number));
+    const known = [...this.byName.values()].find(({ formerNumber }) => formerNumber === number);
+    return removedUnderCommand(known?.name);
   }
 
   /** Why a keyspace cannot be called on this node, if so. */
@@ -395,8 +394,6 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     if (keyspace.number === number) return;
     if (keyspace.number >= 0) {
       keyspace.index = new Map();
-      this.removedNames.delete(keyspace.formerNumber);
-      this.removedNames.set(keyspace.number, keyspace.name);
       keyspace.formerNumber = keyspace.number;
     }
     this.byNumber.delete(keyspace.number);
