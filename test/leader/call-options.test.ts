@@ -14,15 +14,17 @@ const sums: ValuePerKey<number, string, { readonly add: number }, number, null, 
   query: (value) => [value, 1],
 };
 
-/** A node whose key "a" is 1, and what tells of the commands that go by its engine. */
+/** A node whose keys "a", "b" and "c" are 1, and what tells of the commands that go by its engine. */
 async function start() {
   const node = createNode({ dataDir: ":memory:" });
   onTestFinished(() => node.close());
   await node.fleet.activate("zone");
   await node.kv.init();
   const keyspace = await node.kv.openKeyspace("kv", sums, null, { maxShards: 1 });
-  await keyspace.command("a", { add: 1 });
+  for (const key of ["a", "b", "c"]) await keyspace.command(key, { add: 1 });
   const core = coreOf(node);
+  // Commands on a key are sent as long as one is under way that is older than the key: the node's own too.
+  await vi.waitFor(() => expect(core.client.inFlight).toBe(0), { timeout: 30_000, interval: 1 });
   const shard = core.host.replica(core.group("kv_0")?.id as number)?.kept as LedShard;
   const sent = vi.spyOn(core.client, "command");
   const sentOnKeys = () => sent.mock.calls.filter(([, key]) => typeof key === "string").length;
