@@ -41,7 +41,8 @@ export async function testRust(crate) {
   const programs = await testPrograms();
   const wanted = programs.filter(({ folder }) => crate === undefined || crate === basename(folder));
   const tests = (await Promise.all(wanted.map(testsIn))).flat().values();
-  const count = { passed: 0, failed: 0 };
+  /** @type {import("./test.mjs").Count} */
+  const count = { passed: 0, failed: [] };
   const work = async () => {
     for (const { program, folder, name } of tests) {
       const options = { cwd: folder, quiet: true };
@@ -49,7 +50,7 @@ export async function testRust(crate) {
       if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
       if (code === 0) continue;
       console.log(`${basename(folder)}: ${name}\n${output}${errors}`);
-      count.failed += 1;
+      count.failed.push(`${basename(folder)}: ${name}`);
     }
   };
   await Promise.all(Array.from({ length: AT_ONCE }, work));

@@ -23,13 +23,14 @@ const NEWER_TYPES = ["@types/node@25", "@types/node@26"];
 
 /**
  * Runs every check and counts.
- * @returns {Promise<{ passed: number, failed: number }>}
+ * @returns {Promise<import("./test.mjs").Count>}
  */
 export async function testPackage() {
   const project = mkdtempSync(join(tmpdir(), "raft-kv-package-"));
   const env = { ...process.env, PATH: pathWithoutRust() };
   const bin = (/** @type {string} */ name) => join(ROOT, "node_modules/.bin", name);
-  const count = { passed: 0, failed: 0 };
+  /** @type {import("./test.mjs").Count} */
+  const count = { passed: 0, failed: [] };
   /**
    * @param {string} name
    * @param {string} command
@@ -41,8 +42,11 @@ export async function testPackage() {
     const { output, errors, code } = await attempt(command, args, options);
     const isRight = refusal === undefined ? code === 0 : code !== 0 && errors.includes(refusal);
     console.log(`${isRight ? "ok    " : "FAILED"} ${name}`);
-    if (!isRight) console.log(output + errors);
-    count[isRight ? "passed" : "failed"] += 1;
+    if (isRight) count.passed += 1;
+    else {
+      console.log(output + errors);
+      count.failed.push(`packed tarball: ${name}`);
+    }
   };
   try {
     const tarballs = await pack(join(project, "tarballs"));
@@ -115,7 +119,7 @@ function pathWithoutRust() {
 if (process.argv[1] === import.meta.filename) {
   await script(async () => {
     const { passed, failed } = await testPackage();
-    console.log(`${passed} passed, ${failed} failed`);
-    if (failed > 0) process.exitCode = 1;
+    console.log(`${passed} passed, ${failed.length} failed`);
+    if (failed.length > 0) process.exitCode = 1;
   });
 }

@@ -1,13 +1,14 @@
 /**
  * `npm test`: every check and every test. The last line is `N passed, N failed`, summed over cargo,
- * vitest and the test of the packed tarball; a step that cannot run counts as one failure.
+ * vitest and the test of the packed tarball; a step that cannot run counts as one failure. The lines
+ * before it name what failed.
  *
  * `npm test -- PATTERN...` runs what one works on: `crates/journal` the tests of that crate, all else
  * the files under test/ whose path has the pattern.
  */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { availableParallelism, tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { buildNative } from "./build.mjs";
 import { bundle, bundlePrograms } from "./bundle.mjs";
 import { lintRust, testRust } from "./rust-tests.mjs";
@@ -15,12 +16,15 @@ import { attempt, ROOT, ScriptError, step } from "./steps.mjs";
 import { testPackage } from "./test-package.mjs";
 import { verify } from "./verify.mjs";
 
-/** @typedef {{ passed: number, failed: number }} Count */
+/** @typedef {{ passed: number, failed: string[] }} Count */
+/** @typedef {{ status: string, fullName: string, failureMessages: string[] }} TestReport */
+/** @typedef {{ name: string, assertionResults: TestReport[] }} FileReport */
 
 /** Where no compiler takes the cores, so many more tests can wait for time to pass. */
 const MORE_WORKERS = [`--maxWorkers=${availableParallelism() + 2}`];
 
-const total = { passed: 0, failed: 0 };
+/** @type {Count} */
+const total = { passed: 0, failed: [] };
 
 /**
  * Runs a step and adds what it counts, if it does.
@@ -31,10 +35,10 @@ async function counted(name, work) {
   try {
     const count = await step(name, work);
     total.passed += count?.passed ?? 0;
-    total.failed += count?.failed ?? 0;
+    total.failed.push(...(count?.failed ?? []));
   } catch (error) {
     console.error(error instanceof ScriptError ? error.message : error);
-    total.failed += 1;
+    total.failed.push(name);
   }
 }
 
@@ -50,14 +54,26 @@ async function testTypeScript(patterns = [], options = []) {
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${report}`];
     const vitest = join(ROOT, "node_modules/.bin/vitest");
     const { code } = await attempt(vitest, ["run", ...reporters, ...options, ...patterns]);
-    const { numPassedTests: passed = 0, numFailedTests: failed = 0 } = existsSync(report)
+    const { numPassedTests: passed = 0, testResults = [] } = existsSync(report)
       ? JSON.parse(readFileSync(report, "utf8"))
       : {};
-    // A run that failed counts at least one failure, also when it failed before it could count.
-    return { passed, failed: code === 0 ? failed : Math.max(failed, 1) };
+    const failed = testResults.flatMap(failuresOf);
+    if (code !== 0 && failed.length === 0) failed.push("vitest, outside of any test");
+    return { passed, failed };
   } finally {
     rmSync(folder, { recursive: true });
   }
+}
+
+/**
+ * The tests of a file that failed, each with the first lines of its error.
+ * @param {FileReport} file
+ */
+function failuresOf({ name, assertionResults }) {
+  const failed = assertionResults.filter(({ status }) => status === "failed");
+  return failed.map(({ fullName, failureMessages: [message = ""] }) =>
+    [`${relative(ROOT, name)}: ${fullName}`, ...message.split("\n", 4)].join("\n  "),
+  );
 }
 
 /** The two halves side by side: tests of the one wait for time to pass while the other compiles. */
@@ -96,5 +112,6 @@ async function some(patterns) {
 
 const patterns = process.argv.slice(2);
 await (patterns.length > 0 ? some(patterns) : everything());
-process.exitCode = total.failed === 0 && total.passed > 0 ? 0 : 1;
-console.log(`\n${total.passed} passed, ${total.failed} failed`);
+process.exitCode = total.failed.length === 0 && total.passed > 0 ? 0 : 1;
+for (const failure of total.failed) console.log(`FAILED ${failure}`);
+console.log(`\n${total.passed} passed, ${total.failed.length} failed`);
