@@ -252,6 +252,54 @@ test("a group that was to shrink goes on when a voter that was to stay is lost",
   expect(group().members).toHaveLength(2);
 });
 
+describe.each([1, 3])(
+  "a group of %i whose leader leaves, and whose heir loses the code",
+  (size) => {
+    function restartWithoutCode(world: Simulation, id: number): void {
+      const known = world.fleet.nodes.get(id) as FleetNode;
+      const incarnation = known.incarnation + 1;
+      const node = { ...known, modules: [], keepsShards: true, incarnation } as const;
+      world.tell({ type: "joinNode", node, now: world.time });
+    }
+
+    async function moving() {
+      const world = start(3, 5, 0);
+      const settings = { kept: { keyspace: "k" } } as never;
+      world.tell({
+        type: "addGroup",
+        name: "g",
+        token: "g",
+        module: "m",
+        settings,
+        replicas: size,
+      });
+      await settle(world);
+      const group = () => world.fleet.groups.get("g") as FleetGroup;
+      const [leaver, ...followers] = group().members as [number, ...number[]];
+      for (const node of followers) restartWithoutCode(world, node);
+      world.tell({ type: "leaveNode", node: leaver, now: world.time });
+      world.balance(8);
+      const heir = group().members.find((node) => node !== leaver && !followers.includes(node));
+      restartWithoutCode(world, heir as number);
+      return { world, group, leaver };
+    }
+
+    test("goes to a node that has it", async () => {
+      const { world, group, leaver } = await moving();
+      await settle(world);
+      expect(world.fleet.nodes.get(group().members[0] as number)?.modules).toEqual(["m"]);
+      expect(world.fleet.nodes.has(leaver)).toBe(false);
+    });
+
+    test("does not go to and fro while no other has it either", async () => {
+      const { world, leaver } = await moving();
+      for (const id of world.nodes.keys()) if (id !== leaver) restartWithoutCode(world, id);
+      await expect(settle(world)).rejects.toThrow("not settled");
+      expect(world.counts.kept).toBe(0);
+    });
+  },
+);
+
 test("people hear of a step that fails for a minute, and of none that mends itself", async () => {
   const world = start(3, 3, 6);
   await settle(world);

@@ -10,7 +10,7 @@
 
 import type { FleetGroup } from "../fleet/group.ts";
 import { canLead, type FleetState } from "../fleet/state.ts";
-import { nextVoters, sameNodes } from "../fleet/targets.ts";
+import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../fleet/targets.ts";
 import { MEMBER_LAG_MAX } from "../limits.ts";
 import type { GroupStatus, MemberAddress } from "../native/engine.ts";
 
@@ -101,9 +101,7 @@ export function nextStep(input: StepInput): MembershipStep {
     // A leader that has to go hands over first, so that its group stops once and not twice.
     const heir = group.members.find((one) => now.couldTakeOver(one));
     if (heir !== undefined) return { type: "transfer", to: heir };
-    if (!group.members.some((one) => canLead(fleet, group, one))) {
-      return { type: "wait", why: "no other node can lead" };
-    }
+    if (!group.members.some((one) => canLead(fleet, group, one))) return withoutHeir(now);
   }
   return addition(now) ?? change(now) ?? conclusion(now);
 }
@@ -179,6 +177,22 @@ function withoutVoter(now: Comparison): MembershipStep {
   if (silent.length === 0 || !now.isLost(silent) || status.changing)
     return { type: "wait", why: "too few of its voters answer" };
   return { type: "keep", voters: now.voters };
+}
+
+/**
+ * No node of the target can lead. It is given up if the fleet then plans a better one: from the voters that
+ * are there, or, where it would only drop this node again, from all of them but another one.
+ */
+function withoutHeir({ input: { node, fleet, group }, voters: all }: Comparison): MembershipStep {
+  const others = all.filter((one) => one !== node);
+  const choices = [all, ...others.map((other) => all.filter((one) => one !== other))];
+  const voters = choices.find((members) => {
+    const kept = { ...group, members, confirmed: group.version };
+    const able = wantedTarget(fleet, kept).members.filter((one) => canLead(fleet, group, one));
+    return (nextTarget(fleet, kept) ?? kept).members.some((one) => able.includes(one));
+  });
+  if (voters === undefined) return { type: "wait", why: "no other node can lead" };
+  return { type: "keep", voters };
 }
 
 /** The members are right. */

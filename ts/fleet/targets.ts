@@ -157,7 +157,8 @@ export function nextTargets(state: FleetState, limit: number): FleetGroup[] {
   return changed;
 }
 
-function nextTarget(state: FleetState, group: FleetGroup): FleetGroup | null {
+/** A group as the next round of balancing would leave it; `null`: as it is. */
+export function nextTarget(state: FleetState, group: FleetGroup): FleetGroup | null {
   if (group.state !== "active") return null;
   if (!group.created) return nextCreator(state, group);
   if (group.confirmed !== group.version) return null;
