@@ -124,3 +124,23 @@ it("never says that more is left than can be taken", () => {
     expect(key.look()).toMatchObject({ allowed: true, remaining: 1 });
   }
 });
+
+it.each(ALGORITHMS)("counts a %s to the point, also of millions in a second", (algorithm) => {
+  for (const [points, per] of [
+    [10_000_000, 1_000],
+    [1_000_000_000, 1],
+  ] as const) {
+    const key = new Key({ points, per, algorithm });
+    expect(key.look().remaining).toBe(points);
+    expect(key.take(points)).toMatchObject({ allowed: true, remaining: 0 });
+    expect(key.take()).toMatchObject({ allowed: false, remaining: 0 });
+  }
+});
+
+it("has a point of the window before count until its last millisecond", () => {
+  const [points, per] = [1_000_000_000, 366 * 86_400_000];
+  const key = new Key({ points, per, algorithm: "sliding window" });
+  key.take();
+  key.now += 2 * per - 1;
+  expect(key.look(points)).toMatchObject({ allowed: false, remaining: points - 1, retryAfter: 1 });
+});

@@ -48,9 +48,9 @@ export interface LimitCall {
 
 /** What one limit finds. */
 interface Finding {
-  /** How many points are left, which may be a part of one. */
+  /** How many whole points are left. */
   readonly left: number;
-  /** After how many milliseconds the points can be taken, which may be a part of one; 0 or less: now. */
+  /** After how many whole milliseconds the points can be taken; 0 or less: now. */
   readonly wait: number;
   /** When all points are there again if these are not taken. */
   readonly endsAt: number;
@@ -78,23 +78,27 @@ const slidingWindow: Algorithm = ({ points: all, per }, points, now, count) => {
   const room = all - points;
   let wait = 0;
   // What was used in this window counts in the next one as that before does in this: less and less.
-  if (used > room) wait = end + per - (room * per) / used - now;
-  else if (last > 0) wait = end - ((room - used) * per) / last - now;
+  if (used > room) wait = end + per - Math.floor((room * per) / used) - now;
+  else if (last > 0) wait = end - Math.floor(((room - used) * per) / last) - now;
   return {
-    left: all - used - (last * (end - now)) / per,
+    left: all - used - Math.ceil((last * (end - now)) / per),
     wait,
     endsAt: used > 0 ? end + per : last > 0 ? end : now,
     next: [end + per, end, last, used + points],
   };
 };
 
+/** By so much sums of parts may be off: of a point or of a millisecond, whichever is less. */
+const TINY = 1e-3;
+
 const tokenBucket: Algorithm = ({ points: all, per }, points, now, count) => {
   const [, at = now, before = 0] = count ?? [now];
   const each = per / all;
   const used = Math.max(0, before - (now - at) / each);
+  const left = all - used + Math.min(TINY, TINY / each);
   return {
-    left: all - used,
-    wait: (used + points - all) * each,
+    left: Math.floor(left),
+    wait: Math.ceil((points - left) * each),
     endsAt: now + Math.ceil(used * each),
     next: [now + Math.ceil((used + points) * each), now, used + points],
   };
@@ -108,9 +112,6 @@ const ALGORITHMS = {
 
 /** What the algorithm of a limit can be. */
 export const ALGORITHM_NAMES: readonly string[] = Object.keys(ALGORITHMS);
-
-/** By so many milliseconds sums of parts may be off. */
-const TINY = 1e-3;
 
 /** Names by algorithm and time: one that is made anew takes longer to look up than its limit to judge. */
 const names: Record<keyof typeof ALGORITHMS, Map<number, string>> = {
@@ -154,9 +155,8 @@ export function judge(
     const algorithm = ALGORITHMS[limit.algorithm ?? "fixed window"];
     const found = algorithm(limit, points, now, isOver ? undefined : count);
     next[name] = found.next;
-    // What comes back within that is there, or else `remaining` says more than can be taken.
-    left = Math.min(left, Math.floor(found.left + (TINY * limit.points) / limit.per));
-    retryAfter = Math.max(retryAfter, Math.ceil(found.wait - TINY));
+    left = Math.min(left, found.left);
+    retryAfter = Math.max(retryAfter, found.wait);
     endsAt = Math.max(endsAt, found.endsAt);
     endsAfter = Math.max(endsAfter, found.next[0]);
   }
