@@ -114,6 +114,23 @@ it("has points end, and leaves it to another limiter when raft-kv cannot answer"
   await expect(short.consume("ada")).rejects.toMatchObject({ name: "RaftKVError" });
 });
 
+it.each([Number.POSITIVE_INFINITY, Number.MAX_SAFE_INTEGER])(
+  "blocks and counts for %d seconds",
+  async (seconds) => {
+    const { kv } = await openNode();
+    const storeClient = await openRateLimiterClient("limits", { kv });
+    const options = { storeClient, points: 1, duration: 60, blockDuration: seconds };
+    const limiter = new RateLimiterRaftKV(options);
+    await limiter.block("ada", seconds);
+    await limiter.set("bob", 2, seconds);
+    await limiter.penalty("cyd", 2, { customDuration: seconds });
+    await expect(limiter.consume("dan", 2)).rejects.toBeInstanceOf(RateLimiterRes);
+    for (const key of ["ada", "bob", "cyd", "dan"]) {
+      expect((await limiter.get(key))?.msBeforeNext).toBeGreaterThan(1e15);
+    }
+  },
+);
+
 it("refuses what cannot be meant", async () => {
   const { kv } = await openNode();
   const storeClient = await openRateLimiterClient("limits", { kv });

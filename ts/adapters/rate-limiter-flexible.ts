@@ -30,6 +30,9 @@ type Change =
 
 type PointsKeyspace = Keyspace<string, Change, Consumed | null, null, Consumed>;
 
+/** What is longer, as `Infinity` is, would end at no time that a `Date` has. */
+const DURATION_MS_MAX = 8e15;
+
 const consumed: ValuePerKey<number, string, Change, Consumed | null, null, Consumed> = {
   kind: "limits of rate-limiter-flexible",
   command: (before, _size, _key, change, context) => {
@@ -104,7 +107,8 @@ export class RateLimiterRaftKV extends Abstract {
     replaces = false,
   ): Promise<Consumed | null> {
     if (!Number.isFinite(points)) throw invalid("The number of points", points, "a finite number");
-    return this.keyspace.command(key, { points, duration, replaces });
+    const change = { points, duration: Math.min(duration, DURATION_MS_MAX), replaces };
+    return this.keyspace.command(key, change);
   }
 
   /** @internal called by the package */
