@@ -95,11 +95,16 @@ it("refuses what cannot be meant", async () => {
     ...[{ zone: "zone", dataDir: ":memory:" }, { node: null }, { node: node.kv }],
     ...[
       { node, zone: "zone" },
+      { node: { fleet: node.kv, kv: node.fleet } },
+      { node: { fleet: node.fleet, kv: {} } },
       { zone: "zone", options: { ...QUIET, seed: "a" } },
     ],
   ]) {
     const registered = newServer().register(raftKvPlugin, options as never);
-    await expect(registered.ready()).rejects.toMatchObject({ code: "INVALID_OPTION" });
+    // Without the server that it may resolve to: to show that would not end.
+    await expect(registered.ready().then(() => "ready")).rejects.toMatchObject({
+      code: "INVALID_OPTION",
+    });
   }
   const nowhere = newServer().register(raftKvPlugin, { options: QUIET } as never);
   await expect(nowhere.ready()).rejects.toMatchObject({ code: "INVALID_ZONE" });

@@ -134,7 +134,9 @@ it("refuses what cannot be meant", async () => {
   }
   const nowhere = start(RaftKvModule.forRoot({ options: QUIET } as never));
   await expect(nowhere).rejects.toMatchObject({ code: "INVALID_ZONE" });
-  expect(() => RaftKvModule.forRootAsync({ useClass: Website } as never)).toThrow(
-    expect.objectContaining({ code: "INVALID_OPTION" }),
-  );
+  for (const options of [{ useClass: Website }, {}, { useFactory: { zone: "zone" } }]) {
+    expect(() => RaftKvModule.forRootAsync(options as never)).toThrow(
+      expect.objectContaining({ code: "INVALID_OPTION" }),
+    );
+  }
 });

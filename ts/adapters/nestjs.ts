@@ -12,7 +12,7 @@ import type {
   OnApplicationShutdown,
 } from "@nestjs/common";
 import type { KeyRefusal, LeaderHook, Policy, RaftOptions, ValuePerKey } from "../index.ts";
-import { checkOptions } from "../parts/given.ts";
+import { checkOptions, invalid } from "../parts/given.ts";
 import {
   type ServiceNode,
   type ServiceNodeOptions,
@@ -62,6 +62,9 @@ export class RaftKvModule {
   static forRootAsync(options: RaftKvAsyncOptions): DynamicModule {
     checkOptions(options, ["imports", "inject", "useFactory"]);
     const { imports = [], inject = [], useFactory } = options;
+    if (typeof useFactory !== "function") {
+      throw invalid("The option useFactory", useFactory, "a function that gives the options");
+    }
     const node: FactoryProvider<RaftKvNode> = {
       provide: RaftKvNode,
       inject,

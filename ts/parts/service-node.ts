@@ -1,6 +1,6 @@
 /** The node of a service that is built with a framework: it lives as long as that service. */
 import { createNode, type NodeOptions, type RaftKVNode } from "../index.ts";
-import { checkOptions, invalid, isPlain, refused } from "./given.ts";
+import { checkOptions, invalid, refused } from "./given.ts";
 
 /** A node as services use it: what `createNode` gives, or `{ fleet: RaftFleet, kv: RaftKV }`. */
 export type ServiceNode = Pick<RaftKVNode, "fleet" | "kv">;
@@ -26,7 +26,7 @@ export function serviceNode(given: ServiceNodeOptions): ServiceNode {
   checkOptions(given, ["node", "options", "zone"]);
   const { node, zone, options } = given;
   if (node === undefined) return createNode();
-  if (!isPlain(node) || !isPlain(node.fleet) || !isPlain(node.kv)) {
+  if (typeof node?.fleet?.close !== "function" || typeof node.kv?.openKeyspace !== "function") {
     throw invalid("The option node", node, "what createNode gives");
   }
   if (zone === undefined && options === undefined) return node;
