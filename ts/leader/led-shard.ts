@@ -21,7 +21,7 @@ import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/
 import { readBytes, readLong } from "../native/drained.ts";
 import type { KeptShardStanding, KeyHash, NativeEngine } from "../native/engine-types.ts";
 import { EVENT_TYPE } from "../native/frames.ts";
-import { answerMortalQuery, answerQuery, isAskedWithin, QUERY_CONTEXT } from "../shard/answer.ts";
+import { answerMortalQuery, answerQuery, isAskedWithin, queryContext } from "../shard/answer.ts";
 import {
   type CommandCheck,
   CommandRunner,
@@ -88,7 +88,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   /** The load counted on this node since it was last taken. */
   load = 0;
   loadPerQueryToMissingKey = 0;
-  queryContext = QUERY_CONTEXT;
+  private readonly context = queryContext(() => this.now);
   expiry: Expiry | null = null;
   private shownTo: ShardObserver | null = null;
   /** Nothing looks at commands here: they need not be pure. */
@@ -387,11 +387,11 @@ export class LedShard extends KeptMachine implements HostedShard {
     key.isInUse = true;
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
-    const { keyspace, module, observer, queryContext, expiry } = this;
+    const { keyspace, module, observer, context, expiry } = this;
     if (found.ends !== 0 || expiry !== null || isAskedWithin()) {
       return this.answerMortal(key, argument);
     }
-    return answerQuery(keyspace, module, this, found, argument, observer, queryContext);
+    return answerQuery(keyspace, module, this, found, argument, observer, context);
   }
 
   /** The same where values end: most keyspaces have none, and need not pay for it. */
@@ -399,16 +399,8 @@ export class LedShard extends KeptMachine implements HostedShard {
     const found = this.living(key);
     if (found === undefined) return this.answerMissing();
     if (found instanceof Refusal) return found;
-    const { keyspace, module, observer, queryContext, expiry } = this;
-    const answer = answerMortalQuery(
-      keyspace,
-      module,
-      this,
-      found,
-      argument,
-      observer,
-      queryContext,
-    );
+    const { keyspace, module, observer, context, expiry } = this;
+    const answer = answerMortalQuery(keyspace, module, this, found, argument, observer, context);
     if (expiry?.since === "use" && this.known !== null) {
       if (this.leadership.use(key, this.now)) this.watchTurn();
     }

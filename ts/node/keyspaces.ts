@@ -27,7 +27,6 @@ import { describeKey } from "../shard/describe.ts";
 import { DeterminismCheck } from "../shard/determinism.ts";
 import { type HostedShard, isShard } from "../shard/hosted.ts";
 import { ShardMachine } from "../shard/machine.ts";
-import type { CommandContext } from "../shard/module.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { heapOf, placeOfLeader } from "./leader-place.ts";
 import { LedGroup } from "./led-group.ts";
@@ -72,11 +71,9 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   /** A client of the cluster holds none, and so needs no code. */
   private holdsShards = true;
   private directoryMachine: DataMachine<DirectoryState> | undefined;
-  private readonly queryContext: CommandContext;
 
   constructor(core: Core) {
     this.core = core;
-    this.queryContext = queryContext(() => core.engine.timeOfDay());
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, () => {
       this.directoryMachine = new DataMachine(directoryModule, AS_IT_IS);
@@ -411,13 +408,13 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     let shard: HostedShard;
     if (kept === undefined) {
       const machine = new ShardMachine({ ...common, range, retained: sessions });
+      machine.queryContext = queryContext(() => this.core.engine.timeOfDay());
       machine.endDropped = () => this.warnEndless(name);
       if (keyspace.expiry !== null) this.warnEndless(name);
       shard = machine;
     } else {
       shard = new LedShard({ ...common, place: placeOfLeader(this.core, group.name) });
     }
-    shard.queryContext = this.queryContext;
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);
     this.setMissingLoad(keyspace.name);

@@ -10,11 +10,11 @@ import type { ShardObserver } from "./observer.ts";
 /** When the life of the value ends that a query sees at present. */
 let ends: number | undefined;
 
-/** Queries are not replicated: theirs are the time and chance of the node that answers. */
-export function queryContext(timeOfDay: () => number): CommandContext {
+/** Queries are not replicated: theirs are the time and chance of the replica that answers. */
+export function queryContext(time: () => number): CommandContext {
   return {
     get now(): number {
-      return timeOfDay();
+      return time();
     },
     random: () => Math.random(),
     get endsAt(): number | undefined {

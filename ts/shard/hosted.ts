@@ -4,7 +4,7 @@ import type { ReadGate, Refusal, StateMachine } from "../machine/machine.ts";
 import type { CommandCheck } from "./command.ts";
 import type { Shard, ShardEntry } from "./entry.ts";
 import type { Expiry } from "./expiry.ts";
-import type { CommandContext, ValuePerKey } from "./module.ts";
+import type { ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
 import type { EntriesReading } from "./owned-entries.ts";
 import type { StatisticsReply } from "./requests.ts";
@@ -31,8 +31,6 @@ export interface HostedShard extends StateMachine, Shard {
   readonly statusName: string;
   /** What a query to a missing key counts: the keyspace's policy says so. */
   loadPerQueryToMissingKey: number;
-  /** What queries are told of time and chance. */
-  queryContext: CommandContext;
   /** How long values live of which commands say nothing; counts only where the engine keeps the state. */
   expiry: Expiry | null;
   /** Who is told of what happens; set while this node leads the shard, `null` else. */
