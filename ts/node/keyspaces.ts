@@ -6,7 +6,6 @@ import type { Core } from "../core/core.ts";
 import type { HostedGroup } from "../core/groups.ts";
 import type { KeyspacesOfNode } from "../core/ports.ts";
 import type { DirectoryReplies } from "../directory/commands.ts";
-import { directoryModule } from "../directory/directory.ts";
 import {
   DIRECTORY_NAME,
   type DirectoryState,
@@ -18,7 +17,6 @@ import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
-import { DataMachine, type StateImage } from "../machine/data-machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { Histogram } from "../metrics/histogram.ts";
 import type { KeptShardSettings } from "../native/kept-shards.ts";
@@ -30,6 +28,7 @@ import { ShardMachine } from "../shard/machine.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { heapOf, placeOfLeader } from "./leader-place.ts";
 import { LedGroup } from "./led-group.ts";
+import { directoryMachine, LocalDirectory } from "./local-directory.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 
 /** The module name under which a keyspace's shards are known to the fleet. */
@@ -45,12 +44,6 @@ export interface ShardSettings {
   /** Present: the engine keeps the shard's state. */
   readonly kept?: KeptShardSettings;
 }
-
-/** Without an image all of the state is encoded with each command, to see whether it can be. */
-const AS_IT_IS: StateImage<DirectoryState> = {
-  pack: (state) => state,
-  unpack: (image) => image as DirectoryState,
-};
 
 /** See the head of this file. */
 export class LocalKeyspaces implements KeyspacesOfNode {
@@ -70,15 +63,12 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   isJoined = false;
   /** A client of the cluster holds none, and so needs no code. */
   private holdsShards = true;
-  private directoryMachine: DataMachine<DirectoryState> | undefined;
+  private readonly localDirectory = new LocalDirectory();
 
   constructor(core: Core) {
     this.core = core;
     core.keyspaces = this;
-    core.groups.bind(DIRECTORY_NAME, () => {
-      this.directoryMachine = new DataMachine(directoryModule, AS_IT_IS);
-      return this.directoryMachine;
-    });
+    core.groups.bind(DIRECTORY_NAME, directoryMachine);
   }
 
   /**
@@ -86,7 +76,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
    * process left on disk.
    */
   get directory(): DirectoryState | undefined {
-    return this.directoryMachine?.state;
+    return this.localDirectory.state;
   }
 
   isRegistered(keyspace: string): boolean {
@@ -119,10 +109,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   /** Takes the directory's state as another node has it, in place of a replica's. */
   readDirectory(image: Uint8Array): void {
-    // Another machine than that of a replica, to which something may still be applied.
-    this.directoryMachine = new DataMachine(directoryModule, AS_IT_IS);
-    this.directoryMachine.restore(image);
-    this.directoryMachine.restored();
+    this.localDirectory.read(image);
     this.holdsShards = false;
     this.isJoined = true;
     this.directoryChanged();
@@ -228,7 +215,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   /** A replica was made, as it is also where a node loses one and gets it back. */
   attached(replica: Replica): void {
-    if (replica.name === DIRECTORY_NAME) replica.onApplied = () => this.directoryChanged();
+    if (replica.name === DIRECTORY_NAME) {
+      this.localDirectory.follow(replica);
+      replica.onApplied = () => this.directoryChanged();
+    }
     const shard = replica.machine;
     if (isShard(shard))
       replica.onApplied = () => {
@@ -272,7 +262,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const details = { keyspace: keyspace.name, outcome: "not applied" } as const;
     const entry = this.directory?.keyspaces.get(keyspace.name);
     if (entry === undefined) {
-      // A replica of the directory that is made anew has yet to read what was known here before.
+      // What another node told of the directory may have been ahead of this one's replica.
       if (keyspace.number >= (this.directory?.nextKeyspace ?? 0)) return undefined;
       return new RaftKVError(
         "NO_SUCH_KEYSPACE",
