@@ -1,11 +1,12 @@
 /** Members that are planned are told apart from those that are there. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { GroupView, RaftKVNode } from "../../ts/index.ts";
 import { raftKv } from "../cli/support.ts";
 import { look } from "../dashboard/support/stream.ts";
+import { coreOf } from "../node/support/checksums.ts";
 import { allKnow, startCluster } from "../node/support/cluster.ts";
 import { onEarlierShards } from "../node/support/earlier-shards.ts";
-import { cutOff, sumModule } from "../node/support/placement.ts";
+import { sumModule } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 // Of these a node gets a replica only once it has the code: so a test says when.
@@ -46,9 +47,10 @@ test("a voter that is planned and cannot join is not shown as one, with a leader
   });
   await first.fleet.admin.transferLeader("RaftFleet.Fleet", one);
   await first.fleet.admin.transferLeader("sum", two);
-  // The fleet's leader reaches the third node and plans with it, the group's leader does not.
-  cutOff(second, [third]);
-  cutOff(third, [second]);
+  // The fleet plans with the third node, and whoever leads the group fails to add it.
+  for (const node of [first, second]) {
+    vi.spyOn(coreOf(node).engine, "addLearner").mockRejectedValue(new Error("not now"));
+  }
   await third.fleet.bindGroupModule("sum", sumModule);
   const brief = (name: string) => name.replace("node-", "");
   const now = { members: [one, two].sort(), joining: [planned], leaving: [] };

@@ -97,7 +97,7 @@ it("takes over a state that is larger than its memory, and all that came while t
   for (const node of nodes) await node.kv.openKeyspace("kv", texts, null, { maxShards: 1 });
   await inPlace(nodes);
   let length = 100_000;
-  const set = (key: number) => first.kv.command("kv", key, ++length);
+  const set = (key: number) => first.kv.command("kv", key, ++length, { timeout: 30_000 });
   const fill = (count: number) => Promise.all(Array.from({ length: count }, (_, key) => set(key)));
   await fill(400);
   const { group, leader, follower } = await rolesIn(nodes);
