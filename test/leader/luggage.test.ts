@@ -108,7 +108,10 @@ it.each(["begin", "handOver"])(
     const onAll = <T>(call: (key: number) => Promise<T>) =>
       Promise.all(Array.from({ length: KEYS }, (_, key) => call(key)));
     const withId = () => onAll((key) => keyspace.command(key, {}, { id: "once" }));
-    const leaveResults = () => onAll((key) => keyspace.command(key, { gives: true }));
+    // Once, though a step that takes long is asked for again.
+    let left: Promise<unknown> | undefined;
+    const leaveResults = () =>
+      (left ??= onAll((key) => keyspace.command(key, { gives: true }, { timeout: 30_000 })));
     await withId();
     if (type === "begin") {
       await leaveResults();
