@@ -1,5 +1,6 @@
 /** Reads the command line: which verb, with what, and how the node is reached. */
 import { readFileSync } from "node:fs";
+import { createSecureContext } from "node:tls";
 import { parseArgs } from "node:util";
 import { nearestName } from "../names.ts";
 import { pemOf } from "../native/pem.ts";
@@ -65,21 +66,36 @@ export function connectionOf(
   options: Read["options"],
   environment: NodeJS.ProcessEnv,
 ): ConnectionSettings {
-  const { RAFT_KV_CONNECT, RAFT_KV_ADMIN_LISTEN } = environment;
-  const named = options.connect || RAFT_KV_CONNECT || RAFT_KV_ADMIN_LISTEN || "127.0.0.1:4480";
-  const parts = /^(?:(?:\[([^\]]+)\]|([^:[\]]+)):)?(\d{1,5})$/.exec(String(named));
-  if (parts === null) throw new UsageError(`--connect takes HOST:PORT, not ${named}`);
-  const file = options["token-file"];
-  // Where a node has only the one that lets look, that does for the verbs that look.
-  const known = environment.RAFT_KV_ADMIN_TOKEN || environment.RAFT_KV_ADMIN_READ_TOKEN;
-  const token =
-    typeof file === "string" ? contents("--token-file", file).toString("utf8").trim() : known;
+  const [source, named] = options.connect
+    ? ["--connect", String(options.connect)]
+    : (firstSet(environment, "RAFT_KV_CONNECT", "RAFT_KV_ADMIN_LISTEN") ?? ["", "127.0.0.1:4480"]);
+  const parts = /^(?:(?:\[([^\]]+)\]|([^:[\]]+)):)?(\d{1,5})$/.exec(named);
+  if (parts === null || Number(parts[3]) > 65_535) {
+    throw new UsageError(`${source} takes HOST:PORT, not ${named}`);
+  }
   return {
     host: parts[1] ?? parts[2] ?? "127.0.0.1",
     port: Number(parts[3]),
-    token: token || undefined,
+    token: tokenOf(options["token-file"], environment),
     tls: tlsOf(options, environment),
   };
+}
+
+/** The first of some variables that is not empty, with its value. */
+function firstSet(environment: NodeJS.ProcessEnv, ...names: readonly string[]) {
+  const name = names.find((one) => environment[one]);
+  return name === undefined ? undefined : ([name, environment[name] as string] as const);
+}
+
+function tokenOf(file: Read["options"][string], environment: NodeJS.ProcessEnv) {
+  // Where a node has only the one that lets look, that does for the verbs that look.
+  const [source, text] =
+    typeof file === "string"
+      ? ["--token-file", contents("--token-file", file).toString("utf8")]
+      : (firstSet(environment, "RAFT_KV_ADMIN_TOKEN", "RAFT_KV_ADMIN_READ_TOKEN") ?? ["", ""]);
+  const token = text.trim();
+  if (/^[\x20-\x7e]*$/.test(token)) return token || undefined;
+  throw new UsageError(`${source} holds no token: that is one line of ASCII, and nothing else`);
 }
 
 function tlsOf(options: Read["options"], environment: NodeJS.ProcessEnv) {
@@ -94,7 +110,14 @@ function tlsOf(options: Read["options"], environment: NodeJS.ProcessEnv) {
     return { [name]: pem };
   };
   const tls = { ...part("ca"), ...part("cert"), ...part("key") };
-  return Object.keys(tls).length === 0 ? undefined : tls;
+  if (Object.keys(tls).length === 0) return undefined;
+  try {
+    createSecureContext(tls);
+  } catch (error) {
+    const { message } = error as Error;
+    throw new UsageError(`--tls-cert and --tls-key are no certificate with its key (${message})`);
+  }
+  return tls;
 }
 
 /** The same with certificates from the secret of the nodes, where no others are given. */

@@ -13,8 +13,15 @@ export async function confirm(question: string, yes: boolean): Promise<void> {
   }
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
   try {
-    const answer = await terminal.question(`${visible(question)} [y/N] `);
-    if (/^y(es)?$/i.test(answer.trim())) return;
+    // Ctrl-C and Ctrl-D reject the question or leave it open, by the version of Node.js.
+    const answer = await new Promise<string | undefined>((resolve) => {
+      const leave = () => resolve(undefined);
+      // A last line that comes together with the end of the input counts.
+      terminal.once("close", () => setImmediate(leave));
+      terminal.question(`${visible(question)} [y/N] `).then(resolve, leave);
+    });
+    if (answer === undefined) process.stderr.write("\n");
+    else if (/^y(es)?$/i.test(answer.trim())) return;
   } finally {
     terminal.close();
   }

@@ -2,6 +2,7 @@
 import { writeFileSync } from "node:fs";
 import type { Json } from "../../admin/types.ts";
 import { visibleJson } from "../../admin/visible.ts";
+import { CallFailed } from "../connection.ts";
 import { bytes } from "../units.ts";
 import { EXIT, type Verb } from "../verb.ts";
 
@@ -19,7 +20,12 @@ export const sysdump: Verb = {
       return EXIT.good;
     }
     const text = `${visibleJson(dump, 2)}\n`;
-    writeFileSync(file, text);
+    try {
+      writeFileSync(file, text);
+    } catch (error) {
+      const message = `${file} cannot be written: ${(error as Error).message}`;
+      throw new CallFailed("INVALID_ARGUMENT", message, "fix");
+    }
     screen.line(`${file}: ${bytes(Buffer.byteLength(text))}`);
     return EXIT.good;
   },
