@@ -6,7 +6,7 @@ import { UsageError } from "../../ts/cli/verb.ts";
 import type { NodeOptions } from "../../ts/index.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
-import { raftKv, startRaftKv } from "./support.ts";
+import { json, raftKv, startRaftKv } from "./support.ts";
 
 const CERTIFICATES = join(import.meta.dirname, "../node/support/certificates");
 const TOKEN = "a-token-that-is-long-enough";
@@ -58,4 +58,19 @@ test("Ctrl-C, Ctrl-D and the end of the input answer a question with no", async 
     return [code, errors.trimEnd().split("\n").at(-1)];
   });
   expect(await Promise.all(answers)).toEqual(Array(3).fill([1, "raft-kv: nothing was changed"]));
+});
+
+test("lists of an option add up, and an empty one makes no backup of nothing", async () => {
+  const { node, run } = await openNode();
+  await node.kv.openKeyspace("more", counterModule, null, { maxShards: 4 });
+  const directory = join(scratchDirectory(), "backup");
+  const empty = await run("backup", directory, "--keyspaces", "");
+  expect([empty.code, empty.errors]).toEqual([2, expect.stringContaining("names no keyspace")]);
+  const both = run("backup", directory, "--json", "--keyspaces", "counts", "--keyspaces", "more");
+  expect(await json(both)).toMatchObject({ keyspaces: [{ name: "counts" }, { name: "more" }] });
+  const service = join(scratchDirectory(), "service");
+  const written = run("init", service, "--json", "--with", "locks", "--with", "queue");
+  expect(await json(written)).toMatchObject({
+    files: expect.arrayContaining(["locks.ts", "queue.ts"]),
+  });
 });

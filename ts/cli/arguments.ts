@@ -37,9 +37,9 @@ export interface Read {
 export function readArguments(verb: Verb, words: readonly string[]): Read {
   const known: Readonly<Record<string, VerbOption>> = { ...COMMON_OPTIONS, ...verb.options };
   const options = Object.fromEntries(
-    Object.entries(known).map(([name, { type }]) => {
+    Object.entries(known).map(([name, { type, isList: multiple = false }]) => {
       const short = SHORT[name];
-      return [name, short === undefined ? { type } : { type, short }];
+      return [name, short === undefined ? { type, multiple } : { type, multiple, short }];
     }),
   );
   const args = words.map((word) => (NEGATIVE_NUMBER.test(word) ? MARK + word : word));
@@ -51,7 +51,10 @@ export function readArguments(verb: Verb, words: readonly string[]): Read {
   }
   const given = read.positionals.map(unmarked);
   const values = Object.fromEntries(
-    Object.entries(read.values).map(([name, value]) => [name, unmarked(value)]),
+    Object.entries(read.values).map(([name, value]) => [
+      name,
+      Array.isArray(value) ? value.map(unmarked).join() : unmarked(value),
+    ]),
   ) as Read["options"];
   if (values.help !== true) checkCount(verb, given);
   return { given, options: values };

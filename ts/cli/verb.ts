@@ -22,6 +22,8 @@ export interface VerbOption {
   readonly type: "boolean" | "string";
   /** What it does; for a string, the value's name stands before: `N: how many`. */
   readonly help: string;
+  /** Is its value names with commas between them? Given several times, all of them count. */
+  readonly isList?: boolean;
 }
 
 /** What a verb is run with. */

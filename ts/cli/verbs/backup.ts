@@ -13,9 +13,9 @@ import { ProgressBar } from "../progress.ts";
 import { RemoteCluster } from "../remote.ts";
 import type { Column, Screen } from "../screen.ts";
 import { bytes, count, of } from "../units.ts";
-import { EXIT, type Verb } from "../verb.ts";
+import { EXIT, UsageError, type Verb } from "../verb.ts";
 
-const KEYSPACES = { type: "string", help: "A,B: only these (all)" } as const;
+const KEYSPACES = { type: "string", help: "A,B: only these (all)", isList: true } as const;
 
 const SAVED: readonly Column<BackupKeyspace>[] = [
   { title: "KEYSPACE", value: ({ name }) => name },
@@ -78,6 +78,7 @@ export const restore: Verb = {
   async run({ server, screen, json, given, options, confirm }) {
     const directory = given[0] as string;
     const overwrite = options.overwrite === true;
+    const keyspaces = namesOf(options.keyspaces);
     const { keys, finishedAt, clusterName } = await readDescription(directory);
     const how = overwrite ? "and overwrite those that differ" : "where they do not exist";
     await confirm(
@@ -85,7 +86,6 @@ export const restore: Verb = {
         `${server.address}, ${how}?`,
     );
     const onProgress = shownBy(new ProgressBar(screen, json));
-    const keyspaces = namesOf(options.keyspaces);
     const { target } = new RemoteCluster(server);
     const view = await restoreBackup(directory, target, { keyspaces, overwrite, onProgress });
     if (json) screen.json(view);
@@ -119,5 +119,8 @@ function show(screen: Screen, directory: string, view: BackupView, isChecked: bo
 }
 
 function namesOf(option: string | boolean | undefined): readonly string[] | undefined {
-  return typeof option === "string" ? option.split(",").filter((name) => name !== "") : undefined;
+  if (typeof option !== "string") return undefined;
+  const names = option.split(",").filter((name) => name !== "");
+  if (names.length > 0) return names;
+  throw new UsageError("--keyspaces names no keyspace: leave it out for all of them");
 }

@@ -31,7 +31,7 @@ export const init: Verb = {
     "three, with a test and what containers need. Its README.md says how to go on. Nothing is " +
     "overwritten, and no cluster is asked.",
   options: {
-    with: { type: "string", help: `PARTS: some of ${PARTS.join(",")}` },
+    with: { type: "string", help: `PARTS: some of ${PARTS.join(",")}`, isList: true },
     javascript: { type: "boolean", help: "for Node.js before 22.18, which runs no TypeScript" },
   },
   async run({ given: [folder = ""], options, json, screen }) {
