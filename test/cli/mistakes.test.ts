@@ -1,11 +1,16 @@
 /** What the command line says of the mistakes that people make with it. */
+
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { connectionOf } from "../../ts/cli/arguments.ts";
 import { UsageError } from "../../ts/cli/verb.ts";
 import type { NodeOptions } from "../../ts/index.ts";
+import { freeAddresses } from "../node/support/cluster.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
 import { json, raftKv, startRaftKv } from "./support.ts";
 
 const CERTIFICATES = join(import.meta.dirname, "../node/support/certificates");
@@ -73,4 +78,50 @@ test("lists of an option add up, and an empty one makes no backup of nothing", a
   expect(await json(written)).toMatchObject({
     files: expect.arrayContaining(["locks.ts", "queue.ts"]),
   });
+});
+
+test("who is not let in, or asks at the wrong port, is told what the command needs", async () => {
+  const RAFT_KV_SECRET = "q3JtVxk0p7SWcE1uY9aZbR5nHf2LmD8o";
+  const [listen] = (await freeAddresses(1)) as [string];
+  const plain = await openNode({ listen, admin: { port: 0, token: TOKEN } });
+  const secured = await openNode({ secret: `${RAFT_KV_SECRET}-other` });
+  const cases = [
+    [plain.environment, "RAFT_KV_ADMIN_TOKEN or --token-file"],
+    [{ ...plain.environment, RAFT_KV_SECRET }, "If the node has no secret"],
+    [{ ...secured.environment, RAFT_KV_SECRET }, "RAFT_KV_SECRET is not the node's"],
+    [{ RAFT_KV_CONNECT: listen }, "the port for peers"],
+  ] as const;
+  for (const [environment, advice] of cases) {
+    const { code, errors } = await raftKv(["status"], environment);
+    expect([code, errors]).toEqual([1, expect.stringContaining(advice)]);
+  }
+});
+
+test("a node that waits for its seeds is said to wait", async () => {
+  const [listen, admin] = (await freeAddresses(2)) as [string, string];
+  const seed = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
+  onTestFinished(() => void seed.close());
+  await once(seed, "listening");
+  const seeds = [`127.0.0.1:${(seed.address() as AddressInfo).port}`];
+  const node = newNode({ listen, seeds, admin: { port: Number(admin.split(":")[1]) } });
+  node.fleet.activate("zone").catch(() => undefined);
+  await eventually(
+    "the admin server",
+    async () => (await fetch(`http://${admin}/livez`).catch(() => null))?.ok === true,
+  );
+  const { code, errors } = await raftKv(["nodes", "--connect", admin]);
+  expect([code, errors]).toEqual([1, expect.stringMatching(/waits .* its log .*\(NOT_ACTIVE\)/)]);
+});
+
+test("a conflict names the option against it, and a missing number the way to write a text", async () => {
+  const { node, run } = await openNode();
+  const directory = join(scratchDirectory(), "backup");
+  await node.kv.command("counts", "42", "add");
+  await node.fleet.admin.backup(directory);
+  await node.kv.command("counts", "42", "add");
+  expect((await run("restore", directory, "--yes")).errors).toMatch(
+    /--overwrite.*RESTORE_CONFLICT/,
+  );
+  expect((await run("get", "counts", "42")).errors).toContain(`a text is written '"42"'`);
+  expect((await run("get", "counts", "home")).errors).not.toContain("a text");
 });

@@ -77,8 +77,23 @@ export class Connection {
     if (status === 200) return answer as T;
     const { error } = Object(answer) as { error?: Record<string, unknown> };
     const { code = "INTERNAL", message = `answered ${status}`, action = "report" } = error ?? {};
-    const flaw = status === 401 ? missingUses(this.settings.tls?.cert ?? "", ["clientAuth"]) : "";
-    throw new CallFailed(String(code), [message, flaw].filter(Boolean).join("; "), String(action));
+    const told = [message, this.adviceOnRefusal(code, String(message))].filter(Boolean).join("; ");
+    throw new CallFailed(String(code), told, String(action));
+  }
+
+  /** What a node says is for programs; this is what it means at the command line. */
+  private adviceOnRefusal(code: unknown, message: string): string | undefined {
+    if (code === "NOT_ACTIVE" && message.includes("RaftFleet.activate")) {
+      return "if the program has, the node still waits for its seeds or a majority, and its log says for whom";
+    }
+    if (code !== "ACCESS_DENIED") return undefined;
+    const { token, tls } = this.settings;
+    const flaw = missingUses(tls?.cert ?? "", ["clientAuth"]);
+    if (flaw || token !== undefined) return flaw;
+    const where = "the command takes a token from RAFT_KV_ADMIN_TOKEN or --token-file";
+    return tls === undefined
+      ? where
+      : `${where}, a certificate from --tls-cert and --tls-key or the node's own RAFT_KV_SECRET`;
   }
 
   /** Opens what the node sends as it comes, in pieces of text. @throws CallFailed */
@@ -152,11 +167,26 @@ export class Connection {
       return new CallFailed("NOT_FOUND", message);
     }
     const reason = error.message || error.code;
-    // Who speaks TLS hangs up on who does not.
-    const advice =
-      error.code === "ECONNRESET" && this.settings.tls === undefined
-        ? ". If the nodes have a secret or certificates, give the command the same: RAFT_KV_SECRET, --tls-ca"
-        : "";
-    return new CallFailed("NO_ANSWER", `${this.address} cannot be asked: ${reason}${advice}`);
+    const advice = this.adviceOnFailure(error.code ?? "");
+    const message = [`${this.address} cannot be asked: ${reason}`, advice].filter(Boolean);
+    return new CallFailed("NO_ANSWER", message.join(". "));
+  }
+
+  private adviceOnFailure(code: string): string | undefined {
+    const { tls } = this.settings;
+    if (code.startsWith("HPE_")) {
+      return "Is that the port for peers? The command needs that of the option admin, or RAFT_KV_ADMIN_LISTEN";
+    }
+    // Of two of which one speaks TLS, the server hangs up or answers nonsense.
+    if (code === "ECONNRESET" || code === "EPROTO") {
+      return tls === undefined
+        ? "If the nodes have a secret or certificates, give the command the same: RAFT_KV_SECRET, --tls-ca"
+        : "If the node has no secret and no certificates, give the command none: RAFT_KV_SECRET, --tls-ca";
+    }
+    if (!/^UNABLE_TO_|SELF_SIGNED/.test(code)) return undefined;
+    // Only certificates that are made from a secret come with the name of their server.
+    return tls?.servername === undefined
+      ? "Name the authority of the node's certificate with --tls-ca"
+      : "RAFT_KV_SECRET is not the node's, or it has certificates of its own (--tls-ca)";
   }
 }

@@ -9,6 +9,8 @@ import type {
   OnProgress,
   RestoredKeyspace,
 } from "../../backup/types.ts";
+import { RaftKVError } from "../../errors.ts";
+import { CallFailed } from "../connection.ts";
 import { ProgressBar } from "../progress.ts";
 import { RemoteCluster } from "../remote.ts";
 import type { Column, Screen } from "../screen.ts";
@@ -87,12 +89,19 @@ export const restore: Verb = {
     );
     const onProgress = shownBy(new ProgressBar(screen, json));
     const { target } = new RemoteCluster(server);
-    const view = await restoreBackup(directory, target, { keyspaces, overwrite, onProgress });
+    const view = await restoreBackup(directory, target, { keyspaces, overwrite, onProgress }).catch(
+      nameOverwrite,
+    );
     if (json) screen.json(view);
     else screen.table(RESTORED, view.keyspaces, "the backup has no keyspaces");
     return EXIT.good;
   },
 };
+
+function nameOverwrite(error: unknown): never {
+  if (!(error instanceof RaftKVError) || error.code !== "RESTORE_CONFLICT") throw error;
+  throw new CallFailed(error.code, `${error.message}: --overwrite`, error.action);
+}
 
 const STEPS: Readonly<Record<BackupProgress["step"], string>> = {
   save: "written",

@@ -34,7 +34,11 @@ export const get: Verb = {
     const stored = await server.look<StoredValue>("get", given);
     if (json) screen.json(stored);
     else if (stored.found) screen.json(stored.value);
-    else errors.line(`raft-kv: there is no key ${key} in ${keyspace}`);
+    else {
+      const isWord = typeof given.key === "number" || typeof given.key === "boolean";
+      const hint = isWord ? `. That is a ${typeof given.key}; a text is written '"${key}"'` : "";
+      errors.line(`raft-kv: there is no key ${key} in ${keyspace}${hint}`);
+    }
     return stored.found ? EXIT.good : EXIT.failed;
   },
 };

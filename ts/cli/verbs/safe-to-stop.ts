@@ -1,5 +1,6 @@
 /** `raft-kv safe-to-stop NODE` */
 import type { SafetyView } from "../../admin/types.ts";
+import { of } from "../units.ts";
 import { EXIT, type Verb } from "../verb.ts";
 
 /** Groups that are named at most; `--json` has all. */
@@ -18,7 +19,10 @@ export const safeToStop: Verb = {
       screen.line(screen.paint(`yes: every group goes on without ${view.node}`, "green"));
     else {
       screen.line(
-        screen.paint(`no: without ${view.node} ${reasons.length} groups stand still`, "red"),
+        screen.paint(
+          `no: without ${view.node} ${of(reasons.length, "group")} would stand still`,
+          "red",
+        ),
       );
       for (const { group, reason } of reasons.slice(0, SHOWN)) screen.line(`  ${group}: ${reason}`);
       if (reasons.length > SHOWN) screen.line(`  and ${reasons.length - SHOWN} more`);
