@@ -176,6 +176,8 @@ describe("options of a node", () => {
     [{ electionTimeout: "1s" }, /electionTimeout is "1s"/],
     [{ electionTimeout: 2 ** 31 }, /electionTimeout/],
     [{ heartbeatInterval: 500, electionTimeout: 500 }, /electionTimeout.*above heartbeatInterval/],
+    [{ electionTimeout: 251 }, /electionTimeout is 251.*2 or more above heartbeatInterval/],
+    [{ admin: { host: "127.0.0.1:4480" } }, /admin.host is "127.0.0.1:4480".*admin.port/],
     [{ workflowLockPeriod: -1 }, /workflowLockPeriod/],
     [{ secret: "x" }, /secret is too short.*openssl/],
     [{ secret: "sixteen-or-more-characters", tls }, /secret.*and tls.*give one of them/],

@@ -1,4 +1,5 @@
 /** The option `admin`: where the admin server listens, and whom it lets in. */
+import { isIPv6 } from "node:net";
 import {
   ADMIN_PORT_DEFAULT,
   type AdminSettings,
@@ -106,8 +107,11 @@ function split(listen: string): [host: string | undefined, port: number] {
 
 function hostOf(value: unknown, { name }: Kind): string {
   if (value === undefined) return "127.0.0.1";
-  if (typeof value === "string" && /^[A-Za-z0-9._:-]+$/.test(value)) return value;
-  throw invalidOption(`${name}.host`, value, 'a host or address, such as "127.0.0.1"');
+  if (typeof value === "string" && /^[A-Za-z0-9._:-]+$/.test(value)) {
+    if (!value.includes(":") || isIPv6(value)) return value;
+  }
+  const allowed = `a host or address, such as "127.0.0.1" or "::1"; the port is ${name}.port`;
+  throw invalidOption(`${name}.host`, value, allowed);
 }
 
 function portOf(value: unknown, { name, port }: Kind): number {

@@ -173,11 +173,12 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
   const listen = source.take("listen", "RAFT_KV_LISTEN", (value, name) => address(value, name, 0));
   const times = {} as Record<TimeName, number>;
   for (const name of TIME_NAMES) times[name] = time(name, given[name]);
-  if (times.electionTimeout <= times.heartbeatInterval) {
+  // The engine needs a span of a millisecond for elections, all of it above the heartbeat.
+  if (times.electionTimeout < times.heartbeatInterval + 2) {
     throw invalidOption(
       "electionTimeout",
       times.electionTimeout,
-      `above heartbeatInterval (${times.heartbeatInterval}): a leader has to be heard in time`,
+      `2 or more above heartbeatInterval (${times.heartbeatInterval}): a leader has to be heard in time`,
     );
   }
   const secret =
