@@ -1,6 +1,9 @@
 /** The cluster for tests of programs: killed, partitioned and moved as its users do that. */
+
+import { once } from "node:events";
 import { existsSync } from "node:fs";
-import { expect, it } from "vitest";
+import { type AddressInfo, createServer } from "node:net";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { createNode } from "../../ts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -221,4 +224,32 @@ it("leaves nothing behind, and says what is wrong", async () => {
   const quick = await createTestCluster({ nodes: 1, timeout: 30 });
   await expectCode(() => quick.waitFor("what never comes", () => undefined), "TIMEOUT");
   await quick.close();
+});
+
+it("takes no address from an environment that is meant for the service", async () => {
+  // The port is taken, as by the service that runs beside its tests.
+  const service = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
+  await once(service, "listening");
+  const address = `127.0.0.1:${(service.address() as AddressInfo).port}`;
+  onTestFinished(() => {
+    vi.unstubAllEnvs();
+    service.close();
+  });
+  vi.stubEnv("RAFT_KV_ADMIN_LISTEN", address);
+  vi.stubEnv("RAFT_KV_ADVERTISE", address);
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const [node] = cluster.nodes as [TestNode];
+  expect(await node.fleet.admin.nodes()).toMatchObject([{ address: node.address }]);
+});
+
+it("gives up a look that never ends, and refuses one that is no function", async () => {
+  await using cluster = await createTestCluster({ nodes: 1, timeout: 30 });
+  await expectCode(
+    () => cluster.waitFor((() => true) as never, undefined as never),
+    "INVALID_ARGUMENT",
+  );
+  await expectCode(
+    () => cluster.waitFor("an answer", () => new Promise(() => undefined)),
+    "TIMEOUT",
+  );
 });

@@ -9,7 +9,7 @@ import { Cuts } from "./cuts.ts";
 import { ClusterNode, noNode, type TestNode } from "./node.ts";
 import { type ClusterSettings, judgeClusterOptions, type TestClusterOptions } from "./options.ts";
 import { freeAddresses } from "./ports.ts";
-import { type Look, waitUntil } from "./waiting.ts";
+import { type Look, limited, waitUntil } from "./waiting.ts";
 
 /** How often other ports are tried when somebody else took one. */
 const PORTS_TRIES = 4;
@@ -71,7 +71,10 @@ export class TestCluster implements AsyncDisposable {
     await this.own(node).kill();
   }
 
-  /** Starts a node again on its directory, after `kill` or `close`; one that runs is closed first. */
+  /**
+   * Starts a node again on its directory, after `kill` or `close`; one that runs is closed first. As
+   * any node it waits for a majority, without a limit: where that is down, restart them side by side.
+   */
   async restart(node: TestNode): Promise<void> {
     const own = this.own(node);
     await own.close();
@@ -150,7 +153,7 @@ export class TestCluster implements AsyncDisposable {
    */
   async leaderOf(group: string, seenBy?: TestNode): Promise<TestNode> {
     const asked = seenBy === undefined ? undefined : this.own(seenBy);
-    return this.waitFor(`a leader of ${group}`, async () => {
+    return this.until(`a leader of ${group}`, async () => {
       const by = asked ?? this.connected();
       const name = await by.fleet.whereisLeader(group);
       return this.around(by).find((node) => node.name === name);
@@ -167,16 +170,21 @@ export class TestCluster implements AsyncDisposable {
       const seen = await Promise.all(running.map((node) => this.isSettled(node, running)));
       return running.length > 0 && seen.every((settled) => settled);
     };
-    await this.waitFor("the cluster to settle", look);
+    await this.until("the cluster to settle", look);
   }
 
   /**
    * Looks again and again until `look` gives something other than `undefined`, `null` and `false`,
    * and gives it; what throws is tried again.
-   * @throws `TIMEOUT` after the cluster's `timeout`
+   * @throws `TIMEOUT` after the cluster's `timeout`, also where a look takes that long; `INVALID_ARGUMENT`
    */
-  waitFor<T>(what: string, look: Look<T>): Promise<T> {
-    return waitUntil(what, look, this.settings.timeout);
+  async waitFor<T>(what: string, look: Look<T>): Promise<T> {
+    if (typeof look !== "function") {
+      const message =
+        'waitFor takes what is waited for and a function: waitFor("a mail", () => ...)';
+      throw new RaftKVError("INVALID_ARGUMENT", message);
+    }
+    return this.until(what, limited(look, this.settings.timeout));
   }
 
   /** Ends all nodes and removes their directories. Repeated calls are harmless. */
@@ -188,6 +196,10 @@ export class TestCluster implements AsyncDisposable {
   /** Closes the cluster, as `close` does: for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
+  }
+
+  private until<T>(what: string, look: Look<T>): Promise<T> {
+    return waitUntil(what, look, this.settings.timeout);
   }
 
   private async end(): Promise<void> {
@@ -204,7 +216,9 @@ export class TestCluster implements AsyncDisposable {
     const { zones, options } = this.settings;
     const inTurn = zones.length === 0 ? `zone-${index + 1}` : zones[index % zones.length];
     const dataDir = join(this.folder, `node-${index}`);
-    const own = { ...options, dataDir, listen, seeds: this.seeds };
+    // What is left out would come from the environment, whose addresses are those of one process.
+    const admin = options.admin ?? (process.env.RAFT_KV_ADMIN_LISTEN ? { port: 0 } : undefined);
+    const own = { ...options, admin, dataDir, listen, advertise: listen, seeds: this.seeds };
     const node = new ClusterNode(index, zone ?? (inTurn as string), own, this.clock);
     this.members.push(node);
     return node;
@@ -233,7 +247,7 @@ export class TestCluster implements AsyncDisposable {
     choose: (shards: readonly ShardInformation[]) => ShardInformation | undefined,
   ): Promise<MovedShard> {
     let final: unknown;
-    const moved = await this.waitFor(`a ${way} of ${shard ?? keyspace}`, async () => {
+    const moved = await this.until(`a ${way} of ${shard ?? keyspace}`, async () => {
       const node = this.connected();
       try {
         const name = shard ?? choose(await node.kv.shards(keyspace))?.name ?? keyspace;

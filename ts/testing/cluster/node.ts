@@ -75,7 +75,7 @@ export class ClusterNode extends Node implements TestNode {
 
   /** Takes another address for its next start. */
   move(listen: string): void {
-    this.node.configure({ listen });
+    this.node.configure({ listen, advertise: listen });
   }
 
   /** Ends it as if its process had died; resolves once its directory is free. */

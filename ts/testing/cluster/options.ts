@@ -21,7 +21,7 @@ export interface TestClusterOptions {
    * for, whenever a node was started, all nodes of the beginning side by side.
    */
   readonly start?: ((node: TestNode) => unknown) | undefined;
-  /** Milliseconds that anything is waited for. Default 20,000. */
+  /** Milliseconds that `waitFor`, `settled`, `leaderOf`, `split` and `merge` wait. Default 20,000. */
   readonly timeout?: number | undefined;
 }
 

@@ -30,3 +30,18 @@ export async function waitUntil<T>(what: string, look: Look<T>, limit: number): 
     await pause(POLL_MS);
   }
 }
+
+/** The same look, which fails once it has taken `limit` milliseconds. */
+export function limited<T>(look: Look<T>, limit: number): Look<T> {
+  return async () => {
+    let timer: NodeJS.Timeout | undefined;
+    const late = new Promise<never>((_resolve, reject) => {
+      timer = setTimeout(() => reject(new Error("it did not end")), limit);
+    });
+    try {
+      return await Promise.race([look(), late]);
+    } finally {
+      clearTimeout(timer);
+    }
+  };
+}
