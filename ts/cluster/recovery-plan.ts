@@ -90,16 +90,16 @@ function wait(why: string, silent: readonly number[] = []): RecoveryStep {
   return { type: "wait", why, silent };
 }
 
-/** Could a member get the votes that its log asks for, from nodes that are not lost? */
+/** Could a member get the votes that its log asks for, from nodes that answer? */
 function couldBeElected(
   candidate: number,
   held: ReadonlyMap<number, Holding>,
-  { isLost, forgets }: GroupFacts,
+  { isLost, isSilent, forgets }: GroupFacts,
 ): boolean {
   const own = held.get(candidate) as Holding;
   if (!own.voterSets.some((voters) => voters.includes(candidate))) return false;
   const wouldVote = (voter: number) => {
-    if (isLost(voter)) return false;
+    if (isLost(voter) || isSilent(voter)) return false;
     const holding = held.get(voter);
     return holding === undefined ? !forgets : !isNewer(holding, own);
   };
