@@ -10,7 +10,10 @@ import type { AdminPorts } from "./ports.ts";
 /** The node of a name, or of the address that others reach it at. @throws `NOT_FOUND` */
 export function findNode(ports: AdminPorts, name: string): FleetNode {
   const nodes = [...ports.fleet().nodes.values()];
-  const found = nodes.find((node) => [node.name, node.address, brief(node.name)].includes(name));
+  const named = nodes.filter((node) => [node.name, node.address, brief(node.name)].includes(name));
+  // One that has lost its directory comes back as another, at the same address.
+  const silent = ports.unreachable();
+  const found = named.find((node) => !silent.has(node.id)) ?? named[0];
   if (found !== undefined) return found;
   const names = nodes.map((node) => node.name);
   throw missing("NOT_FOUND", "node", name, names);

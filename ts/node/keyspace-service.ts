@@ -202,13 +202,16 @@ export class KeyspaceService {
    */
   async shards(name: string): Promise<ShardInformation[]> {
     const { shards } = this.known(name);
-    const { reads, shardSurvey } = this.core;
+    const { reads, shardSurvey, duties } = this.core;
     const groups = shards.map(({ group }) => group);
     const leading = groups.map(async (group) => [group, await reads.leader(group, DEFAULT_CALL)]);
     const leaders = new Map((await Promise.all(leading)) as [number, number][]);
     const standing = await shardSurvey.ask(leaders);
+    // Without a majority nobody takes the place of a leader that is gone.
+    const silent = duties.unreachableNodes();
     return shards.map((shard) => {
-      return this.information(shard, leaders.get(shard.group) ?? 0, standing.get(shard.group));
+      const leader = leaders.get(shard.group) ?? 0;
+      return this.information(shard, silent.has(leader) ? 0 : leader, standing.get(shard.group));
     });
   }
 

@@ -1,0 +1,49 @@
+/** What operators are told of nodes that are gone. */
+import { expect, test } from "vitest";
+import type { RaftKVNode } from "../../ts/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { allKnow, QUICK_CLUSTER, startCluster } from "../node/support/cluster.ts";
+import { counterModule } from "../node/support/modules.ts";
+import { newNode, scratchDirectory } from "../node/support/nodes.ts";
+import { cutOff, inPlace } from "../node/support/placement.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+function missed(by: RaftKVNode, id: number): Promise<unknown> {
+  return eventually("a node out of reach", () => coreOf(by).duties.unreachableNodes().has(id));
+}
+
+test("an address means the node that runs there, and not the one whose disk was lost", async () => {
+  const { nodes, addresses } = await startCluster(3, {}, scratchDirectory);
+  await allKnow(nodes, 3);
+  await inPlace(nodes);
+  const [first, lost] = nodes as [RaftKVNode, RaftKVNode];
+  const listen = addresses[1] as string;
+  const { nodeId } = coreOf(lost);
+  await lost.close();
+  const next = newNode({ ...QUICK_CLUSTER, dataDir: scratchDirectory(), listen, seeds: addresses });
+  await next.fleet.activate("b");
+  const name = await next.fleet.nodeName();
+  await missed(first, nodeId);
+  await eventually("the new node", async () => {
+    return (await first.fleet.admin.safeToStop(listen)).node === name;
+  });
+  expect(coreOf(first).fleet.nodes.has(nodeId)).toBe(true);
+});
+
+test("a shard has no leader once that is out of reach, though no other can be elected", async () => {
+  const { nodes } = await startCluster(3, {}, scratchDirectory);
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  for (const node of nodes) await node.kv.openKeyspace("kv", counterModule, null, { maxShards: 1 });
+  await inPlace(nodes);
+  const { follower, leader } = await eventually("a leader", () => {
+    const replicaOf = (node: RaftKVNode) =>
+      coreOf(node).host.replica(coreOf(node).group("kv_0")?.id as number);
+    const follower = nodes.find((node) => replicaOf(node)?.isServed && !replicaOf(node)?.leading);
+    return follower !== undefined && { follower, leader: replicaOf(follower)?.leader as number };
+  });
+  const others = nodes.filter((node) => node !== follower);
+  cutOff(follower, others);
+  await missed(follower, leader);
+  expect(await follower.fleet.admin.shards("kv")).toMatchObject([{ leader: null }]);
+  cutOff(follower, []);
+});
