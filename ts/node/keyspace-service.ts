@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
-import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { afterEffect, asError, withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { pause } from "../client/pause.ts";
@@ -288,14 +288,16 @@ export class KeyspaceService {
     for (let from = start; from < end; ) {
       const hash = from;
       const route = () => {
-        const group = engine.findGroup(keyspace.number, hash);
+        // The client asks also while it ends its calls, and a closed engine throws.
+        const group = engine.isEnding ? null : engine.findGroup(keyspace.number, hash);
         return group === null ? undefined : groupRoute(group);
       };
       const first = route();
-      if (first === undefined) throw partly(this.missing(keyspace.name), from > start);
       const command = shardCommand.allWithin(argument, { start: hash, end });
       const placed = { ...call, place: { keyspace: keyspace.number, hash, route } };
       try {
+        if (engine.isEnding) throw callError("CLOSED", "not applied", { keyspace: keyspace.name });
+        if (first === undefined) throw this.missing(keyspace.name);
         const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
         // Its hook is far behind.

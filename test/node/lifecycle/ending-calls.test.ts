@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import { join } from "node:path";
 import { afterEach, expect, it, vi } from "vitest";
+import { Lanes } from "../../../ts/client/lanes.ts";
 import { Core } from "../../../ts/core/core.ts";
 import { LocalGroups } from "../../../ts/core/groups.ts";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
@@ -204,4 +205,24 @@ it("ends commands to the fleet at once on a node that has left it", async () => 
   await core.engine.removeGroup(FLEET_GROUP);
   const command = { type: "bindModules", node: core.nodeId, modules: [] } as const;
   await expectCode(() => core.fleetCommand(command), "CLOSED");
+});
+
+it("ends commands on all keys that wait for a leader, one behind the other", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("k", counterModule, null, { maxShards: 1 }),
+  });
+  await cluster.settled();
+  const [{ leader } = {}] = await cluster.nodes[0]!.kv.shards("k");
+  const node = cluster.nodes.find(({ name }) => name !== leader)!;
+  for (const other of cluster.nodes) if (other !== node) await cluster.kill(other);
+  const waiting = vi.spyOn(Lanes.prototype, "enter");
+  const longPauses = { timeout: 10, retryInterval: 60_000 };
+  const call = () => node.kv.commandOnAllKeysInShard("k_0", "add", longPauses);
+  const calls = [expectCode(call, "CLOSED"), expectCode(call, "CLOSED")];
+  await eventually("both wait", () => {
+    const states = waiting.mock.calls.flat().filter(({ call }) => call.place !== undefined);
+    return new Set(states).size === 2 && states.every((state) => state.waiting);
+  });
+  await node.close();
+  await Promise.all(calls);
 });
