@@ -90,6 +90,6 @@ export interface AdminPorts {
   ): Promise<{ readonly keys: readonly unknown[]; readonly next: number }>;
   command(keyspace: string, key: Key, argument: unknown): Promise<unknown>;
   query(keyspace: string, key: Key, argument: unknown): Promise<unknown>;
-  /** @throws `CLOSED` once the node is being closed */
-  checkOpen(): void;
+  /** Does the node still hear of its cluster? @throws `CLOSED`, or what its storage failed with */
+  checkFollows(): void;
 }

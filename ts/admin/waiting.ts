@@ -18,7 +18,7 @@ export async function until(
   const end = performance.now() + limit;
   const look = async () => {
     if (await reached()) return true;
-    ports.checkOpen();
+    ports.checkFollows();
     return false;
   };
   while (!(await look().catch(afterEffect))) {

@@ -2,6 +2,7 @@
  * This node among the others: listens, joins the cluster, keeps the fleet's replica, and knows where
  * the other nodes are reached. How it leaves: `leaving.ts`.
  */
+import { withOutcome } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import type { Caller, HostCalls } from "../cluster/calls.ts";
 import {
@@ -154,6 +155,13 @@ export class ClusterOfNode {
   /** Another node says that this one does not belong here, or this one says so of the other. */
   refused(error: RaftKVError): void {
     if (!this.joined) this.refusal = error;
+  }
+
+  /** This node opens and removes no replica any more, and would not hear that it has left. */
+  storageFailed(error: RaftKVError): void {
+    this.refused(error);
+    this.groups.close(withOutcome(error, "not applied"));
+    this.leaving.close(error);
   }
 
   /**

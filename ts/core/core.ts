@@ -6,6 +6,7 @@ import { BackupReadings } from "../admin/backup/readings.ts";
 import { NodeReports } from "../admin/reports.ts";
 import { type CallSettings, type CallTarget, callError, DEFAULT_CALL } from "../client/call.ts";
 import { Client } from "../client/client.ts";
+import { withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { Reads } from "../client/reads.ts";
 import { HostCalls } from "../cluster/calls.ts";
@@ -45,6 +46,7 @@ import {
   codeOfStorageFailure,
   isOfStranger,
   levelOfLine,
+  namingDirectory,
   RUNS_ELSEWHERE,
 } from "./engine-reasons.ts";
 import type { RaftKVEventEmitter } from "./events.ts";
@@ -61,14 +63,6 @@ import type { GroupFinder, KeyspacesOfNode } from "./ports.ts";
 import { GroupRecovery } from "./recovery.ts";
 import { ShardSurvey } from "./shard-survey.ts";
 import { textWithoutData } from "./texts-without-data.ts";
-
-/** An error of the storage, with the directory that it is about; others as they are. */
-function namingDirectory(error: unknown, dataDir: string): unknown {
-  if (!(error instanceof RaftKVError) || error.code === "INTERNAL") return error;
-  if (error.message.includes(dataDir)) return error;
-  const message = `the data directory ${dataDir} cannot be opened: ${error.message}`;
-  return new RaftKVError(error.code, message, { cause: error });
-}
 
 /** See the head of this file. */
 export class Core implements CoreView, HostListener {
@@ -268,6 +262,12 @@ export class Core implements CoreView, HostListener {
     if (this.closed !== undefined) throw this.closed;
   }
 
+  /** The same for what waits for news of the cluster, of which none come once the storage has failed. */
+  checkFollows(): void {
+    if (this.storageFailure !== undefined) throw withOutcome(this.storageFailure, "not applied");
+    this.checkOpen();
+  }
+
   /** Are new groups to be such that the engine keeps their state? */
   get keepsShards(): boolean {
     return wantsKeptShards() && canKeepShards(this.fleet);
@@ -439,7 +439,7 @@ export class Core implements CoreView, HostListener {
     this.storageFailure = new RaftKVError(code, message, { cause });
     this.log("error", message);
     this.events.emit("warning", this.storageFailure);
-    this.cluster.refused(this.storageFailure);
+    this.cluster.storageFailed(this.storageFailure);
     if (code === "STORAGE_FULL") this.fullCallback?.();
   }
 

@@ -1,5 +1,5 @@
 /** What the engine's numbers mean to a program: reasons, kinds of failures, levels of lines. */
-import type { ErrorCode } from "../errors.ts";
+import { type ErrorCode, RaftKVError } from "../errors.ts";
 import { LINE_LEVEL, STORAGE_FAILURE, STREAM_REFUSAL } from "../native/frames.ts";
 import type { LogLevel } from "../options/logger.ts";
 
@@ -53,4 +53,12 @@ export function causeOfRefusal(
   // may be a copy that dialled this node, which must not stop for that.
   if (reason === STREAM_REFUSAL.otherProcess && node === 0) return RUNS_ELSEWHERE;
   return undefined;
+}
+
+/** An error of the storage, with the directory that it is about; others as they are. */
+export function namingDirectory(error: unknown, dataDir: string): unknown {
+  if (!(error instanceof RaftKVError) || error.code === "INTERNAL") return error;
+  if (error.message.includes(dataDir)) return error;
+  const message = `the data directory ${dataDir} cannot be opened: ${error.message}`;
+  return new RaftKVError(error.code, message, { cause: error });
 }

@@ -88,13 +88,13 @@ export class Leaving {
 
   /** Resolves once other nodes have everything, or none is left that could take it. */
   private async left(): Promise<void> {
-    const late = () => new RaftKVError("TIMEOUT", "other nodes still take over groups");
+    const late = new RaftKVError("TIMEOUT", "other nodes still take over groups");
     const { core, context } = this;
     while (core.isOpen && context.isInFleet() && this.groupThatNobodyTakes() === undefined) {
       try {
-        await this.awaitingFleet.wait(FLEET_GROUP, LEAVE_SAY_MS, late);
+        await this.awaitingFleet.wait(FLEET_GROUP, LEAVE_SAY_MS, () => late);
       } catch (error) {
-        if (!core.isOpen) throw error;
+        if (error !== late) throw error;
         this.sayWhatHolds();
       }
     }

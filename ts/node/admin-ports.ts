@@ -180,7 +180,7 @@ export class NodeAdminPorts implements AdminPorts {
     return this.keyspaces.get(keyspace).queries.query(key, argument);
   }
 
-  checkOpen(): void {
-    this.core.checkOpen();
+  checkFollows(): void {
+    this.core.checkFollows();
   }
 }

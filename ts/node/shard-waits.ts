@@ -33,7 +33,7 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     await Promise.all(attempts);
     const silent = asked.filter(({ group }) => !serving.has(group));
     if (entry.shards.length > 0 && silent.length === 0) return;
-    core.checkOpen();
+    core.checkFollows();
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
     if (applied !== appliedBefore) end = performance.now() + GROUP_WAIT_MS_MAX;
     appliedBefore = applied;
@@ -51,7 +51,7 @@ export async function divided(core: Core, known: () => KeyspaceEntry): Promise<v
     performance.now() < end;
     await pause(POLL_MS)
   ) {
-    core.checkOpen();
+    core.checkFollows();
     const { shards, policy } = known();
     if (shards.length >= policy.minShards) return;
     if (shards.length > count) end = performance.now() + NEXT_SHARD_WAIT_MS;

@@ -41,7 +41,7 @@ export class ClusterSource implements BackupSource {
     const { ports } = this;
     const end = performance.now() + BACKUP_OWNER_WAIT_MS;
     for (;;) {
-      ports.checkOpen();
+      ports.checkFollows();
       const { shards } = findRegistered(ports, keyspace, "backup");
       const shard = shards.find((known) => known.start <= from && from < known.end);
       try {

@@ -78,7 +78,7 @@ export class ClusterTarget implements RestoreTarget {
       await Promise.all(work);
       if (failure !== undefined) throw failure;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
-      ports.checkOpen();
+      ports.checkFollows();
       if (performance.now() > end) throw nobody(keyspace.name);
       await pause(BACKUP_OWNER_POLL_MS);
     }

@@ -1,0 +1,72 @@
+/** A node whose storage failed hears nothing more of its cluster: what waits for that ends, and says why. */
+import { afterEach, expect, it, vi } from "vitest";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import { STORAGE_FAILURE } from "../../../ts/native/frames.ts";
+import { createTestCluster } from "../../../ts/testing/index.ts";
+import { WorkflowSteps } from "../../../ts/workflow/steps.ts";
+import { coreOf } from "../support/checksums.ts";
+import { expectCode } from "../support/errors.ts";
+import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
+import { nothingUnhandled } from "../support/unhandled.ts";
+import { eventually } from "../support/waiting.ts";
+
+nothingUnhandled();
+afterEach(() => void vi.restoreAllMocks());
+const policy = { maxShards: 4 };
+
+function failStorage(node: RaftKVNode): void {
+  coreOf(node).storageFailed(STORAGE_FAILURE.failed, "the disk is broken");
+}
+
+it.for(["split", "registration"])("ends a %s that has begun", async (what) => {
+  const node = await openNode();
+  await node.kv.openKeyspace("k", counterModule, null, policy);
+  vi.spyOn(WorkflowSteps.prototype, "carryOut").mockImplementation(() => {
+    failStorage(node);
+    return new Promise(() => undefined);
+  });
+  const call = () =>
+    what === "split"
+      ? node.fleet.admin.split("k_0")
+      : node.kv.openKeyspace("other", counterModule, null, policy);
+  expect((await expectCode(call, "STORAGE_FAILED")).outcome).toBe("unknown");
+});
+
+it("ends the wait for a new group", async () => {
+  const node = await openNode();
+  const group = { id: 1_000, name: "new", created: false, members: [] };
+  const ready = expectCode(() => coreOf(node).groups.ready(group as never), "STORAGE_FAILED");
+  failStorage(node);
+  await ready;
+});
+
+it("ends a leaving", async () => {
+  await using cluster = await createTestCluster({ nodes: 3 });
+  await cluster.settled();
+  const node = cluster.nodes[0]!;
+  const core = coreOf(node);
+  const { fleetCommand } = core;
+  vi.spyOn(core, "fleetCommand").mockImplementation(async (command) => {
+    if (command.type !== "leaveNode") return fleetCommand.call(core, command);
+    setImmediate(() => failStorage(node));
+    return { ok: true } as never;
+  });
+  const { outcome } = await expectCode(() => node.fleet.deactivate(), "STORAGE_FAILED");
+  expect(outcome).toBe("unknown");
+});
+
+it("is warned of once, and not for each replica that cannot be removed", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("k", counterModule, null, policy);
+  const codes: string[] = [];
+  node.kv.events.on("warning", ({ code }) => codes.push(code));
+  const removing = vi.spyOn(coreOf(node).engine, "removeGroup").mockImplementation(async () => {
+    failStorage(node);
+    throw coreOf(node).storageFailure;
+  });
+  await node.kv.deregisterKeyspace("k");
+  await eventually("a removal", () => removing.mock.settledResults[0]?.type === "rejected");
+  expect(codes).toEqual(["STORAGE_FAILED"]);
+});
+
