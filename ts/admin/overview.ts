@@ -42,6 +42,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
   const groups = groupViews(ports, found).filter(({ state }) => state !== "removing");
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const problems = [
+    ...problemsOfStorage(ports),
     ...problemsOf(nodes, groups),
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))
@@ -232,6 +233,16 @@ function leadersOf(reports: Reports): Map<number, number> {
     for (const group of report?.leads ?? []) leaders.set(group, node);
   }
   return leaders;
+}
+
+/** Such a node has ended its connections: without this it would look as if all others were gone. */
+function problemsOfStorage(ports: AdminPorts): string[] {
+  const failure = ports.storageFailure();
+  if (failure === undefined) return [];
+  const name = ports.nameOf(ports.node);
+  return [
+    `node ${name} reaches no other, for its storage failed (${failure.code}): ${failure.message}`,
+  ];
 }
 
 function problemsOf(nodes: readonly NodeView[], groups: readonly GroupView[]): string[] {

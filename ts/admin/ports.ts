@@ -2,6 +2,7 @@
 import type { Key } from "../codec/key.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
 import type { DirectoryState } from "../directory/state.ts";
+import type { RaftKVError } from "../errors.ts";
 import type { FleetCommand } from "../fleet/commands.ts";
 import type { FleetState } from "../fleet/state.ts";
 import type { KeyHash } from "../native/engine-types.ts";
@@ -43,6 +44,8 @@ export interface AdminPorts {
   readonly schedules: ScheduleReads;
   /** What this node's operator should change although all works, a sentence each. */
   readonly warnings: readonly string[];
+  /** What this node's storage failed with, if it did. */
+  storageFailure(): RaftKVError | undefined;
   /** The fleet's state as this node knows it. */
   fleet(): FleetState;
   /** The directory's state as this node knows it. @throws `NOT_ACTIVE` before `RaftKV.init` */

@@ -66,6 +66,10 @@ export class NodeAdminPorts implements AdminPorts {
     return this.keyspaces.directory !== undefined;
   }
 
+  storageFailure(): RaftKVError | undefined {
+    return this.core.storageFailure;
+  }
+
   fleet(): FleetState {
     return this.core.fleet;
   }

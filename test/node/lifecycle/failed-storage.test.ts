@@ -70,3 +70,9 @@ it("is warned of once, and not for each replica that cannot be removed", async (
   expect(codes).toEqual(["STORAGE_FAILED"]);
 });
 
+it("is the first of the problems in the node's status", async () => {
+  const node = await openNode();
+  failStorage(node);
+  const { problems, node: name } = await node.fleet.admin.status();
+  expect(problems[0]).toMatch(new RegExp(`^node ${name}.*STORAGE_FAILED.*the disk is broken`));
+});
