@@ -214,6 +214,27 @@ describe("an executor", () => {
     expect(simulation.directoryState().workflows.size).toBe(1);
   });
 
+  test("that has yet to hear of the next one does not say that this one's split was given up", async () => {
+    await start(9);
+    const step = () => [...simulation.directoryState().workflows.values()][0]?.step;
+    await simulation.run(() => step() === "copy");
+    // Its process stands still before its next call.
+    const { pause, executor: former } = simulation;
+    const held: (() => void)[] = [];
+    simulation.reporter.stop();
+    simulation.pause = () => new Promise((resolve) => held.push(resolve));
+    await simulation.run(() => held.length > 0);
+    simulation.pause = pause;
+    simulation.executor = null;
+    simulation.lead(2);
+    await simulation.run(() => simulation.calls.includes("finish"));
+    simulation.stop();
+    simulation.executor = former;
+    for (const goOn of held) goOn();
+    await simulation.run(() => simulation.calls.includes("directory fail") && simulation.idle());
+    expect(simulation.events.map(({ type }) => type)).toEqual(["split"]);
+  });
+
   test("on another node goes on at once with what the one before began", async () => {
     for (const call of ["chunk", "handOver"] as const) {
       await start(8);

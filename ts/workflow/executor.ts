@@ -240,7 +240,8 @@ export class WorkflowExecutor {
       throw new Error("a finished step was answered with something else");
     }
     const next = reply.workflow;
-    this.tell(workflow, task, command.type === "fail" ? command.reason : null);
+    if (command.type !== "fail") this.tell(workflow, task, null);
+    else if (isGivenUp(workflow, next)) this.tell(workflow, task, command.reason);
     if (next?.step === step) throw new Error(`the directory stays at the step ${step}`);
     return next;
   }
@@ -301,6 +302,11 @@ function giveUpReason(
   const copies = workflow.step === "begin" || workflow.step === "copy";
   if (!copies || task.attempts + 1 < COPY_ATTEMPTS) return null;
   return { reason: `${COPY_ATTEMPTS} attempts failed, the last one: ${messageOf(error)}` };
+}
+
+/** Did the directory take a failure? That of a former leader may be about a step that is long over. */
+function isGivenUp({ kind }: Workflow, next: Workflow | null): boolean {
+  return kind === "register" ? next === null : next?.step === "abort";
 }
 
 function messageOf(error: unknown): string {
