@@ -20,7 +20,7 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { EFFECTS_ROOM_WAIT_MS } from "../limits.ts";
+import { EFFECTS_ROOM_WAIT_MS, GROUP_WAIT_MS_MAX } from "../limits.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
 import { ownOptions } from "../own-options.ts";
@@ -43,6 +43,8 @@ import { NodePorts } from "./workflow-ports.ts";
 const REPLICAS_DEFAULT = 3;
 /** How often a command on all keys looks whether a hook has room again, in milliseconds. */
 const HOOK_POLL_MS = 20;
+/** How often a node looks whether it has heard of a keyspace, in milliseconds. */
+const DIRECTORY_POLL_MS = 20;
 /** How long after a command the figures of its shard are looked at, in milliseconds. */
 const SHARD_LOOK_MS = 20;
 
@@ -124,7 +126,7 @@ export class KeyspaceService {
       token: randomUUID(),
       ...this.ownership(),
     });
-    await served(this.core, () => this.known(name)).catch(afterEffect);
+    await this.served(name).catch(afterEffect);
     await divided(this.core, () => this.known(name)).catch(afterEffect);
   }
 
@@ -146,6 +148,16 @@ export class KeyspaceService {
       } catch (error) {
         if (!(error instanceof RaftKVError) || error.code !== "ALREADY_REGISTERED") throw error;
       }
+    }
+    await this.served(name);
+  }
+
+  /** A node that gets its replica of the directory anew is answered before its own state has the keyspace. */
+  private async served(name: string): Promise<void> {
+    const end = performance.now() + GROUP_WAIT_MS_MAX;
+    while (this.entry(name) === undefined && (await this.ports.keyspace(name)) !== null) {
+      if (performance.now() > end) throw callError("NO_LEADER", "not applied", { keyspace: name });
+      await pause(DIRECTORY_POLL_MS);
     }
     await served(this.core, () => this.known(name));
   }

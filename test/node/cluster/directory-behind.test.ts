@@ -1,9 +1,12 @@
 /** Calls on a node that has yet to hear what others did to a keyspace. */
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { DIRECTORY_NAME, type DirectoryState } from "../../../ts/directory/state.ts";
+import type { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { NodePorts } from "../../../ts/node/workflow-ports.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
@@ -70,4 +73,30 @@ it("opening a keyspace that is there writes nothing to the directory", async () 
     ([it]) => it.type === "report" && it.shards.length === 0,
   );
   expect(empty).toEqual([]);
+});
+
+it("opening waits until the node's own state of the directory has the keyspace", async () => {
+  const node = await openNode();
+  // As on a node that was taken for lost: it is answered before it has a replica again.
+  const before = (coreOf(node).keyspaces as LocalKeyspaces).directory as DirectoryState;
+  const { directory, command } = NodePorts.prototype;
+  let isBehind = false;
+  using _state = vi.spyOn(NodePorts.prototype, "directory").mockImplementation(function (
+    this: NodePorts,
+  ) {
+    return isBehind ? before : directory.call(this);
+  });
+  using _answers = vi.spyOn(NodePorts.prototype, "command").mockImplementation(async function (
+    this: NodePorts,
+    ...call
+  ) {
+    const reply = await command.apply(this, call);
+    if (call[0].type !== "register") return reply;
+    await eventually("a shard", async () => (await node.kv.shards("kv")).length > 0);
+    isBehind = true;
+    setImmediate(() => (isBehind = false));
+    return reply;
+  });
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, POLICY);
+  expect(await counters.command("key", "add", PATIENT)).toBe(1);
 });
