@@ -10,9 +10,11 @@ import type { DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
+import type { FleetGroup } from "../fleet/group.ts";
 import { isReachable } from "../fleet/state.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
+import { UNREACHABLE_AFTER_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { ownOptions } from "../own-options.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
@@ -41,6 +43,8 @@ export class NodePorts implements WorkflowPorts {
   private readonly directoryGroup: number;
   private readonly tell: (event: WorkflowEvent) => void;
   private readonly steps: ShardSteps;
+  /** Removed groups whose names are needed; one that has lost a further member is another object. */
+  private readonly awaitedSince = new WeakMap<FleetGroup, number>();
 
   constructor(
     core: Core,
@@ -131,14 +135,18 @@ export class NodePorts implements WorkflowPorts {
 
   /**
    * A removed shard keeps its name until all its members have deleted their replicas. Those that are out of
-   * reach are not waited for: they do that when they find that the fleet has forgotten the group.
+   * reach are not waited for: they do that when they find that the fleet has forgotten the group. Nor, for
+   * long, are those that are reached and say nothing, as when a program stands still or dies again and again.
    */
   private async freeName(name: string): Promise<void> {
     const { fleet } = this.core;
     const former = fleet.groups.get(name);
     if (former?.state !== "removing") return;
+    const since = this.awaitedSince.get(former) ?? this.elapsed();
+    this.awaitedSince.set(former, since);
+    const isLate = this.elapsed() - since >= UNREACHABLE_AFTER_MS;
     for (const node of former.members) {
-      if (isReachable(fleet, node)) continue;
+      if (isReachable(fleet, node) && !isLate) continue;
       await this.core.fleetCommand({ type: "confirmRemoved", group: former.id, node });
     }
   }

@@ -1,5 +1,5 @@
 /** The name of a removed shard is needed again while one of its members is away. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { counterModule } from "../support/modules.ts";
@@ -41,4 +41,17 @@ it.each(["killed", "cut off"])("by a keyspace and by a split, with a node %s", a
   expect(await counts(away, "halves")).toEqual(KEYS.map(() => 2));
   const isStored = () => [...coreOf(away).groups.storedGroups()].includes(former);
   await cluster.waitFor("the old replica to be deleted", () => !isStored());
+});
+
+it("with a node that is reached, and whose program stands still", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("again", counterModule, null, POLICY),
+  });
+  await cluster.settled();
+  const [node, , silent] = cluster.nodes as [TestNode, TestNode, TestNode];
+  const groups = coreOf(silent).groups as unknown as { remove(): Promise<void> };
+  using _ = vi.spyOn(groups, "remove").mockResolvedValue();
+  await node.kv.deregisterKeyspace("again");
+  const counters = await node.kv.openKeyspace("again", counterModule, null, POLICY);
+  expect(await counters.command("key", "add")).toBe(1);
 });
