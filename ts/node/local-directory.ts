@@ -28,7 +28,8 @@ export class LocalDirectory {
   /** `undefined` until there is a replica, or an image. */
   get state(): DirectoryState | undefined {
     const { replica } = this;
-    if (replica?.whole && replica.time >= this.time) {
+    // One that leads has all there is, which after a lost majority may be less.
+    if (replica?.whole && (replica.leading || replica.time >= this.time)) {
       this.known = (replica.machine as DataMachine<DirectoryState>).state;
       this.time = replica.time;
     }

@@ -1,11 +1,12 @@
 /** A node that loses its replica of the directory, and gets it back, goes on following the shards. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
-import { eventually } from "../support/waiting.ts";
+import { openNode } from "../support/nodes.ts";
+import { collect, eventually } from "../support/waiting.ts";
 
 it("calls keyspaces that come later", async () => {
   const { nodes } = await startCluster(3);
@@ -18,4 +19,21 @@ it("calls keyspaces that come later", async () => {
   await second.kv.bindKeyspace("later", counterModule);
   await eventually("the name", async () => (await second.kv.listKeyspaces()).includes("later"));
   expect(await second.kv.command("later", "key", "add")).toBe(1);
+});
+
+it("knows its keyspaces until the new replica has caught up", async () => {
+  const node = await openNode();
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, { maxShards: 1 });
+  await counters.command("key", "add");
+  const { groups, engine } = coreOf(node);
+  const id = coreOf(node).group(DIRECTORY_NAME)?.id as number;
+  let meanwhile: unknown;
+  const { bindGroup } = engine;
+  using binding = vi.spyOn(engine, "bindGroup");
+  binding.mockImplementationOnce(async (group) => {
+    meanwhile = await collect(counters.keys()).catch((error: unknown) => error);
+    return bindGroup.call(engine, group);
+  });
+  await groups.reopen(id, () => engine.closeGroup(id));
+  expect(await eventually("the keys", () => meanwhile)).toEqual(["key"]);
 });
