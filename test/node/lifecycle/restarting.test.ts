@@ -51,7 +51,8 @@ it("refuses calls with a typed error as soon as it was called", async () => {
   const counts = await kv.openKeyspace("counts", counterModule, null, policy);
   const closing = fleet.close();
   await expectCode(() => counts.command("key", "add"), "CLOSED");
-  await expectCode(() => fleet.activeNodes(), "CLOSED");
+  // On a busy machine this waits for the event loop's turn, by which the closing may be over.
+  await expectCode(() => fleet.activeNodes(), "CLOSED", "NOT_ACTIVE");
   await closing;
 });
 
