@@ -6,6 +6,7 @@ import { fleetModule } from "../fleet/fleet.ts";
 import { FleetGroups, type GroupChange } from "../fleet/groups.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, fleetImage } from "../fleet/state.ts";
 import type { Host } from "../host/host.ts";
+import { KnownState } from "../host/known-state.ts";
 import { DataMachine } from "../machine/data-machine.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import type { LocalGroups } from "./groups.ts";
@@ -15,7 +16,8 @@ export class LocalFleet {
   private readonly engine: NativeEngine;
   private readonly host: Host;
   private readonly groups: LocalGroups;
-  private machine = new DataMachine(fleetModule, fleetImage);
+  private readonly known = new KnownState(() => new DataMachine(fleetModule, fleetImage));
+  private readonly empty = fleetModule.init();
   /** The groups as this node has followed them, if it has begun to. */
   private followed: FleetGroups | undefined;
 
@@ -27,14 +29,14 @@ export class LocalFleet {
 
   /** What is known now. */
   get state(): FleetState {
-    return this.machine.state;
+    return this.known.state ?? this.empty;
   }
 
   /** Makes this node's replica of the fleet's group, which `open` has the engine open. */
   async open(open: () => Promise<number>, applied: () => void): Promise<void> {
-    this.machine.reset();
     this.followed = undefined;
-    const replica = this.host.attach(FLEET_GROUP, FLEET_NAME, () => this.machine);
+    const replica = this.host.attach(FLEET_GROUP, FLEET_NAME, this.known.machine);
+    this.known.follow(replica);
     replica.onApplied = applied;
     try {
       replica.leaseSlot = await open();
@@ -47,10 +49,7 @@ export class LocalFleet {
   /** Takes the state as another node has it, in place of a replica's. */
   read(image: Uint8Array): void {
     const before = this.state.nodes;
-    // Another machine than that of a replica, to which something may still be applied.
-    this.machine = new DataMachine(fleetModule, fleetImage);
-    this.machine.restore(image);
-    this.machine.restored();
+    this.known.read(image);
     const { nodes } = this.state;
     for (const { id, address } of nodes.values()) {
       if (address !== null) this.engine.setNodeAddress(id, address);

@@ -6,6 +6,7 @@ import type { Core } from "../core/core.ts";
 import type { HostedGroup } from "../core/groups.ts";
 import type { KeyspacesOfNode } from "../core/ports.ts";
 import type { DirectoryReplies } from "../directory/commands.ts";
+import { directoryModule } from "../directory/directory.ts";
 import {
   DIRECTORY_NAME,
   type DirectoryState,
@@ -15,8 +16,10 @@ import {
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
+import { KnownState } from "../host/known-state.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
+import { DataMachine, type StateImage } from "../machine/data-machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { Histogram } from "../metrics/histogram.ts";
 import type { KeptShardSettings } from "../native/kept-shards.ts";
@@ -28,7 +31,6 @@ import { ShardMachine } from "../shard/machine.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { heapOf, placeOfLeader } from "./leader-place.ts";
 import { LedGroup } from "./led-group.ts";
-import { directoryMachine, LocalDirectory } from "./local-directory.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 
 /** The module name under which a keyspace's shards are known to the fleet. */
@@ -44,6 +46,12 @@ export interface ShardSettings {
   /** Present: the engine keeps the shard's state. */
   readonly kept?: KeptShardSettings;
 }
+
+/** Without an image all of the state is encoded with each command, to see whether it can be. */
+const AS_IT_IS: StateImage<DirectoryState> = {
+  pack: (state) => state,
+  unpack: (image) => image as DirectoryState,
+};
 
 /** See the head of this file. */
 export class LocalKeyspaces implements KeyspacesOfNode {
@@ -63,12 +71,14 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   isJoined = false;
   /** A client of the cluster holds none, and so needs no code. */
   private holdsShards = true;
-  private readonly localDirectory = new LocalDirectory();
+  private readonly localDirectory = new KnownState(
+    () => new DataMachine(directoryModule, AS_IT_IS),
+  );
 
   constructor(core: Core) {
     this.core = core;
     core.keyspaces = this;
-    core.groups.bind(DIRECTORY_NAME, directoryMachine);
+    core.groups.bind(DIRECTORY_NAME, this.localDirectory.machine);
   }
 
   /**

@@ -3,7 +3,7 @@ import { expect, it, vi } from "vitest";
 import { coreOf } from "../support/checksums.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { breakGroup } from "../support/placement.ts";
+import { breakGroup, sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 it("serves on after a fault has stopped its groups, the cluster's own among them", async () => {
@@ -19,19 +19,24 @@ it("serves on after a fault has stopped its groups, the cluster's own among them
   expect(await node.kv.command("another", "key", { set: "served" }, { retry: 10 })).toBe("ok");
 });
 
-it("knows its keyspaces all the while that the directory reads its log again", async () => {
-  const node = await openNode({});
-  await node.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
-  await node.kv.command("kv", "key", { set: "before" });
-  const { engine } = coreOf(node);
-  const bind = engine.bindGroup.bind(engine);
-  let seen: Promise<unknown[]> | undefined;
-  vi.spyOn(engine, "bindGroup").mockImplementation(async (group) => {
-    seen = Promise.all([node.kv.listKeyspaces(), node.kv.query("kv", "key", "get")]);
-    await seen.catch(() => undefined);
-    return bind(group);
-  });
-  await breakGroup(node, "RaftKV.Keyspaces");
-  await eventually("a new replica", () => seen !== undefined);
-  expect(await seen).toEqual([["kv"], "before"]);
-});
+it.each(["RaftKV.Keyspaces", "RaftFleet.Fleet"])(
+  "knows its keyspaces and groups all the while that %s reads its log again",
+  async (name) => {
+    const node = await openNode({});
+    await node.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
+    await node.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+    const look = () => Promise.all([node.kv.listKeyspaces(), node.fleet.whereisLeader("sum")]);
+    const before = await look();
+    const { engine } = coreOf(node);
+    const bind = engine.bindGroup.bind(engine);
+    let seen: Promise<unknown> | undefined;
+    vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
+      seen = look().catch((error: unknown) => error);
+      await seen;
+      return bind(group);
+    });
+    await breakGroup(node, name);
+    await eventually("a new replica", () => seen !== undefined);
+    expect(await seen).toEqual(before);
+  },
+);
