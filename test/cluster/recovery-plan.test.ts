@@ -74,7 +74,7 @@ describe("a group without its lost members", () => {
 
   test("waits for who may hold more, and for replicas that are not open", () => {
     const held = [[3, holding(9)]] as const;
-    expect(recoveryStep(facts(held, [1], [2]))).toMatchObject({ type: "wait", silent: [] });
+    expect(recoveryStep(facts(held, [1], [2]))).toMatchObject({ type: "wait", silent: [2] });
     const known = { known: [1, 2, 3, 7] };
     expect(recoveryStep(facts(held, [1, 2], [7], known))).toMatchObject({ silent: [7] });
     expect(recoveryStep(facts([[3, null]], [1, 2])).type).toBe("wait");
