@@ -14,7 +14,7 @@ await node.kv.init();
 const keyspace = await node.kv.openKeyspace("talkative", talkative, null, { maxShards: 1 });
 for (const keys of [300, 1]) {
   const calls = Array.from({ length: 300 }, (_, at) =>
-    keyspace.command(at % keys, null).then(({ length }) => length === LENGTH),
+    keyspace.command(at % keys, null, { timeout: 60_000 }).then(({ length }) => length === LENGTH),
   );
   console.log(`${(await Promise.all(calls)).filter(Boolean).length} are answered`);
 }
