@@ -280,7 +280,8 @@ export class RaftKVFunctions {
     const known = this.opened.get(name);
     if (known !== undefined) return known;
     const keyspace = new Keyspace<Key, unknown, unknown, unknown, unknown>(name, this.lifecycle);
-    if (typeof name === "string") this.opened.set(name, keyspace);
+    // Callers may bring any names.
+    if (this.lifecycle.isRegistered(name)) this.opened.set(name, keyspace);
     return keyspace;
   }
 

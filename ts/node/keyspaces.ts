@@ -125,13 +125,13 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     this.directoryChanged();
   }
 
-  /** The keyspace of a name on this node. */
+  /** The keyspace of a name on this node. Callers may bring any names: one that leads nowhere is not kept. */
   get(name: string): LocalKeyspace {
     let keyspace = this.byName.get(name);
     if (keyspace === undefined) {
       keyspace = new LocalKeyspace(name, this.core, (it) => this.absenceOf(it));
-      this.byName.set(name, keyspace);
       this.number(keyspace);
+      if (keyspace.number >= 0) this.byName.set(name, keyspace);
     }
     return keyspace;
   }
@@ -139,6 +139,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   /** Binds code to a keyspace; what the program has bound before is replaced, or stays. */
   async bind(name: string, code: BoundCode, former: "replaced" | "stays"): Promise<void> {
     const keyspace = this.get(name);
+    this.byName.set(name, keyspace);
     const isFirst = keyspace.module === undefined;
     if (!isFirst && !keyspace.isOutdated) checkKind(name, keyspace.module?.kind, code.module.kind);
     const isFree = isFirst || keyspace.isOutdated || former === "replaced";

@@ -190,6 +190,11 @@ export class NodeLifecycle implements AdministeredNode {
     return this.gatewayIfAny() ?? this.active();
   }
 
+  /** Is there a keyspace of this name, as far as this node knows now? */
+  isRegistered(keyspace: string): boolean {
+    return this.gatewayIfAny()?.keyspaces.isRegistered(keyspace) === true;
+  }
+
   /** The active node. @throws `NOT_ACTIVE` */
   core(): Core {
     return this.active().core;

@@ -1,0 +1,29 @@
+/** What a program can do again and again leaves no entries behind on its node. */
+import { expect, it } from "vitest";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { expectCode } from "../support/errors.ts";
+import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
+
+const POLICY = { maxShards: 1 };
+
+function namesKept(node: RaftKVNode): string[] {
+  const { opened } = node.kv as unknown as { opened: Map<string, unknown> };
+  const { byName } = coreOf(node).keyspaces as unknown as { byName: Map<string, unknown> };
+  return [...opened.keys(), ...byName.keys()];
+}
+
+it("keeps nothing of names that no keyspace has", async () => {
+  const node = await openNode();
+  const { kv } = node;
+  await expectCode(() => kv.command("a", "key", "add"), "NO_SUCH_KEYSPACE");
+  await expectCode(() => kv.query("b", "key", "get"), "NO_SUCH_KEYSPACE");
+  await expectCode(() => kv.shards("c"), "NO_SUCH_KEYSPACE");
+  await expectCode(() => kv.query("d".repeat(1_000), "key", "get"), "INVALID_KEYSPACE_NAME");
+  expect(namesKept(node)).toEqual([]);
+
+  await kv.openKeyspace("a", counterModule, null, POLICY);
+  expect(await kv.command("a", "key", "add")).toBe(1);
+  expect(namesKept(node)).toEqual(["a", "a"]);
+});
