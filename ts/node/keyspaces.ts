@@ -317,6 +317,9 @@ export class LocalKeyspaces implements KeyspacesOfNode {
       this.routes.delete(number);
       client.routesChanged();
     }
+    // Not with the routes: a command may end after these are gone.
+    const { durations } = client.metrics;
+    for (const number of durations.keys()) if (!numbers.has(number)) durations.delete(number);
     this.onDirectoryChange?.();
   }
 

@@ -41,11 +41,7 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
   const { metrics } = client;
   const durations = [...metrics.durations].flatMap(([route, { ok, error }]) => {
     const keyspace = keyspaces.keyspaceOf(route);
-    if (keyspace === undefined) {
-      // The keyspace is gone, and its number is never used again.
-      metrics.durations.delete(route);
-      return [];
-    }
+    if (keyspace === undefined) return [];
     return [
       [{ keyspace, outcome: "ok" }, ok],
       [{ keyspace, outcome: "error" }, error],

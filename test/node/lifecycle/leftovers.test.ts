@@ -5,6 +5,7 @@ import { coreOf } from "../support/checksums.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
 
@@ -26,4 +27,16 @@ it("keeps nothing of names that no keyspace has", async () => {
   await kv.openKeyspace("a", counterModule, null, POLICY);
   expect(await kv.command("a", "key", "add")).toBe(1);
   expect(namesKept(node)).toEqual(["a", "a"]);
+});
+
+it("forgets the durations of removed keyspaces, also where nobody asks for metrics", async () => {
+  const node = await openNode();
+  const { durations } = coreOf(node).client.metrics;
+  const keyspace = await node.kv.openKeyspace("k", counterModule, null, POLICY);
+  await eventually("a command to be timed", async () => {
+    await keyspace.command("key", "add");
+    return durations.size === 1;
+  });
+  await node.kv.deregisterKeyspace("k");
+  await eventually("its durations to be gone", () => durations.size === 0);
 });
