@@ -1,9 +1,13 @@
 /** Messages between processes, beyond what the adapter for socket.io shows of them. */
+import { randomBytes } from "node:crypto";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { it, vi } from "vitest";
 import { Keyspace } from "../../ts/api/keyspace.ts";
 import { createNode, type RaftKVNode } from "../../ts/index.ts";
 import { openMessages } from "../../ts/parts/messages.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { eventually } from "../node/support/waiting.ts";
 
 it.each([
   ["the node closes", (node: RaftKVNode) => node.close(), "NOT_ACTIVE"],
@@ -29,3 +33,44 @@ it.each([
   },
   10_000,
 );
+
+it("lets go of a closed node once nobody listens", async () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  async function used(): Promise<WeakRef<object>> {
+    await using node = createNode({ dataDir: ":memory:" });
+    await node.fleet.activate("zone");
+    await node.kv.init();
+    const messages = await openMessages("messages", { kv: node.kv });
+    messages.listen("topic", () => undefined)();
+    return new WeakRef(messages);
+  }
+  const messages = await used();
+  await eventually("the messages to be gone", () => {
+    collect();
+    return messages.deref() === undefined;
+  });
+});
+
+it("hears again for one who listens only after the node is active again", async () => {
+  await using node = createNode({ dataDir: ":memory:" });
+  const start = async () => {
+    await node.fleet.activate("zone");
+    await node.kv.init();
+    return openMessages("messages", { kv: node.kv });
+  };
+  const messages = await start();
+  const again = vi.spyOn(messages as unknown as { again(): Promise<void> }, "again");
+  await node.close();
+  await eventually("the watch to rest", () => again.mock.calls.length > 0);
+  await start();
+  let isHeard = false;
+  const end = messages.listen("topic", () => {
+    isHeard = true;
+  });
+  await eventually("a message to be heard", () => {
+    if (!isHeard) messages.send("topic", randomBytes(16));
+    return isHeard;
+  });
+  end();
+});

@@ -43,6 +43,8 @@ export class Messages {
   private waitingBytes = 0;
   private sending: Promise<void> | undefined;
   private isFailing = false;
+  /** Has the watch go on that rests because nobody listens. */
+  private resume: (() => void) | undefined;
 
   /** @internal made by `openMessages` */
   constructor(keyspace: MessagesKeyspace) {
@@ -53,6 +55,8 @@ export class Messages {
   listen(topic: string, listener: Listener): () => void {
     const listeners = this.listeners.get(topic) ?? new Set();
     this.listeners.set(topic, listeners.add(listener));
+    this.resume?.();
+    this.resume = undefined;
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.listeners.delete(topic);
     };
@@ -128,9 +132,17 @@ export class Messages {
       } catch (error) {
         if (!hasBegun) return failed(error);
         // It was too slow, or the node is closed, which may be active again later.
-        await sleep(LOOK_AGAIN_MS, undefined, { ref: false });
+        await this.again();
       }
     }
+  }
+
+  /** Resolves when it is time to look again. A timer for nobody would keep a closed node in memory for ever. */
+  private again(): Promise<void> {
+    if (this.listeners.size > 0) return sleep(LOOK_AGAIN_MS, undefined, { ref: false });
+    return new Promise((resolve) => {
+      this.resume = resolve;
+    });
   }
 
   private hear([topic, content]: Message): void {
