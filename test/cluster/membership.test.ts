@@ -300,6 +300,20 @@ describe.each([1, 3])(
   },
 );
 
+test("nothing is kept of a group that is removed while its members are confirmed", async () => {
+  const world = start(3, 1, 0);
+  await settle(world);
+  world.tell({ type: "addGroup", name: "g", token: "g", module: "m", settings: {}, replicas: 1 });
+  const group = () => world.fleet.groups.get("g") as FleetGroup;
+  const { id, version } = group();
+  const { confirmed } = world.node(1).worker as unknown as { confirmed: Map<number, number> };
+  expect(await world.run(1_000, () => group().confirmed === version)).toBe(true);
+  world.tell({ type: "removeGroup", name: "g" }, { type: "confirmRemoved", group: id, node: 1 });
+  world.node(1).view = world.fleet;
+  await world.run(3 * MEMBERSHIP_INTERVAL_MS);
+  expect(confirmed.has(id)).toBe(false);
+});
+
 test("people hear of a step that fails for a minute, and of none that mends itself", async () => {
   const world = start(3, 3, 6);
   await settle(world);

@@ -133,7 +133,9 @@ export class GroupMembership {
   private tick(): void {
     if (this.stopped) return;
     this.fleetChanged();
-    for (const id of this.inOrder.keys()) if (this.group(id) === undefined) this.drop(id);
+    for (const id of [...this.inOrder.keys(), ...this.confirmed.keys()]) {
+      if (this.group(id) === undefined) this.drop(id);
+    }
     this.interval = this.ports.schedule(MEMBERSHIP_INTERVAL_MS, () => this.tick());
   }
 
