@@ -104,6 +104,11 @@ export class ClusterOfNode {
     return this.joined && this.core.fleet.nodes.has(this.core.nodeId);
   }
 
+  /** Has this node said that it leaves? */
+  get isLeaving(): boolean {
+    return this.leaving.isUnderWay;
+  }
+
   /** Listens for other nodes, and enters the cluster; resolves once this node is in the fleet. */
   async join(): Promise<void> {
     const { engine, settings } = this.core;

@@ -21,6 +21,7 @@ import type {
   ShardReply,
   ValueReply,
 } from "../shard/requests.ts";
+import { commandDirectory } from "./directory-commands.ts";
 import type { KeyspaceService } from "./keyspace-service.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
@@ -114,7 +115,11 @@ export class NodeAdminPorts implements AdminPorts {
   ): Promise<Extract<DirectoryReplies[C["type"]], { ok: true }>> {
     const group = this.core.group(DIRECTORY_NAME);
     if (group === undefined) throw new RaftKVError("NOT_FOUND", "there is no directory yet");
-    const reply = (await this.core.command(group.id, command)) as DirectoryReplies[C["type"]];
+    // Before `init` no replica is to be waited for.
+    const answer = this.keyspaces.isJoined
+      ? commandDirectory(this.core, group.id, command)
+      : this.core.command(group.id, command);
+    const reply = (await answer) as DirectoryReplies[C["type"]];
     if (reply.ok === false) {
       throw new RaftKVError(reply.code, reply.message, { outcome: "not applied" });
     }

@@ -15,7 +15,6 @@ import {
   type ShardEntry,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import type { FleetGroup } from "../fleet/group.ts";
 import { KnownState } from "../host/known-state.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -28,6 +27,7 @@ import { describeKey } from "../shard/describe.ts";
 import { DeterminismCheck } from "../shard/determinism.ts";
 import { type HostedShard, isShard } from "../shard/hosted.ts";
 import { ShardMachine } from "../shard/machine.ts";
+import { caughtUp } from "./directory-commands.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { heapOf, placeOfLeader } from "./leader-place.ts";
 import { LedGroup } from "./led-group.ts";
@@ -109,9 +109,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
         token: DIRECTORY_NAME,
       });
     }
-    const replica = await core.groups.open(core.group(DIRECTORY_NAME) as FleetGroup);
-    // A command that changes nothing comes back once this replica has caught up with the leader.
-    await core.command(replica.group, { type: "report", now: Date.now(), shards: [] });
+    const replica = await caughtUp(core);
     this.directoryChanged();
     this.isJoined = true;
     return replica;

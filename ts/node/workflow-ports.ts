@@ -19,6 +19,7 @@ import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { ownOptions } from "../own-options.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
 import type { Cancel, CreateGroup, WorkflowEvent, WorkflowPorts } from "../workflow/ports.ts";
+import { commandDirectory } from "./directory-commands.ts";
 import {
   keyspaceModule,
   type LocalKeyspaces,
@@ -86,8 +87,8 @@ export class NodePorts implements WorkflowPorts {
     return this.core.keepsShards;
   }
 
-  async command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {
-    return (await this.core.command(this.directoryGroup, command, call)) as DirectoryReply;
+  command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {
+    return commandDirectory(this.core, this.directoryGroup, command, call);
   }
 
   /** A keyspace as the directory's leader has it, which this node's replica may be behind. */
