@@ -63,6 +63,8 @@ export class ClusterOfNode {
   private cluster: number;
   private fleetStored: boolean;
   private joined = false;
+  /** Has it left, or can it not join again? */
+  private staysOut = false;
   /** Why other nodes refuse this one, while it is not in its cluster. */
   private refusal: RaftKVError | undefined;
   private readonly cancelled = new AbortController();
@@ -82,6 +84,7 @@ export class ClusterOfNode {
     this.calls = core.calls;
     this.leaving = new Leaving(core, {
       isInFleet: () => this.isInFleet,
+      isBack: () => this.joinedAgain(() => this.staysOut).then(() => this.joined),
       unreachableNodes: () => context.unreachableNodes(),
     });
     this.cluster = core.engine.identity().cluster;
@@ -139,6 +142,7 @@ export class ClusterOfNode {
     this.fleetStored = false;
     this.joined = false;
     if (this.leaving.isUnderWay) {
+      this.staysOut = true;
       this.leaving.end();
       return;
     }
@@ -165,6 +169,7 @@ export class ClusterOfNode {
   /** This node opens and removes no replica any more, and would not hear that it has left. */
   storageFailed(error: RaftKVError): void {
     this.refused(error);
+    this.staysOut = true;
     this.groups.close(withOutcome(error, "not applied"));
     this.leaving.close(error);
   }
@@ -203,13 +208,14 @@ export class ClusterOfNode {
     );
   }
 
-  /** Resolves once this node follows the fleet. @throws `TIMEOUT` */
-  async joinedAgain(): Promise<void> {
+  /** Resolves once this node follows the fleet, or that is waited for in vain. @throws `TIMEOUT` */
+  async joinedAgain(isInVain = () => false): Promise<void> {
     const end = performance.now() + REJOIN_WAIT_MS;
-    while (!this.joined) {
+    while (!this.joined && !isInVain()) {
       this.core.checkOpen();
       if (performance.now() >= end) {
-        throw new RaftKVError("TIMEOUT", "the fleet has not taken this node in again yet");
+        const message = "the fleet has not taken this node in again yet; call again once it has";
+        throw new RaftKVError("TIMEOUT", message);
       }
       await pause(JOIN_RETRY_MS, undefined);
     }
@@ -250,8 +256,8 @@ export class ClusterOfNode {
    * Lets other nodes take over everything that this one holds; resolves when they have, or when no
    * node stays that could.
    */
-  async leave(): Promise<void> {
-    if (this.joined) await this.leaving.leave();
+  leave(): Promise<void> {
+    return this.leaving.leave();
   }
 
   /** Ends what waits here. */
@@ -262,12 +268,14 @@ export class ClusterOfNode {
 
   private enterSoon(): void {
     this.enter().catch((error: unknown) => {
+      this.staysOut = true;
       if (this.core.isOpen) this.core.warn("could not join the cluster again", error);
     });
   }
 
   private async enter(): Promise<void> {
     this.refusal = undefined;
+    this.staysOut = false;
     await joinCluster(this.ports());
     this.joined = true;
     this.context.entered();

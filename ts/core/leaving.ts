@@ -22,6 +22,8 @@ import { Waiters } from "./waiters.ts";
 export interface LeavingContext {
   /** Has the fleet a place for this node? */
   isInFleet(): boolean;
+  /** Waits for a node that joins again, as after it was taken for lost; false: it stays out. */
+  isBack(): Promise<boolean>;
   /** The nodes that do not answer this one, and since when. */
   unreachableNodes(): Map<number, Date>;
 }
@@ -46,10 +48,13 @@ export class Leaving {
    * node stays that could.
    */
   async leave(): Promise<void> {
-    const { core } = this;
-    if (core.fleet.nodes.size <= 1) return;
+    const { core, context } = this;
+    // The fleet may have taken it in already, and would count on a node that is gone.
+    if (!(await context.isBack()) || core.fleet.nodes.size <= 1) return;
     // A command that changes nothing comes back once the fleet's state here is the present one.
     await core.fleetCommand({ type: "bindModules", node: core.nodeId, modules: [] });
+    // That command may be how it hears that it was taken for lost.
+    if (!(await context.isBack())) return;
     const group = this.groupThatNobodyTakes();
     if (group !== undefined && this.staying().length > 0) {
       throw new RaftKVError(
@@ -63,7 +68,7 @@ export class Leaving {
     const { incarnation } = core.engine.identity();
     await core.fleetCommand({ type: "leaveNode", node: core.nodeId, incarnation, now: Date.now() });
     await this.left().catch(afterEffect);
-    if (!this.context.isInFleet()) return;
+    if (!context.isInFleet()) return;
     core.log("info", "leaving: no node stays that could take over groups; closing with them");
     // The others have to hear that all leave while there is a majority to tell them.
     await pause(core.settings.electionTimeout);

@@ -35,13 +35,19 @@ function isDropped({ name }: TestNode, seenBy: TestNode): boolean {
 /** Lets a node come back, which opens the directory only once others have answered in its place. */
 async function returnsWithoutDirectory(cluster: TestCluster, node: TestNode): Promise<void> {
   const core = coreOf(node);
-  const { engine, groups, command } = core;
+  const { engine, groups, calls, command } = core;
+  const { callAddress } = calls;
   const { bindGroup } = engine;
   const id = core.group(DIRECTORY_NAME)?.id as number;
   let isAnswered = false;
   vi.spyOn(engine, "bindGroup").mockImplementation(async (group) => {
     if (group === id) await cluster.waitFor("an answer", () => isAnswered);
     return bindGroup.call(engine, group);
+  });
+  // It would keep its replica where it is a member again before it hears that it was none.
+  vi.spyOn(calls, "callAddress").mockImplementation(async (...call) => {
+    await cluster.waitFor("the end of its replica", () => isAnswered || !groups.isOpen(id));
+    return callAddress.apply(calls, call);
   });
   cluster.heal();
   await cluster.waitFor("its return", () => !groups.isOpen(id) && core.host.replica(id));
@@ -61,4 +67,24 @@ it("backs up the keyspaces that were registered while it was away", async () => 
   await returnsWithoutDirectory(cluster, lost);
   const { keyspaces } = await lost.fleet.admin.backup(join(scratchDirectory(), "backup"));
   expect(keyspaces).toMatchObject([{ name: "kv" }, { name: "later", keys: 1 }]);
+});
+
+it("leaves the cluster when it is deactivated while it joins again", async () => {
+  await using scene = await withLostNode();
+  const { cluster, first, lost } = scene;
+  const { engine, nodeId } = coreOf(lost);
+  const { setCluster } = engine;
+  const left = new Promise<void>((resolve) => {
+    // The fleet has just taken it in, and it has yet to hear of that from its own replica.
+    vi.spyOn(engine, "setCluster").mockImplementationOnce((id) => {
+      resolve(lost.fleet.deactivate());
+      return setCluster.call(engine, id);
+    });
+  });
+  cluster.heal();
+  await left;
+  // A command that changes nothing comes back once the fleet's state there is the present one.
+  await coreOf(first).fleetCommand({ type: "balance", limit: 0 });
+  expect(coreOf(first).fleet.nodes.get(nodeId)?.state).not.toBe("active");
+  expect(await lost.kv.command("kv", "key", "add", PATIENT)).toBe(1);
 });
