@@ -351,6 +351,15 @@ export const SECRET_LENGTH_MIN = 16;
 /** Secrets that a node accepts at the same time: each makes its handshakes longer. */
 export const SECRETS_MAX = 4;
 
+// Replicas that their group has left behind
+
+/** Milliseconds between two looks for them; one that is found twice is told to its group's leader. */
+export const STRAY_LOOK_MS = 500;
+/** Milliseconds that a node waits for that leader's answer. */
+export const STRAY_CALL_MS = 1_000;
+/** How many are told of in one look: a leader may begin to send each its state. */
+export const STRAYS_AT_ONCE = 16;
+
 // Joining a cluster
 
 /** Milliseconds that a node waits for a seed's answer. */

@@ -104,7 +104,7 @@ export class GroupMembership {
     for (const group of [...this.retries.keys()]) this.forget(group);
   }
 
-  /** This node leads a group, or does not any more. */
+  /** This node leads a group, or does not any more; or the group has members that it was not given here. */
   leaderChanged(id: number): void {
     this.inOrder.delete(id);
     this.confirmed.delete(id);

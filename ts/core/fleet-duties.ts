@@ -7,6 +7,7 @@ import { Arrivals } from "../cluster/arrivals.ts";
 import { Confirmations } from "../cluster/confirmations.ts";
 import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
+import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
@@ -19,6 +20,7 @@ import type { GroupStatus } from "../native/engine-types.ts";
 import type { CoreView } from "./core-view.ts";
 import type { ForgottenGroups } from "./forgotten-groups.ts";
 import { GroupsOwnOptions } from "./group-options.ts";
+import type { LocalGroups } from "./groups.ts";
 import { schedule } from "./schedule.ts";
 
 /** See the head of this file. */
@@ -29,6 +31,7 @@ export class FleetDuties {
   private readonly membership: GroupMembership;
   private readonly watch: NodeWatch;
   private readonly cuts: PartialCuts;
+  private readonly strays: Strays;
   private readonly forgotten: ForgottenGroups;
   /** Nodes that the program was told of as out of reach. */
   private readonly unreachable = new Set<number>();
@@ -41,6 +44,7 @@ export class FleetDuties {
   /** `found` hears how each group stands whose members this node looks after. */
   constructor(
     core: CoreView,
+    groups: LocalGroups,
     forgotten: ForgottenGroups,
     found: (group: number, status: GroupStatus) => void,
   ) {
@@ -89,6 +93,13 @@ export class FleetDuties {
         this.membership.fleetChanged();
       },
     });
+    this.strays = new Strays({
+      ...{ node, fleet, leads, schedule },
+      calls: core.calls,
+      engine: core.engine,
+      stored: () => groups.storedGroups(),
+      strayed: (group) => this.membership.leaderChanged(group),
+    });
   }
 
   /** Starts; the node is in its cluster. */
@@ -96,6 +107,7 @@ export class FleetDuties {
     this.membership.start();
     this.watch.start();
     this.cuts.start();
+    this.strays.start();
     this.forgotten.start();
   }
 
@@ -104,6 +116,7 @@ export class FleetDuties {
     this.membership.stop();
     this.watch.stop();
     this.cuts.stop();
+    this.strays.stop();
     this.forgotten.stop();
   }
 
@@ -144,6 +157,7 @@ export class FleetDuties {
     this.membership.fleetChanged(changed);
     this.watch.fleetChanged();
     this.cuts.changed();
+    this.strays.changed();
     this.forgotten.changed();
   }
 

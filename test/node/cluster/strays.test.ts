@@ -1,0 +1,48 @@
+/** A node comes back, and none of those that it knew as members of a group is one any more. */
+import { expect, it } from "vitest";
+import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { counterModule } from "../support/modules.ts";
+
+const PATIENT = { retry: 50, retryInterval: 100 };
+
+async function withCounter() {
+  return createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, { maxShards: 1 }),
+    options: { nodePurgeFailureTimeWindow: 1000 },
+  });
+}
+
+function cutOff(cluster: TestCluster, away: TestNode): void {
+  cluster.partition(
+    [away],
+    cluster.nodes.filter((node) => node !== away),
+  );
+}
+
+it("gives up its replica of a shard that has moved on, and calls it where it is", async () => {
+  await using cluster = await withCounter();
+  const [first, second, away] = cluster.nodes as [TestNode, TestNode, TestNode];
+  await cluster.settled();
+  await away.kv.command("kv", "key", "add", PATIENT);
+  // Joining without the code, it is not made a member again, which would mend its replica.
+  coreOf(away).modules.delete("keyspace:kv");
+  const { nodeId } = coreOf(away);
+  const shard = coreOf(away).group("kv_0")?.id as number;
+  cutOff(cluster, away);
+  await cluster.waitFor("a smaller fleet", () => !coreOf(first).fleet.nodes.has(nodeId));
+  const heir = await cluster.addNode();
+  cutOff(cluster, away);
+  await heir.kv.setKeyspaceOptions("kv", { replicas: 1 });
+  for (const node of [first, second]) {
+    await heir.fleet.admin.drain(node.name);
+    await cluster.waitFor(
+      "no replica",
+      () => ![...coreOf(node).groups.storedGroups()].includes(shard),
+    );
+  }
+
+  cluster.heal();
+  await cluster.waitFor("the end of its replica", () => !coreOf(away).groups.isOpen(shard));
+  expect(await away.kv.command("kv", "key", "add", PATIENT)).toBe(2);
+});
