@@ -21,6 +21,8 @@ export interface SeedStatus {
   readonly cluster: number;
   /** Its directory holds a replica of the fleet, and it is not back in its cluster yet. */
   readonly returns: boolean;
+  /** It is in a cluster whose fleet has no place for the node that asks. Earlier releases do not say. */
+  readonly lacksCaller?: boolean;
 }
 
 /** What a node that asks to join is told. */
@@ -100,6 +102,19 @@ export async function joinCluster(ports: JoinPorts): Promise<void> {
   await new Join(ports).register();
 }
 
+/**
+ * Has the fleet take this node in again if a seed says that it was dropped. Its replica of the fleet asks only
+ * the voters that it knows, which may all be gone; then the leader has to come to it. Never rejects.
+ */
+export async function askBack(ports: JoinPorts): Promise<void> {
+  const one = async (seed: string) => {
+    const { lacksCaller } = await ports.status(seed, SEED_CALL_MS);
+    ports.checkOpen();
+    if (lacksCaller === true) await ports.requestAdmission(seed, SEED_CALL_MS * 4);
+  };
+  await Promise.allSettled(ports.seeds.map(one));
+}
+
 class Join {
   private readonly ports: JoinPorts;
   private readonly since: number;
@@ -155,6 +170,7 @@ class Join {
         if (!isTransient(error)) throw error;
         if (refusal !== undefined) throw refusal;
         this.say(`the fleet has no leader yet: ${reasonOf(error)}`);
+        void askBack(ports);
       }
       await ports.pause(JOIN_RETRY_MS);
       refusal = await this.announceEverywhere();

@@ -7,6 +7,7 @@ import { pause } from "../client/pause.ts";
 import type { Caller, HostCalls } from "../cluster/calls.ts";
 import {
   type Admission,
+  askBack,
   type JoinPorts,
   joinCluster,
   type SeedStatus,
@@ -90,7 +91,7 @@ export class ClusterOfNode {
     this.cluster = core.engine.identity().cluster;
     this.fleetStored = core.engine.storedGroups().some(({ group }) => group === FLEET_GROUP);
     const anyone = { fromAnyone: true };
-    this.calls.handle(CALL.status, () => this.status(), anyone);
+    this.calls.handle(CALL.status, (_, { node }) => this.status(node), anyone);
     this.calls.handle(CALL.join, ({ node }, caller) => this.admit(node, caller), anyone);
     this.calls.handle(CALL.announce, ({ address }, { node }) =>
       this.takeAnnouncement(node, address),
@@ -148,6 +149,11 @@ export class ClusterOfNode {
     }
     this.core.warn("the cluster took this node for lost; joining it again", this.core.nodeName);
     this.enterSoon();
+  }
+
+  /** Most of the fleet's voters do not answer this node: it may go on with others, and without this one. */
+  async missesMajority(): Promise<void> {
+    if (this.joined && !this.isLeaving) await askBack(this.ports());
   }
 
   /** Why commands to the fleet are not to be tried again, if so: `deactivate` would wait for them. */
@@ -301,8 +307,7 @@ export class ClusterOfNode {
       setCluster: (cluster) => this.setCluster(cluster),
       status: async (seed, timeoutMs) => {
         const answer = await this.calls.callAddress(seed, { type: CALL.status }, timeoutMs);
-        const { cluster, returns } = answer.reply as ReturnType<typeof this.status>;
-        return { node: answer.node, cluster, returns };
+        return { ...(answer.reply as ReturnType<typeof this.status>), node: answer.node };
       },
       requestAdmission: async (seed, timeoutMs) => {
         const message = { type: CALL.join, node: this.description() };
@@ -336,9 +341,10 @@ export class ClusterOfNode {
   }
 
   /** What a node that looks for a cluster is told. */
-  private status(): Omit<SeedStatus, "node"> {
+  private status(caller: number): Omit<SeedStatus, "node"> {
     const { joined, cluster, fleetStored } = this;
-    return { cluster: joined ? cluster : 0, returns: fleetStored && !joined };
+    const lacksCaller = joined && !this.core.fleet.nodes.has(caller);
+    return { cluster: joined ? cluster : 0, returns: fleetStored && !joined, lacksCaller };
   }
 
   private async found(): Promise<void> {

@@ -170,7 +170,7 @@ export class Core implements CoreView, HostListener {
       () => this.recovery,
       async (keyspace, token) => (await this.keyspaces?.renew(keyspace, token)) ?? false,
     );
-    this.duties = new FleetDuties(this, this.groups, forgotten, (group, status) =>
+    this.duties = new FleetDuties(this, forgotten, (group, status) =>
       this.news.found(group, status),
     );
     this.divergence = new Divergence(this, this.client);

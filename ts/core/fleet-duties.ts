@@ -17,15 +17,18 @@ import type { PeerState } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
 import { GATHER_POLL_MS, LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
 import type { GroupStatus } from "../native/engine-types.ts";
+import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
 import type { ForgottenGroups } from "./forgotten-groups.ts";
 import { GroupsOwnOptions } from "./group-options.ts";
 import type { LocalGroups } from "./groups.ts";
 import { schedule } from "./schedule.ts";
 
+type DutiesCore = CoreView & { readonly groups: LocalGroups; readonly cluster: ClusterOfNode };
+
 /** See the head of this file. */
 export class FleetDuties {
-  private readonly core: CoreView;
+  private readonly core: DutiesCore;
   private readonly arrivals: Arrivals;
   private readonly ownOptions: GroupsOwnOptions;
   private readonly membership: GroupMembership;
@@ -43,8 +46,7 @@ export class FleetDuties {
 
   /** `found` hears how each group stands whose members this node looks after. */
   constructor(
-    core: CoreView,
-    groups: LocalGroups,
+    core: DutiesCore,
     forgotten: ForgottenGroups,
     found: (group: number, status: GroupStatus) => void,
   ) {
@@ -97,7 +99,7 @@ export class FleetDuties {
       ...{ node, fleet, leads, schedule },
       calls: core.calls,
       engine: core.engine,
-      stored: () => groups.storedGroups(),
+      stored: () => core.groups.storedGroups(),
       strayed: (group) => this.membership.leaderChanged(group),
     });
   }
@@ -175,8 +177,7 @@ export class FleetDuties {
     this.watch.peerChanged(node, state !== "down");
     this.cuts.changed();
     this.membership.fleetChanged();
-    this.cancelLook?.();
-    this.cancelLook = schedule(UNREACHABLE_AFTER_MS, () => this.tellOfMajority());
+    this.lookSoon();
   }
 
   /** The nodes that do not answer this one, and since when. */
@@ -200,6 +201,11 @@ export class FleetDuties {
     return fleet.groups.values().some(isYoung);
   }
 
+  private lookSoon(): void {
+    this.cancelLook?.();
+    this.cancelLook = schedule(UNREACHABLE_AFTER_MS, () => this.tellOfMajority());
+  }
+
   /** Without a majority the fleet cannot say who is out of reach: this node has to, by itself. */
   private tellOfMajority(): void {
     const { core } = this;
@@ -209,6 +215,10 @@ export class FleetDuties {
     const away = members.filter((node) => unreachable.has(node));
     const hasMajority =
       away.length === 0 || members.length - away.length >= majority(members.length);
+    if (!hasMajority) {
+      void core.cluster.missesMajority();
+      this.lookSoon();
+    }
     if (hasMajority === this.hasMajority) return;
     this.hasMajority = hasMajority;
     if (hasMajority) {

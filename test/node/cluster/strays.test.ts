@@ -1,4 +1,5 @@
 /** A node comes back, and none of those that it knew as members of a group is one any more. */
+import { rm } from "node:fs/promises";
 import { expect, it } from "vitest";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
@@ -44,5 +45,31 @@ it("gives up its replica of a shard that has moved on, and calls it where it is"
 
   cluster.heal();
   await cluster.waitFor("the end of its replica", () => !coreOf(away).groups.isOpen(shard));
+  expect(await away.kv.command("kv", "key", "add", PATIENT)).toBe(2);
+});
+
+it.each(["cut off", "killed"])("finds a cluster of other nodes after it was %s", async (how) => {
+  await using cluster = await withCounter();
+  const [first, second, away] = cluster.nodes as [TestNode, TestNode, TestNode];
+  await cluster.settled();
+  await away.kv.command("kv", "key", "add", PATIENT);
+  const { nodeId } = coreOf(away);
+  if (how === "killed") await cluster.kill(away);
+  else cutOff(cluster, away);
+  await cluster.waitFor("a smaller fleet", () => !coreOf(second).fleet.nodes.has(nodeId));
+  // Another node at the address of a seed.
+  await first.fleet.deactivate();
+  await first.close();
+  await rm(first.dataDir, { recursive: true });
+  await cluster.restart(first);
+  if (how !== "killed") cutOff(cluster, away);
+  await second.fleet.deactivate();
+
+  const restarted = how === "killed" ? cluster.restart(away) : cluster.heal();
+  await Promise.all([
+    restarted,
+    cluster.waitFor("its return", () => coreOf(first).fleet.nodes.has(nodeId)),
+  ]);
+  await cluster.settled();
   expect(await away.kv.command("kv", "key", "add", PATIENT)).toBe(2);
 });
