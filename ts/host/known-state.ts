@@ -14,6 +14,8 @@ export class KnownState<State> {
   private known: State | undefined;
   /** That of the last entry in it: a snapshot tells its time, and not its index. */
   private time = 0;
+  /** Tells entries of one time apart: that stands still after a leader whose clock was ahead. */
+  private index = 0;
 
   constructor(machine: () => DataMachine<State>) {
     this.machine = machine;
@@ -23,9 +25,10 @@ export class KnownState<State> {
   get state(): State | undefined {
     const { replica } = this;
     // One that leads has all there is, which after a lost majority may be less.
-    if (replica?.whole && (replica.leading || replica.time >= this.time)) {
+    if (replica?.whole && (replica.leading || this.isReachedBy(replica))) {
       this.known = (replica.machine as DataMachine<State>).state;
       this.time = replica.time;
+      this.index = replica.applied;
     }
     return this.known;
   }
@@ -42,5 +45,10 @@ export class KnownState<State> {
     machine.restored();
     this.replica = undefined;
     this.known = machine.state;
+  }
+
+  private isReachedBy({ time, applied, endsWithSnapshot }: Replica): boolean {
+    if (time !== this.time) return time > this.time;
+    return applied >= this.index || endsWithSnapshot;
   }
 }

@@ -110,6 +110,8 @@ export class Replica {
   private commands = 0;
   private awaitsPreamble = false;
   private isWhole = true;
+  /** What `applied` was when a snapshot was last installed. */
+  private restoredAt = -1;
 
   constructor(
     group: number,
@@ -208,6 +210,11 @@ export class Replica {
     return this.isWhole && this.quarantine === null;
   }
 
+  /** Has no entry followed the last snapshot? Then the state may reach further than `applied`. */
+  get endsWithSnapshot(): boolean {
+    return this.restoredAt === this.applied;
+  }
+
   /** Applies the entry whose event body starts at word `at`. */
   apply(words: Int32Array, floats: DataView, bytes: Uint8Array, at: number): void {
     const index = readLong(words, at);
@@ -294,6 +301,7 @@ export class Replica {
   restored(): void {
     this.machine.restored();
     this.isWhole = true;
+    this.restoredAt = this.applied;
     const { node, incarnation } = this.self;
     for (const kept of this.sessions.within(0, HASH_END)) {
       if (kept.node !== node || kept.incarnation !== incarnation) continue;
