@@ -173,10 +173,16 @@ export class LocalGroups {
     const { id } = group;
     const replica = this.host.replica(id);
     if (replica !== undefined && this.opened.has(id)) return Promise.resolve(replica);
+    const next = () => this.awaitingOpen.wait(id, GROUP_WAIT_MS_MAX, () => noLeader(group));
     const running = this.opening.get(id);
-    if (running !== undefined) return running;
-    if (this.stored.has(id) || this.creates(group)) return this.start(group);
-    return this.awaitingOpen.wait(id, GROUP_WAIT_MS_MAX, () => noLeader(group));
+    if (running === undefined && !this.stored.has(id) && !this.creates(group)) return next();
+    return (running ?? this.start(group)).catch((error: unknown) => {
+      // It has just heard that it was left out, as while the node was away: the group is still there.
+      const isLeftOut = error instanceof RaftKVError && error.code === "NOT_FOUND";
+      if (!isLeftOut || this.closed || isRemoved(this.context.fleet(), id)) throw error;
+      this.reconcileSoon();
+      return next();
+    });
   }
 
   /** Waits until a group can be called: it is led, as this node's replica or the fleet says. */
@@ -366,7 +372,7 @@ export class LocalGroups {
       // What a creator that was killed had begun is done again.
       replica.leaseSlot = creates ? await this.create(known) : await this.engine.bindGroup(id);
       if (!this.stored.has(id))
-        throw new RaftKVError("NO_LEADER", "the replica was removed meanwhile", { group: name });
+        throw new RaftKVError("NOT_FOUND", "the replica was removed meanwhile", { group: name });
       this.opened.add(id);
       this.following.delete(id);
       this.awaitingOpen.resolve(id, replica);

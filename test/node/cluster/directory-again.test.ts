@@ -1,11 +1,14 @@
 /** A node that loses its replica of the directory, and gets it back, goes on following the shards. */
 import { expect, it, vi } from "vitest";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { RaftKVError } from "../../../ts/errors.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
+import type { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
+import { sumModule } from "../support/placement.ts";
 import { collect, eventually } from "../support/waiting.ts";
 
 it("calls keyspaces that come later", async () => {
@@ -36,4 +39,28 @@ it("knows its keyspaces until the new replica has caught up", async () => {
   });
   await groups.reopen(id, () => engine.closeGroup(id));
   expect(await eventually("the keys", () => meanwhile)).toEqual(["key"]);
+});
+
+it("does not say that a group is gone whose replica is removed while it is opened", async () => {
+  const node = await openNode();
+  await node.kv.init();
+  await node.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  const core = coreOf(node);
+  const { groups, engine } = core;
+  const reopen = (name: string) => {
+    const id = core.group(name)?.id as number;
+    return groups.reopen(id, () => engine.closeGroup(id));
+  };
+  // So the engine answers where a replica has just heard that it was left out.
+  const removed = async () => {
+    await new Promise((resolve) => setTimeout(resolve, 20));
+    throw new RaftKVError("NOT_FOUND", "this node has no open group");
+  };
+  using binding = vi.spyOn(engine, "bindGroup");
+  binding.mockImplementationOnce(removed);
+  await reopen(DIRECTORY_NAME);
+  await (core.keyspaces as LocalKeyspaces).openDirectory();
+  binding.mockImplementationOnce(removed);
+  await reopen("sum");
+  expect(await node.fleet.command("sum", "add", { retry: 50, retryInterval: 100 })).toBe(1);
 });
