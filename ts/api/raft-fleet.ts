@@ -118,7 +118,8 @@ export class RaftFleetFunctions {
    * The data directory stays; `activate` comes back to it. An `activate` under way is cancelled, and
    * calls that overlap share one leaving.
    *
-   * @throws `NOT_ACTIVE`; `MODULE_NOT_BOUND` when no other node can take a group over
+   * @throws `NOT_ACTIVE`; `MODULE_NOT_BOUND` when no other node can take a group over; `TIMEOUT` on a
+   * node that was taken for lost, and is not back within 30 s
    */
   async deactivate(): Promise<void> {
     await this.lifecycle.deactivate();
