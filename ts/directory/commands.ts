@@ -191,3 +191,8 @@ export interface DirectoryAnswers {
 
 /** Any answer. */
 export type DirectoryAnswer = DirectoryAnswers[DirectoryQuery["type"]];
+
+/** A command that changes nothing: its answer tells a node that it has all that came before. */
+export function emptyReport(now: number): Extract<DirectoryCommand, { type: "report" }> {
+  return { type: "report", now, shards: [] };
+}

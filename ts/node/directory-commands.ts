@@ -7,7 +7,7 @@ import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { afterEffect } from "../client/failure.ts";
 import { ENDED, within } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
-import type { DirectoryCommand, DirectoryReply } from "../directory/commands.ts";
+import { type DirectoryCommand, type DirectoryReply, emptyReport } from "../directory/commands.ts";
 import { DIRECTORY_NAME } from "../directory/state.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { Replica } from "../host/replica.ts";
@@ -34,7 +34,7 @@ export async function caughtUp(core: Core, call: CallSettings = DEFAULT_CALL): P
     const replica = await within(opening, undefined, call.signal);
     if (replica === ENDED) throw callError("ABORTED", "not applied", {});
     // A command that changes nothing comes back through the replica, unless that is removed meanwhile.
-    await core.command(replica.group, { type: "report", now: Date.now(), shards: [] }, call);
+    await core.command(replica.group, emptyReport(Date.now()), call);
     if (core.host.replica(replica.group) === replica) return replica;
   }
 }

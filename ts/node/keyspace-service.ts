@@ -12,7 +12,12 @@ import { pause } from "../client/pause.ts";
 import type { Key } from "../codec/key.ts";
 import type { Core } from "../core/core.ts";
 import type { ShardStanding } from "../core/shard-survey.ts";
-import type { DirectoryCommand, DirectoryReplies, DirectoryReply } from "../directory/commands.ts";
+import {
+  type DirectoryCommand,
+  type DirectoryReplies,
+  type DirectoryReply,
+  emptyReport,
+} from "../directory/commands.ts";
 import {
   type KeyspaceEntry,
   keyspaceOfShardName,
@@ -376,8 +381,7 @@ export class KeyspaceService {
 
   /** Brings what is known here of the keyspaces up to date, by a command that changes nothing. */
   private async catchUp(call?: CallSettings): Promise<void> {
-    const nothing = { type: "report", now: Date.now(), shards: [] } as const;
-    await this.ports.command(nothing, call).catch((error) => {
+    await this.ports.command(emptyReport(Date.now()), call).catch((error) => {
       throw withOutcome(asError(error), "not applied");
     });
   }

@@ -7,6 +7,7 @@ import type {
   Registration,
 } from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
+import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../finding.ts";
@@ -25,7 +26,7 @@ export class ClusterSource implements BackupSource {
     const { ports } = this;
     // Nobody is asked for the keyspaces, so what is known of them here has to be up to date.
     ports.checkInitialized();
-    await ports.directoryCommand({ type: "report", now: Date.now(), shards: [] });
+    await ports.directoryCommand(emptyReport(Date.now()));
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => ({
       ...{ name, policy, replicas },
       number: findKeyspace(ports, name).number,

@@ -10,6 +10,7 @@ import type {
 } from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
 import { Reader, Writer, writeKey } from "../../codec/index.ts";
+import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, BACKUP_PIECE_BYTES } from "../../limits.ts";
 import { describeKey } from "../../shard/describe.ts";
@@ -43,7 +44,7 @@ export class ClusterTarget implements RestoreTarget {
     const { ports } = this;
     checkOneVersion(ports.fleet());
     // As with a backup: what is known here of the keyspaces has to be up to date.
-    await ports.directoryCommand({ type: "report", now: Date.now(), shards: [] });
+    await ports.directoryCommand(emptyReport(Date.now()));
     for (const { name, policy, replicas } of keyspaces) {
       if (ports.directory().keyspaces.has(name)) continue;
       if (!ports.isBound(name)) throw notBound(name);

@@ -1,5 +1,6 @@
 /** Waiting for what happens in the background of a test. */
 import { pause } from "../../client/pause.ts";
+import { ENDED, within } from "../../client/within.ts";
 import { RaftKVError } from "../../errors.ts";
 
 const POLL_MS = 10;
@@ -34,14 +35,8 @@ export async function waitUntil<T>(what: string, look: Look<T>, limit: number): 
 /** The same look, which fails once it has taken `limit` milliseconds. */
 export function limited<T>(look: Look<T>, limit: number): Look<T> {
   return async () => {
-    let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<never>((_resolve, reject) => {
-      timer = setTimeout(() => reject(new Error("it did not end")), limit);
-    });
-    try {
-      return await Promise.race([look(), late]);
-    } finally {
-      clearTimeout(timer);
-    }
+    const found = await within(Promise.resolve(look()), limit, undefined);
+    if (found === ENDED) throw new Error("it did not end");
+    return found;
   };
 }
