@@ -370,6 +370,8 @@ export const JOIN_RETRY_MS = 100;
 export const JOIN_SAY_MS = 5_000;
 /** Milliseconds that seeds which all answer may take to start a cluster before a node warns. */
 export const FOUNDING_MS = 5_000;
+/** Milliseconds that a voter of a new group waits for each one before it to begin that group. */
+export const CREATOR_WAIT_MS = 4_000;
 /** Milliseconds that a call waits for a new group's leader, or for this node's replica of a group. */
 export const GROUP_WAIT_MS_MAX = 30_000;
 /** Milliseconds before a node that leaves says again how many groups it still holds. */

@@ -4,11 +4,15 @@
  *
  * `RAFT_KV_TEST_SEED=1 npx vitest run test/process/standing-still.test.ts` repeats seed 1.
  */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, it } from "vitest";
+import { FLEET_NAME } from "../../ts/fleet/state.ts";
 import { seeded } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import {
   checkCounts,
+  type GroupStanding,
   goesOn,
   type LoadReport,
   leaderOf,
@@ -16,6 +20,7 @@ import {
   startCaller,
   startCounting,
 } from "./support/cluster.ts";
+import { scratchDirectory } from "./support/programs.ts";
 
 const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const ROUNDS = 3;
@@ -85,6 +90,29 @@ it("a leader whose event loop stands still is replaced, and no read of another n
   await occupied;
   await says([old], "the program's event loop stood still");
   expect(await old.call<number>("kv.query", "counts", "key", "get", PATIENT)).toBe(2);
+});
+
+it("new groups do not wait for a node whose event loop stands still", async () => {
+  const nodes = await startCounting(3, ONE_SHARD);
+  const leader = await leaderOf(nodes, FLEET_NAME);
+  const still = nodes.find((node) => node !== leader) as ProcessNode;
+  // It is the first member of every third one.
+  const names = Array.from({ length: 16 }, (_, at) => `counter-${at}`);
+  const all = (call: (name: string) => Promise<unknown>) => Promise.all(names.map(call));
+  await Promise.all(nodes.map((node) => all((name) => node.call("bindCounter", name))));
+  const over = join(scratchDirectory(), "over");
+  const occupied = still.call("occupyUntil", over);
+  await all((name) => leader.call("addCounter", name, 3));
+  const counts = (node: ProcessNode) => all((name) => node.call("fleet.command", name, 1, PATIENT));
+  expect(await counts(leader)).toEqual(names.map(() => 1));
+  writeFileSync(over, "");
+  await occupied;
+  await eventually("each group led by its first member", async () => {
+    const groups = await still.call<GroupStanding[]>("groups");
+    const led = groups.filter(({ leader, members }) => leader === members[0]);
+    return names.every((name) => led.some((group) => group.name === name));
+  });
+  expect(await counts(still)).toEqual(names.map(() => 2));
 });
 
 it("a node that is alone is not told that others were to lead in its place", async () => {

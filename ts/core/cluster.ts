@@ -26,7 +26,8 @@ import {
 import { refusesDirectory } from "../native/failures.ts";
 import { VERSION } from "../version.ts";
 import type { CoreView } from "./core-view.ts";
-import { groupDescriptor, type LocalGroups } from "./groups.ts";
+import { groupDescriptor } from "./descriptor.ts";
+import type { LocalGroups } from "./groups.ts";
 import { Leaving } from "./leaving.ts";
 import { peerPortWarnings, tlsOfNode } from "./peer-port.ts";
 import { Waiters } from "./waiters.ts";

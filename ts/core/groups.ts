@@ -5,9 +5,8 @@
  * It compares what should be with what is, so it may run at any time and any number of times, and
  * a crash in the middle is mended by the next run. Who is a member is decided by a group's own log:
  * a leader makes its members ("member wanted") and dismisses them ("member removed"); only a new
- * group's first member creates it.
+ * group's first member creates it, or one that stands in for that.
  */
-import { decodeValue, encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
@@ -18,15 +17,9 @@ import { GROUP_WAIT_MS_MAX, GROUPS_LEFT_OVER_MAX } from "../limits.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { MemberAddress, NativeEngine } from "../native/engine.ts";
-import {
-  type KeptShardSettings,
-  keptShardMark,
-  keptShardMarkLength,
-} from "../native/kept-shards.ts";
+import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.ts";
+import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
-
-/** What a replica is made with, the same on every node: a group's descriptor. */
-export type HostedGroup = Pick<FleetGroup, "id" | "name" | "module" | "settings">;
 
 /** Builds the machine of a group whose code is bound. */
 export type BuildMachine = (group: HostedGroup, sessions: Sessions) => StateMachine;
@@ -50,13 +43,6 @@ export interface GroupsContext {
 /** How long to wait before a group that could not be opened is tried again, in milliseconds. */
 const RETRY_MS = 500;
 
-/** The bytes that a group's replicas are created with. */
-export function groupDescriptor({ name, module, settings }: Omit<HostedGroup, "id">): Uint8Array {
-  const own = encodeValue({ name, module, settings });
-  const { kept } = settings as { readonly kept?: KeptShardSettings };
-  return kept === undefined ? own : Buffer.concat([keptShardMark(kept), own]);
-}
-
 /** This node's groups, see the head of this file. */
 export class LocalGroups {
   private readonly engine: NativeEngine;
@@ -74,6 +60,7 @@ export class LocalGroups {
   private readonly opened = new Set<number>();
   /** New groups that this node has given their first members, or tried to. */
   private readonly begun = new Set<number>();
+  private readonly standIns: StandIns;
   private readonly removing = new Set<number>();
   /** Which state of a group that is not here the engine was told. */
   private readonly elsewhere = new Map<number, number>();
@@ -93,6 +80,7 @@ export class LocalGroups {
     this.host = host;
     this.node = node;
     this.context = context;
+    this.standIns = new StandIns(node, (id) => this.look(id));
     for (const { group, descriptor } of engine.storedGroups()) this.keep(group, descriptor);
   }
 
@@ -214,8 +202,7 @@ export class LocalGroups {
     this.following.delete(group);
     this.opened.delete(group);
     this.leftSomething();
-    const known = groupById(this.context.fleet(), group);
-    if (known !== undefined && !this.closed) this.reconcileOne(known);
+    this.look(group);
     this.context.detached(group);
   }
 
@@ -252,6 +239,11 @@ export class LocalGroups {
     this.awaitingLeader.rejectAll(error);
   }
 
+  private look(id: number): void {
+    const known = groupById(this.context.fleet(), id);
+    if (known !== undefined && !this.closed) this.reconcileOne(known);
+  }
+
   /** The fleet may have changed a group while its replica here was closed, and that was passed over. */
   private lookAgain(group: HostedGroup): void {
     const fleet = this.context.fleet();
@@ -264,6 +256,8 @@ export class LocalGroups {
   private reconcileOne(group: FleetGroup): void {
     if (group.id === FLEET_GROUP) return;
     if (group.created) this.awaitingLeader.resolve(group.id);
+    if (this.stored.has(group.id) || !this.isBound(group.module)) this.standIns.forget(group.id);
+    else this.standIns.follow(group);
     if (group.state === "removing") this.takeDown(group);
     else if (this.waitsForLostCreator(group)) this.beginAgain(group);
     else if (this.stored.has(group.id) || this.creates(group)) this.openSoon(group);
@@ -272,6 +266,7 @@ export class LocalGroups {
 
   /** The fleet has forgotten a group. */
   private forget(id: number): void {
+    this.standIns.forget(id);
     if (this.elsewhere.has(id)) this.forgetElsewhere(id);
     if (this.stored.has(id)) void this.discard(id);
     this.endWaiting(id, String(id));
@@ -292,10 +287,7 @@ export class LocalGroups {
   }
 
   private keep(group: number, descriptor: Uint8Array): void {
-    if (group === FLEET_GROUP) return;
-    const own = descriptor.subarray(keptShardMarkLength(descriptor));
-    const { name, module, settings } = decodeValue(own) as Omit<HostedGroup, "id">;
-    this.store({ id: group, name, module, settings });
+    if (group !== FLEET_GROUP) this.store(describedGroup(group, descriptor));
   }
 
   private store(group: HostedGroup): void {
@@ -304,8 +296,8 @@ export class LocalGroups {
   }
 
   /** Is it this node that makes a new group? */
-  private creates({ created, members }: FleetGroup): boolean {
-    return !created && members[0] === this.node;
+  private creates({ id, created, members }: FleetGroup): boolean {
+    return !created && (members[0] === this.node || this.standIns.has(id));
   }
 
   /**

@@ -3,7 +3,7 @@
  * routes that the engine follows, kept as the directory says.
  */
 import type { Core } from "../core/core.ts";
-import type { HostedGroup } from "../core/groups.ts";
+import type { HostedGroup } from "../core/descriptor.ts";
 import type { KeyspacesOfNode } from "../core/ports.ts";
 import type { DirectoryReplies } from "../directory/commands.ts";
 import { directoryModule } from "../directory/directory.ts";

@@ -1,4 +1,5 @@
 /** A node that does what its standard input says, see `serving.mjs`; it can count under load. */
+import { existsSync } from "node:fs";
 import { createNode } from "raft-kv";
 import { argument, clockModule, counterModule } from "./modules.mjs";
 import { overloadCalls } from "./overload.mjs";
@@ -122,6 +123,10 @@ const own = {
   occupy: (time) => {
     const end = performance.now() + time;
     while (performance.now() < end);
+  },
+  /** The same until there is this file. */
+  occupyUntil: (path) => {
+    while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
   },
   groups: () => groupsOf(node),
   logged: () => node.fleet.lifecycle.core().lines.recent.lines.map(({ message }) => message),
