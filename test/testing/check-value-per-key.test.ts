@@ -319,6 +319,12 @@ describe("sound code", () => {
     expect([listed.commands, listed.queries]).toEqual([2, 2]);
   });
 
+  it("is not called sound where it refused every command", () => {
+    const report = checkValuePerKey(sound, { commands: () => 1, count: 150 });
+    expect(report.ok).toBe(true);
+    expect(String(report)).toMatch(/^Nothing is known of the module: .*150 commands.*too much/);
+  });
+
   it("makes the same examples from the same seed", () => {
     const drawn = (seed: number) => {
       const all: unknown[] = [];

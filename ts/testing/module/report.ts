@@ -55,6 +55,7 @@ export class Findings implements ModuleReport {
   readonly refusals: ModuleRefusal[] = [];
   commands = 0;
   queries = 0;
+  private refusedCommands = 0;
   private readonly told = new Set<string>();
 
   get ok(): boolean {
@@ -71,11 +72,17 @@ export class Findings implements ModuleReport {
 
   /** Notes that a function threw. */
   refused(refusal: ModuleRefusal): void {
+    if (refusal.where === "command") this.refusedCommands++;
     if (this.refusals.length < FOUND_MAX) this.refusals.push(refusal);
   }
 
   toString(): string {
     const ran = `${counted(this.commands, "command", "commands")} and ${counted(this.queries, "query", "queries")}`;
+    const [first] = this.refusals;
+    if (this.ok && first !== undefined && this.refusedCommands === this.commands) {
+      const all = counted(this.commands, "command", "commands");
+      return `Nothing is known of the module: it refused all of ${all}. The first: ${first.message}${shown(first.argument)}`;
+    }
     if (this.ok) return `The module is sound, as far as ${ran} show.`;
     const count = counted(this.problems.length, "problem", "problems");
     const lines = this.problems.map(
