@@ -23,10 +23,11 @@ function found(keys: number, next = 0, alarms = 0): Buffer {
 function endings(...slices: Buffer[]) {
   const asked: number[] = [];
   const written: number[] = [];
+  const clock = { behind: 0 };
   let [taken, rung]: (() => void)[] = [() => undefined, () => undefined];
   const it = new Endings({
     engine: {
-      timeOfDay: () => Date.now(),
+      timeOfDay: () => Date.now() - clock.behind,
       endedKeys: async (_group, now) => {
         asked.push(now - NOW);
         return slices.shift() ?? found(0);
@@ -52,7 +53,7 @@ function endings(...slices: Buffer[]) {
     taken?.();
     await vi.advanceTimersByTimeAsync(0);
   };
-  return { it, asked, written, take, haveRung: () => rung?.() };
+  return { it, asked, written, clock, take, haveRung: () => rung?.() };
 }
 
 it("goes on once the log has both what ended and what alarms did", async () => {
@@ -98,4 +99,14 @@ it("begins anew where what was written may have come to nothing, and ends for go
   all.expect(NOW);
   await vi.advanceTimersByTimeAsync(5_000);
   expect(asked.length).toBe(2);
+});
+
+it("waits for an alarm by the shard's time where the leader's clock is behind that", async () => {
+  const { it: all, asked, clock } = endings();
+  clock.behind = 60_000;
+  all.start();
+  await vi.advanceTimersByTimeAsync(1_000);
+  all.expect(NOW + 1_200, true);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(asked.slice(1)).toEqual([1_200]);
 });

@@ -39,6 +39,8 @@ export class Endings {
   private readonly context: EndingsContext;
   /** When the next life ends, in milliseconds since 1970, as far as is known. */
   private next = Number.POSITIVE_INFINITY;
+  /** How far the shard's time was ahead of this node's clock at the last look, in milliseconds. */
+  private ahead = 0;
   private timer: NodeJS.Timeout | undefined;
   private isLooking = false;
   /** Are there alarms? They may not come late. */
@@ -84,7 +86,7 @@ export class Endings {
 
   /** Clocks may jump, so that a life can end sooner than it seems. */
   private wait(least: number = ENDINGS_LOOK_MS_MIN): void {
-    const left = this.next - this.context.engine.timeOfDay();
+    const left = this.next - this.context.engine.timeOfDay() - this.ahead;
     const time = Math.min(Math.max(left, least), ENDINGS_LOOK_MS_MAX);
     this.timer = setTimeout(() => {
       this.timer = undefined;
@@ -97,6 +99,7 @@ export class Endings {
     const { engine, group } = context;
     try {
       const now = context.now();
+      this.ahead = Math.max(0, now - engine.timeOfDay());
       if (now < this.next || context.isHookBehind()) {
         this.wait();
         return;
