@@ -1,13 +1,15 @@
 /** What a node keeps for its dashboard: samples, splits and merges, rates, what happened. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { Dashboard } from "../../ts/dashboard/dashboard.ts";
 import { Happenings } from "../../ts/dashboard/happenings.ts";
 import { History } from "../../ts/dashboard/history.ts";
 import { type Counters, RecentRates } from "../../ts/dashboard/rates.ts";
-import { CELL_NUMBERS } from "../../ts/dashboard/types.ts";
+import { CELL_NUMBERS, type NodeState } from "../../ts/dashboard/types.ts";
 import {
   DASHBOARD_CELLS_MAX,
   DASHBOARD_HAPPENINGS_MAX,
   DASHBOARD_KEYSPACES_MAX,
+  DASHBOARD_LEADERS_MS,
   DASHBOARD_MARKS_MAX,
   DASHBOARD_RATE_SECONDS,
   DASHBOARD_REPEAT_MS,
@@ -120,6 +122,12 @@ describe("happenings", () => {
     expect(happenings.all.map(({ at }) => at)).toEqual([1, 3, 4, 5 + DASHBOARD_REPEAT_MS]);
   });
 
+  test("what happens again after the clock was set back is told again", () => {
+    const happenings = new Happenings();
+    for (const at of [3_600_000, 1]) happenings.add(leader(at, "a"));
+    expect(happenings.all).toHaveLength(2);
+  });
+
   test("what was concluded gives way to who did it, in whichever order they come", () => {
     const did = { at: 2, kind: "split", text: "kv_0 gave half to kv_64", about: "split kv_64" };
     const concluded = { ...did, at: 1, text: "kv_64 was split off", concluded: true };
@@ -165,4 +173,25 @@ describe("rates", () => {
     }
     expect(rates.get()).toMatchObject({ commandsPerSecond: 0, command: { p99: null } });
   });
+});
+
+test("other nodes are still asked what they lead after the clock was set back", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const none = { buckets: [], counts: [] };
+  const idle = { at: 0, commands: 0, queries: 0, inFlight: 0, command: none, query: none };
+  const node = {
+    state: async () => ({}) as NodeState,
+    sampled: () => [],
+    counters: () => idle,
+    lookAround: vi.fn(),
+  };
+  const dashboard = new Dashboard({ node: () => node, follow: () => () => undefined });
+  const streamed = dashboard.open(new AbortController().signal)(async () => undefined);
+  expect(node.lookAround).toHaveBeenCalledTimes(1);
+  vi.setSystemTime(Date.now() - 3_600_000);
+  await vi.advanceTimersByTimeAsync(DASHBOARD_LEADERS_MS);
+  expect(node.lookAround).toHaveBeenCalledTimes(2);
+  dashboard.stop();
+  await streamed;
 });

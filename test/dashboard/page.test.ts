@@ -143,6 +143,15 @@ describe("the model", () => {
     model.takePast({ samples: [] });
     expect(model.samples).toEqual([]);
   });
+
+  test("goes on with new samples after the node's clock was set back", () => {
+    const model = new Model();
+    model.takePast({ samples: [1_000, 8_000, 9_000, 2_000].map((at) => sample(at)) });
+    model.takeView(viewAt(3_000));
+    expect(model.samples.map(({ at }) => at)).toEqual([1_000, 2_000, 3_000]);
+    model.takeView(viewAt(1_500));
+    expect(model.samples.map(({ at }) => at)).toEqual([1_000, 1_500]);
+  });
 });
 
 test("slices say in rows what the heat map shows", () => {

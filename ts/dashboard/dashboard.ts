@@ -41,7 +41,7 @@ interface Collected {
   readonly happenings: Happenings;
   readonly timer: NodeJS.Timeout;
   readonly unfollow: () => void;
-  /** When other nodes were asked last, milliseconds since 1970. */
+  /** When other nodes were asked last, by `performance.now()`. */
   lookedAround: number;
   /** The newest view as a message, made once for all who look. */
   message: Promise<string> | undefined;
@@ -69,7 +69,7 @@ export class Dashboard implements StreamSource {
     this.collected = {
       ...{ history: new History(), rates: new RecentRates(), happenings, timer },
       unfollow: this.source.follow((told) => happenings.add(told)),
-      ...{ lookedAround: 0, message: undefined },
+      ...{ lookedAround: Number.NEGATIVE_INFINITY, message: undefined },
     };
     this.collect();
   }
@@ -126,8 +126,8 @@ export class Dashboard implements StreamSource {
   }
 
   private lookAround(collected: Collected): void {
-    if (Date.now() - collected.lookedAround < DASHBOARD_LEADERS_MS) return;
-    collected.lookedAround = Date.now();
+    if (performance.now() - collected.lookedAround < DASHBOARD_LEADERS_MS) return;
+    collected.lookedAround = performance.now();
     this.source.node()?.lookAround();
   }
 

@@ -30,7 +30,7 @@ export class Happenings {
   add(told: Told): void {
     const last = this.kept.findLastIndex(({ about }) => about === told.about);
     const known = this.kept[last];
-    if (known !== undefined && told.at - known.at < DASHBOARD_REPEAT_MS) {
+    if (known !== undefined && Math.abs(told.at - known.at) < DASHBOARD_REPEAT_MS) {
       if (told.concluded || known.text === told.text) return;
       if (known.concluded) {
         this.kept[last] = { ...told, number: known.number, at: known.at };

@@ -15,15 +15,22 @@ export class Model {
 
   /** Takes in the past, in place of what was known of it. */
   takePast({ samples }: Past): void {
-    this.samples = [...samples];
+    this.samples = [];
+    for (const sample of samples) this.add(sample);
   }
 
   /** Takes in how things are. */
   takeView(view: View): void {
     this.view = view;
-    const last = this.samples.at(-1);
-    if (last === undefined || last.at < view.sample.at) this.samples.push(view.sample);
+    this.add(view.sample);
     const oldest = view.at - KEPT_MS;
     while ((this.samples[0]?.at ?? oldest) < oldest) this.samples.shift();
+  }
+
+  /** It takes the place of those that are not older: the node's clock may have been set back. */
+  private add(sample: Sample): void {
+    const { samples } = this;
+    samples.splice(samples.findLastIndex(({ at }) => at < sample.at) + 1);
+    samples.push(sample);
   }
 }
