@@ -336,8 +336,7 @@ export class Client {
     const cause = asError(error);
     for (const request of chunk.written()) {
       this.requests.failed(request);
-      const resolve = this.take(request);
-      if (resolve !== undefined) this.attempts.reject(resolve, withOutcome(cause, "not applied"));
+      this.take(request)?.(this.refuse(withOutcome(cause, "not applied")));
     }
   }
 

@@ -65,7 +65,13 @@ const calls = {
 /** @type {Record<string, unknown>} */
 const refusals = {};
 for (const [name, call] of Object.entries(calls)) {
-  refusals[name] = await call().then(() => "it was accepted", described);
+  // Whoever tries again at once must not keep the event loop from its turn.
+  let hasTurned = false;
+  void setTimeout(0).then(() => {
+    hasTurned = true;
+  });
+  do refusals[name] = await call().then(() => "it was accepted", described);
+  while (!hasTurned);
 }
 // The storage's own word may come a moment after the calls that it failed.
 await Promise.all([warned, journalSpoke]);
