@@ -127,6 +127,12 @@ pub const HAND_OVER_WAIT: Duration = Duration::from_millis(500);
 /// for longer than this and a transfer take, so callers of other nodes notice a wait and no error.
 pub const HOST_STANDSTILL_MAX: Duration = Duration::from_secs(2);
 
+/// How long the disk may take for as much as may wait for it, before others are to lead in the node's place.
+pub const DISK_BEHIND_MAX: Duration = Duration::from_secs(2);
+
+/// How often groups that wait for the disk are looked at.
+pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(5);
+
 /// How often it is looked whether the host stands still.
 pub const HOST_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 

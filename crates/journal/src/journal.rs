@@ -18,7 +18,7 @@ use crate::recovery::recover;
 use crate::running::Running;
 #[cfg(any(test, feature = "testing"))]
 use crate::simulated::SimulatedDisk;
-use crate::statistics::{Counters, JournalStatistics};
+use crate::statistics::{Backlog, Counters, JournalStatistics};
 use crate::store::{
     DirectoryLock, MemoryStore, Notes, RoundStore, SnapshotHome, WITH_CHUNKS, open_directory,
 };
@@ -250,6 +250,16 @@ impl Journal {
             tracing::error!(%error, "that the directory must not be used again could not be noted");
         }
         self.0.shared.fail(&JournalError::Superseded { what });
+    }
+
+    /// How far the disk is. Never waits for that.
+    #[must_use]
+    pub fn backlog(&self) -> Backlog {
+        let shared = &self.0.shared;
+        Backlog {
+            written_bytes: shared.counters.appended_bytes.load(Ordering::Relaxed),
+            unwritten_bytes: shared.book.lock().rounds.unwritten_bytes(),
+        }
     }
 
     /// What the journal did, and how large it is.

@@ -51,11 +51,11 @@ pub use format::SnapshotInfo;
 pub use group_log::{GroupLog, SnapshotFileWriter};
 pub use help::Helper;
 pub use journal::Journal;
-pub use limits::SNAPSHOT_PIECE_BYTES_MAX;
+pub use limits::{SNAPSHOT_PIECE_BYTES_MAX, UNWRITTEN_BYTES_MAX};
 pub use options::{Durability, JournalOptions, Location};
 #[cfg(any(test, feature = "testing"))]
 pub use simulated::{SimulatedDisk, WriterStep};
-pub use statistics::JournalStatistics;
+pub use statistics::{Backlog, JournalStatistics};
 pub use store::{OpenSnapshot, SnapshotFileReader, SnapshotPieces};
 
 #[cfg(test)]

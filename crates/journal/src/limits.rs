@@ -40,6 +40,9 @@ pub const CARRY_HOME_IDLE: Duration = Duration::from_millis(1500);
 /// never synced.
 pub const CHUNK_BYTES_MAX: usize = 32 * 1024;
 
+/// Bytes of full rounds that may wait for the disk before those who can are to add no more.
+pub const UNWRITTEN_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
 /// A round that holds this many bytes of records takes no more; a single larger record may still
 /// exceed it.
 pub const ROUND_BYTES_MAX: usize = 1024 * 1024;

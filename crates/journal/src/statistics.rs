@@ -23,6 +23,15 @@ pub struct JournalStatistics {
     pub cached_bytes: u64,
 }
 
+/// How far the disk is with what it was given.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    /// Bytes of records since the journal was opened.
+    pub written_bytes: u64,
+    /// Bytes of full rounds that wait.
+    pub unwritten_bytes: u64,
+}
+
 /// The counters that the writing thread keeps.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {

@@ -1,5 +1,5 @@
 /** A node that does what its standard input says, see `serving.mjs`; it can count under load. */
-import { existsSync } from "node:fs";
+import { closeSync, existsSync, openSync } from "node:fs";
 import { createNode } from "raft-kv";
 import { argument, clockModule, counterModule } from "./modules.mjs";
 import { overloadCalls } from "./overload.mjs";
@@ -80,6 +80,18 @@ class Load {
 }
 
 let load;
+const taken = [];
+let taking;
+
+/** Opens files until no further one can be. */
+function takeDescriptors() {
+  try {
+    for (;;) taken.push(openSync("/dev/null"));
+  } catch {
+    // Others may give one back.
+    taking = setTimeout(takeDescriptors, 5);
+  }
+}
 
 /** What the program itself can be asked. */
 const own = {
@@ -127,6 +139,11 @@ const own = {
   /** The same until there is this file. */
   occupyUntil: (path) => {
     while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  },
+  takeDescriptors,
+  giveDescriptorsBack: () => {
+    clearTimeout(taking);
+    for (const file of taken.splice(0)) closeSync(file);
   },
   groups: () => groupsOf(node),
   logged: () => node.fleet.lifecycle.core().lines.recent.lines.map(({ message }) => message),

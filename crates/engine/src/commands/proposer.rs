@@ -12,7 +12,7 @@ use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::commands::forwarding::{Forward, Outcome};
 use crate::commands::written::propose_written;
@@ -20,7 +20,7 @@ use crate::entries::{Calls, Flights, Proposal, STORED_HEADER_BYTES, Unheard, fol
 use crate::error::EngineError;
 use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};
 use crate::host::{Desk, Event, EventQueue, Reason};
-use crate::limits::ROW_WAIT;
+use crate::limits::{DISK_LOOK_INTERVAL, ROW_WAIT};
 use crate::network::Links;
 use crate::raft::{Applied, Callback, Commands, TypeConfig};
 use crate::statistics::Counters;
@@ -105,11 +105,20 @@ impl Proposer {
 
     /// The task.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut listed = Vec::new();
+        let (mut listed, mut held) = (Vec::new(), Vec::new());
         while !self.stopped.load(Ordering::SeqCst) {
-            self.work.notified().await;
+            if held.is_empty() {
+                self.work.notified().await;
+            } else {
+                drop(timeout(DISK_LOOK_INTERVAL, self.work.notified()).await);
+            }
             std::mem::swap(&mut listed, &mut *self.listed.lock());
+            listed.append(&mut held);
             for to in listed.drain(..) {
+                if waits_for_disk(&to) {
+                    held.push(to);
+                    continue;
+                }
                 to.queue().listed.store(false, Ordering::SeqCst);
                 match &to {
                     Destination::Here(group) => self.propose(group, &to).await,
@@ -306,6 +315,14 @@ impl Proposer {
             unknown,
         });
     }
+}
+
+/// Followers may commit faster than their leader writes, whose memory would have the rest.
+fn waits_for_disk(to: &Destination) -> bool {
+    let Destination::Here(group) = to else {
+        return false;
+    };
+    group.replica.lease.leading_term().is_some() && group.replica.log.outruns_disk()
 }
 
 /// One proposed entry until it is applied or refused. Dropped when its group stops before that.

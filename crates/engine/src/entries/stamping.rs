@@ -5,7 +5,8 @@
 //! clock alone it would stand still once a clock was ahead: until the right ones have caught up,
 //! which can take as long as that clock was wrong by. So a leader goes on from the time that its
 //! group has, a little slower than time itself, until its own clock is there. Replicas need not
-//! know of it.
+//! know of it; they note when they applied the latest time, for a group may have been idle for long
+//! when one of them comes to lead.
 
 use std::time::Duration;
 
@@ -36,6 +37,13 @@ impl Reading {
         let passed = now.saturating_sub(self.at);
         self.time_ms + passed.as_secs_f64() * 1000.0 * SPEED_AHEAD
     }
+
+    /// The group's time is this now, unless it has gone on further.
+    fn raise(&mut self, time_ms: f64, at: Duration) {
+        if time_ms > self.gone_on(at) {
+            *self = Reading { time_ms, at };
+        }
+    }
 }
 
 /// Puts time and chance into the entries of one group.
@@ -44,6 +52,8 @@ pub(crate) struct Stamper {
     world: World,
     steady: SteadyClock,
     latest: Mutex<Reading>,
+    /// By the entries that were applied here, whoever led.
+    applied: Mutex<Reading>,
 }
 
 impl Stamper {
@@ -53,6 +63,7 @@ impl Stamper {
             steady: world.steady_clock(),
             world,
             latest: Mutex::new(UNKNOWN),
+            applied: Mutex::new(UNKNOWN),
         }
     }
 
@@ -64,11 +75,18 @@ impl Stamper {
 
     /// The group's time was this just now, in milliseconds since 1970.
     pub(crate) fn go_on_from(&self, time_ms: f64) {
-        let mut latest = self.latest.lock();
-        let at = self.steady.now();
-        if time_ms > latest.gone_on(at) {
-            *latest = Reading { time_ms, at };
-        }
+        self.latest.lock().raise(time_ms, self.steady.now());
+    }
+
+    /// An entry was applied just now that leaves the group with this time.
+    pub(crate) fn applied(&self, time_ms: f64) {
+        self.applied.lock().raise(time_ms, self.steady.now());
+    }
+
+    /// All entries of earlier terms were applied, and leave the group with this time.
+    pub(crate) fn go_on_from_log(&self, time_ms: f64) {
+        let gone_on = self.applied.lock().gone_on(self.steady.now());
+        self.go_on_from(time_ms.max(gone_on));
     }
 
     /// Writes time and chance into the header of an entry that is proposed now.
@@ -124,7 +142,7 @@ mod tests {
         fn elect(&self, node: usize) {
             let (_, stamper) = &self.clocks[node];
             stamper.lead();
-            stamper.go_on_from(self.group_ms);
+            stamper.go_on_from_log(self.group_ms);
         }
 
         /// The time that commands see that a node proposes whose clock shows `clock_ms`.
@@ -154,6 +172,17 @@ mod tests {
         advance(Duration::from_secs(10 * 3600)).await;
         let now = EPOCH_MS + 10 * HOUR_MS + 240_000;
         assert_eq!(nodes.propose(0, now), now as f64);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_whose_clock_is_behind_counts_the_time_in_which_its_group_was_idle() {
+        let mut nodes = Nodes::new(2);
+        nodes.elect(0);
+        let last = nodes.propose(0, EPOCH_MS);
+        nodes.clocks[1].1.applied(last);
+        advance(Duration::from_secs(100)).await;
+        nodes.elect(1);
+        assert_eq!(nodes.propose(1, EPOCH_MS - HOUR_MS), last + 90_000.0);
     }
 
     #[tokio::test(start_paused = true)]

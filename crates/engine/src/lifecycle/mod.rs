@@ -2,6 +2,7 @@
 
 mod beginning;
 mod closing;
+mod disk_watch;
 mod doubting;
 mod elsewhere;
 mod handing_over;

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, BytesMut};
 use tokio::time::{Instant, sleep, timeout};
@@ -156,6 +157,9 @@ pub(crate) async fn check_could_lead(
 pub(crate) fn readiness(shared: &Shared, id: u32) -> Readiness {
     if shared.host_stands_still() {
         return Readiness::StandsStill;
+    }
+    if shared.disk_is_behind.load(Ordering::Relaxed) {
+        return Readiness::CannotLead;
     }
     match shared.find(id) {
         Some(group) if group.replica.bound && group.raft().is_some() => Readiness::CouldLead,

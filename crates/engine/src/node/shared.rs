@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     /// What this node's tasks say their lines to.
     pub(crate) log: Dispatch,
+    /// See `lifecycle/disk_watch.rs`.
+    pub(crate) disk_is_behind: AtomicBool,
     pub(crate) closing: AtomicBool,
     pub(crate) closed: tokio::sync::Mutex<Option<Result<(), EngineError>>>,
 }
@@ -146,6 +148,7 @@ impl Shared {
             routes: Routes::default(),
             runtime,
             log,
+            disk_is_behind: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             closed: tokio::sync::Mutex::new(None),
         };

@@ -1,6 +1,8 @@
 //! The snapshot of a shard that is kept here, between its state and the journal's files.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_kv_journal::{
     JournalError, OpenSnapshot, SnapshotFileReader, SnapshotFileWriter, SnapshotInfo,
@@ -14,11 +16,19 @@ use crate::shards::{KeptShard, Room};
 
 /// The pieces of a layer as the state crate reads them.
 #[derive(Debug)]
-struct Pieces(raft_kv_journal::SnapshotPieces);
+struct Pieces {
+    file: raft_kv_journal::SnapshotPieces,
+    misread: Arc<AtomicBool>,
+}
 
 impl SnapshotFile for Pieces {
     fn read(&self, piece: u64, from: usize, into: &mut [u8], disk: Disk) -> io::Result<()> {
-        self.0.read(piece, from, into, disk == Disk::WaitedFor)
+        let read = self.file.read(piece, from, into, disk == Disk::WaitedFor);
+        // The system's word, and not that the file is cut off, or would have to be waited for.
+        if read.as_ref().is_err_and(|it| it.raw_os_error().is_some()) {
+            self.misread.store(true, Ordering::Relaxed);
+        }
+        read
     }
 }
 
@@ -76,12 +86,12 @@ pub(super) fn read_state(
         }
         // The lowest layer decides whether the keys rest.
         if (room.is_none() || (at == 0 && keys == Keys::Found))
-            && let Some(read) = by_index(&reading, layer)?
+            && let Some(read) = by_index(shard, &reading, layer)?
         {
             (reading, room, is_indexed) = (read, None, true);
             continue;
         }
-        reading = read_layer(reading, layer, room.is_none())?;
+        reading = read_layer(shard, reading, layer, room.is_none())?;
         is_indexed = false;
     }
     if is_indexed || !replica.snapshots.is_large(info.all_bytes()) {
@@ -99,17 +109,18 @@ pub(super) fn read_whole(
     bytes: u64,
 ) -> io::Result<(Shard, Option<Room>)> {
     let room = shard.memory.room_for(bytes);
-    let reading = read_layer(shard.restoring(), &mut file, room.is_none())?;
+    let reading = read_layer(shard, shard.restoring(), &mut file, room.is_none())?;
     Ok((reading.finish().map_err(io::Error::other)?, room))
 }
 
 fn read_layer(
+    shard: &KeptShard,
     mut reading: Restoring,
     layer: &mut SnapshotFileReader,
     rests: bool,
 ) -> io::Result<Restoring> {
     if rests {
-        reading = resting(reading, layer)?;
+        reading = resting(shard, reading, layer)?;
     }
     while let Some(piece) = layer.next().map_err(io_error)? {
         reading.read(&piece).map_err(io::Error::other)?;
@@ -117,16 +128,25 @@ fn read_layer(
     Ok(reading)
 }
 
-fn resting(reading: Restoring, layer: &SnapshotFileReader) -> io::Result<Restoring> {
-    Ok(reading.resting(Box::new(Pieces(layer.pieces(PIECE_LENGTH)?))))
+fn resting(
+    shard: &KeptShard,
+    reading: Restoring,
+    layer: &SnapshotFileReader,
+) -> io::Result<Restoring> {
+    let (file, misread) = (layer.pieces(PIECE_LENGTH)?, shard.misread.clone());
+    Ok(reading.resting(Box::new(Pieces { file, misread })))
 }
 
 /// Takes a layer in by its index, if it has one that is of use.
-fn by_index(reading: &Restoring, layer: &SnapshotFileReader) -> io::Result<Option<Restoring>> {
+fn by_index(
+    shard: &KeptShard,
+    reading: &Restoring,
+    layer: &SnapshotFileReader,
+) -> io::Result<Option<Restoring>> {
     let Some(index) = layer.index() else {
         return Ok(None);
     };
-    let mut reading = resting(reading.clone(), layer)?;
+    let mut reading = resting(shard, reading.clone(), layer)?;
     if let Err(error) = reading.read(&index) {
         tracing::info!(%error, "the index of a snapshot is of no use");
         return Ok(None);

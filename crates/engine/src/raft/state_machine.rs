@@ -84,7 +84,9 @@ impl StateMachine {
                             // Opened anew, the group is to find the damage at once.
                             self.replica.log.forget_index();
                         }
-                        Applied::Kept(taken.map_err(io::Error::other)?)
+                        let taken = taken.map_err(io::Error::other)?;
+                        self.replica.stamper.applied(taken.now_ms as f64);
+                        Applied::Kept(taken)
                     }
                     None => {
                         self.give(log_id, entry).await?;
@@ -110,7 +112,7 @@ impl StateMachine {
                 let ours = log_id.leader_id.node_id == self.replica.node;
                 if ours && self.replica.lease.leading_term() == Some(term) {
                     if let Some(shard) = &self.replica.shard {
-                        self.replica.stamper.go_on_from(shard.now_ms() as f64);
+                        self.replica.stamper.go_on_from_log(shard.now_ms() as f64);
                     }
                     self.replica.events.push(Event::LeaderReady { group, term });
                 }

@@ -62,6 +62,8 @@ pub(crate) struct KeptShard {
     is_unsaved: AtomicBool,
     /// The leader's state is waited for.
     awaits_rebuild: AtomicBool,
+    /// The disk has refused a read of keys that rest.
+    pub(crate) misread: Arc<AtomicBool>,
 }
 
 /// The state, and how far it has come.
@@ -94,6 +96,8 @@ pub(crate) struct Taken {
     pub(crate) index: u64,
     /// How often keys had changed before it.
     pub(crate) since: u64,
+    /// The shard's time behind it, in milliseconds since 1970.
+    pub(crate) now_ms: u64,
     /// What else came of it, as [`Applied::told`](raft_kv_state::Applied::told) has it.
     pub(crate) told: Vec<u8>,
 }
@@ -133,6 +137,7 @@ impl KeptShard {
             is_here: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
             awaits_rebuild: AtomicBool::new(false),
+            misread: Arc::default(),
             keyspace: keyspace.to_owned(),
             standing: Mutex::new(state.standing()),
             state: Mutex::new(state),
@@ -145,14 +150,16 @@ impl KeptShard {
     pub(crate) fn apply(&self, index: u64, entry: &[u8]) -> Result<Taken, EntryError> {
         let mut state = self.state.lock();
         let since = state.shard.changes();
-        let told = Vec::new();
-        if index <= state.applied {
-            // The state that this member was rebuilt from has it.
-            return Ok(Taken { index, since, told });
-        }
-        if !self.is_here() {
-            state.applied = index;
-            return Ok(Taken { index, since, told });
+        let taken = |now_ms, told| Taken {
+            index,
+            since,
+            now_ms,
+            told,
+        };
+        // The state that this member was rebuilt from has it, or there is none.
+        if index <= state.applied || !self.is_here() {
+            state.applied = state.applied.max(index);
+            return Ok(taken(0, Vec::new()));
         }
         let share = self.memory.feed_share();
         let applied = self.feed.apply(&mut state.shard, index, entry, share)?;
@@ -161,9 +168,9 @@ impl KeptShard {
             self.checks.begin(index, Snapshot::of(&state.shard));
         }
         self.note(&mut state);
+        let now_ms = state.shard.now_ms();
         drop(state);
-        let told = applied.told();
-        Ok(Taken { index, since, told })
+        Ok(taken(now_ms, applied.told()))
     }
 
     /// Whether the state is there, and may be read.
@@ -223,6 +230,11 @@ impl KeptShard {
     /// Whether keys rest on disk.
     pub(crate) fn rests(&self) -> bool {
         self.rests.load(Ordering::Relaxed)
+    }
+
+    /// Whether the disk has refused a read of them since this was last asked.
+    pub(crate) fn take_misread(&self) -> bool {
+        self.misread.swap(false, Ordering::Relaxed)
     }
 
     /// Whether applying an entry may wait for the disk.

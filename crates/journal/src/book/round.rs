@@ -181,6 +181,12 @@ impl Rounds {
         !self.sealed.is_empty() || !self.filling.is_empty()
     }
 
+    /// Bytes of the full rounds that wait.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        let bytes = self.sealed.iter().map(|round| round.bytes.len() as u64);
+        bytes.sum()
+    }
+
     /// Whether little waits, and the last round had little.
     pub(crate) fn are_small(&self) -> bool {
         let bytes = self.filling.bytes.len().max(self.written_bytes);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::book::{GroupState, Parked};
 use crate::error::{Completion, JournalError};
 use crate::format::{Place, SnapshotInfo};
-use crate::limits::READ_ATTEMPTS_MAX;
+use crate::limits::{READ_ATTEMPTS_MAX, UNWRITTEN_BYTES_MAX};
 use crate::running::Running;
 use crate::store::{OpenSnapshot, RecordReader};
 
@@ -100,6 +100,19 @@ impl GroupLog {
             self.life.shared().fail(error);
         }
         read
+    }
+
+    /// Whether too much waits for the disk, and entries of this group are among it: it should get no further ones
+    /// for now. Other groups cannot keep it waiting for longer than the disk takes for that.
+    #[must_use]
+    pub fn outruns_disk(&self) -> bool {
+        let book = self.life.shared().book.lock();
+        let newest = || {
+            let entries = &book.groups.get(&self.life.group)?.entries;
+            entries.place(entries.end().checked_sub(1)?)
+        };
+        book.rounds.unwritten_bytes() >= UNWRITTEN_BYTES_MAX
+            && newest().is_some_and(|place| place.round > book.rounds.written)
     }
 
     /// The newest entry.

@@ -5,11 +5,15 @@
 //! next one's number is not above the oldest round. A round is in one file, unless it was written again.
 //!
 //! Directories that the oldest programs still open have none: that is the way back from an upgrade.
+//!
+//! The process may be unable to open any further file for a while. So those that are there stay open, and where
+//! none can be begun, the database takes the chunk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -65,17 +69,15 @@ pub(super) struct ChunkFiles {
     folder: PathBuf,
     /// May files be made?
     is_prepared: AtomicBool,
-    /// The bytes of each file, by its number.
-    bytes: Mutex<BTreeMap<u64, u64>>,
+    /// Each file with its bytes, by its number.
+    files: Mutex<BTreeMap<u64, (Arc<File>, u64)>>,
     /// The writer's own: nobody else waits for this lock.
     last: Mutex<Option<LastFile>>,
-    /// The file that was read last.
-    read: Mutex<Option<(u64, File)>>,
 }
 
 /// The file that chunks are added to.
 struct LastFile {
-    file: File,
+    file: Arc<File>,
     number: u64,
     bytes: u64,
     /// The last round in it.
@@ -102,7 +104,7 @@ impl ChunkFiles {
     /// Those of a journal's directory. What is added comes into new ones.
     pub(super) fn open(directory: &Path) -> Result<ChunkFiles, JournalError> {
         let list = |error: io::Error| JournalError::io("listing the files of the log", &error);
-        let mut bytes = BTreeMap::new();
+        let mut files = BTreeMap::new();
         let folder = directory.join("chunks");
         match fs::read_dir(&folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -110,7 +112,9 @@ impl ChunkFiles {
                 for entry in entries.map_err(list)? {
                     let entry = entry.map_err(list)?;
                     if let Ok(number) = entry.file_name().to_string_lossy().parse() {
-                        bytes.insert(number, entry.metadata().map_err(list)?.len());
+                        let file = File::open(entry.path()).map_err(list)?;
+                        let bytes = file.metadata().map_err(list)?.len();
+                        files.insert(number, (Arc::new(file), bytes));
                     }
                 }
             }
@@ -119,9 +123,8 @@ impl ChunkFiles {
             directory: directory.to_path_buf(),
             folder,
             is_prepared: AtomicBool::default(),
-            bytes: Mutex::new(bytes),
+            files: Mutex::new(files),
             last: Mutex::default(),
-            read: Mutex::default(),
         })
     }
 
@@ -129,29 +132,27 @@ impl ChunkFiles {
         self.folder.join(number.to_string())
     }
 
-    /// Begins the next file, with a chunk of `round`.
-    fn begin(&self, round: u64) -> Result<LastFile, JournalError> {
-        let mut bytes = self.bytes.lock();
-        let after = bytes.last_key_value().map_or(0, |(last, _)| last + 1);
+    /// Begins the next file, with a chunk of `round`; `None` where the directory is to have none.
+    fn begin(&self, round: u64) -> Result<Option<LastFile>, JournalError> {
+        if !self.is_prepared.load(Ordering::Relaxed) && !self.prepare()? {
+            return Ok(None);
+        }
+        let after = self.files.lock().keys().last().map_or(0, |last| last + 1);
         let number = round.max(after);
-        let mut new = private::file_options();
-        let file = new.write(true).create_new(true).open(self.path(number));
+        let (mut new, path) = (private::file_options(), self.path(number));
+        // Appending, since on Windows a read moves the position.
+        let file = new.read(true).append(true).create_new(true).open(&path);
         let file = file.map_err(|error| JournalError::io("making a file of the log", &error))?;
-        bytes.insert(number, 0);
-        sync_directory(&self.folder)?;
-        Ok(LastFile {
+        sync_directory(&self.folder).inspect_err(|_| drop(fs::remove_file(&path)))?;
+        let file = Arc::new(file);
+        self.files.lock().insert(number, (file.clone(), 0));
+        Ok(Some(LastFile {
             file,
             number,
             bytes: 0,
             round,
             is_synced: true,
-        })
-    }
-
-    /// Whether a chunk belongs here, and not into the database.
-    pub(super) fn takes(&self, chunk: &[u8]) -> Result<bool, JournalError> {
-        let is_large = chunk.len() >= FILED_CHUNK_BYTES_MIN;
-        Ok(is_large && (self.is_prepared.load(Ordering::Relaxed) || self.prepare()?))
+        }))
     }
 
     /// Makes the folder, unless the oldest programs open the directory.
@@ -165,18 +166,27 @@ impl ChunkFiles {
         Ok(true)
     }
 
-    /// Adds a chunk of a round; those of one round come together.
-    pub(super) fn add(&self, round: u64, chunk: &[u8]) -> Result<ChunkPlace, JournalError> {
+    /// Adds a chunk of a round; those of one round come together. `None`: it belongs into the database.
+    pub(super) fn add(&self, round: u64, chunk: &[u8]) -> Result<Option<ChunkPlace>, JournalError> {
+        if chunk.len() < FILED_CHUNK_BYTES_MIN {
+            return Ok(None);
+        }
         let filled = &mut *self.last.lock();
         let last = match filled {
             Some(last) if last.takes(round) => last,
             _ => {
                 filled.as_mut().map_or(Ok(()), LastFile::sync)?;
-                filled.insert(self.begin(round)?)
+                let begun = self.begin(round).inspect_err(|error| {
+                    tracing::warn!(%error, "the log does without a further file, and is slower");
+                });
+                let Ok(Some(next)) = begun else {
+                    return Ok(None);
+                };
+                filled.insert(next)
             }
         };
         last.is_synced = false;
-        let written = last.file.write_all(chunk);
+        let written = last.file.as_ref().write_all(chunk);
         written.map_err(|error| JournalError::io("writing a file of the log", &error))?;
         let place = ChunkPlace {
             file: last.number,
@@ -185,8 +195,9 @@ impl ChunkFiles {
         };
         last.round = round;
         last.bytes += chunk.len() as u64;
-        self.bytes.lock().insert(last.number, last.bytes);
-        Ok(place)
+        let counted = (last.file.clone(), last.bytes);
+        self.files.lock().insert(last.number, counted);
+        Ok(Some(place))
     }
 
     /// Makes all durable that was added.
@@ -196,32 +207,20 @@ impl ChunkFiles {
 
     /// A chunk, or `None` if its file is gone or ends before it.
     pub(super) fn read(&self, place: ChunkPlace) -> Result<Option<Vec<u8>>, JournalError> {
-        let read = &mut *self.read.lock();
-        let mut look = || -> io::Result<Vec<u8>> {
-            let file = match read {
-                Some((number, file)) if *number == place.file => file,
-                _ => {
-                    &mut read
-                        .insert((place.file, File::open(self.path(place.file))?))
-                        .1
-                }
-            };
-            let mut chunk = vec![0; place.bytes as usize];
-            read_at(file, u64::from(place.offset), &mut chunk)?;
-            Ok(chunk)
+        let Some((file, _)) = self.files.lock().get(&place.file).cloned() else {
+            return Ok(None);
         };
-        match look() {
-            Ok(chunk) => Ok(Some(chunk)),
-            Err(error) => match error.kind() {
-                io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => Ok(None),
-                _ => Err(JournalError::io("reading a file of the log", &error)),
-            },
+        let mut chunk = vec![0; place.bytes as usize];
+        match read_at(&file, u64::from(place.offset), &mut chunk) {
+            Ok(()) => Ok(Some(chunk)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(JournalError::io("reading a file of the log", &error)),
         }
     }
 
     /// Whether a file can go now that `round` is gone.
     pub(super) fn have_waited_for(&self, round: u64) -> bool {
-        self.bytes
+        self.files
             .lock()
             .keys()
             .nth(1)
@@ -231,11 +230,10 @@ impl ChunkFiles {
     /// Deletes the files that hold no round from `oldest` on. One that cannot be deleted is in nobody's way,
     /// and goes after the next opening.
     pub(super) fn retire(&self, oldest: u64) {
-        let mut bytes = self.bytes.lock();
-        while bytes.keys().nth(1).is_some_and(|next| *next <= oldest)
-            && let Some((number, _)) = bytes.pop_first()
+        let mut files = self.files.lock();
+        while files.keys().nth(1).is_some_and(|next| *next <= oldest)
+            && let Some(number) = files.pop_first().map(|(number, _)| number)
         {
-            self.read.lock().take_if(|(read, _)| *read == number);
             if let Err(error) = fs::remove_file(self.path(number)) {
                 tracing::warn!(%error, number, "an old file of the log stays");
             }
@@ -244,7 +242,7 @@ impl ChunkFiles {
 
     /// Bytes on disk.
     pub(super) fn disk_bytes(&self) -> u64 {
-        self.bytes.lock().values().sum()
+        self.files.lock().values().map(|(_, bytes)| bytes).sum()
     }
 }
 

@@ -13,6 +13,8 @@
 //!   nothing syncs, so values are small, and a file there is a fault;
 //! - opening a damaged database may panic, or silently give back less than was stored, so a panic
 //!   counts as damage, and the number of the last durable round is kept in a file of its own;
+//! - at opening it takes what it cannot read for the torn end of its file, and writes over all behind that, so
+//!   the file is read before, which leaves it in the system's memory;
 //! - its background threads may hold the database open for a while after it was dropped;
 //! - at opening it writes a file `snap.*.generating` and renames it. One that a killed process left
 //!   half-written it takes for its newest state, so those are deleted before. What else an opening
@@ -97,6 +99,16 @@ fn forget_cached(database_file: &Path) {
 #[cfg(not(target_os = "linux"))]
 fn forget_cached(_: &Path) {}
 
+/// Fails where not all of the file can be read, if there is one.
+fn read_through(database_file: &Path) -> Result<(), JournalError> {
+    match File::open(database_file).and_then(|mut file| io::copy(&mut file, &mut io::sink())) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(JournalError::io("reading the log", &error))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Deletes what an opening that was ended early had not finished; nothing counts on it yet.
 fn delete_unfinished(folder: &Path) -> Result<(), JournalError> {
     let failed = |error: io::Error| JournalError::io("deleting an unfinished file", &error);
@@ -170,6 +182,7 @@ impl SledStore {
         // One that was opened in this process before may not have let go yet.
         await_free(&folder.join("db"));
         forget_cached(&folder.join("db"));
+        read_through(&folder.join("db"))?;
         delete_unfinished(folder)?;
         let opened = catch_unwind(AssertUnwindSafe(|| config.open()));
         let Ok(opened) = opened else {
@@ -246,9 +259,8 @@ impl SledStore {
 
     fn check_no_blobs(&self) -> Result<(), JournalError> {
         let blobs = self.folder.join("blobs");
-        let mut files = fs::read_dir(&blobs)
-            .map_err(|error| JournalError::io("looking for misplaced data", &error))?;
-        if files.next().is_some() {
+        // Where the process can open nothing more just now, the next look tells.
+        if fs::read_dir(&blobs).is_ok_and(|mut files| files.next().is_some()) {
             let place = blobs.to_string_lossy().into_owned();
             let what = "data was written to files that are never made durable";
             return Err(JournalError::corrupted(what, place));
@@ -259,11 +271,8 @@ impl SledStore {
 
 impl RoundStore for SledStore {
     fn write(&self, round: u64, chunk: u32, value: &[u8]) -> Result<(), JournalError> {
-        let value = if self.chunks.takes(value)? {
-            self.chunks.add(round, value)?.encode()
-        } else {
-            value.to_vec()
-        };
+        let place = self.chunks.add(round, value)?;
+        let value = place.map_or_else(|| value.to_vec(), ChunkPlace::encode);
         self.untold.lock().push_back((round, chunk, value));
         Ok(())
     }

@@ -184,8 +184,12 @@ fn read_piece(
     bytes: u64,
     bytes_all: u64,
 ) -> Result<Option<Bytes>, JournalError> {
-    let failed = |error: io::Error| read_error(&error, path);
     let place = || format!("{}, piece {pieces}", path.to_string_lossy());
+    // A bad block stays one: other members have what stood in it.
+    let failed = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::OutOfMemory => read_error(&error, path),
+        _ => damaged(&format!("cannot be read from the disk: {error}"), &place()),
+    };
     let mut head = [0; PIECE_HEADER_BYTES];
     reader.read_exact(&mut head).map_err(failed)?;
     let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);

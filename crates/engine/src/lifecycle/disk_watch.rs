@@ -1,0 +1,60 @@
+//! Whether the node's disk keeps up with what its groups commit.
+//!
+//! A leader needs no disk of its own to commit: two followers are a majority. What it has not written waits in
+//! memory, so its groups take nothing more once that is much (`GroupLog::outruns_disk`). Where that
+//! lasts, they would go at the pace of the slowest disk, and others are to lead them.
+
+use raft_kv_journal::{Backlog, UNWRITTEN_BYTES_MAX};
+use tokio::time::Instant;
+
+use crate::limits::DISK_BEHIND_MAX;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct DiskWatch {
+    /// Since when much waits, and how many bytes will have been written with it.
+    awaited: Option<(Instant, u64)>,
+}
+
+impl DiskWatch {
+    /// Whether much waits, and has for too long.
+    pub(super) fn is_behind(&mut self, backlog: Backlog, now: Instant) -> bool {
+        // Groups go on as soon as it is a little less than the limit.
+        if backlog.unwritten_bytes < UNWRITTEN_BYTES_MAX / 2 {
+            self.awaited = None;
+            return false;
+        }
+        self.awaited
+            .take_if(|(_, end)| backlog.written_bytes >= *end);
+        let end = backlog.written_bytes + UNWRITTEN_BYTES_MAX;
+        let (since, _) = self.awaited.get_or_insert((now, end));
+        now - *since >= DISK_BEHIND_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a watch says of a disk that writes so much between its looks, while so much waits.
+    fn looks(written: u64, unwritten_bytes: u64) -> Vec<bool> {
+        let (mut watch, begun) = (DiskWatch::default(), Instant::now());
+        let look = |at: u32| {
+            let backlog = Backlog {
+                written_bytes: written * u64::from(at),
+                unwritten_bytes,
+            };
+            watch.is_behind(backlog, begun + DISK_BEHIND_MAX / 2 * at)
+        };
+        (0..4).map(look).collect()
+    }
+
+    #[test]
+    fn a_disk_is_behind_that_takes_long_for_much() {
+        const MUCH: u64 = UNWRITTEN_BYTES_MAX;
+        assert_eq!(looks(0, MUCH), [false, false, true, true]);
+        assert_eq!(looks(MUCH / 10, MUCH), [false, false, true, true]);
+        assert_eq!(looks(MUCH / 2, MUCH), [false; 4]);
+        assert_eq!(looks(0, MUCH / 10), [false; 4]);
+    }
+}

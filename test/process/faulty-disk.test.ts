@@ -1,0 +1,152 @@
+/** A disk that stands still or cannot be read for a while, and a process that can open no further file. */
+import { execFileSync } from "node:child_process";
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, it } from "vitest";
+import { freeAddresses } from "../node/support/cluster.ts";
+import { eventually } from "../node/support/waiting.ts";
+import {
+  checkCounts,
+  type GroupStanding,
+  goesOn,
+  type LoadReport,
+  leaderOf,
+  ProcessNode,
+  spread,
+} from "./support/cluster.ts";
+import {
+  programPath,
+  type Running,
+  scratchDirectory,
+  start,
+  startCommand,
+} from "./support/programs.ts";
+
+const ONE_SHARD = { maxShards: 1 };
+const PATIENT = { timeout: 2_000, retry: 60, retryInterval: 100 };
+const FORGETTING = ["iflag=nocache", "count=0", "status=none"];
+const KEYS = 300;
+/** More than the least `memory` holds: the keys come to rest in a snapshot. */
+const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
+
+/** A node on a disk of its own. */
+class OnDisk extends ProcessNode {
+  private readonly faults = join(scratchDirectory(), "faults");
+
+  protected override launch(options: string): Running {
+    mkdirSync(this.faults, { recursive: true });
+    const library = join(this.faults, "disk.so");
+    execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-disk.c")]);
+    return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
+  }
+
+  /** See `faulty-disk.c`; returns what ends it. */
+  suffer(fault: "stalled" | "unreadable", files = ""): () => void {
+    writeFileSync(join(this.faults, fault), files);
+    return () => rmSync(join(this.faults, fault));
+  }
+}
+
+/** A node whose program can use all descriptors up. */
+class WithFewFiles extends ProcessNode {
+  protected override launch(options: string): Running {
+    const command = [process.execPath, programPath("cluster-node.mjs"), options];
+    return startCommand("sh", ["-c", 'ulimit -n 256 && exec "$@"', "sh", ...command]);
+  }
+}
+
+async function counting<Node extends ProcessNode>(
+  Kind: new (address: string, zone: string, options: Record<string, unknown>) => Node,
+  count: number,
+): Promise<[Node, ...Node[]]> {
+  const seeds = await freeAddresses(count);
+  const nodes = seeds.map((address) => new Kind(address, address, { seeds, memory: "16 MiB" }));
+  await Promise.all(nodes.map((node) => node.activate()));
+  for (const node of nodes) await node.call("open", "counts", ONE_SHARD);
+  await spread(nodes, count);
+  await eventually("the leaders that are wanted", async () => {
+    const groups = (await nodes[0]?.call<GroupStanding[]>("groups")) ?? [];
+    return groups.every(({ leader, members }) => leader === members[0]);
+  });
+  return nodes as [Node, ...Node[]];
+}
+
+/** Has a node count so many times. */
+async function count(node: ProcessNode, times: number): Promise<LoadReport> {
+  await node.call("load", LOAD);
+  await goesOn(node, times);
+  return node.call<LoadReport>("stopLoad");
+}
+
+async function expectAll(node: ProcessNode, report: LoadReport): Promise<void> {
+  const counts = () => node.call<number[]>("counts", "counts", KEYS).catch(() => undefined);
+  expect(checkCounts(await eventually("all counts", counts), report)).toEqual([]);
+}
+
+async function restart(node: ProcessNode): Promise<void> {
+  await node.kill();
+  await node.activate();
+  await node.call("open", "counts", ONE_SHARD);
+}
+
+function snapshotsOf({ directory }: ProcessNode): string[] {
+  const folder = join(directory, "snapshots");
+  return readdirSync(folder).map((file) => join(folder, file));
+}
+
+describe.runIf(process.platform === "linux")("a node", () => {
+  it("that cannot read its log at a start loses nothing of it", async () => {
+    const [node] = await counting(OnDisk, 1);
+    const report = await count(node, KEYS);
+    await node.kill();
+    const mend = node.suffer("unreadable", "/log/db");
+    await expect(node.activate()).rejects.toMatchObject({ code: "STORAGE_FAILED" });
+    mend();
+    await restart(node);
+    await expectAll(node, report);
+  });
+
+  it("that is alone serves again once its snapshot can be read again", async () => {
+    const [node] = await counting(OnDisk, 1);
+    const report = await count(node, 2 * KEYS);
+    await eventually("a snapshot", () => snapshotsOf(node).some((file) => file.endsWith(".index")));
+    await node.call("close");
+    await restart(node);
+    const mend = node.suffer("unreadable", ".snapshot");
+    // What the system has in memory is read without the disk.
+    for (const file of snapshotsOf(node)) execFileSync("dd", [`if=${file}`, ...FORGETTING]);
+    await expect(node.call("counts", "counts", KEYS)).rejects.toThrow();
+    mend();
+    await expectAll(node, report);
+  });
+
+  it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const still = (await leaderOf(nodes, "counts_0")) as OnDisk;
+    const others = nodes.filter((node) => node !== still);
+    const [caller] = others as [OnDisk];
+    const mend = still.suffer("stalled");
+    await caller.call("load", { ...LOAD, ballast: 500_000, keys: 4 });
+    await leaderOf(others, "counts_0");
+    await goesOn(caller, 20);
+    const report = await caller.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    mend();
+    const counts = () => still.call<number[]>("counts", "counts", 4).catch(() => undefined);
+    expect(checkCounts(await eventually("its counts", counts), report)).toEqual([]);
+  });
+
+  it("takes commands while its process can open no further file", async () => {
+    const [node] = await counting(WithFewFiles, 1);
+    await node.call("load", LOAD);
+    await goesOn(node, 20);
+    await node.call("takeDescriptors");
+    await goesOn(node, KEYS);
+    await node.call("giveDescriptorsBack");
+    await goesOn(node, 20);
+    const report = await node.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    await restart(node);
+    await expectAll(node, report);
+  });
+});

@@ -1,0 +1,45 @@
+/*
+ * Preloaded into a process, it has the disk misbehave for as long as there is a file in the folder FAULTS:
+ * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
+ */
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#define PATH_BYTES 4096
+
+static const char *fault(const char *name, char *path) {
+  snprintf(path, PATH_BYTES, "%s/%s", getenv("FAULTS"), name);
+  return path;
+}
+
+static int is_unreadable(int file) {
+  char path[PATH_BYTES], part[PATH_BYTES] = {0}, name[PATH_BYTES] = {0};
+  int told = open(fault("unreadable", path), O_RDONLY);
+  if (told < 0) return 0;
+  long length = syscall(SYS_read, told, part, sizeof part - 1);
+  close(told);
+  snprintf(path, sizeof path, "/proc/self/fd/%d", file);
+  if (length <= 0 || readlink(path, name, sizeof name - 1) < 0 || strstr(name, part) == NULL) return 0;
+  errno = EIO;
+  return 1;
+}
+
+ssize_t read(int file, void *into, size_t bytes) {
+  return is_unreadable(file) ? -1 : syscall(SYS_read, file, into, bytes);
+}
+
+ssize_t pread64(int file, void *into, size_t bytes, off64_t from) {
+  return is_unreadable(file) ? -1 : syscall(SYS_pread64, file, into, bytes, from);
+}
+
+int fdatasync(int file) {
+  char path[PATH_BYTES];
+  while (access(fault("stalled", path), F_OK) == 0) usleep(10000);
+  return syscall(SYS_fdatasync, file);
+}
