@@ -32,6 +32,8 @@ const PROGRAMS = { "dist/cli.mjs": "ts/cli/main.ts", "dist/demo.mjs": "ts/demo/m
 const ENTRIES = { index: "./index.ts", testing: "./testing/index.ts", parts: "./parts/index.ts" };
 /** What other packages are given, each of these an entry of its own: programs load what they use. */
 const ADAPTERS = join(ROOT, "ts/adapters");
+/** The sources are ES modules. In CommonJS a write that is refused is skipped without this first line. */
+const STRICT = '"use strict";';
 /**
  * A bundler may make an ES module of all this, with a `require` that finds no module of Node.js, and
  * without `__filename`. Programs shall hear of it in words, which needs code that runs.
@@ -79,7 +81,7 @@ export async function bundlePrograms() {
     outfile: join(DIST, "implementation.cjs"),
     format: "cjs",
     define: { "import.meta.url": "moduleUrl" },
-    banner: { js: `${REQUIRE_BUILTIN}\n${MODULE_URL}` },
+    banner: { js: `${STRICT}\n${REQUIRE_BUILTIN}\n${MODULE_URL}` },
   });
   guardBuiltins("implementation");
   copyFileSync(join(ROOT, "node_modules/croner/LICENSE"), join(DIST, "croner.LICENSE"));
@@ -152,7 +154,7 @@ async function bundleAdapters() {
     outdir: join(DIST, "adapters"),
     outExtension: { ".js": ".cjs" },
     format: "cjs",
-    banner: { js: REQUIRE_BUILTIN },
+    banner: { js: `${STRICT}\n${REQUIRE_BUILTIN}` },
     plugins: [shared],
   });
   for (const name of names) {

@@ -1,11 +1,12 @@
 /** The built package loads as an ES module and as CommonJS, and both share one default node. */
-import { readdirSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
 import { run, scratchDirectory } from "./support/programs.ts";
 
 const NATIVE = fileURLToPath(new URL("../../native", import.meta.url));
+const DIST = fileURLToPath(new URL("../../dist", import.meta.url));
 
 it("shares one default node between the two ways to load it", async () => {
   expect(JSON.parse(await run("both-ways.mjs"))).toEqual({
@@ -19,6 +20,18 @@ it("shares one default node between the two ways to load it", async () => {
 
 it("serves a CommonJS program", async () => {
   expect(await run("required.cjs")).toBe("value\nNO_SUCH_KEYSPACE\n");
+});
+
+it("is in strict mode, as the sources that are tested", () => {
+  const files = readdirSync(DIST, { recursive: true, encoding: "utf8" });
+  const isLax = (file: string) =>
+    file.endsWith(".cjs") && !readFileSync(join(DIST, file), "utf8").startsWith('"use strict";');
+  expect(files.filter(isLax)).toEqual([]);
+});
+
+it("loses no property where the program has frozen Object.prototype", async () => {
+  const data = '{"constructor":"Ferrari","parts":{"toString":1,"valueOf":2}}\n';
+  expect(await run("frozen-prototypes.mjs")).toBe(data + data);
 });
 
 /** What the program says whose engine is the binary at this path. */

@@ -86,8 +86,13 @@ function decodeProperties(
   for (let tag = readByte(r); tag !== TAG.end; tag = readByte(r)) {
     const name = readPropertyName(r, tag);
     const value = next(r, earlier, depth);
-    if (name === "__proto__") define(object, name, value, true);
-    else object[name] = value;
+    try {
+      if (name === "__proto__") define(object, name, value, true);
+      else object[name] = value;
+    } catch {
+      // Where a program has frozen `Object.prototype`, its names cannot be assigned.
+      define(object, name, value, true);
+    }
   }
 }
 

@@ -86,8 +86,13 @@ const module: ValuePerKey<
 function objectOf(fields: Map<string, unknown>): object {
   if (fields.has("__proto__")) return Object.fromEntries(fields);
   const object: Record<string, unknown> = {};
-  for (const [name, value] of fields) object[name] = value;
-  return object;
+  try {
+    for (const [name, value] of fields) object[name] = value;
+    return object;
+  } catch {
+    // Where a program has frozen `Object.prototype`, its names cannot be assigned.
+    return Object.fromEntries(fields);
+  }
 }
 
 /** See the head of this file. Made by `openSessions`. */
