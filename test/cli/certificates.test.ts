@@ -1,7 +1,7 @@
 /** What the command line says of the certificate that it shows. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { AdminServer } from "../../ts/admin/http/server.ts";
 import type { AdminSettings } from "../../ts/admin/http/settings.ts";
 import { connectionOf } from "../../ts/cli/arguments.ts";
@@ -11,7 +11,7 @@ import { SERVER_TLS } from "../admin/support/requests.ts";
 
 const CERTIFICATES = join(import.meta.dirname, "../node/support/certificates");
 
-test("a certificate that is not good for clients is named where it does not let in", async () => {
+test("a certificate that is not good for clients, or has expired, is named where it does not let in", async () => {
   const settings = resolveAdmin({ port: 0, tls: SERVER_TLS }, {}) as AdminSettings;
   const answer = () => ({ json: "done" });
   const route = { method: "POST", path: "/v1/drain", access: "operators", answer } as const;
@@ -33,7 +33,12 @@ test("a certificate that is not good for clients is named where it does not let 
     await expect(call("stranger-node").call("drain")).rejects.toMatchObject({
       message: expect.not.stringContaining("lacks"),
     });
+    vi.spyOn(Date, "now").mockReturnValue(Date.UTC(2200, 0));
+    await expect(call("stranger-node").call("drain")).rejects.toMatchObject({
+      message: expect.stringMatching(/; the certificate ".*" expired at /),
+    });
   } finally {
+    vi.restoreAllMocks();
     await server.close();
   }
 });

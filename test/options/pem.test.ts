@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 import { connectionOf, readArguments } from "../../ts/cli/arguments.ts";
 import { VERBS_BY_AREA } from "../../ts/cli/verbs.ts";
 import { peerPortWarnings } from "../../ts/core/peer-port.ts";
-import { missingUses } from "../../ts/native/pem.ts";
+import { flawOfCertificate } from "../../ts/native/pem.ts";
 import { resolveAdmin } from "../../ts/options/admin-options.ts";
 import { type NodeOptions, resolveNodeOptions } from "../../ts/options/node-options.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
@@ -98,7 +98,7 @@ test("a certificate that is not good for clients is named, with what it lacks", 
     'other nodes refuse this one (tls.cert): the certificate "CN=server-only" lacks the extended ' +
       "key usage clientAuth: have it issued with extendedKeyUsage = serverAuth, clientAuth",
   ]);
-  expect(missingUses(pem("server-only.pem"), ["serverAuth"])).toBeUndefined();
+  expect(flawOfCertificate(pem("server-only.pem"), ["serverAuth"])).toBeUndefined();
   // An authority's certificate names no uses, and so is good for all.
-  expect(missingUses(PLAIN.ca, ["serverAuth", "clientAuth"])).toBeUndefined();
+  expect(flawOfCertificate(PLAIN.ca, ["serverAuth", "clientAuth"])).toBeUndefined();
 });

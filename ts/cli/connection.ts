@@ -1,7 +1,7 @@
 /** The way to a node's admin server. */
 import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
-import { missingUses } from "../native/pem.ts";
+import { flawOfCertificate } from "../native/pem.ts";
 
 /** Milliseconds without an answer after which a call is given up. */
 const SILENCE_MS = 120_000;
@@ -88,7 +88,7 @@ export class Connection {
     }
     if (code !== "ACCESS_DENIED") return undefined;
     const { token, tls } = this.settings;
-    const flaw = missingUses(tls?.cert ?? "", ["clientAuth"]);
+    const flaw = flawOfCertificate(tls?.cert ?? "", ["clientAuth"]);
     if (flaw || token !== undefined) return flaw;
     const where = "the command takes a token from RAFT_KV_ADMIN_TOKEN or --token-file";
     return tls === undefined

@@ -1,7 +1,7 @@
 /** By what a node tells who belongs to its cluster, and what people are told where it does not. */
 import { isLoopback } from "../admin/http/settings.ts";
 import type { TlsFiles } from "../native/engine-types.ts";
-import { missingUses } from "../native/pem.ts";
+import { flawOfCertificate } from "../native/pem.ts";
 import type { NodeSettings } from "../options/node-options.ts";
 
 type Proofs = Pick<NodeSettings, "secret" | "tls">;
@@ -23,7 +23,7 @@ export function peerPortWarnings(
   const { listen, secret, tls } = settings;
   if (listen === undefined || secret !== undefined) return [];
   if (tls !== undefined) {
-    const flaw = missingUses(tls.cert, ["serverAuth", "clientAuth"]);
+    const flaw = flawOfCertificate(tls.cert, ["serverAuth", "clientAuth"]);
     return flaw === undefined ? [] : [`other nodes refuse this one (tls.cert): ${flaw}`];
   }
   const host = listen.slice(0, listen.lastIndexOf(":")).replace(/^\[|\]$/g, "");

@@ -26,23 +26,39 @@ export function pemOf(value: string | Uint8Array): string | undefined {
 }
 
 /**
- * Says which of these uses the first certificate of a PEM text is not issued for; `undefined` when it
- * is good for all, as one is that names no uses, or when it cannot be read.
+ * Says why the first certificate of a PEM text is not good for these uses now; `undefined` when it is,
+ * or when it cannot be read. One that names no uses is issued for all.
  */
-export function missingUses(pem: string, needed: readonly Use[]): string | undefined {
+export function flawOfCertificate(pem: string, needed: readonly Use[]): string | undefined {
   let certificate: X509Certificate;
   try {
     certificate = new X509Certificate(pem);
   } catch {
     return undefined;
   }
-  // Not the key usage, in spite of the name: the extended one.
-  const { keyUsage: uses, subject } = certificate;
-  const missing = needed.filter((use) => uses?.includes(USES[use]) === false);
-  if (missing.length === 0) return undefined;
+  const flaw = missingUses(certificate, needed) ?? outOfItsTime(certificate);
+  if (flaw === undefined) return undefined;
+  const { subject } = certificate;
   const owner = subject ? JSON.stringify(subject.replaceAll("\n", ", ")) : "without a subject";
+  return `the certificate ${owner} ${flaw}`;
+}
+
+/** `keyUsage` is not the key usage, in spite of the name: it is the extended one. */
+function missingUses({ keyUsage }: X509Certificate, needed: readonly Use[]): string | undefined {
+  const missing = needed.filter((use) => keyUsage?.includes(USES[use]) === false);
+  if (missing.length === 0) return undefined;
   return (
-    `the certificate ${owner} lacks the extended key usage ${missing.join(" and ")}: have it ` +
-    `issued with extendedKeyUsage = serverAuth, clientAuth`
+    `lacks the extended key usage ${missing.join(" and ")}: have it issued with ` +
+    "extendedKeyUsage = serverAuth, clientAuth"
   );
+}
+
+function outOfItsTime({ validFrom, validTo }: X509Certificate): string | undefined {
+  const [from, to] = [new Date(validFrom), new Date(validTo)];
+  const now = Date.now();
+  if (now > to.getTime()) return `expired at ${to.toISOString()}: have it renewed`;
+  if (now < from.getTime()) {
+    return `is not valid before ${from.toISOString()}: wait, or set this machine's clock right`;
+  }
+  return undefined;
 }

@@ -45,7 +45,6 @@ export class NodeAdminPorts implements AdminPorts {
   readonly reports: AdminPorts["reports"];
   readonly readings: AdminPorts["readings"];
   readonly schedules: AdminPorts["schedules"];
-  readonly warnings: readonly string[];
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private readonly service: FindService;
@@ -60,7 +59,10 @@ export class NodeAdminPorts implements AdminPorts {
     this.reports = core.reports;
     this.readings = core.readings;
     this.schedules = new NodeScheduleReads(core, keyspaces);
-    this.warnings = peerPortWarnings(core.settings);
+  }
+
+  get warnings(): readonly string[] {
+    return peerPortWarnings(this.core.settings);
   }
 
   get hasDirectory(): boolean {
