@@ -260,6 +260,20 @@ describe("a node that cannot join", () => {
     }
   });
 
+  it.each([
+    ["b:1", "may not reach this one at b:1 (the options advertise and listen)"],
+    ["", "may not reach this one: it lacks the option listen"],
+  ])("says on its way back that nobody may reach it at '%s'", async (address, advice) => {
+    const world = new World(10);
+    world.killing = false;
+    const node = new Process(world, 2, address, [], { cluster: 7, fleet: true });
+    node.register = async () => {
+      if (world.said.length === 0) throw new RaftKVError("TIMEOUT", "no answer came in time");
+    };
+    await joinCluster(node);
+    expect(world.said).toEqual([expect.stringContaining(advice)]);
+  });
+
   it("is refused by seeds of another cluster than its directory's", async () => {
     const world = new World(8);
     world.killing = false;

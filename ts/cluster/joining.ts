@@ -169,7 +169,7 @@ class Join {
       } catch (error) {
         if (!isTransient(error)) throw error;
         if (refusal !== undefined) throw refusal;
-        this.say(`the fleet has no leader yet: ${reasonOf(error)}`);
+        this.say(`the fleet has no leader yet: ${reasonOf(error)}. ${perhapsUnreached(ports)}`);
         void askBack(ports);
       }
       await ports.pause(JOIN_RETRY_MS);
@@ -316,6 +316,15 @@ function waitingFor(seeds: readonly string[], { own, silent, returning }: Round)
     `none of the seeds ${seeds.join(", ")} has a cluster yet, and this node is not one of them; ` +
     "waiting for them to start one"
   );
+}
+
+/** To a node that no leader can dial, all looks as if the majority was gone. */
+function perhapsUnreached({ address }: JoinPorts): string {
+  const where =
+    address === ""
+      ? ": it lacks the option listen"
+      : ` at ${address} (the options advertise and listen)`;
+  return `If the cluster's other nodes serve, they may not reach this one${where}`;
 }
 
 function isMismatch(error: unknown): error is RaftKVError {
