@@ -91,7 +91,7 @@ test("a certificate that is not good for clients is named, with what it lacks", 
   const listen = "127.0.0.1:0";
   const warningsOf = (cert: string) => {
     const { tls } = resolveNodeOptions({ tls: { ...PLAIN, cert } }, {});
-    return peerPortWarnings({ listen, tls, secret: undefined });
+    return peerPortWarnings({ listen, advertise: undefined, tls, secret: undefined });
   };
   expect(warningsOf(PLAIN.cert)).toEqual([]);
   expect(warningsOf(pem("server-only.pem"))).toEqual([

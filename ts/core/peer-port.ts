@@ -14,12 +14,25 @@ export async function tlsOfNode({ secret, tls }: Proofs): Promise<{ readonly tls
 }
 
 /**
- * The warnings of a node that listens beyond this machine and asks nobody who he is, or whose
- * certificate others will refuse.
+ * The warnings of a node that listens beyond this machine and asks nobody who he is, whose
+ * certificate others will refuse, or whose address leads nobody to it.
  */
 export function peerPortWarnings(
-  settings: Proofs & Pick<NodeSettings, "listen">,
+  settings: Proofs & Pick<NodeSettings, "listen" | "advertise">,
 ): readonly string[] {
+  return [...proofWarnings(settings), ...addressWarnings(settings.advertise)];
+}
+
+/** Not refused: whoever dials an address that stands for all gets to his own machine, which may be this one. */
+function addressWarnings(advertise: string | undefined): readonly string[] {
+  if (advertise === undefined || !/^(0\.0\.0\.0|\[[0:]+\]):/.test(advertise)) return [];
+  return [
+    `nodes on other machines cannot reach this one at ${advertise}: give advertise ` +
+      "(RAFT_KV_ADVERTISE) the name or address that they know this machine by",
+  ];
+}
+
+function proofWarnings(settings: Proofs & Pick<NodeSettings, "listen">): readonly string[] {
   const { listen, secret, tls } = settings;
   if (listen === undefined || secret !== undefined) return [];
   if (tls !== undefined) {
