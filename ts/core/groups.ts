@@ -165,9 +165,7 @@ export class LocalGroups {
     const running = this.opening.get(id);
     if (running === undefined && !this.stored.has(id) && !this.creates(group)) return next();
     return (running ?? this.start(group)).catch((error: unknown) => {
-      // It has just heard that it was left out, as while the node was away: the group is still there.
-      const isLeftOut = error instanceof RaftKVError && error.code === "NOT_FOUND";
-      if (!isLeftOut || this.closed || isRemoved(this.context.fleet(), id)) throw error;
+      if (!isLeftOut(error) || this.closed || isRemoved(this.context.fleet(), id)) throw error;
       this.reconcileSoon();
       return next();
     });
@@ -463,7 +461,7 @@ export class LocalGroups {
 
   private failed(what: string, error: unknown): void {
     if (this.closed) return;
-    this.context.warn(`could not ${what}; trying again`, error);
+    if (!isLeftOut(error)) this.context.warn(`could not ${what}; trying again`, error);
     this.reconcileSoon();
   }
 
@@ -473,6 +471,11 @@ export class LocalGroups {
       this.reconcile();
     }, RETRY_MS).unref();
   }
+}
+
+/** Has a replica just heard that it was left out, as while its node was away? Its group goes on. */
+function isLeftOut(error: unknown): boolean {
+  return error instanceof RaftKVError && error.code === "NOT_FOUND";
 }
 
 function removedEarly(name: string): RaftKVError {

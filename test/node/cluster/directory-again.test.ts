@@ -56,6 +56,8 @@ it("does not say that a group is gone whose replica is removed while it is opene
     await new Promise((resolve) => setTimeout(resolve, 20));
     throw new RaftKVError("NOT_FOUND", "this node has no open group");
   };
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
   using binding = vi.spyOn(engine, "bindGroup");
   binding.mockImplementationOnce(removed);
   await reopen(DIRECTORY_NAME);
@@ -63,4 +65,5 @@ it("does not say that a group is gone whose replica is removed while it is opene
   binding.mockImplementationOnce(removed);
   await reopen("sum");
   expect(await node.fleet.command("sum", "add", { retry: 50, retryInterval: 100 })).toBe(1);
+  expect(warnings).toEqual([]);
 });
