@@ -10,9 +10,10 @@ import {
   truncateSync,
   writeFileSync,
 } from "node:fs";
+import { open } from "node:fs/promises";
 import { join } from "node:path";
 import fc from "fast-check";
-import { beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { descriptionText } from "../../ts/backup/format.ts";
 import type { BackupSource, EntriesPiece, Registration } from "../../ts/backup/ports.ts";
 import { piecesOf, verifyBackup } from "../../ts/backup/reader.ts";
@@ -104,6 +105,28 @@ beforeAll(async () => {
   const names = readdirSync(whole).sort();
   files = new Map(names.map((name) => [name, readFileSync(join(whole, name))]));
   entries = await contents(whole);
+});
+
+/** Has the `sync` of all file handles fail so, until the test ends. */
+async function failSyncs(error: Error): Promise<void> {
+  const handle = await open(import.meta.filename);
+  const sync = vi.spyOn(Object.getPrototypeOf(handle), "sync");
+  onTestFinished(() => sync.mockRestore());
+  sync.mockRejectedValue(error);
+  await handle.close();
+}
+
+test("a backup fails where the disk refuses to flush it", async () => {
+  await failSyncs(Object.assign(new Error("i/o error"), { code: "EIO" }));
+  const directory = join(scratchDirectory(), "backup");
+  await expectCode(() => saveBackup(new Shards(), directory), "BACKUP_FAILED");
+});
+
+test("a backup is written where file handles cannot sync, as under Yarn's Plug'n'Play", async () => {
+  await failSyncs(new Error("Method not implemented."));
+  const directory = join(scratchDirectory(), "backup");
+  await saveBackup(new Shards(), directory);
+  expect(await contents(directory)).toEqual(entries);
 });
 
 test("a backup is described by what was written", async () => {

@@ -3,9 +3,11 @@
  * which gets its own name once every file is on the disk. So whatever has the name is whole.
  */
 import { createHash, type Hash, randomBytes } from "node:crypto";
+import { fsync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
 import { open, readdir, rename, rm, rmdir } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
+import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { VERSION } from "../version.ts";
@@ -81,7 +83,7 @@ export class BackupWriter {
       const handle = await open(join(partial, DESCRIPTION_FILE), "wx", PRIVATE_FILE);
       try {
         await handle.writeFile(descriptionText(view));
-        await handle.sync();
+        await sync(handle);
       } finally {
         await handle.close();
       }
@@ -177,7 +179,7 @@ export class KeyspaceWriter {
   async finish(): Promise<BackupKeyspace> {
     const { name, policy, replicas } = this.keyspace;
     await this.value(FRAME.end, { keys: this.keys });
-    await trying(`${this.path} cannot be written`, () => this.handle.sync());
+    await trying(`${this.path} cannot be written`, () => sync(this.handle));
     await this.close();
     return {
       ...{ name, policy, replicas, keys: this.keys, file: this.file, bytes: this.length },
@@ -244,12 +246,23 @@ async function refuseUsed(directory: string): Promise<void> {
   throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }
 
+/** Under Yarn's Plug'n'Play handles have no `sync`, and under `--permission` there is no `fsync`. */
+async function sync(handle: FileHandle): Promise<void> {
+  try {
+    await handle.sync();
+  } catch (error) {
+    // What the system has refused is not tried again: a second flush may hide that data was lost.
+    if ((error as NodeJS.ErrnoException).code !== undefined) throw error;
+    await promisify(fsync)(handle.fd);
+  }
+}
+
 /** Makes names in a directory durable, where the system lets a directory be opened. */
 async function syncDirectory(directory: string): Promise<void> {
   if (process.platform === "win32") return;
   const handle = await open(directory, "r");
   try {
-    await handle.sync();
+    await sync(handle);
   } finally {
     await handle.close();
   }
