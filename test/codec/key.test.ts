@@ -1,4 +1,5 @@
 import { inspect } from "node:util";
+import { runInNewContext } from "node:vm";
 import { fc, test as property } from "@fast-check/vitest";
 import { describe, expect, test } from "vitest";
 import { type Key, keyIdentity, Reader, readKey, Writer, writeKey } from "../../ts/codec/index.ts";
@@ -124,6 +125,10 @@ describe("the bytes of a key", () => {
     expect(hex(encoded(wide))).toBe(hex(encoded(joined)));
     const long = `${"a".repeat(400)}€`.slice(0, 400);
     expect(hex(encoded(long))).toBe(hex(encoded("a".repeat(400))));
+  });
+
+  test("of a Uint8Array do not depend on its realm", () => {
+    expect(encoded(runInNewContext("Uint8Array.of(1, 2)"))).toEqual(encoded(Uint8Array.of(1, 2)));
   });
 
   test("of a Buffer are those of its bytes alone", () => {

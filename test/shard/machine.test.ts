@@ -1,3 +1,4 @@
+import { runInNewContext } from "node:vm";
 import { describe, expect, it, vi } from "vitest";
 import { decodeValue, encodeValue } from "../../ts/codec/index.ts";
 import { type EncodedResult, PARKED, Refusal } from "../../ts/machine/machine.ts";
@@ -159,6 +160,7 @@ describe("a command on one key", () => {
   it.each([
     ["an error", () => new Error("told"), "told"],
     ["an error without a message", () => new RangeError(""), "RangeError"],
+    ["an error of another realm", () => runInNewContext('new Error("told")'), "told"],
     ["a text", () => "text", "text"],
     ["undefined", () => undefined, "threw undefined"],
     ["null", () => null, "threw null"],

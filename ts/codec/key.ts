@@ -3,6 +3,7 @@
  * bytes are hashed to find a key's shard. Golden vectors in the tests hold the layout.
  */
 
+import { isUint8Array } from "node:util/types";
 import { RaftKVError } from "../errors.ts";
 import { KEY_BYTES_MAX, KEY_NESTING_MAX } from "../limits.ts";
 import { kindOf } from "./kind.ts";
@@ -115,7 +116,7 @@ function writePart(w: Writer, key: unknown, start: number, depth: number): void 
     default:
       if (Array.isArray(key)) {
         writeArray(w, key, start, depth);
-      } else if (key instanceof Uint8Array) {
+      } else if (key instanceof Uint8Array || isUint8Array(key)) {
         if (key.length > KEY_BYTES_MAX) throw tooLong();
         writeByte(w, TAG.bytes);
         writeVarint(w, key.length);

@@ -12,6 +12,7 @@ import {
 import { nearestName } from "../names.ts";
 import { isRecord, judged, shown } from "../option-values.ts";
 import { policyProblem, SplitMergePolicy, type SplitMergePolicyFields } from "../policy.ts";
+import { isError } from "../shard/describe.ts";
 
 const KEYSPACE_NAME = /^[A-Za-z0-9_.-]+$/;
 const CONTROL_CHARACTER = /\p{Cc}|\p{Surrogate}/u;
@@ -87,7 +88,7 @@ export function checkFirstState(module: { init(): unknown }): void {
     problem = found === HAS_METHODS ? null : found;
     if (isPromise(state)) state.catch(() => undefined);
   } catch (thrown) {
-    problem = `it threw ${thrown instanceof Error ? thrown.message : kindOf(thrown)}`;
+    problem = `it threw ${isError(thrown) ? thrown.message : kindOf(thrown)}`;
     cause = thrown;
   }
   if (problem === null) return;

@@ -1,5 +1,5 @@
 /** Short texts about values that users gave or threw. Nothing here throws, whatever the value is. */
-import { isPromise } from "node:util/types";
+import { isNativeError, isPromise, isUint8Array } from "node:util/types";
 import { copied } from "../machine/thrown.ts";
 
 /** Characters of a key or of a thrown text that a message shows. */
@@ -20,10 +20,15 @@ export function describeOwner(name: string, key: unknown): string {
   return key === undefined ? `group ${owner}` : `keyspace ${owner} on key ${describeKey(key)}`;
 }
 
+/** Also one of another realm, as under jest all errors are that Node.js itself throws. */
+export function isError(thrown: unknown): thrown is Error {
+  return isNativeError(thrown) || thrown instanceof Error;
+}
+
 /** Whatever was thrown, for a message. */
 export function describeThrown(thrown: unknown): string {
   try {
-    if (thrown instanceof Error) return shorten(thrown.message || thrown.name);
+    if (isError(thrown)) return shorten(thrown.message || thrown.name);
     return shorten(typeof thrown === "string" ? thrown : `threw ${describeValue(thrown)}`);
   } catch {
     return "threw something that cannot be shown";
@@ -52,7 +57,7 @@ export function ignoreRejection(value: unknown): void {
 function keyText(key: unknown): string {
   if (typeof key === "string") return JSON.stringify(key);
   if (typeof key === "bigint") return `${key}n`;
-  if (key instanceof Uint8Array) return `Uint8Array(${key.length})`;
+  if (isUint8Array(key)) return `Uint8Array(${key.length})`;
   if (Array.isArray(key)) return `[${key.slice(0, 8).map(keyText).join(", ")}]`;
   return String(key);
 }
