@@ -20,6 +20,8 @@ import { attempt, ROOT, run, script } from "./steps.mjs";
 const PROGRAMS = join(ROOT, "test/package");
 /** What projects get, beside the types that raft-kv itself is compiled with. */
 const NEWER_TYPES = ["@types/node@25", "@types/node@26"];
+/** What TypeScript 5 makes of `module: "commonjs"` alone, as in projects of NestJS 10. */
+const NODE10 = "--module commonjs --moduleResolution node10 --ignoreDeprecations 6.0".split(" ");
 
 /**
  * Runs every check and counts.
@@ -63,6 +65,8 @@ export async function testPackage() {
     }
     const typeRoots = ["--typeRoots", join(ROOT, "node_modules/@types")];
     await check("programs type-check", bin("tsc"), ["-p", ".", ...typeRoots]);
+    const node10 = ["-p", ".", ...typeRoots, ...NODE10];
+    await check("programs type-check where `exports` are not read", bin("tsc"), node10);
     // The compiler reads the package's declarations too: Node.js's types change under them.
     for (const newer of NEWER_TYPES) {
       const types = ["install", "--prefer-offline", "--no-audit", "--no-fund", newer];

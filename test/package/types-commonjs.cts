@@ -1,6 +1,9 @@
 // The types from a CommonJS module.
 import raftKV = require("raft-kv");
+import nextjs = require("raft-kv/nextjs");
 import testing = require("raft-kv/testing");
+
+export const pages = nextjs.pageCache("pages");
 
 export async function main(): Promise<void> {
   const node = raftKV.createNode({ dataDir: ":memory:" });
