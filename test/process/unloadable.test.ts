@@ -86,4 +86,7 @@ test("a package without its binary says how to get one", async () => {
   const said = await says(directory, "lacking/program.cjs");
   expect(said).toMatch(/`npm install` again/);
   expect(said).toContain("outputFileTracingIncludes");
+  // Of what pnpm has installed Next.js copies the loader, and not the binary.
+  cpSync(join(ROOT, "native/binding.cjs"), join(installed, "native/binding.cjs"));
+  expect(await says(directory, "lacking/program.cjs")).toContain("./node_modules/.pnpm/raft-kv*");
 });

@@ -9,7 +9,7 @@ import { isMainThread } from "node:worker_threads";
 import type * as Binding from "../../native/binding.cjs";
 import { RaftKVError } from "../errors.ts";
 import { VERSION } from "../version.ts";
-import { Incomplete, StaleBinary, TakenApart, unloadableMessage } from "./unloadable.ts";
+import { StaleBinary, TakenApart, unloadableMessage } from "./unloadable.ts";
 
 /** What the addon exports. */
 export type { Binding };
@@ -49,7 +49,7 @@ function findLoader(): string {
   const message = `none of ${urls.map((url) => fileURLToPath(url))} exists`;
   // A package that was never built, or copied in part, has its manifest where the loader should be.
   const isInstalled = urls.some((url) => isManifest(new URL("../package.json", url)));
-  throw isInstalled ? new Incomplete(message) : new TakenApart(message);
+  throw isInstalled ? new Error(message) : new TakenApart(message);
 }
 
 /** Is this the manifest of raft-kv? */

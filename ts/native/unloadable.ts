@@ -11,9 +11,6 @@ export class StaleBinary extends Error {
 /** This code runs, but not from where it was installed. */
 export class TakenApart extends Error {}
 
-/** The package is there, but not all of it. */
-export class Incomplete extends Error {}
-
 const NODE = `Node.js ${process.version}`;
 
 /** What Node.js says where its flags are the reason. The loader passes on its words alone. */
@@ -59,7 +56,8 @@ function filesRefused(): string {
 
 const TRACED = [
   '  in what Next.js makes by `output: "standalone"`: give next.config.js the line',
-  '    `outputFileTracingIncludes: { "/**": ["./node_modules/raft-kv*/**/*"] }`.',
+  '    `outputFileTracingIncludes: { "/**": ["./node_modules/raft-kv*/**/*"] }`,',
+  '    with pnpm `"./node_modules/.pnpm/raft-kv*/**/*"` in its place.',
 ];
 
 function missing(cause: unknown): string {
@@ -72,7 +70,7 @@ function missing(cause: unknown): string {
           "    package-lock.json first (npm/cli issue 4828);",
           "  in a checkout of raft-kv, or on a platform without a binary: install Rust",
           "    (https://rustup.rs) and run `npm run build`.",
-          ...(cause instanceof Incomplete ? TRACED : []),
+          ...TRACED,
         ]
       : [`  NAPI_RS_NATIVE_LIBRARY_PATH is ${override}: correct or unset it.`];
   const stale = cause instanceof StaleBinary ? [`  ${cause.message}.`] : [];
