@@ -130,6 +130,9 @@ pub const HOST_STANDSTILL_MAX: Duration = Duration::from_secs(2);
 /// How long the disk may take for as much as may wait for it, before others are to lead in the node's place.
 pub const DISK_BEHIND_MAX: Duration = Duration::from_secs(2);
 
+/// How long it counts as behind from then on: without load it soon has caught up, and is no faster for that.
+pub const DISK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
+
 /// How often groups that wait for the disk are looked at.
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -7,18 +7,28 @@
 use raft_kv_journal::{Backlog, UNWRITTEN_BYTES_MAX};
 use tokio::time::Instant;
 
-use crate::limits::DISK_BEHIND_MAX;
+use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR};
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatch {
     /// Since when much waits, and how many bytes will have been written with it.
     awaited: Option<(Instant, u64)>,
+    was_late: Option<Instant>,
 }
 
 impl DiskWatch {
-    /// Whether much waits, and has for too long.
+    /// Whether the disk is late, or was a short while ago.
     pub(super) fn is_behind(&mut self, backlog: Backlog, now: Instant) -> bool {
+        if self.is_late(backlog, now) {
+            self.was_late = Some(now);
+        }
+        self.was_late
+            .is_some_and(|then| now - then < DISK_DISTRUSTED_FOR)
+    }
+
+    /// Whether much waits, and has for too long.
+    fn is_late(&mut self, backlog: Backlog, now: Instant) -> bool {
         // Groups go on as soon as it is a little less than the limit.
         if backlog.unwritten_bytes < UNWRITTEN_BYTES_MAX / 2 {
             self.awaited = None;
@@ -56,5 +66,21 @@ mod tests {
         assert_eq!(looks(MUCH / 10, MUCH), [false, false, true, true]);
         assert_eq!(looks(MUCH / 2, MUCH), [false; 4]);
         assert_eq!(looks(0, MUCH / 10), [false; 4]);
+    }
+
+    #[test]
+    fn one_that_has_caught_up_is_not_trusted_at_once() {
+        let (mut watch, begun) = (DiskWatch::default(), Instant::now());
+        let mut look = |unwritten_bytes, after| {
+            let backlog = Backlog {
+                written_bytes: 0,
+                unwritten_bytes,
+            };
+            watch.is_behind(backlog, begun + after)
+        };
+        assert!(!look(UNWRITTEN_BYTES_MAX, DISK_BEHIND_MAX));
+        assert!(look(UNWRITTEN_BYTES_MAX, 2 * DISK_BEHIND_MAX));
+        assert!(look(0, 3 * DISK_BEHIND_MAX));
+        assert!(!look(0, 2 * DISK_BEHIND_MAX + DISK_DISTRUSTED_FOR));
     }
 }
