@@ -29,6 +29,8 @@ const KEYS = 300;
 /** More than the least `memory` holds: the keys come to rest in a snapshot. */
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
 
+type Fault = "stalled" | "unreadable";
+
 /** A node on a disk of its own. */
 class OnDisk extends ProcessNode {
   private readonly faults = join(scratchDirectory(), "faults");
@@ -40,10 +42,13 @@ class OnDisk extends ProcessNode {
     return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
   }
 
-  /** See `faulty-disk.c`; returns what ends it. */
-  suffer(fault: "stalled" | "unreadable", files = ""): () => void {
+  /** See `faulty-disk.c`. */
+  suffer(fault: Fault, files = ""): void {
     writeFileSync(join(this.faults, fault), files);
-    return () => rmSync(join(this.faults, fault));
+  }
+
+  mend(fault: Fault): void {
+    rmSync(join(this.faults, fault));
   }
 }
 
@@ -99,9 +104,9 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const [node] = await counting(OnDisk, 1);
     const report = await count(node, KEYS);
     await node.kill();
-    const mend = node.suffer("unreadable", "/log/db");
+    node.suffer("unreadable", "/log/db");
     await expect(node.activate()).rejects.toMatchObject({ code: "STORAGE_FAILED" });
-    mend();
+    node.mend("unreadable");
     await restart(node);
     await expectAll(node, report);
   });
@@ -112,12 +117,33 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await eventually("a snapshot", () => snapshotsOf(node).some((file) => file.endsWith(".index")));
     await node.call("close");
     await restart(node);
-    const mend = node.suffer("unreadable", ".snapshot");
+    node.suffer("unreadable", ".snapshot");
     // What the system has in memory is read without the disk.
     for (const file of snapshotsOf(node)) execFileSync("dd", [`if=${file}`, ...FORGETTING]);
     await expect(node.call("counts", "counts", KEYS)).rejects.toThrow();
-    mend();
+    node.mend("unreadable");
     await expectAll(node, report);
+  });
+
+  it("that cannot read a snapshot any more gets the shard from the others", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const leader = await leaderOf(nodes, "counts_0");
+    const follower = nodes.find((node) => node !== leader) as OnDisk;
+    await leader.call("load", LOAD);
+    await goesOn(leader, 2 * KEYS);
+    const isUnreadable = async () => {
+      const lines = await follower.call<string[]>("logged");
+      return lines.some((line) => line.includes("on this node's disk is damaged"));
+    };
+    follower.suffer("unreadable", ".snapshot");
+    await eventually("word of the damage", isUnreadable);
+    follower.mend("unreadable");
+    const report = await leader.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    await eventually("its lead", () =>
+      follower.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+    );
+    await expectAll(follower, report);
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {
@@ -125,13 +151,13 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const still = (await leaderOf(nodes, "counts_0")) as OnDisk;
     const others = nodes.filter((node) => node !== still);
     const [caller] = others as [OnDisk];
-    const mend = still.suffer("stalled");
+    still.suffer("stalled");
     await caller.call("load", { ...LOAD, ballast: 500_000, keys: 4 });
     await leaderOf(others, "counts_0");
     await goesOn(caller, 20);
     const report = await caller.call<LoadReport>("stopLoad");
     expect(report.errors).toEqual({});
-    mend();
+    still.mend("stalled");
     const counts = () => still.call<number[]>("counts", "counts", 4).catch(() => undefined);
     expect(checkCounts(await eventually("its counts", counts), report)).toEqual([]);
   });

@@ -321,14 +321,17 @@ async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()
         let Some(shard) = &keeper.shard else {
             return Ok(());
         };
-        let stored = open(&keeper.log)?;
-        let (number, bytes) = (stored.info.number, stored.info.all_bytes());
-        // What has an index is there at once, and may come into memory later. But much that is to be applied
-        // to it takes longer where keys rest.
-        let is_late = keeper.log.bytes_behind(index) > bytes / FOUND_LOG_PART;
-        let keys = if is_late { Keys::Awake } else { Keys::Found };
-        let read = read_state(&keeper, shard, stored, keys);
-        match read.map(|(state, _room)| shard.restore(index, number, state)) {
+        let read = open(&keeper.log).and_then(|stored| {
+            let (number, bytes) = (stored.info.number, stored.info.all_bytes());
+            // What has an index is there at once, and may come into memory later. But much that is to be applied
+            // to it takes longer where keys rest.
+            let is_late = keeper.log.bytes_behind(index) > bytes / FOUND_LOG_PART;
+            let keys = if is_late { Keys::Awake } else { Keys::Found };
+            let (state, _room) = read_state(&keeper, shard, stored, keys)?;
+            shard.restore(index, number, state);
+            Ok(())
+        });
+        match read {
             Err(error) if has_others && is_damage(&error) => {
                 tracing::error!(group, %error, "the state is to come from the leader");
                 shard.lose(index);

@@ -36,6 +36,14 @@ pub(super) fn read_error(error: &io::Error, path: &Path) -> JournalError {
     JournalError::io("reading a snapshot", error)
 }
 
+/// What the disk does not give is damage too: a bad block stays one, and other members have what stood in it.
+fn content_error(error: &io::Error, path: &Path) -> JournalError {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::OutOfMemory => read_error(error, path),
+        _ => damaged(&format!("cannot be read: {error}"), &path.to_string_lossy()),
+    }
+}
+
 /// Where the index of a snapshot is, if it has one.
 pub(super) fn index_of(snapshot: &Path) -> PathBuf {
     snapshot.with_extension("index")
@@ -122,7 +130,7 @@ impl SnapshotFileReader {
         let mut file = File::open(&path).map_err(|error| open_error(&error, &path))?;
         let mut header = [0; SNAPSHOT_HEADER_BYTES];
         file.read_exact(&mut header)
-            .map_err(|error| read_error(&error, &path))?;
+            .map_err(|error| content_error(&error, &path))?;
         if header != name.header() {
             let place = path.to_string_lossy();
             return Err(damaged("does not begin as it should", &place));
@@ -184,12 +192,8 @@ fn read_piece(
     bytes: u64,
     bytes_all: u64,
 ) -> Result<Option<Bytes>, JournalError> {
+    let failed = |error: io::Error| content_error(&error, path);
     let place = || format!("{}, piece {pieces}", path.to_string_lossy());
-    // A bad block stays one: other members have what stood in it.
-    let failed = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::OutOfMemory => read_error(&error, path),
-        _ => damaged(&format!("cannot be read from the disk: {error}"), &place()),
-    };
     let mut head = [0; PIECE_HEADER_BYTES];
     reader.read_exact(&mut head).map_err(failed)?;
     let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
