@@ -5,7 +5,7 @@ import { refuse } from "../client/event-loop.ts";
 import type { Key } from "../codec/key.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
-import { feedPorts } from "../node/feed-ports.ts";
+import { feedPorts, refusingPorts } from "../node/feed-ports.ts";
 import type { NodeLifecycle } from "../node/lifecycle.ts";
 import type { LocalKeyspace } from "../node/local-keyspace.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../node/traces.ts";
@@ -92,11 +92,16 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    *
    * A reader that is slow holds nobody up, and is told with `HISTORY_GONE` when what comes next is not kept any more.
    *
-   * @throws `INVALID_OPTION`, `INVALID_KEY`, `NOT_ACTIVE`, `NO_SUCH_KEYSPACE`
+   * @throws `INVALID_OPTION`, `INVALID_KEY`; its loop throws `NOT_ACTIVE` and `NO_SUCH_KEYSPACE`
    */
   watch<Value = unknown>(options: WatchOptions<K> = {}): Watch<K, Value> {
     const plan = checkWatchOptions(options, this.name);
-    this.find();
+    try {
+      this.find();
+    } catch (error) {
+      // Thrown here, it would keep a program that begins anew after each failure in a loop without any `await`.
+      return new Watch(refusingPorts(this.name, error), plan);
+    }
     const { core, keyspaces } = this.lifecycle.gateway();
     return new Watch(feedPorts(core, keyspaces, this.name), plan);
   }

@@ -44,7 +44,7 @@ export class Node implements RaftKVNode {
   }
 
   close(): Promise<void> {
-    return this.lifecycle.close();
+    return this.fleet.close();
   }
 
   ref(): void {

@@ -4,7 +4,7 @@ import type { AdminFunctions } from "../admin/admin.ts";
 import type { RecoverOptions, RecoveryResult } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
-import { turnDue } from "../client/event-loop.ts";
+import { inTurn, turnDue } from "../client/event-loop.ts";
 import { afterEffect, noIdsYet, queryError } from "../client/failure.ts";
 import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -97,7 +97,7 @@ export class RaftFleetFunctions {
    * `INVALID_OPTION`; `DATA_DIR_LOCKED`; `DATA_CORRUPTED`; `STORAGE_FAILED`
    */
   async activate(zone: string, options?: NodeOptions): Promise<void> {
-    await this.lifecycle.activate(zone, options);
+    await inTurn(() => this.lifecycle.activate(zone, options));
   }
 
   /**
@@ -108,7 +108,7 @@ export class RaftFleetFunctions {
    * way that still waits for other nodes rejects with `CLOSED`.
    */
   async close(): Promise<void> {
-    await this.lifecycle.close();
+    await inTurn(() => this.lifecycle.close());
   }
 
   /**
@@ -122,7 +122,7 @@ export class RaftFleetFunctions {
    * node that was taken for lost, and is not back within 30 s
    */
   async deactivate(): Promise<void> {
-    await this.lifecycle.deactivate();
+    await inTurn(() => this.lifecycle.deactivate());
   }
 
   /** The names of the active nodes, by zone. */
@@ -161,6 +161,14 @@ export class RaftFleetFunctions {
    * `INVALID_ARGUMENT`; `INVALID_OPTION`
    */
   async addConsensusGroup<State, Arg, Ret, QArg, QRet>(
+    name: string,
+    replicas: number,
+    config: GroupConfig<State, Arg, Ret, QArg, QRet>,
+  ): Promise<void> {
+    await inTurn(() => this.addGroup(name, replicas, config));
+  }
+
+  private async addGroup<State, Arg, Ret, QArg, QRet>(
     name: string,
     replicas: number,
     config: GroupConfig<State, Arg, Ret, QArg, QRet>,
@@ -205,7 +213,7 @@ export class RaftFleetFunctions {
    * @throws `NOT_FOUND`
    */
   async removeConsensusGroup(name: string): Promise<void> {
-    const core = this.core();
+    const core = await this.coreInTurn();
     checkGroupName(name);
     findGroup(core, name);
     await core.fleetCommand({ type: "removeGroup", name });
@@ -222,7 +230,7 @@ export class RaftFleetFunctions {
    * @throws `INVALID_OPTION`, `NOT_FOUND`; `INVALID_ARGUMENT` during an upgrade of raft-kv
    */
   async setConsensusGroupOptions(name: string, options: GroupOptions): Promise<void> {
-    const core = this.core();
+    const core = await this.coreInTurn();
     const group = findGroup(core, name);
     const changed = checkGroupOptions(options, group);
     checkOneVersion(core.fleet);
@@ -252,9 +260,9 @@ export class RaftFleetFunctions {
     checkGroupName(name);
     this.bind(name, module, hook);
     const core = this.lifecycle.activeCore();
-    if (core === undefined) return;
-    await core.announce([groupModule(name)]);
-    core.groups.reconcile();
+    await core?.announce([groupModule(name)]);
+    core?.groups.reconcile();
+    await turnDue();
   }
 
   /** Runs a command on a group's value. Linearizable, durable, applied once. */
@@ -369,7 +377,7 @@ export class RaftFleetFunctions {
    * @throws `ADDRESS_IN_USE`, `INVALID_OPTION`, `NOT_ACTIVE`
    */
   async adminServer(options: AdminOptions = {}): Promise<RunningAdminServer> {
-    this.core();
+    await this.coreInTurn();
     const settings = resolveAdmin(options, {}, this.lifecycle.current.secret !== undefined);
     if (settings === undefined) throw new RaftKVError("INVALID_OPTION", "there are no options");
     const server = await this.lifecycle.serve(settings);
@@ -386,7 +394,7 @@ export class RaftFleetFunctions {
    * @throws `ADDRESS_IN_USE`, `INVALID_OPTION`, `NOT_ACTIVE`
    */
   async dashboard(options: AdminOptions = {}): Promise<RunningDashboard> {
-    this.core();
+    await this.coreInTurn();
     const settings = resolveDashboard(options);
     const server = await this.lifecycle.serveDashboard(settings);
     return {
@@ -420,7 +428,7 @@ export class RaftFleetFunctions {
    * node that answers; `NO_LEADER` when the fleet's own group has to wait for survivors; `NOT_ACTIVE`
    */
   async recoverGroups(options: RecoverOptions): Promise<RecoveryResult> {
-    return this.lifecycle.coreToRecover().recovery.recover(options);
+    return inTurn(() => this.lifecycle.coreToRecover().recovery.recover(options));
   }
 
   private core(): Core {

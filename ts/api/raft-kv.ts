@@ -1,7 +1,7 @@
 /** The functions of `RaftKV`: keyspaces, and commands and queries on their keys. */
 import { markSchedules } from "../admin/schedules.ts";
 import type { ShardInformation } from "../admin/types.ts";
-import { turnDue } from "../client/event-loop.ts";
+import { inTurn, turnDue } from "../client/event-loop.ts";
 import type { Key, KeyRefusal } from "../codec/key.ts";
 import type { RaftKVEventEmitter } from "../core/events.ts";
 import { tellHookFailure } from "../core/hook-failures.ts";
@@ -123,7 +123,7 @@ export class RaftKVFunctions {
     checkKeyspaceName(name);
     checkModule(module, hook);
     checkRaftOptions(options);
-    await this.bind(name, module, hook, options);
+    await inTurn(() => this.bind(name, module, hook, options));
     return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
 

@@ -36,6 +36,15 @@ export async function afterTurn<T>(answer: Promise<T>, turn: Promise<void>): Pro
   }
 }
 
+/** Makes a call now, and settles as that does: at once, or after the turn that is due by then. */
+export async function inTurn<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return await call();
+  } finally {
+    await turnDue();
+  }
+}
+
 /** Rejects a call at once, or after the turn that is due: who tries again at once must hear news. */
 export async function refuse(error: unknown): Promise<never> {
   await turnDue();

@@ -8,6 +8,7 @@
  */
 
 import { forgetAborted, onceAborted } from "../client/abort-signals.ts";
+import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
 import type { Key, KeyIdentity } from "../codec/key.ts";
 import { keyIdentity } from "../codec/key.ts";
@@ -176,6 +177,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     } finally {
       this.leave();
       if (signal !== undefined) forgetAborted(signal, abort);
+      await turnDue();
     }
   }
 

@@ -34,6 +34,21 @@ export function feedPorts(core: Core, keyspaces: LocalKeyspaces, keyspace: strin
   return known.of(keyspace);
 }
 
+/** Those of a watch that cannot begin: whatever it asks fails with the reason. */
+export function refusingPorts(keyspace: string, reason: unknown): FeedPorts {
+  const fail = (): never => {
+    throw reason;
+  };
+  const tails = new Tails({
+    head: fail,
+    changes: fail,
+    more: fail,
+    isForgotten: fail,
+    exists: fail,
+  });
+  return { keyspace, tails, number: fail, groups: fail, head: fail, present: fail, hashOf: fail };
+}
+
 /** See the head of this file. */
 class NodeFeeds {
   private readonly core: Core;

@@ -9,7 +9,7 @@ import { AdminServer } from "../admin/http/server.ts";
 import type { AdminSettings } from "../admin/http/settings.ts";
 import type { AdminPorts } from "../admin/ports.ts";
 import type { CallTarget } from "../client/call.ts";
-import { refuse, turnDue } from "../client/event-loop.ts";
+import { inTurn, refuse, turnDue } from "../client/event-loop.ts";
 import { asError, withOutcome } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { Core } from "../core/core.ts";
@@ -56,7 +56,7 @@ export class NodeLifecycle implements AdministeredNode {
   /** What operators look at and do, through this node. */
   readonly admin = new AdminFunctions(
     () => this.adminPorts(),
-    (options) => this.coreToRecover().recovery.recover(options),
+    (options) => inTurn(() => this.coreToRecover().recovery.recover(options)),
   );
   /** Collects nothing until it is looked at. */
   readonly dashboard = new Dashboard(

@@ -5,7 +5,7 @@ import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
 import { isPassing, Lock } from "./lock.ts";
 import { type Ask, type LockAnswer, type LockCommand, lockModule } from "./lock-module.ts";
 import { type AcquireOptions, Waiter } from "./lock-waiter.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { nextTurn, openPart, type PartOptions } from "./part.ts";
 
 export type { AcquireOptions, Lock };
 
@@ -52,6 +52,7 @@ export class Locks {
   async acquire(key: string, options: AcquireOptions = {}): Promise<Lock> {
     checkText("key of a lock", key);
     checkAcquireOptions(options);
+    if (options.signal?.aborted) await nextTurn();
     return new Promise((resolve, reject) => {
       const waiter = new Waiter([this.newId(), key], options, resolve, reject);
       if (!waiter.isOver) void this.attend(key, waiter);

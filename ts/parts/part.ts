@@ -22,6 +22,14 @@ export const HELD = 0.75;
 
 const POLICY: Policy = { maxShards: 64, maxKeysPerShard: 100_000 };
 
+/** Taken now: a test that fakes timers for a while would leave a turn that never comes. */
+const { setImmediate } = globalThis;
+
+/** Resolves in the event loop's next turn. What a part answers by itself waits for it: a program may ask in a loop. */
+export function nextTurn(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve));
+}
+
 /**
  * Opens the keyspace of a part, which nothing else may use. `known` are the options of the part itself.
  *

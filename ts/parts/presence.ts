@@ -1,7 +1,7 @@
 /** Who is there, in rooms of any number, each with a few data: in a chat, or in a document that is edited. */
 import type { Keyspace } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { nextTurn, openPart, type PartOptions } from "./part.ts";
 import { type Members, type Message, presenceModule, type Room } from "./presence-module.ts";
 import { Attendance, copyOfData, type PresenceChanges, Visit } from "./presence-visit.ts";
 import { type Member, type PresenceChange, RoomWatch } from "./presence-watch.ts";
@@ -88,7 +88,11 @@ export class Presence<Data extends object = Record<string, unknown>> {
     room: string,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<PresenceChange<Data>, void, undefined> {
-    yield* (this.watched.get(room) ?? this.look(room)).changes<Data>(signal);
+    try {
+      yield* (this.watched.get(room) ?? this.look(room)).changes<Data>(signal);
+    } finally {
+      await nextTurn();
+    }
   }
 
   private look(room: string): RoomWatch {

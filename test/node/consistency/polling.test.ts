@@ -2,14 +2,34 @@
  * A program may ask in a loop until something changes, or try again until something works: whatever it
  * calls, the event loop has its turn in between, without which no change would ever be heard of.
  */
-import { expect, it } from "vitest";
+import { expect, it, onTestFinished } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
 import { ANSWERS_AT_ONCE_MS_MAX, KEYS_PAGE } from "../../../ts/limits.ts";
+import { openLocks, openPresence } from "../../../ts/parts/index.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
-import { openNode } from "../support/nodes.ts";
+import { newNode, openNode } from "../support/nodes.ts";
 
 /** Without the event loop's turn no timer of the test's own could end a loop. */
 const LOOP_MS_MAX = 3000;
+
+/** The names of those calls that let no timer run when they are made in a loop. */
+async function hanging(calls: Record<string, () => Promise<unknown>>): Promise<string[]> {
+  const names: string[] = [];
+  for (const [name, call] of Object.entries(calls)) {
+    let turned = false;
+    setTimeout(() => {
+      turned = true;
+    }, 1);
+    const end = performance.now() + LOOP_MS_MAX;
+    while (!turned && performance.now() < end) {
+      await call().catch((error) => expect(error).toBeInstanceOf(RaftKVError));
+    }
+    if (!turned) names.push(name);
+    // Lets the timer run where it could not.
+    await new Promise((resolve) => setTimeout(resolve, 5));
+  }
+  return names;
+}
 
 it("lets a command through to callers that ask for its effect in a loop", async () => {
   const { kv } = await openNode();
@@ -64,21 +84,69 @@ it("lets the event loop have its turn whatever is called in a loop, answered or 
     "query of a missing group": () => fleet.query("missing", "read"),
     "command of a missing group": () => fleet.command("missing", { write: 1 }),
   };
-  const hanging: string[] = [];
-  for (const [name, call] of Object.entries(calls)) {
-    let turned = false;
-    setTimeout(() => {
-      turned = true;
-    }, 1);
-    const end = performance.now() + LOOP_MS_MAX;
-    while (!turned && performance.now() < end) {
-      await call().catch((error) => expect(error).toBeInstanceOf(RaftKVError));
-    }
-    if (!turned) hanging.push(name);
-    // Lets the timer run where it could not.
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
-  expect(hanging).toEqual([]);
+  expect(await hanging(calls)).toEqual([]);
+});
+
+it("lets the event loop have its turn while a program tries to set up what is refused", async () => {
+  const { kv, fleet } = await openNode();
+  const server = await fleet.adminServer({ port: 0 });
+  onTestFinished(() => server.close());
+  const taken = { port: Number(server.address.split(":")[1]) };
+  const inactive = newNode();
+  await kv.bindKeyspace("k", counterModule);
+  const calls = {
+    "activate with a port that is taken": () => inactive.fleet.activate("zone", { admin: taken }),
+    "activate of an active node": () => fleet.activate("zone"),
+    close: () => inactive.close(),
+    "close of the fleet": () => inactive.fleet.close(),
+    deactivate: () => inactive.fleet.deactivate(),
+    addConsensusGroup: () => inactive.fleet.addConsensusGroup("g", 1, { module: registerModule }),
+    removeConsensusGroup: () => fleet.removeConsensusGroup("missing"),
+    setConsensusGroupOptions: () => fleet.setConsensusGroupOptions("missing", { replicas: 1 }),
+    bindGroupModule: () => inactive.fleet.bindGroupModule("g", registerModule),
+    bindKeyspace: () => kv.bindKeyspace("k", counterModule),
+    "bindKeyspace too early": () => inactive.kv.bindKeyspace("k", counterModule),
+    adminServer: () => fleet.adminServer(taken),
+    dashboard: () => fleet.dashboard(taken),
+    recoverGroups: () => fleet.recoverGroups({ lostNodes: ["node-x"], acceptDataLoss: true }),
+    "admin.recover": () => inactive.fleet.admin.recover({ lostNodes: [], acceptDataLoss: true }),
+  };
+  expect(await hanging(calls)).toEqual([]);
+});
+
+it("lets the event loop have its turn while a watch or a wait is begun again and again", async () => {
+  const node = await openNode();
+  const { kv } = node;
+  const keyspace = await kv.registerKeyspace("k", counterModule, null, { maxShards: 1 });
+  const [rooms, locks] = [await openPresence("rooms", { kv }), await openLocks("locks", { kv })];
+  await keyspace.command("key", "add");
+  await rooms.join("room", "somebody", {});
+  const first = async (changes: AsyncIterable<unknown>) => {
+    for await (const _change of changes) break;
+  };
+  const begun = keyspace.watch({ present: true });
+  await first(begun);
+  const from = begun.token;
+  const watches = {
+    watch: () => first(keyspace.watch({ from })),
+    "watch of a room": () => first(rooms.watch("room")),
+  };
+  const signal = AbortSignal.abort();
+  await rooms.watch("room").next();
+  const ofOpenNode = await hanging({
+    "watch that was given up": () => first(keyspace.watch({ signal })),
+    "watch of a room that was given up": () => first(rooms.watch("room", { signal })),
+    "watch of a room that is watched": watches["watch of a room"],
+    "wait for a lock that was given up": () => locks.acquire("key", { signal }),
+  });
+  expect.soft(ofOpenNode).toEqual([]);
+  await kv.deregisterKeyspace("k");
+  expect.soft(await hanging({ watch: watches.watch })).toEqual([]);
+  await node.close();
+  expect(await hanging(watches)).toEqual([]);
+  const refused = keyspace.watch({ from });
+  await expect(first(refused)).rejects.toMatchObject({ code: "NOT_ACTIVE" });
+  expect(refused.token).toBe(from);
 });
 
 it("lets the event loop have its turn within a walk over many keys", async () => {
