@@ -21,6 +21,8 @@ export class Node {
   readonly reads: Reads;
   /** Nobody reaches it: "down" is noticed at once, "silent" by the time limit. */
   state: "up" | "down" | "silent" = "up";
+  /** Its answers are on their way until this settles. */
+  slowUntil: Promise<unknown> | undefined;
   /** What its storage failed with. */
   storageError: RaftKVError | undefined;
   /** Calls that reached it. */
@@ -119,8 +121,12 @@ export class Network {
       if (node.state === "silent") return;
       const ticket = ++this.ticket;
       this.tickets.set(ticket, (answer) => {
-        clearTimeout(timer);
-        resolve(Buffer.from(answer));
+        const arrive = () => {
+          clearTimeout(timer);
+          resolve(Buffer.from(answer));
+        };
+        if (node.slowUntil === undefined) arrive();
+        else void node.slowUntil.then(arrive);
       });
       node.called++;
       node.calls.receive({ ticket, node: from.id, incarnation: 1, isMember: true, body });

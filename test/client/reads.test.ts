@@ -1,5 +1,5 @@
 /** Reads find the leader wherever it is, and nobody who does not lead answers them. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { RaftKVError } from "../../ts/errors.ts";
@@ -169,6 +169,41 @@ test("a leader that dies is given up for the one that follows it", async () => {
     setTimeout(() => two.lead(GROUP), 100);
     expect(await asking).toBe("old");
   }
+});
+
+/** Holds a node's answers back; gives what lets them arrive. */
+function slow(node: Node): () => void {
+  let arrive = () => {};
+  node.slowUntil = new Promise<void>((resolve) => {
+    arrive = resolve;
+  });
+  return arrive;
+}
+
+const HASTY: CallSettings = { ...DEFAULT_CALL, timeout: 5, retryInterval: 10_000 };
+
+test("an answer that takes longer than an attempt counts, and is not asked for again", async () => {
+  const { one, two, three } = cluster();
+  const arrive = slow(three);
+  const asking = read(one, "value", HASTY);
+  await vi.waitFor(() => expect(two.called).toBeGreaterThan(3), 20_000);
+  expect(three.called).toBe(1);
+  arrive();
+  expect(await asking).toBe("new");
+  expect(three.called).toBe(1);
+});
+
+test("a late answer is none to a read that began after it was given", async () => {
+  const { one, two, three } = cluster();
+  const request = encodeValue("value");
+  const arrive = slow(three);
+  const first = one.reads.read(GROUP, request, HASTY, {});
+  await vi.waitFor(() => expect(two.called).toBeGreaterThan(1), 20_000);
+  three.apply(GROUP, { argument: "newer" });
+  const second = one.reads.read(GROUP, request, HASTY, {});
+  arrive();
+  await first;
+  expect(await second).toBe("newer");
 });
 
 test("a replica that waits for a leader answers as soon as it leads itself", async () => {

@@ -31,7 +31,7 @@ import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
 import { pause } from "./pause.ts";
 import { isServing } from "./read-calls.ts";
-import type { Miss, Reads } from "./reads.ts";
+import { LateAnswers, type Miss, type Reads } from "./reads.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
 const TRANSFER_POLL_MS = 1;
@@ -219,6 +219,7 @@ export class Queries {
     const { reads, target } = this;
     const until = performance.now() + leaderLimit(call);
     const transferLimit = call.timeout + call.shardLockRetry * call.shardLockRetryInterval;
+    const late = new LateAnswers();
     let settings = call;
     let transferSince: number | undefined;
     let moved = first ?? undefined;
@@ -233,7 +234,7 @@ export class Queries {
       moved = undefined;
       if (call.trace !== undefined && sent++ > 0) call.trace.attempts++;
       if (group !== null && reads.isReachable(group)) {
-        const attempt = await reads.attempt(group, request, settings, until, target);
+        const attempt = await reads.attempt(group, request, settings, until, target, late);
         if (typeof attempt === "string") {
           miss = attempt;
         } else if (!(attempt.result instanceof Refusal)) {

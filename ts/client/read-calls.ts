@@ -14,6 +14,7 @@ import {
 } from "../limits.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
+import { ENDED, within } from "./within.ts";
 
 /** Type of the calls. */
 export const READ_CALL = "read";
@@ -26,6 +27,11 @@ export type ReadKind = (typeof READ_KIND)[keyof typeof READ_KIND];
 
 /** A result, who leads as far as the node knows that was asked (0: nobody, or not known), or to be asked again at once. */
 export type ReadAnswer = { readonly result: Result } | { readonly leader: number } | "put off";
+
+/** The attempt's time is over, and the answer may still come. */
+export interface Overdue {
+  readonly coming: Promise<ReadAnswer>;
+}
 
 /** Group, kind, request. */
 type WireRead = readonly [number, ReadKind, Uint8Array];
@@ -46,8 +52,9 @@ export interface NodeCalls {
 interface Batch {
   readonly node: number;
   readonly timeoutMs: number;
+  readonly limitMs: number;
   readonly reads: WireRead[];
-  readonly waiting: { resolve(answer: ReadAnswer): void; reject(error: unknown): void }[];
+  readonly waiting: { resolve(answer: ReadAnswer | Overdue): void; reject(error: unknown): void }[];
   bytes: number;
 }
 
@@ -62,16 +69,17 @@ export class ReadCalls {
     this.calls = calls;
   }
 
-  /** Asks a node; rejects as the call does. */
+  /** Asks a node; rejects as the call does, which may take `limitMs`. After `timeoutMs` it is overdue. */
   ask(
     node: number,
     group: number,
     kind: ReadKind,
     request: Uint8Array,
     timeoutMs: number,
-  ): Promise<ReadAnswer> {
+    limitMs: number,
+  ): Promise<ReadAnswer | Overdue> {
     return new Promise((resolve, reject) => {
-      const batch = this.batch(node, Math.ceil(timeoutMs));
+      const batch = this.batch(node, Math.ceil(timeoutMs), Math.ceil(limitMs));
       batch.reads.push([group, kind, request]);
       batch.waiting.push({ resolve, reject });
       batch.bytes += request.length;
@@ -81,41 +89,50 @@ export class ReadCalls {
     });
   }
 
-  private batch(node: number, timeoutMs: number): Batch {
+  private batch(node: number, timeoutMs: number, limitMs: number): Batch {
     const { last } = this;
-    if (last?.node === node && last.timeoutMs === timeoutMs) return last;
-    const name = nameOf(node, timeoutMs);
+    if (last?.node === node && last.timeoutMs === timeoutMs && last.limitMs === limitMs)
+      return last;
+    const name = nameOf(node, timeoutMs, limitMs);
     let batch = this.open.get(name);
     if (batch === undefined) {
-      batch = this.begin(node, timeoutMs);
+      batch = this.begin(node, timeoutMs, limitMs);
       this.open.set(name, batch);
     }
     this.last = batch;
     return batch;
   }
 
-  private begin(node: number, timeoutMs: number): Batch {
-    const batch: Batch = { node, timeoutMs, reads: [], waiting: [], bytes: 0 };
+  private begin(node: number, timeoutMs: number, limitMs: number): Batch {
+    const batch: Batch = { node, timeoutMs, limitMs, reads: [], waiting: [], bytes: 0 };
     queueMicrotask(() => this.send(batch));
     return batch;
   }
 
   private send(batch: Batch): void {
-    const { node, timeoutMs, reads, waiting } = batch;
-    const name = nameOf(node, timeoutMs);
+    const { node, timeoutMs, limitMs, reads, waiting } = batch;
+    const name = nameOf(node, timeoutMs, limitMs);
     if (this.open.get(name) !== batch) return;
     this.open.delete(name);
     if (this.last === batch) this.last = undefined;
     const message = { type: READ_CALL, reads, mayPutOff: true };
-    this.calls
-      .call(node, message, timeoutMs)
-      .then((reply) => {
-        const answers = answersIn(reply, reads.length);
-        for (const [at, { resolve }] of waiting.entries()) resolve(answers[at] as ReadAnswer);
-      })
-      .catch((error: unknown) => {
+    const answers = this.calls
+      .call(node, message, limitMs)
+      .then((reply) => answersIn(reply, waiting.length));
+    within(answers, limitMs > timeoutMs ? timeoutMs : undefined, undefined).then(
+      (come) => {
+        for (const [at, { resolve }] of waiting.entries()) {
+          resolve(
+            come === ENDED
+              ? { coming: answers.then((all) => all[at] as ReadAnswer) }
+              : (come[at] as ReadAnswer),
+          );
+        }
+      },
+      (error: unknown) => {
         for (const { reject } of waiting) reject(error);
-      });
+      },
+    );
   }
 }
 
@@ -141,8 +158,8 @@ export async function readAt(
   return answersIn(reply, 1)[0] as ReadAnswer;
 }
 
-function nameOf(node: number, timeoutMs: number): string {
-  return `${node}/${timeoutMs}`;
+function nameOf(node: number, timeoutMs: number, limitMs: number): string {
+  return `${node}/${timeoutMs}/${limitMs}`;
 }
 
 function answersIn(reply: unknown, count: number): ReadAnswer[] {

@@ -6,10 +6,15 @@
  * after the read began; an election is waited for within the call's settings; requests and results
  * cross as bytes, so nobody shares an object.
  */
-import { RaftKVError } from "../errors.ts";
+import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.ts";
+import {
+  ANSWER_BYTES_MAX,
+  LEADER_HINTS_MAX,
+  OPTION_TIME_MAX_MS,
+  REMOTE_READS_MAX,
+} from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { withOutcome } from "./failure.ts";
@@ -51,9 +56,22 @@ export type Miss = "no leader" | "no answer";
 /** What one look for an answer gave. */
 export type Attempt = { readonly result: Result } | Miss;
 
+/**
+ * What the attempts of one read have asked, and got no answer to in their time. Later ones wait for that: asked anew,
+ * a node that is far or has much to say would never be in time, and each answer would hold up the next.
+ * No other read may use them, for they may be older than it is.
+ */
+export class LateAnswers {
+  coming: Map<string, Promise<ReadAnswer>> | undefined;
+}
+
 /** The error of a call whose time is over. */
 export function missError(miss: Miss, target: CallTarget): RaftKVError {
   return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
+}
+
+function questionOf(node: number, group: number, kind: ReadKind): string {
+  return `${node}/${group}/${kind}`;
 }
 
 function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
@@ -136,8 +154,9 @@ export class Reads {
     check?: () => void,
   ): Promise<Result> {
     const until = performance.now() + leaderLimit(call);
+    const late = new LateAnswers();
     for (;;) {
-      const attempt = await this.attempt(group, request, call, until, target);
+      const attempt = await this.attempt(group, request, call, until, target, late);
       if (typeof attempt === "object") return attempt.result;
       check?.();
       if (call.trace !== undefined) call.trace.attempts++;
@@ -156,6 +175,7 @@ export class Reads {
     call: CallSettings,
     until: number,
     target: CallTarget,
+    late?: LateAnswers,
     isFetched = false,
   ): Promise<Attempt> {
     const { signal, consistency } = call;
@@ -175,12 +195,12 @@ export class Reads {
       this.checkOpen();
       return fetched === ENDED
         ? "no answer"
-        : this.attempt(group, request, call, until, target, true);
+        : this.attempt(group, request, call, until, target, late, true);
     }
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
     if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
-    const attempt = await this.elsewhere(group, kind, request, call, until);
+    const attempt = await this.elsewhere(group, kind, request, call, until, late);
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
     if (typeof attempt === "object") return attempt;
     // A replica to which nothing was applied yet is better than no answer.
@@ -258,7 +278,9 @@ export class Reads {
     request: Uint8Array,
     call: CallSettings,
     until: number,
+    late: LateAnswers | undefined,
   ): Promise<Attempt> {
+    const limit = Math.min(leaderLimit(call), OPTION_TIME_MAX_MS);
     let asked: Set<number> | undefined;
     let miss: Miss = "no leader";
     let hint = this.hintOf(group);
@@ -273,7 +295,7 @@ export class Reads {
           node = this.next(group, hint, asked);
         }
         if (node === undefined || time <= 0 || call.signal?.aborted) return miss;
-        const asking = this.ask(node, group, kind, request, time);
+        const asking = this.ask(node, group, kind, request, time, late, limit);
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
@@ -294,26 +316,48 @@ export class Reads {
     }
   }
 
+  /** With `late` an answer counts for `limitMs`, though it is not waited for that long at a time. */
   private ask(
     node: number,
     group: number,
     kind: ReadKind,
     request: Uint8Array,
     timeoutMs: number,
+    late?: LateAnswers,
+    limitMs = timeoutMs,
   ): Promise<ReadAnswer | Miss> {
-    return this.calls.ask(node, group, kind, request, timeoutMs).then(
+    const coming = late?.coming?.get(questionOf(node, group, kind));
+    const asking =
+      coming === undefined
+        ? this.calls.ask(node, group, kind, request, timeoutMs, late ? limitMs : timeoutMs)
+        : within(coming, timeoutMs, undefined).then((come) => (come === ENDED ? { coming } : come));
+    return asking.then(
       (answer) => {
+        if (late !== undefined && typeof answer === "object" && "coming" in answer) {
+          // Nobody may be waiting any more when it fails.
+          answer.coming.catch(() => undefined);
+          late.coming ??= new Map();
+          late.coming.set(questionOf(node, group, kind), answer.coming);
+          return this.unanswered(node, group, "TIMEOUT");
+        }
+        late?.coming?.delete(questionOf(node, group, kind));
         if (this.silentUntil.size > 0) this.silentUntil.delete(node);
-        return answer;
+        return answer as ReadAnswer;
       },
       (error: unknown) => {
-        if (this.hints.get(group) === node) this.hints.delete(group);
+        late?.coming?.delete(questionOf(node, group, kind));
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
-        if (code === "OVERLOADED") throw withOutcome(error as RaftKVError, "not applied");
-        this.silentUntil.set(node, performance.now() + SILENT_MS);
-        return code === "TIMEOUT" ? "no answer" : "no leader";
+        if (code !== "OVERLOADED") return this.unanswered(node, group, code);
+        if (this.hints.get(group) === node) this.hints.delete(group);
+        throw withOutcome(error as RaftKVError, "not applied");
       },
     );
+  }
+
+  private unanswered(node: number, group: number, code: ErrorCode): Miss {
+    if (this.hints.get(group) === node) this.hints.delete(group);
+    this.silentUntil.set(node, performance.now() + SILENT_MS);
+    return code === "TIMEOUT" ? "no answer" : "no leader";
   }
 
   private hintOf(group: number): number {

@@ -2,7 +2,7 @@
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
-import { type Miss, missError } from "../client/reads.ts";
+import { LateAnswers, type Miss, missError } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
@@ -63,12 +63,13 @@ export class KeyPages {
     const end = performance.now() + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };
+    const late = new LateAnswers();
     let group = core.engine.findGroup(keyspace.number, from);
     for (;;) {
       if (this.isGone(keyspace)) return undefined;
       let miss: Miss | undefined;
       if (group !== null) {
-        const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target);
+        const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target, late);
         if (typeof attempt === "string") miss = attempt;
         const reply = typeof attempt === "object" ? attempt.result : undefined;
         if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;

@@ -1,6 +1,7 @@
 /** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { pause } from "../client/pause.ts";
+import { LateAnswers } from "../client/reads.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
@@ -22,12 +23,13 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
   const target = { keyspace: known().name };
   let end = performance.now() + GROUP_WAIT_MS_MAX;
   let appliedBefore = 0;
+  const late = new LateAnswers();
   const serving = new Set<number>();
   for (;;) {
     const entry = known();
     const asked = entry.shards.filter(({ group }) => !serving.has(group));
     const attempts = asked.map(async ({ group }) => {
-      const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target);
+      const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target, late);
       if (typeof answer === "object") serving.add(group);
     });
     await Promise.all(attempts);
