@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
+import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
 import {
@@ -174,5 +175,14 @@ describe.runIf(process.platform === "linux")("a node", () => {
     expect(report.errors).toEqual({});
     await restart(node);
     await expectAll(node, report);
+  });
+
+  it("tells how it stands while its process can open no further file", async () => {
+    const [node] = await counting(WithFewFiles, 1);
+    await node.call("takeDescriptors");
+    const status = await node.call<StatusView>("status");
+    expect(status).toMatchObject({ nodes: { reachable: 1 }, groups: { withoutLeader: 0 } });
+    const { details } = await node.call<{ details: object }>("sysdump");
+    expect(Object.values(details)).toMatchObject([{ memory: { rss: expect.any(Number) } }]);
   });
 });

@@ -7,6 +7,7 @@ import { pause } from "../client/pause.ts";
 import type { HostCalls } from "../cluster/calls.ts";
 import type { Host } from "../host/host.ts";
 import { ADMIN_CALL_MS, ADMIN_POLL_MS, MEMBER_LAG_MAX, VERIFY_CALL_MS } from "../limits.ts";
+import { residentBytes } from "../metrics/process-memory.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { VERSION } from "../version.ts";
 
@@ -203,7 +204,7 @@ export class NodeReports {
       leads,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
-      memoryBytes: process.memoryUsage.rss(),
+      memoryBytes: residentBytes(),
       keysBytes: shardBytes,
       keysBytesMax,
       cacheHits: this.context.cacheHits(),

@@ -1,5 +1,6 @@
 /** What a node adds to a system dump: settings without secrets, statistics, the last log lines. */
 import type { Client } from "../client/client.ts";
+import { memoryUsage } from "../metrics/process-memory.ts";
 import { VERSION } from "../version.ts";
 import type { CoreView } from "./core-view.ts";
 import type { LocalGroups } from "./groups.ts";
@@ -28,7 +29,7 @@ export function nodeDetails({ settings, engine, client, lines, groups }: Detaile
       admin: admin === undefined ? null : { host: admin.host, port: admin.port },
     },
     statistics: { ...engine.statistics() },
-    memory: { ...process.memoryUsage() },
+    memory: { ...memoryUsage() },
     resources: { ...process.resourceUsage() },
     uptimeSeconds: Math.round(process.uptime()),
     requestsInFlight: client.inFlight,

@@ -16,6 +16,7 @@ import { type FleetGroup, isPartOf } from "../fleet/group.ts";
 import { FLEET_NAME, type FleetNode } from "../fleet/state.ts";
 import { DASHBOARD_GROUPS_MAX, DASHBOARD_KEYSPACES_MAX, DASHBOARD_SHARDS_MAX } from "../limits.ts";
 import { COMMAND_BUCKETS, type Histogram, QUERY_BUCKETS } from "../metrics/histogram.ts";
+import { residentBytes } from "../metrics/process-memory.ts";
 import { loadRatio } from "../policy.ts";
 import { VERSION } from "../version.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
@@ -67,7 +68,7 @@ class ShownNode implements DashboardNode {
     // The engine may be closed by the time that others have answered.
     const readiness = readinessOf(core);
     const storage = {
-      memory: process.memoryUsage.rss(),
+      memory: residentBytes(),
       disk: core.engine.statistics().journalDiskBytes,
       hits: this.active.keyspaces.cacheHits(),
     };

@@ -146,6 +146,8 @@ const own = {
     for (const file of taken.splice(0)) closeSync(file);
   },
   groups: () => groupsOf(node),
+  status: () => node.fleet.admin.status(),
+  sysdump: () => node.fleet.admin.sysdump(),
   logged: () => node.fleet.lifecycle.core().lines.recent.lines.map(({ message }) => message),
   ...overloadCalls(node),
   /** What the engine and JavaScript say of their memory. */
