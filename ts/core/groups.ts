@@ -18,6 +18,7 @@ import type { StateMachine } from "../machine/machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { MemberAddress, NativeEngine } from "../native/engine.ts";
 import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.ts";
+import { RepeatedLines } from "./line-limit.ts";
 import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -42,6 +43,8 @@ export interface GroupsContext {
 
 /** How long to wait before a group that could not be opened is tried again, in milliseconds. */
 const RETRY_MS = 500;
+/** After how long it is told again that this fails, in milliseconds. */
+const WARN_AGAIN_MS = 60_000;
 
 /** This node's groups, see the head of this file. */
 export class LocalGroups {
@@ -71,6 +74,7 @@ export class LocalGroups {
   private leftOver = GROUPS_LEFT_OVER_MAX - 1;
   private readonly awaitingOpen = new Waiters<Replica>();
   private readonly awaitingLeader = new Waiters<void>();
+  private readonly warnings = new RepeatedLines(WARN_AGAIN_MS);
   private retry: NodeJS.Timeout | undefined;
   private boundSoon: NodeJS.Immediate | undefined;
   private closed = false;
@@ -461,7 +465,8 @@ export class LocalGroups {
 
   private failed(what: string, error: unknown): void {
     if (this.closed) return;
-    if (!isLeftOut(error)) this.context.warn(`could not ${what}; trying again`, error);
+    const message = `could not ${what}; trying again`;
+    if (!isLeftOut(error) && this.warnings.isDue(message)) this.context.warn(message, error);
     this.reconcileSoon();
   }
 

@@ -27,3 +27,26 @@ export class LineLimit {
     return { leftOut, isLast: ++this.lines === this.linesMax };
   }
 }
+
+/** Lines about what fails again and again: each is said once in a span of time. */
+export class RepeatedLines {
+  private readonly spanMs: number;
+  private readonly said = new Set<string>();
+  private since = Number.NEGATIVE_INFINITY;
+
+  constructor(spanMs: number) {
+    this.spanMs = spanMs;
+  }
+
+  /** Is a line to be said now? */
+  isDue(line: string): boolean {
+    const now = performance.now();
+    if (now - this.since >= this.spanMs) {
+      this.since = now;
+      this.said.clear();
+    }
+    if (this.said.has(line)) return false;
+    this.said.add(line);
+    return true;
+  }
+}

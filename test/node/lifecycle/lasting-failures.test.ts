@@ -1,0 +1,27 @@
+/** What a node tries again by itself costs little and says little, however long it fails. */
+import { expect, it, vi } from "vitest";
+import { RaftKVError } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { registerModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
+
+it("warns once of a group that cannot be opened, and opens it when it can", async () => {
+  const node = await openNode();
+  await node.fleet.addConsensusGroup("g", 1, { module: registerModule });
+  const core = coreOf(node);
+  const { id } = core.group("g") as { id: number };
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
+  const failure = new RaftKVError("STORAGE_FAILED", "too many open files");
+  const opening = vi.fn(() => Promise.reject(failure));
+  // A new group is created again until the fleet knows that it was.
+  const ways = (["bindGroup", "createGroupWith"] as const).map((way) =>
+    vi.spyOn(core.engine, way).mockImplementation(opening),
+  );
+  await core.groups.reopen(id, () => core.engine.closeGroup(id));
+  await eventually("further attempts", () => opening.mock.calls.length >= 3);
+  for (const way of ways) way.mockRestore();
+  await node.fleet.command("g", { write: 1 }, { retry: 100 });
+  expect(warnings).toEqual(["could not open g; trying again: too many open files"]);
+});
