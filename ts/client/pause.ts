@@ -15,3 +15,14 @@ export function pause(milliseconds: number, signal?: AbortSignal, isIdle = false
     if (signal !== undefined) onceAborted(signal, done);
   });
 }
+
+/** The most by which a look is put off for something that has been missed for long, in milliseconds. */
+const LATER_MS_MAX = 100;
+
+/**
+ * Pauses between two looks at what is missed since a reading of `performance.now()`: for `milliseconds`, and a
+ * tenth of that time more. What comes soon is seen soon, and what stays away costs little.
+ */
+export function pauseLonger(milliseconds: number, since: number): Promise<void> {
+  return pause(milliseconds + Math.min(Math.floor((performance.now() - since) / 10), LATER_MS_MAX));
+}

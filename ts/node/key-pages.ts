@@ -1,7 +1,7 @@
 /** Reads the keys of a keyspace in the order of their hashes, from whichever shard owns them by then. */
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
-import { pause } from "../client/pause.ts";
+import { pauseLonger } from "../client/pause.ts";
 import { LateAnswers, type Miss, missError } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
@@ -60,7 +60,8 @@ export class KeyPages {
     const { core } = this;
     // Pages of this node's shards come at once.
     await turnDue();
-    const end = performance.now() + PAGE_WAIT_MS;
+    const since = performance.now();
+    const end = since + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };
     const late = new LateAnswers();
@@ -84,7 +85,7 @@ export class KeyPages {
         if (miss !== undefined) throw missError(miss, target);
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
-      await pause(SHARD_POLL_MS);
+      await pauseLonger(SHARD_POLL_MS, since);
       group = core.engine.findGroup(keyspace.number, from);
     }
   }

@@ -1,6 +1,6 @@
 /** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
 import { callError, DEFAULT_CALL } from "../client/call.ts";
-import { pause } from "../client/pause.ts";
+import { pause, pauseLonger } from "../client/pause.ts";
 import { LateAnswers } from "../client/reads.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -21,7 +21,8 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
   const { reads, host } = core;
   const request = encodeValue(shardRead.status());
   const target = { keyspace: known().name };
-  let end = performance.now() + GROUP_WAIT_MS_MAX;
+  const since = performance.now();
+  let end = since + GROUP_WAIT_MS_MAX;
   let appliedBefore = 0;
   const late = new LateAnswers();
   const serving = new Set<number>();
@@ -41,7 +42,7 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     appliedBefore = applied;
     if (performance.now() > end) throw callError("NO_LEADER", "not applied", target);
     // To ask many takes time that their opening needs.
-    await pause(POLL_MS * silent.length);
+    await pauseLonger(POLL_MS * silent.length, since);
   }
 }
 

@@ -1,10 +1,17 @@
 /** What a node tries again by itself costs little and says little, however long it fails. */
-import { expect, it, vi } from "vitest";
+import { afterEach, expect, it, vi } from "vitest";
+import type { KeyspaceEntry } from "../../../ts/directory/state.ts";
 import { RaftKVError } from "../../../ts/index.ts";
+import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
+import { served } from "../../../ts/node/shard-waits.ts";
 import { coreOf } from "../support/checksums.ts";
 import { registerModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
+
+afterEach(() => {
+  vi.useRealTimers();
+});
 
 it("warns once of a group that cannot be opened, and opens it when it can", async () => {
   const node = await openNode();
@@ -24,4 +31,15 @@ it("warns once of a group that cannot be opened, and opens it when it can", asyn
   for (const way of ways) way.mockRestore();
   await node.fleet.command("g", { write: 1 }, { retry: 100 });
   expect(warnings).toEqual(["could not open g; trying again: too many open files"]);
+});
+
+it("asks less and less often for the leader of a keyspace that a program opens", async () => {
+  vi.useFakeTimers();
+  const attempt = vi.fn(async () => "no leader");
+  const core = { reads: { attempt }, host: { replica: () => undefined }, checkFollows() {} };
+  const entry = { name: "k", shards: [{ group: 3 }] } as unknown as KeyspaceEntry;
+  const waiting = served(core as never, () => entry).catch((error: unknown) => error);
+  await vi.advanceTimersByTimeAsync(GROUP_WAIT_MS_MAX + 1_000);
+  expect(await waiting).toMatchObject({ code: "NO_LEADER" });
+  expect(attempt.mock.calls.length).toBeLessThan(GROUP_WAIT_MS_MAX / 50);
 });
