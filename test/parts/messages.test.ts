@@ -2,10 +2,10 @@
 import { randomBytes } from "node:crypto";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { it, vi } from "vitest";
+import { expect, it, vi } from "vitest";
 import { Keyspace } from "../../ts/api/keyspace.ts";
-import { createNode, type RaftKVNode } from "../../ts/index.ts";
-import { openMessages } from "../../ts/parts/messages.ts";
+import { createNode, RaftKVError, type RaftKVNode } from "../../ts/index.ts";
+import { Messages, openMessages } from "../../ts/parts/messages.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually } from "../node/support/waiting.ts";
 
@@ -73,4 +73,21 @@ it("hears again for one who listens only after the node is active again", async 
     return isHeard;
   });
   end();
+});
+
+it("waits for the messages that were said, and not for later ones that fail in their turn", async () => {
+  const LATER_MAX = 100;
+  let later = 0;
+  const command = async () => {
+    // As a program that goes on talking while its server closes.
+    if (later++ < LATER_MAX) messages.send("topic", new Uint8Array(1));
+    await new Promise((resolve) => setImmediate(resolve));
+    throw new RaftKVError("CLOSED", "the node is closing");
+  };
+  const messages = new Messages({ command } as never);
+  await messages.sent();
+  messages.send("topic", new Uint8Array(1));
+  await messages.sent();
+  expect(later).toBeGreaterThan(0);
+  expect(later).toBeLessThan(LATER_MAX);
 });

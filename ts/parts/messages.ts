@@ -41,7 +41,11 @@ export class Messages {
   private readonly listeners = new Map<string, Set<Listener>>();
   private waiting: Message[] = [];
   private waitingBytes = 0;
-  private sending: Promise<void> | undefined;
+  private isSending = false;
+  /** The last that was said, until it is sent or lost. */
+  private last: Message | undefined;
+  /** Who waits for that to happen to a message. */
+  private readonly awaited = new Map<Message, (() => void)[]>();
   private isFailing = false;
   /** Has the watch go on that rests because nobody listens. */
   private resume: (() => void) | undefined;
@@ -68,14 +72,19 @@ export class Messages {
       const message = "More messages wait than can be sent: send fewer, or smaller ones.";
       throw this.lost(new RaftKVError("OVERLOADED", message, { outcome: "not applied" }));
     }
-    this.waiting.push([topic, content]);
+    this.last = [topic, content];
+    this.waiting.push(this.last);
     this.waitingBytes += content.length;
-    this.sending ??= this.sendAll();
+    if (!this.isSending) void this.sendAll();
   }
 
-  /** Resolves once nothing waits to be sent. */
+  /** Resolves once all that was said so far is sent or lost. Not what is said later: that may never end. */
   async sent(): Promise<void> {
-    await this.sending;
+    const { last, awaited } = this;
+    if (last === undefined) return;
+    await new Promise<void>((resolve) =>
+      awaited.set(last, [...(awaited.get(last) ?? []), resolve]),
+    );
   }
 
   /** Begins to hear messages; resolves once none is missed any more. @throws as `command` */
@@ -86,6 +95,7 @@ export class Messages {
   }
 
   private async sendAll(): Promise<void> {
+    this.isSending = true;
     // What is said in one turn goes together.
     await Promise.resolve();
     while (this.waiting.length > 0) {
@@ -96,8 +106,15 @@ export class Messages {
       } catch (error) {
         this.lost(error);
       }
+      if (this.awaited.size > 0) for (const message of batch) this.over(message);
     }
-    this.sending = undefined;
+    this.last = undefined;
+    this.isSending = false;
+  }
+
+  private over(message: Message): void {
+    for (const resolve of this.awaited.get(message) ?? []) resolve();
+    this.awaited.delete(message);
   }
 
   /** Warns of the first loss since messages last went out. socket.io keeps what is thrown to itself. */
