@@ -414,8 +414,10 @@ export const FORGOTTEN_LOOK_MS = 500;
 export const FORGOTTEN_NEW_LOOKS = 4;
 /** Milliseconds that the fleet has to take this node in again after it was recovered. */
 export const REJOIN_WAIT_MS = 30_000;
-/** Milliseconds in which a majority has to confirm who leads a group. */
-export const SURVEY_CONFIRM_MS = 500;
+/** Milliseconds in which a majority has to confirm who leads a group, at least. */
+export const SURVEY_CONFIRM_MS_MIN = 500;
+/** And at most: who asks for it waits `ADMIN_CALL_MS`. */
+export const SURVEY_CONFIRM_MS_MAX = 1_500;
 
 // Comparing replicas
 

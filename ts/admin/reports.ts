@@ -70,6 +70,7 @@ export interface ReportsContext {
   readonly host: Host;
   readonly engine: NativeEngine;
   readonly calls: HostCalls;
+  readonly electionTimeout: number;
   /** The groups of which there is a replica here. */
   storedGroups(): Iterable<number>;
   requestsInFlight(): number;
@@ -192,12 +193,13 @@ export class NodeReports {
   }
 
   private async report(): Promise<NodeReport> {
-    const { host, engine, storedGroups, keysBytesMax } = this.context;
+    const { host, engine, storedGroups, keysBytesMax, electionTimeout } = this.context;
     const { shardBytes, journalDiskBytes } = engine.statistics();
     const leads: number[] = [];
     const one = async (group: number) => {
       const replica = host.replica(group);
-      if (replica !== undefined && (await isEstablished(replica))) leads.push(group);
+      if (replica !== undefined && (await isEstablished(replica, electionTimeout)))
+        leads.push(group);
     };
     await Promise.all([...storedGroups()].map(one));
     return {
@@ -228,10 +230,10 @@ export class NodeReports {
   }
 
   private async quorums(groups: readonly number[]): Promise<Quorum[]> {
-    const { host, engine, node } = this.context;
+    const { host, engine, node, electionTimeout } = this.context;
     const one = async (group: number): Promise<Quorum[]> => {
       const replica = host.replica(group);
-      if (replica === undefined || !(await isEstablished(replica))) return [];
+      if (replica === undefined || !(await isEstablished(replica, electionTimeout))) return [];
       const { members, lastIndex, changing } = await engine.groupStatus(group);
       const voters = members
         .filter(({ voter }) => voter)

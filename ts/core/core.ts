@@ -181,7 +181,7 @@ export class Core implements CoreView, HostListener {
       requestsInFlight: () => this.client.inFlight,
       hookCallsWaiting: () => this.keyspaces?.hookCallsWaiting() ?? new Map(),
       cacheHits: () => this.keyspaces?.cacheHits() ?? null,
-      keysBytesMax: settings.memory,
+      ...{ keysBytesMax: settings.memory, electionTimeout: settings.electionTimeout },
       details: async () => nodeDetails(this),
     });
     this.survey = new GroupSurvey(this, this.groups, this.reports);

@@ -1,10 +1,10 @@
 /** Asks every node how its replicas stand, and finds the groups that nobody leads. */
 import { membershipsOf } from "../admin/members.ts";
 import type { NodeReports } from "../admin/reports.ts";
-import { isEstablished } from "../client/established.ts";
+import { confirmTime, isEstablished } from "../client/established.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { FLEET_GROUP } from "../fleet/state.ts";
-import { SURVEY_CALL_MS } from "../limits.ts";
+import { SURVEY_CALL_MS, SURVEY_CONFIRM_MS_MIN } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
 import type { LocalGroups } from "./groups.ts";
 
@@ -75,11 +75,13 @@ export class GroupSurvey {
 
   private async ask(nodes: ReadonlySet<number>): Promise<Map<number, NodeReport | undefined>> {
     const reports = new Map<number, NodeReport | undefined>();
+    const time =
+      SURVEY_CALL_MS - SURVEY_CONFIRM_MS_MIN + confirmTime(this.core.settings.electionTimeout);
     const one = async (node: number) => {
       const report =
         node === this.core.nodeId
           ? await this.report()
-          : await this.core.calls.call(node, { type: CALL }, SURVEY_CALL_MS).catch(() => undefined);
+          : await this.core.calls.call(node, { type: CALL }, time).catch(() => undefined);
       reports.set(node, report as NodeReport | undefined);
     };
     await Promise.all([...nodes].map(one));
@@ -87,14 +89,14 @@ export class GroupSurvey {
   }
 
   private async report(): Promise<NodeReport> {
-    const { host } = this.core;
+    const { host, settings } = this.core;
     const leads: number[] = [];
     const others: [number, MemberState][] = [];
     const one = async (id: number) => {
       const replica = host.replica(id);
       if (replica === undefined) {
         others.push([id, id === FLEET_GROUP ? "no replica" : "module not bound"]);
-      } else if (await isEstablished(replica)) leads.push(id);
+      } else if (await isEstablished(replica, settings.electionTimeout)) leads.push(id);
       else others.push([id, "no leader"]);
     };
     await Promise.all([FLEET_GROUP, ...this.groups.storedGroups()].map(one));

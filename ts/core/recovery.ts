@@ -336,7 +336,8 @@ export class GroupRecovery {
     try {
       const status = await core.engine.groupStatus(id);
       const replica = core.host.replica(id);
-      const established = replica !== undefined && (await isEstablished(replica));
+      const established =
+        replica !== undefined && (await isEstablished(replica, core.settings.electionTimeout));
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);
       return { term, lastTerm, lastIndex, voterSets, members, bound, established };
