@@ -52,6 +52,8 @@ export const OUTBOX_FLUSH_COMMANDS = 512;
 export const OUTBOX_CHUNK_BYTES = 16 * 1024;
 /** Milliseconds for which callers are answered at once without the event loop having its turn. */
 export const ANSWERS_AT_ONCE_MS_MAX = 10;
+/** Watches that are refused at once within one turn of the event loop; of further ones the loop throws. */
+export const THROWS_IN_A_TURN_MAX = 1_000;
 /** Times that one attempt of a call follows its key from shard to shard. */
 export const MOVES_MAX = 8;
 

@@ -1,7 +1,7 @@
 /** One keyspace, with the types of its module. */
 import type { ShardInformation } from "../admin/types.ts";
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
-import { refuse } from "../client/event-loop.ts";
+import { mayThrow, refuse } from "../client/event-loop.ts";
 import type { Key } from "../codec/key.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
@@ -92,14 +92,15 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    *
    * A reader that is slow holds nobody up, and is told with `HISTORY_GONE` when what comes next is not kept any more.
    *
-   * @throws `INVALID_OPTION`, `INVALID_KEY`; its loop throws `NOT_ACTIVE` and `NO_SUCH_KEYSPACE`
+   * @throws `INVALID_OPTION`, `INVALID_KEY`, `NOT_ACTIVE`, `NO_SUCH_KEYSPACE`
    */
   watch<Value = unknown>(options: WatchOptions<K> = {}): Watch<K, Value> {
     const plan = checkWatchOptions(options, this.name);
     try {
       this.find();
     } catch (error) {
-      // Thrown here, it would keep a program that begins anew after each failure in a loop without any `await`.
+      if (mayThrow()) throw error;
+      // The program begins anew after each failure, and has no other `await` than that of the watch's loop.
       return new Watch(refusingPorts(this.name, error), plan);
     }
     const { core, keyspaces } = this.lifecycle.gateway();

@@ -3,7 +3,7 @@
  * and over. Promises that are settled already keep it from timers, from the network, and from the
  * very news that such a loop may be waiting for: without this the program would hang.
  */
-import { ANSWERS_AT_ONCE_MS_MAX } from "../limits.ts";
+import { ANSWERS_AT_ONCE_MS_MAX, THROWS_IN_A_TURN_MAX } from "../limits.ts";
 
 /** Taken now: a test that fakes timers for a while would leave a turn that never comes. */
 const { setImmediate } = globalThis;
@@ -43,6 +43,19 @@ export async function inTurn<T>(call: () => Promise<T>): Promise<T> {
   } finally {
     await turnDue();
   }
+}
+
+/** How often `mayThrow` was asked in this turn. */
+let throws = 0;
+
+/** May a function that returns no promise throw once more? Whoever tries again at once would never hear news. */
+export function mayThrow(): boolean {
+  if (throws === 0) {
+    setImmediate(() => {
+      throws = 0;
+    });
+  }
+  return ++throws <= THROWS_IN_A_TURN_MAX;
 }
 
 /** Rejects a call at once, or after the turn that is due: who tries again at once must hear news. */

@@ -128,7 +128,7 @@ it("lets the event loop have its turn while a watch or a wait is begun again and
   await first(begun);
   const from = begun.token;
   const watches = {
-    watch: () => first(keyspace.watch({ from })),
+    watch: async () => first(keyspace.watch({ from })),
     "watch of a room": () => first(rooms.watch("room")),
   };
   const signal = AbortSignal.abort();
@@ -144,9 +144,7 @@ it("lets the event loop have its turn while a watch or a wait is begun again and
   expect.soft(await hanging({ watch: watches.watch })).toEqual([]);
   await node.close();
   expect(await hanging(watches)).toEqual([]);
-  const refused = keyspace.watch({ from });
-  await expect(first(refused)).rejects.toMatchObject({ code: "NOT_ACTIVE" });
-  expect(refused.token).toBe(from);
+  expect(() => keyspace.watch({ from })).toThrow(expect.objectContaining({ code: "NOT_ACTIVE" }));
 });
 
 it("lets the event loop have its turn within a walk over many keys", async () => {
