@@ -246,6 +246,9 @@ pub const RESULTS_WAIT: Duration = Duration::from_secs(4);
 /// How long a request to another node's member may stay unanswered.
 pub const REQUEST_WAIT: Duration = Duration::from_secs(5);
 
+/// Bytes of entries for which it has a second more: given up on a thin link, they would be sent again for good.
+pub const REQUEST_BYTES_A_SECOND: u64 = 128 * 1024;
+
 /// How long a call of another node's engine may stay unanswered: it may wait for its host.
 pub const CALL_WAIT: Duration = Duration::from_secs(15);
 

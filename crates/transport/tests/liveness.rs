@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use raft_kv_transport::{CallError, Note, PeerState, Transport, TransportError, TransportOptions};
-use tokio::io::copy_bidirectional;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
 use tokio::sync::Semaphore;
 use tokio::sync::watch;
 
@@ -221,6 +221,37 @@ async fn a_silent_peer_is_found_by_pings_and_what_was_under_way_is_lost() {
     }
     a.handler.until_down(2).await;
     relay.state.send_replace(2);
+}
+
+/// Takes one connection, and all that comes on it at once; passes 2 MB of that on in a second at most.
+async fn thin_link_to(to: String) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        let (mut from_dialler, mut to_dialler) = listener.accept().await?.0.into_split();
+        let (mut from_peer, mut to_peer) = tokio::net::TcpStream::connect(to).await?.into_split();
+        let (mut taken, mut waiting) = tokio::io::duplex(usize::MAX);
+        tokio::spawn(async move { copy(&mut from_peer, &mut to_dialler).await });
+        tokio::spawn(async move { copy(&mut from_dialler, &mut taken).await });
+        let mut part = vec![0; 20_000];
+        while let length @ 1.. = waiting.read(&mut part).await? {
+            to_peer.write_all(&part[..length]).await?;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        std::io::Result::Ok(())
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_lives_while_pings_wait_behind_what_it_is_sent() {
+    let mut own = options(1);
+    own.pings_unanswered_max = 10;
+    let (a, b) = (start_with(own), start(2));
+    let peer = a.transport.peer(2, &thin_link_to(b.address()).await);
+    works(&peer).await;
+    let answer = within(peer.request(1, numbered(1, 7_000_000), soon())).await;
+    assert!(answer.is_ok(), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,7 +14,7 @@ use raft_kv_transport::{
 use rustc_hash::FxHashMap;
 
 use crate::error::EngineError;
-use crate::limits::{CALL_WAIT, REQUEST_WAIT};
+use crate::limits::{CALL_WAIT, REQUEST_BYTES_A_SECOND, REQUEST_WAIT};
 use crate::network::addresses::AddressBook;
 use crate::network::host_calls::{Answered, from_fault};
 use crate::network::links::method;
@@ -188,7 +188,12 @@ impl Peers for Nodes {
         let Some(peer) = self.peer(node.node, &node.address) else {
             return not_sent("nothing says where the node is reached");
         };
-        let answer = peer.request(group, request, until(REQUEST_WAIT));
+        let bytes = match &request {
+            Request::Append(append) => append.entries.iter().map(|it| it.len() as u64).sum(),
+            _ => 0,
+        };
+        let wait = REQUEST_WAIT + Duration::from_secs(bytes / REQUEST_BYTES_A_SECOND);
+        let answer = peer.request(group, request, until(wait));
         answer.map(|answer| answer.map_err(peer_error)).boxed()
     }
 

@@ -61,6 +61,8 @@ struct Receiver {
     waiting: VecDeque<wire::Item>,
     running: FuturesUnordered<Running>,
     running_bytes: usize,
+    /// Frames have come, and no ping with or behind them.
+    owes_pong: bool,
 }
 
 /// Ends the stream whatever happens to the task.
@@ -99,6 +101,7 @@ pub(crate) async fn serve(
         waiting: VecDeque::new(),
         running: FuturesUnordered::new(),
         running_bytes: 0,
+        owes_pong: false,
     };
     tokio::select! {
         () = outbox.gone() => {}
@@ -121,8 +124,8 @@ impl Receiver {
                     self.outbox.answer(id, group, kind);
                 }
                 () = self.outbox.room(), if !room => {}
-                // Pings are not read either now: say unasked that this node lives.
-                _ = ticks.tick(), if !reading => self.pong(0),
+                // Pings are not read now, or may wait behind much on a thin link: say unasked that this node lives.
+                _ = ticks.tick(), if !reading || self.owes_pong => self.pong(0),
                 frame = inbound.message(), if reading => {
                     let taken = match frame {
                         Ok(Some(frame)) => self.take_frame(frame).await.err(),
@@ -136,13 +139,17 @@ impl Receiver {
                         self.refuse(&refusal);
                         return;
                     }
+                    if !self.owes_pong {
+                        ticks.reset();
+                    }
                     tokio::task::coop::consume_budget().await;
                 }
             }
         }
     }
 
-    fn pong(&self, stamp: u64) {
+    fn pong(&mut self, stamp: u64) {
+        self.owes_pong = false;
         let incarnation = self.core.introduction.read().identity.incarnation;
         self.outbox.pong(wire::Pong { incarnation, stamp });
     }
@@ -160,6 +167,7 @@ impl Receiver {
     async fn take_frame(&mut self, mut frame: wire::Frame) -> Result<(), Refusal> {
         let malformed = |text: &str| Refusal::ours(RefusalReason::Malformed, text.to_owned());
         self.outbox.counters().received_frame();
+        self.owes_pong = true;
         if let Some(refusal) = frame.refusal.take() {
             return Err(refusal_from_wire(refusal));
         }

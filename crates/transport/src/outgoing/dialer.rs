@@ -255,7 +255,7 @@ async fn take_frame(
         if pong.incarnation != opened.remote.incarnation {
             return Err(CallError::unreachable("the node was started anew"));
         }
-        // An unasked one, of a node that is too busy to read pings, has no stamp.
+        // An unasked one, of a node that pings do not get through to, has no stamp.
         if pong.stamp != 0 {
             let now = clock.elapsed().as_nanos() as u64;
             let round_trip = now.saturating_sub(pong.stamp).max(1);
