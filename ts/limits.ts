@@ -97,6 +97,8 @@ export const RESULTS_WAITING_MAX = 10_000;
 
 /** Calls to other nodes' hosts that are under way. */
 export const CALLS_IN_FLIGHT_MAX = 10_000;
+/** Milliseconds that the engine lets one of them wait at most. */
+export const CALL_WAIT_MS_MAX = 300_000;
 /** Calls of other nodes' hosts that a node answers at a time. */
 export const CALLS_ANSWERED_AT_ONCE_MAX = 10_000;
 /** Reads that one call takes to another node. */

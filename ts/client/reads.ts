@@ -9,12 +9,7 @@
 import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import {
-  ANSWER_BYTES_MAX,
-  LEADER_HINTS_MAX,
-  OPTION_TIME_MAX_MS,
-  REMOTE_READS_MAX,
-} from "../limits.ts";
+import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { withOutcome } from "./failure.ts";
@@ -280,7 +275,7 @@ export class Reads {
     until: number,
     late: LateAnswers | undefined,
   ): Promise<Attempt> {
-    const limit = Math.min(leaderLimit(call), OPTION_TIME_MAX_MS);
+    const limit = leaderLimit(call);
     let asked: Set<number> | undefined;
     let miss: Miss = "no leader";
     let hint = this.hintOf(group);

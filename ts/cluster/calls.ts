@@ -9,7 +9,7 @@
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import type { HostCall } from "../host/host.ts";
-import { CALLS_ANSWERED_AT_ONCE_MAX, CALLS_IN_FLIGHT_MAX } from "../limits.ts";
+import { CALL_WAIT_MS_MAX, CALLS_ANSWERED_AT_ONCE_MAX, CALLS_IN_FLIGHT_MAX } from "../limits.ts";
 import type { NativeEngine } from "../native/engine.ts";
 
 /** What one host says to another: values that the codec takes. */
@@ -97,7 +97,7 @@ export class HostCalls {
   async call(node: number, message: CallMessage, timeoutMs: number): Promise<unknown> {
     const body = this.begin(message);
     try {
-      return valueIn(await this.engine.callNode(node, body, timeoutMs));
+      return valueIn(await this.engine.callNode(node, body, Math.min(timeoutMs, CALL_WAIT_MS_MAX)));
     } finally {
       this.calling--;
     }

@@ -41,6 +41,22 @@ it("gives no new group a majority that needs a node which has just died", async 
   }
 });
 
+it("is answered by another node however patient a call is", async () => {
+  const cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("k", counterModule, null, POLICY),
+  });
+  try {
+    const forDays = { timeout: 1_000_000_000 };
+    for (const [before, { kv }] of cluster.nodes.entries()) {
+      expect(await kv.command("k", "key", "add", forDays)).toBe(before + 1);
+      const signal = AbortSignal.timeout(60_000);
+      expect(await kv.query("k", "key", "get", { ...forDays, signal })).toBe(before + 1);
+    }
+  } finally {
+    await cluster.close();
+  }
+});
+
 it("has set the options of a keyspace also where the fleet does not answer this node", async () => {
   const node = await openNode();
   await node.kv.openKeyspace("counts", counterModule, null, POLICY);
