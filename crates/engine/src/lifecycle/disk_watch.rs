@@ -1,13 +1,18 @@
-//! Whether the node's disk keeps up with what its groups commit.
+//! Whether the node's disk keeps up with what its groups commit, and gives what they read.
 //!
 //! A leader needs no disk of its own to commit: two followers are a majority. What it has not written waits in
 //! memory, so its groups take nothing more once that is much (`GroupLog::outruns_disk`). Where that
 //! lasts, they would go at the pace of the slowest disk, and others are to lead them.
 
+use std::sync::atomic::Ordering;
+
 use raft_kv_journal::{Backlog, UNWRITTEN_BYTES_MAX};
 use tokio::time::Instant;
 
+use crate::host::Event;
 use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR};
+use crate::node::Shared;
+use crate::shards::KeptShard;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -18,8 +23,18 @@ pub(super) struct DiskWatch {
 }
 
 impl DiskWatch {
+    /// Sees to what the disk has done since the last look; whether others are to lead.
+    pub(super) fn look(&mut self, shared: &Shared) -> bool {
+        stop_misread(shared);
+        let is_behind = self.is_behind(shared.journal.backlog(), Instant::now());
+        if !shared.disk_is_behind.swap(is_behind, Ordering::Relaxed) && is_behind {
+            tracing::warn!("the disk does not keep up: other nodes lead where they can");
+        }
+        is_behind
+    }
+
     /// Whether the disk is late, or was a short while ago.
-    pub(super) fn is_behind(&mut self, backlog: Backlog, now: Instant) -> bool {
+    fn is_behind(&mut self, backlog: Backlog, now: Instant) -> bool {
         if self.is_late(backlog, now) {
             self.was_late = Some(now);
         }
@@ -39,6 +54,17 @@ impl DiskWatch {
         let end = backlog.written_bytes + UNWRITTEN_BYTES_MAX;
         let (since, _) = self.awaited.get_or_insert((now, end));
         now - *since >= DISK_BEHIND_MAX
+    }
+}
+
+/// Has shards begin anew of which the disk has refused a read, where no other member could take over: it may
+/// give it the next time. Others stop at their next entry.
+fn stop_misread(shared: &Shared) {
+    for group in shared.all() {
+        let replica = &group.replica;
+        if replica.shard.as_ref().is_some_and(KeptShard::take_misread) && replica.votes_alone() {
+            replica.events.push(Event::GroupStopped { group: group.id });
+        }
     }
 }
 

@@ -11,12 +11,10 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::{Group, wake_group};
-use crate::host::Event;
 use crate::lifecycle::disk_watch::DiskWatch;
 use crate::lifecycle::transfer::{check_could_lead, voters_by_progress};
 use crate::limits::{HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL};
 use crate::node::Shared;
-use crate::shards::KeptShard;
 
 /// Hands all groups that this node leads to a voter that answers, has the log and the code; side by
 /// side, and only for so long. A group without such a voter stays as it is. `why` is logged.
@@ -50,14 +48,7 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
         if !unserved.is_empty() {
             hand_over(&shared, &unserved, "has not the group's code").await;
         }
-        stop_misread(&shared);
-        let is_behind = disk.is_behind(shared.journal.backlog(), Instant::now());
-        if !shared.disk_is_behind.swap(is_behind, Ordering::Relaxed) && is_behind {
-            tracing::warn!(
-                "the disk does not keep up, and other nodes are to lead in this one's place"
-            );
-        }
-        if is_behind {
+        if disk.look(&shared) {
             hand_over(&shared, &shared.all(), "has a disk that is behind").await;
         }
         if shared.host_stands_still() {
@@ -73,17 +64,6 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
                 "the program's event loop stood still, and other nodes were to lead in its place: give long work to a worker thread"
             );
             stood = Duration::ZERO;
-        }
-    }
-}
-
-/// Has shards begin anew of which the disk has refused a read, where no other member could take over: it may
-/// give it the next time. Others stop at their next entry.
-fn stop_misread(shared: &Shared) {
-    for group in shared.all() {
-        let replica = &group.replica;
-        if replica.shard.as_ref().is_some_and(KeptShard::take_misread) && replica.votes_alone() {
-            replica.events.push(Event::GroupStopped { group: group.id });
         }
     }
 }
