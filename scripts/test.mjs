@@ -27,7 +27,7 @@ const MORE_WORKERS = [`--maxWorkers=${availableParallelism() + 2}`];
 const total = { passed: 0, failed: [] };
 
 /**
- * Runs a step and adds what it counts, if it does.
+ * Runs a step and adds what it counts, if it does. Resolves to whether it could run.
  * @param {string} name
  * @param {() => Promise<Count | void>} work
  */
@@ -36,9 +36,11 @@ async function counted(name, work) {
     const count = await step(name, work);
     total.passed += count?.passed ?? 0;
     total.failed.push(...(count?.failed ?? []));
+    return true;
   } catch (error) {
     console.error(error instanceof ScriptError ? error.message : error);
     total.failed.push(name);
+    return false;
   }
 }
 
@@ -88,7 +90,8 @@ async function everything() {
   };
   const typeScript = async () => {
     await counted("checks", verify);
-    await engine;
+    // Without the engine hundreds of tests would fail, and bury the compiler's word.
+    if (!(await engine)) return;
     await counted("TypeScript", bundle);
     // The package takes one core, and npm's answers some time.
     await Promise.all([
@@ -105,7 +108,7 @@ async function some(patterns) {
   for (const path of crates) await counted(path, () => testRust(path.split("/")[1]));
   const files = patterns.filter((pattern) => !crates.includes(pattern));
   if (files.length === 0) return;
-  await counted("native engine", buildNative);
+  if (!(await counted("native engine", buildNative))) return;
   await counted("programs", bundlePrograms);
   await counted(`tests of ${files.join(", ")}`, () => testTypeScript(files));
 }
