@@ -7,6 +7,7 @@ import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
 import {
+  acknowledgedBy,
   checkCounts,
   type GroupStanding,
   goesOn,
@@ -77,10 +78,16 @@ async function counting<Node extends ProcessNode>(
   return nodes as [Node, ...Node[]];
 }
 
+/** Waits until a node has counted so many times more, however slowly it goes on. */
+async function countsOn(node: ProcessNode, times: number): Promise<void> {
+  const enough = (await acknowledgedBy(node)) + times;
+  while ((await acknowledgedBy(node)) < enough) await goesOn(node, 20);
+}
+
 /** Has a node count so many times. */
 async function count(node: ProcessNode, times: number): Promise<LoadReport> {
   await node.call("load", LOAD);
-  await goesOn(node, times);
+  await countsOn(node, times);
   return node.call<LoadReport>("stopLoad");
 }
 
@@ -131,13 +138,13 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const leader = await leaderOf(nodes, "counts_0");
     const follower = nodes.find((node) => node !== leader) as OnDisk;
     await leader.call("load", LOAD);
-    await goesOn(leader, 2 * KEYS);
+    await countsOn(leader, 2 * KEYS);
     const isUnreadable = async () => {
       const lines = await follower.call<string[]>("logged");
       return lines.some((line) => line.includes("on this node's disk is damaged"));
     };
     follower.suffer("unreadable", ".snapshot");
-    await eventually("word of the damage", isUnreadable);
+    while (!(await isUnreadable())) await goesOn(leader, 20);
     follower.mend("unreadable");
     const report = await leader.call<LoadReport>("stopLoad");
     expect(report.errors).toEqual({});
@@ -154,6 +161,8 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const [caller] = others as [OnDisk];
     still.suffer("stalled");
     await caller.call("load", { ...LOAD, ballast: 500_000, keys: 4 });
+    // More than a leader lets its disk be behind.
+    await countsOn(caller, 80);
     await leaderOf(others, "counts_0");
     await goesOn(caller, 20);
     const report = await caller.call<LoadReport>("stopLoad");
@@ -168,7 +177,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await node.call("load", LOAD);
     await goesOn(node, 20);
     await node.call("takeDescriptors");
-    await goesOn(node, KEYS);
+    await countsOn(node, KEYS);
     await node.call("giveDescriptorsBack");
     await goesOn(node, 20);
     const report = await node.call<LoadReport>("stopLoad");

@@ -136,12 +136,15 @@ export async function startCaller(
   return caller;
 }
 
+/** How many commands of its load a node has had acknowledged. */
+export async function acknowledgedBy(caller: ProcessNode): Promise<number> {
+  const { acknowledged } = await caller.call<LoadReport>("progress");
+  return acknowledged.reduce((sum, count) => sum + count, 0);
+}
+
 /** Waits until a load has had so many more acknowledgements. */
 export async function goesOn(caller: ProcessNode, more: number): Promise<void> {
-  const done = async () => {
-    const { acknowledged } = await caller.call<LoadReport>("progress");
-    return acknowledged.reduce((sum, count) => sum + count, 0);
-  };
+  const done = () => acknowledgedBy(caller);
   const before = await done();
   try {
     await eventually(`${more} more acknowledgements`, async () => (await done()) >= before + more);
