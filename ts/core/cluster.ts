@@ -131,12 +131,26 @@ export class ClusterOfNode {
 
   /** A leader of the fleet made this node a member. */
   fleetWanted(): void {
-    const { core, context } = this;
     this.fleetStored = true;
-    context
-      .openFleet(() => core.engine.bindGroup(FLEET_GROUP))
-      .then(() => this.awaitingFleet.resolve(FLEET_GROUP))
-      .catch((error: unknown) => core.warn("could not open the fleet's group", error));
+    this.bindFleet(() => this.awaitingFleet.resolve(FLEET_GROUP)).catch((error: unknown) =>
+      this.core.warn("could not open the fleet's group", error),
+    );
+  }
+
+  /** Opens the stored replica of the fleet's group. If that rejects, it is tried again for as long as it is needed. */
+  private async bindFleet(opened: () => void): Promise<void> {
+    const { core } = this;
+    try {
+      await this.context.openFleet(() => core.engine.bindGroup(FLEET_GROUP));
+    } catch (error) {
+      void pause(STOPPED_REST_MS, this.cancelled.signal).then(() => {
+        const isNeeded = core.isOpen && this.fleetStored && !this.staysOut;
+        if (!isNeeded || this.cancelled.signal.aborted) return;
+        if (core.host.replica(FLEET_GROUP) === undefined) this.bindFleet(opened).catch(() => {});
+      });
+      throw error;
+    }
+    opened();
   }
 
   /** This node is no member of the fleet any more: it has left, or was taken for lost. */
@@ -148,7 +162,8 @@ export class ClusterOfNode {
       this.leaving.end();
       return;
     }
-    this.core.warn("the cluster took this node for lost; joining it again", this.core.nodeName);
+    const message = "the cluster took this node for lost, as it did not answer; joining it again";
+    this.core.tell(new RaftKVError("TIMEOUT", message, { node: this.core.nodeName }));
     this.enterSoon();
   }
 
@@ -194,10 +209,7 @@ export class ClusterOfNode {
       await change();
       await core.host.handled();
     } finally {
-      if (core.isOpen) {
-        await this.context.openFleet(() => core.engine.bindGroup(FLEET_GROUP));
-        if (wasJoined) this.enterSoon();
-      }
+      if (core.isOpen) await this.bindFleet(() => wasJoined && this.enterSoon());
     }
   }
 

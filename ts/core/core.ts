@@ -63,6 +63,7 @@ import type { GroupFinder, KeyspacesOfNode } from "./ports.ts";
 import { GroupRecovery } from "./recovery.ts";
 import { ShardSurvey } from "./shard-survey.ts";
 import { textWithoutData } from "./texts-without-data.ts";
+import { warningOf, warningOfSnapshots } from "./warnings.ts";
 
 /** See the head of this file. */
 export class Core implements CoreView, HostListener {
@@ -314,7 +315,7 @@ export class Core implements CoreView, HostListener {
   warn(message: string, cause: unknown): void {
     if (this.engine.isEnding) return;
     const reason = namedText(cause instanceof Error ? cause.message : String(cause), this.names);
-    this.tell(new RaftKVError("INTERNAL", `${message}: ${reason}`, { cause }));
+    this.tell(warningOf(`${message}: ${reason}`, cause, this.storageFailure === undefined));
   }
 
   /** Tells the program of an error that ended no call. */
@@ -443,13 +444,8 @@ export class Core implements CoreView, HostListener {
     if (code === "STORAGE_FULL") this.fullCallback?.();
   }
 
-  snapshotsFail({ name: group }: Replica, kind: number, message: string): void {
-    const what =
-      `no snapshot of group ${group} can be stored: ${message}; ` +
-      "the group goes on, its log grows, and a snapshot is tried again by itself";
-    const details = { group, action: "retry" } as const;
-    const error = new RaftKVError(codeOfStorageFailure(kind), what, details);
-    this.events.emit("warning", error);
+  snapshotsFail({ name }: Replica, kind: number, message: string): void {
+    this.events.emit("warning", warningOfSnapshots(name, codeOfStorageFailure(kind), message));
   }
 
   logged(level: number, message: string, fields: LogFields = {}): void {

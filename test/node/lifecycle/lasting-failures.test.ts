@@ -1,12 +1,16 @@
 /** What a node tries again by itself costs little and says little, however long it fails. */
 import { afterEach, expect, it, vi } from "vitest";
+import { LocalFleet } from "../../../ts/core/local-fleet.ts";
 import type { KeyspaceEntry } from "../../../ts/directory/state.ts";
+import { FLEET_NAME } from "../../../ts/fleet/state.ts";
 import { RaftKVError } from "../../../ts/index.ts";
 import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
 import { served } from "../../../ts/node/shard-waits.ts";
 import { coreOf } from "../support/checksums.ts";
+import { freeAddresses } from "../support/cluster.ts";
 import { registerModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
+import { breakGroup } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 afterEach(() => {
@@ -42,4 +46,28 @@ it("asks less and less often for the leader of a keyspace that a program opens",
   await vi.advanceTimersByTimeAsync(GROUP_WAIT_MS_MAX + 1_000);
   expect(await waiting).toMatchObject({ code: "NO_LEADER" });
   expect(attempt.mock.calls.length).toBeLessThan(GROUP_WAIT_MS_MAX / 50);
+});
+
+it("follows its cluster again once the fleet's group can be opened again", async () => {
+  const node = await openNode();
+  const warnings: RaftKVError[] = [];
+  node.kv.events.on("warning", (warning) => warnings.push(warning));
+  const failure = new RaftKVError("STORAGE_FAILED", "too many open files");
+  const opening = vi.spyOn(coreOf(node).engine, "bindGroup").mockRejectedValue(failure);
+  await breakGroup(node, FLEET_NAME);
+  await eventually("further attempts", () => opening.mock.calls.length >= 2);
+  opening.mockRestore();
+  await eventually("its return", () => coreOf(node).isInFleet);
+  await node.fleet.addConsensusGroup("g", 1, { module: registerModule });
+  expect(warnings).toMatchObject([{ code: "STORAGE_FAILED", action: "retry", cause: failure }]);
+});
+
+it("joins a cluster although the fleet's group cannot be opened at first", async () => {
+  const [address] = (await freeAddresses(1)) as [string];
+  await openNode({ listen: address });
+  const failure = new RaftKVError("STORAGE_FAILED", "too many open files");
+  using opening = vi.spyOn(LocalFleet.prototype, "open").mockRejectedValueOnce(failure);
+  const second = await openNode({ listen: "127.0.0.1:0", seeds: [address] });
+  expect(opening.mock.calls.length).toBeGreaterThan(1);
+  expect(coreOf(second).fleet.nodes.size).toBe(2);
 });
