@@ -394,6 +394,10 @@ export const VIEW_LOOK_MS = 10_000;
 export const VIEW_LOOK_SOON_MS = 50;
 /** Milliseconds before a group that a fault has stopped begins anew. */
 export const STOPPED_REST_MS = 500;
+/** Milliseconds between two looks whether a node's certificate runs out. */
+export const CERTIFICATE_LOOK_MS = 600_000;
+/** Milliseconds until that is told again. */
+export const CERTIFICATE_WARN_AGAIN_MS = 86_400_000;
 /** Shards that a node is asked about by one call. */
 export const SHARDS_PER_SURVEY_CALL = 256;
 /** Milliseconds that a node has to say how its replicas stand. */

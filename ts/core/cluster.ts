@@ -29,7 +29,7 @@ import type { CoreView } from "./core-view.ts";
 import { groupDescriptor } from "./descriptor.ts";
 import type { LocalGroups } from "./groups.ts";
 import { Leaving } from "./leaving.ts";
-import { peerPortWarnings, tlsOfNode } from "./peer-port.ts";
+import { peerPortWarnings, tlsOfNode, watchCertificate } from "./peer-port.ts";
 import { Waiters } from "./waiters.ts";
 
 /** Ids of clusters are below this. */
@@ -78,6 +78,7 @@ export class ClusterOfNode {
   private lost: FleetState["lost"] | undefined;
   private readonly awaitingFleet = new Waiters<void>();
   private readonly leaving: Leaving;
+  private unwatch: (() => void) | undefined;
 
   constructor(core: CoreView, groups: LocalGroups, context: ClusterContext) {
     this.core = core;
@@ -120,6 +121,8 @@ export class ClusterOfNode {
     const { listen, advertise } = settings;
     for (const warning of peerPortWarnings(settings)) this.core.log("warn", warning);
     if (listen !== undefined) {
+      const warn = (message: string) => this.core.tell(new RaftKVError("INVALID_OPTION", message));
+      this.unwatch = watchCertificate(settings, warn);
       this.address = await engine.listen({
         listen,
         ...(advertise === undefined ? {} : { advertise }),
@@ -281,6 +284,7 @@ export class ClusterOfNode {
 
   /** Ends what waits here. */
   close(error: RaftKVError): void {
+    this.unwatch?.();
     this.awaitingFleet.rejectAll(error);
     this.leaving.close(error);
   }

@@ -1,8 +1,10 @@
 /** By what a node tells who belongs to its cluster, and what people are told where it does not. */
 import { isLoopback } from "../admin/http/settings.ts";
+import { CERTIFICATE_LOOK_MS, CERTIFICATE_WARN_AGAIN_MS } from "../limits.ts";
 import type { TlsFiles } from "../native/engine-types.ts";
-import { flawOfCertificate } from "../native/pem.ts";
+import { endOfCertificate, flawOfCertificate } from "../native/pem.ts";
 import type { NodeSettings } from "../options/node-options.ts";
+import { RepeatedLines } from "./line-limit.ts";
 
 type Proofs = Pick<NodeSettings, "secret" | "tls">;
 
@@ -23,6 +25,23 @@ export function peerPortWarnings(
   return [...proofWarnings(settings), ...addressWarnings(settings.advertise)];
 }
 
+/** Warns again and again of a certificate that runs out, until the function that comes back is called. */
+export function watchCertificate({ tls }: Proofs, warn: (message: string) => void): () => void {
+  if (tls === undefined) return () => {};
+  const said = new RepeatedLines(CERTIFICATE_WARN_AGAIN_MS);
+  const timer = setInterval(() => {
+    for (const warning of certificateWarnings(tls.cert)) if (said.isDue(warning)) warn(warning);
+  }, CERTIFICATE_LOOK_MS).unref();
+  return () => clearInterval(timer);
+}
+
+function certificateWarnings(pem: string): readonly string[] {
+  const flaw = flawOfCertificate(pem, ["serverAuth", "clientAuth"]);
+  if (flaw !== undefined) return [`other nodes refuse this one (tls.cert): ${flaw}`];
+  const end = endOfCertificate(pem);
+  return end === undefined ? [] : [`other nodes will refuse this one (tls.cert): ${end}`];
+}
+
 /** Not refused: whoever dials an address that stands for all gets to his own machine, which may be this one. */
 function addressWarnings(advertise: string | undefined): readonly string[] {
   if (advertise === undefined || !/^(0\.0\.0\.0|\[[0:]+\]):/.test(advertise)) return [];
@@ -35,10 +54,7 @@ function addressWarnings(advertise: string | undefined): readonly string[] {
 function proofWarnings(settings: Proofs & Pick<NodeSettings, "listen">): readonly string[] {
   const { listen, secret, tls } = settings;
   if (listen === undefined || secret !== undefined) return [];
-  if (tls !== undefined) {
-    const flaw = flawOfCertificate(tls.cert, ["serverAuth", "clientAuth"]);
-    return flaw === undefined ? [] : [`other nodes refuse this one (tls.cert): ${flaw}`];
-  }
+  if (tls !== undefined) return certificateWarnings(tls.cert);
   const host = listen.slice(0, listen.lastIndexOf(":")).replace(/^\[|\]$/g, "");
   if (isLoopback(host)) return [];
   return [

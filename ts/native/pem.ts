@@ -8,6 +8,13 @@ const BEGIN = "-----BEGIN ";
 /** What stands before the first letter: a byte-order mark, also one that was read as something else. */
 const MARKS = /[\u0080-\uffff]+(?=-----BEGIN )/g;
 
+const CERTIFICATES = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+
+/** A certificate is about to expire in this last part of its time: tools that renew do so earlier. */
+const ENDING_PART = 0.2;
+/** But for no longer than so many milliseconds: two weeks. */
+const ENDING_MS_MAX = 14 * 86_400_000;
+
 /** What a certificate may be good for, by the names that openssl has for it. */
 const USES = { serverAuth: "1.3.6.1.5.5.7.3.1", clientAuth: "1.3.6.1.5.5.7.3.2" } as const;
 type Use = keyof typeof USES;
@@ -26,21 +33,48 @@ export function pemOf(value: string | Uint8Array): string | undefined {
 }
 
 /**
- * Says why the first certificate of a PEM text is not good for these uses now; `undefined` when it is,
- * or when it cannot be read. One that names no uses is issued for all.
+ * Says why the first certificate of a PEM text, with those behind it that vouch for it, is not good for these
+ * uses now; `undefined` when it is, or when it cannot be read. One that names no uses is issued for all.
  */
 export function flawOfCertificate(pem: string, needed: readonly Use[]): string | undefined {
-  let certificate: X509Certificate;
+  const [own, ...issuers] = certificatesOf(pem);
+  if (own === undefined) return undefined;
+  return (
+    firstFlaw([own], (each) => missingUses(each, needed)) ??
+    firstFlaw([own, ...issuers], outOfItsTime)
+  );
+}
+
+/** Says which certificate of a PEM text is about to expire, if one is. */
+export function endOfCertificate(pem: string): string | undefined {
+  return firstFlaw(certificatesOf(pem), ({ validFrom, validTo }) => {
+    const [from, to] = [new Date(validFrom), new Date(validTo)];
+    const ending = Math.min(ENDING_PART * (to.getTime() - from.getTime()), ENDING_MS_MAX);
+    if (Date.now() < to.getTime() - ending) return undefined;
+    return `expires at ${to.toISOString()}: have it renewed, and restart this node before then`;
+  });
+}
+
+function certificatesOf(pem: string): X509Certificate[] {
   try {
-    certificate = new X509Certificate(pem);
+    return (pem.match(CERTIFICATES) ?? []).map((each) => new X509Certificate(each));
   } catch {
-    return undefined;
+    return [];
   }
-  const flaw = missingUses(certificate, needed) ?? outOfItsTime(certificate);
-  if (flaw === undefined) return undefined;
-  const { subject } = certificate;
-  const owner = subject ? JSON.stringify(subject.replaceAll("\n", ", ")) : "without a subject";
-  return `the certificate ${owner} ${flaw}`;
+}
+
+function firstFlaw(
+  certificates: readonly X509Certificate[],
+  flawOf: (certificate: X509Certificate) => string | undefined,
+): string | undefined {
+  for (const certificate of certificates) {
+    const flaw = flawOf(certificate);
+    if (flaw === undefined) continue;
+    const { subject } = certificate;
+    const owner = subject ? JSON.stringify(subject.replaceAll("\n", ", ")) : "without a subject";
+    return `the certificate ${owner} ${flaw}`;
+  }
+  return undefined;
 }
 
 /** `keyUsage` is not the key usage, in spite of the name: it is the extended one. */

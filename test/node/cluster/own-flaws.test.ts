@@ -1,18 +1,23 @@
 /** A node that others will not get to says so itself, while all still looks well. */
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { peerPortWarnings } from "../../../ts/core/peer-port.ts";
+import { peerPortWarnings, watchCertificate } from "../../../ts/core/peer-port.ts";
+import { CERTIFICATE_LOOK_MS } from "../../../ts/limits.ts";
 import { resolveNodeOptions } from "../../../ts/options/node-options.ts";
 import { newNode } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
 
 const file = (name: string) => join(import.meta.dirname, "../support/certificates", name);
+const tls = {
+  ca: file("cluster-ca.pem"),
+  cert: file("cluster-node.pem"),
+  key: file("cluster-node.key"),
+};
+const DAY_MS = 86_400_000;
 
 it("a certificate that expires while the node runs is named in its status", async () => {
-  const tls = {
-    ca: file("cluster-ca.pem"),
-    cert: file("cluster-node.pem"),
-    key: file("cluster-node.key"),
-  };
   const { fleet } = newNode({ listen: "127.0.0.1:0", tls });
   await fleet.activate("zone");
   expect((await fleet.admin.status()).warnings).toEqual([]);
@@ -25,6 +30,41 @@ it("a certificate that expires while the node runs is named in its status", asyn
   expect((await fleet.admin.status()).warnings).toEqual([
     expect.stringMatching(/is not valid before 20.*Z: .*clock/),
   ]);
+});
+
+it("one that is about to expire is warned of each day, from two weeks ahead", () => {
+  const end = Date.parse(new X509Certificate(readFileSync(tls.cert)).validTo);
+  vi.useFakeTimers({ now: end - 14.1 * DAY_MS });
+  onTestFinished(() => void vi.useRealTimers());
+  const said: string[] = [];
+  const settings = resolveNodeOptions({ listen: "127.0.0.1:0", tls }, {});
+  const unwatch = watchCertificate(settings, (message) => said.push(message));
+  vi.advanceTimersByTime(0.09 * DAY_MS);
+  expect([said, peerPortWarnings(settings)]).toEqual([[], []]);
+  vi.advanceTimersByTime(1.5 * DAY_MS);
+  const warning = expect.stringContaining(`expires at ${new Date(end).toISOString()}: have it`);
+  expect([said, peerPortWarnings(settings)]).toEqual([[warning, warning], [warning]]);
+  unwatch();
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+it("a node looks at its certificate for as long as it is open", async () => {
+  using set = vi.spyOn(globalThis, "setInterval");
+  using cleared = vi.spyOn(globalThis, "clearInterval");
+  const { fleet, kv } = newNode({ listen: "127.0.0.1:0", tls });
+  await fleet.activate("zone");
+  const warnings: unknown[] = [];
+  kv.events.on("warning", (warning) => warnings.push(warning));
+  const at = set.mock.calls.findIndex(([, every]) => every === CERTIFICATE_LOOK_MS);
+  {
+    using _later = vi.spyOn(Date, "now").mockReturnValue(Date.UTC(2200, 0));
+    set.mock.calls[at]?.[0]();
+  }
+  await eventually("a warning", () => warnings.length > 0);
+  const message = expect.stringContaining("expired at");
+  expect(warnings).toMatchObject([{ code: "INVALID_OPTION", message }]);
+  await fleet.close();
+  expect(cleared.mock.calls.flat()).toContain(set.mock.results[at]?.value);
 });
 
 it("an advertised address that stands for all is warned of, whatever guards the port", () => {
