@@ -156,11 +156,11 @@ it("lets the event loop have its turn within a walk over many keys", async () =>
     let [met, metAtTurn] = [0, count];
     for await (const _key of walk) {
       if (++met === count) break;
-      if (met > 1) continue;
+      if (met % KEYS_PAGE !== 1) continue;
       setImmediate(() => {
-        metAtTurn = met;
+        metAtTurn = Math.min(metAtTurn, met);
       });
-      // As long as very many keys would take.
+      // As long as very many keys would take; more than once, for the walk may be the first to go on in a turn.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2 * ANSWERS_AT_ONCE_MS_MAX);
     }
     expect(metAtTurn).toBeLessThan(count);
