@@ -6,7 +6,7 @@
  * does not answer ends by the caller's time limit. Only nodes of this cluster may call, except for
  * types that say otherwise.
  */
-import { decodeValue, encodeValue } from "../codec/value.ts";
+import { decodeMessage, encodeValue } from "../codec/value.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import type { HostCall } from "../host/host.ts";
 import { CALL_WAIT_MS_MAX, CALLS_ANSWERED_AT_ONCE_MAX, CALLS_IN_FLIGHT_MAX } from "../limits.ts";
@@ -182,7 +182,7 @@ export class HostCalls {
 function messageOf(body: Uint8Array): CallMessage {
   let message: unknown;
   try {
-    message = decodeValue(body);
+    message = decodeMessage(body);
   } catch (cause) {
     throw refused("the call cannot be read", cause);
   }
@@ -196,7 +196,7 @@ function messageOf(body: Uint8Array): CallMessage {
 }
 
 function valueIn(body: Uint8Array): unknown {
-  const answer = decodeValue(body) as Answer | null | undefined;
+  const answer = decodeMessage(body) as Answer | null | undefined;
   if (answer?.ok === true) return answer.value;
   if (answer?.ok === false) throw errorOf(answer.error);
   throw new RaftKVError("INTERNAL", "another node's answer cannot be read");

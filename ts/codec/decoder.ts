@@ -135,7 +135,7 @@ function decodeLeaf(r: Reader, tag: number): object {
     case TAG.date:
       return new Date(readFloat64(r));
     case TAG.bytes:
-      return readRaw(r);
+      return r.lends ? lendRaw(r) : readRaw(r);
     case TAG.arrayBuffer:
       return readRaw(r).buffer;
     case TAG.view: {
@@ -171,6 +171,11 @@ function readRaw(r: Reader): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(length);
   bytes.set(r.bytes.subarray(at, at + length));
   return bytes;
+}
+
+function lendRaw(r: Reader): Uint8Array {
+  const length = readLength(r, 1);
+  return new Uint8Array(r.bytes.buffer, r.bytes.byteOffset + take(r, length), length);
 }
 
 function decodeLooseArray(r: Reader, earlier: Earlier, depth: number): unknown[] {

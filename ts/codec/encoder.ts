@@ -21,6 +21,18 @@ export type OnDropped = (path: string, kind: string) => void;
 /** Is told of each Map, and where its entries would begin; `true`: they are left out. */
 export type LeaveOut = (map: Map<unknown, unknown>, at: number, depth: number) => boolean;
 
+/**
+ * Stands for an array that raft-kv has made for a message, and is read as that. Neither it nor the arrays and bytes in it
+ * have holes or names, or need to stay shared: to look for that takes longer than to write them.
+ */
+export class Rows {
+  readonly items: readonly unknown[];
+
+  constructor(items: readonly unknown[]) {
+    this.items = items;
+  }
+}
+
 /** One value being written: what was met so far, and where the writing is when that matters. */
 export class Encoding {
   readonly seen = new SeenObjects();
@@ -59,6 +71,7 @@ export function encode(w: Writer, value: unknown, e: Encoding, depth: number): v
     writeNumber(w, value);
   } else if (typeof value === "object") {
     if (value === null) writeByte(w, TAG.null);
+    else if (value instanceof Rows) encodeRows(w, value.items, e, depth);
     else encodeObject(w, value, e, depth);
   } else if (typeof value === "undefined") {
     writeByte(w, TAG.undefined);
@@ -169,6 +182,22 @@ function encodeArray(w: Writer, items: unknown[], e: Encoding, depth: number): v
   for (let i = 0; i < count; i++) {
     if (e.dropped === null) encode(w, values[i], e, depth + 1);
     else encodeAt(w, values[i], `[${i}]`, e, depth + 1);
+  }
+}
+
+function encodeRows(w: Writer, items: readonly unknown[], e: Encoding, depth: number): void {
+  e.seen.pass();
+  writeByte(w, TAG.array);
+  writeVarint(w, items.length);
+  for (const item of items) {
+    if (Array.isArray(item)) {
+      encodeRows(w, item, e, depth + 1);
+    } else if (item instanceof Uint8Array) {
+      e.seen.pass();
+      writeSpecialObject(w, item, "bytes", e, depth + 1);
+    } else {
+      encode(w, item, e, depth + 1);
+    }
   }
 }
 

@@ -20,6 +20,8 @@ export class Reader {
   at: number;
   /** `null`: nothing was left out. */
   elsewhere: MapsElsewhere | null = null;
+  /** Are arrays of bytes in a value parts of these, and no copies? */
+  lends = false;
   private buffer: Buffer | null = null;
 
   constructor(bytes: Uint8Array = NO_BYTES, at: number = 0) {

@@ -32,6 +32,11 @@ export class SeenObjects {
     return -1;
   }
 
+  /** Gives the next number to an object that is not looked for again. */
+  pass(): void {
+    this.count++;
+  }
+
   /** Forgets all objects, and does not keep them alive. */
   clear(): void {
     const few = Math.min(this.count, FIRST);

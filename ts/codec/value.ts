@@ -172,6 +172,13 @@ export function decodeValue(bytes: Uint8Array): unknown {
   return readValue(scratchReader);
 }
 
+/** The same for a message between hosts, which stays as it is: arrays of bytes in it share its memory. */
+export function decodeMessage(bytes: Uint8Array): unknown {
+  const reader = new Reader(bytes);
+  reader.lends = true;
+  return readValue(reader);
+}
+
 /** A copy that shares nothing with the value; a primitive is its own copy. */
 export function copyValue<T>(value: T): T {
   if (isPrimitive(value)) return value;

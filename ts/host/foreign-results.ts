@@ -7,7 +7,7 @@
  * waits for a command that is parked. What is not known here is answered as late: the sender repeats
  * it as a retry, which is never applied twice.
  */
-import { decodeValue } from "../codec/value.ts";
+import { decodeMessage } from "../codec/value.ts";
 import { FOREIGN_REFUSALS_KEPT, FOREIGN_THROWN_KEPT, RESULTS_WAITING_MAX } from "../limits.ts";
 import type { CommandOrigin, Result } from "../machine/machine.ts";
 import { Refusal } from "../machine/machine.ts";
@@ -205,7 +205,7 @@ export function settleResults(
   self: { readonly node: number; readonly incarnation: number },
   settle: (request: number, result: Result) => void,
 ): void {
-  const [format, batches] = decodeValue(bytes) as readonly [number, readonly BatchResults[]];
+  const [format, batches] = decodeMessage(bytes) as readonly [number, readonly BatchResults[]];
   if (format !== RESULTS_FORMAT) throw new TypeError(`results of format ${String(format)}`);
   const answers: [number, Result][] = [];
   for (const [node, incarnation, requests, results] of batches) {

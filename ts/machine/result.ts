@@ -2,7 +2,8 @@
  * Results as plain values: for snapshots and what shards hand to each other, and, as answers, for
  * callers on other nodes.
  */
-import { encodeValue } from "../codec/value.ts";
+import { Rows } from "../codec/encoder.ts";
+import { encodeBriefly } from "../codec/value.ts";
 import type { Result, RetainedResult } from "./machine.ts";
 import { EncodedResult, Refusal, type RefusalCode } from "./machine.ts";
 import { causeOf, readThrownText, type ThrownText, thrownText } from "./thrown.ts";
@@ -29,7 +30,7 @@ export type BatchResults = readonly [number, number, readonly number[], readonly
 
 /** Results as they cross to other hosts. */
 export function encodeResults(batches: readonly BatchResults[]): Uint8Array {
-  return encodeValue([RESULTS_FORMAT, batches]);
+  return encodeBriefly(new Rows([RESULTS_FORMAT, batches]));
 }
 
 /** A retained result as plain values: node, incarnation, request, hash, result. */
