@@ -44,6 +44,8 @@ export const REFUSED_RETRY_MS_MIN = 20;
 export const REFUSED_RETRIES_PER_MS = 20;
 /** How often the time limits of commands are looked at, in milliseconds. */
 export const TIME_LIMIT_CHECK_MS = 50;
+/** Calls that have waited so many milliseconds for others of the event loop's turn go with the next one. */
+export const GATHERING_MS_MAX = 1;
 /** Bytes in the outbox that are handed over before the tick ends. */
 export const OUTBOX_FLUSH_BYTES = 64 * 1024;
 /** Commands in the outbox that are handed over before the tick ends. */
@@ -101,6 +103,8 @@ export const CALLS_IN_FLIGHT_MAX = 10_000;
 export const CALL_WAIT_MS_MAX = 300_000;
 /** Calls of other nodes' hosts that a node answers at a time. */
 export const CALLS_ANSWERED_AT_ONCE_MAX = 10_000;
+/** For how many milliseconds answers to reads wait for slower ones of their call. */
+export const READS_HELD_UP_MS_MAX = 5;
 /** Reads that one call takes to another node. */
 export const READS_PER_CALL_MAX = 256;
 /** Bytes of the reads that one call takes to another node; a single read may be longer. */

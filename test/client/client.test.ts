@@ -4,10 +4,11 @@ import { DEFAULT_CALL, DEFAULT_CALL_MS } from "../../ts/client/call.ts";
 import { Client } from "../../ts/client/client.ts";
 import { groupRoute, NO_KEY } from "../../ts/client/outbox.ts";
 import { RaftKVError } from "../../ts/errors.ts";
-import { REFUSED_RETRIES_PER_MS } from "../../ts/limits.ts";
+import { GATHERING_MS_MAX, REFUSED_RETRIES_PER_MS } from "../../ts/limits.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import type { NativeEngine } from "../../ts/native/engine.ts";
 import { COMMAND_REFUSAL, FLAG_RETRY, RECORD } from "../../ts/native/frames.ts";
+import { inCallbacks } from "./callbacks.ts";
 
 const [KEYSPACE, OTHER] = [3, 4];
 const GROUP = 70;
@@ -71,7 +72,8 @@ const settled = (promise: Promise<unknown>) => {
   return outcome;
 };
 const requests = () => sent.map(({ request }) => request);
-const tick = () => new Promise((resolve) => setImmediate(resolve));
+/** Until the present turn of the event loop is over, with all that waits for its end. */
+const tick = () => new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
 
 describe("a request that was sent twice", () => {
   const twice = async () => {
@@ -250,6 +252,37 @@ describe("a request whose shard nobody knows here", () => {
     client.routesChanged();
     await tick();
     expect(requests()).toEqual([1, 1]);
+  });
+});
+
+describe("commands of several callbacks", () => {
+  /** Makes one, and says how many were sent before. */
+  const command = (at: number) => {
+    settled(client.command(KEYSPACE, "a", at));
+    return sent.length;
+  };
+
+  it("go together at the end of their turn, without an answer; the first one at once", async () => {
+    expect(await inCallbacks(4, command)).toEqual([0, 1, 1, 1]);
+    await tick();
+    expect(requests()).toEqual([1, 2, 3, 4]);
+  });
+
+  it("do not wait for the end of a long turn", async () => {
+    expect(await inCallbacks(7, command, GATHERING_MS_MAX / 2)).toEqual([0, 1, 1, 1, 4, 4, 6]);
+  });
+
+  it("keep their order when an earlier one has moved meanwhile", async () => {
+    const moved = (request: number) => client.settled(request, new Refusal("MOVED", "", GROUP + 5));
+    await inCallbacks(4, (at) => (at === 2 ? moved(1) : command(at)));
+    await tick();
+    expect(requests()).toEqual([1, 2, 1]);
+    moved(2);
+    for (const request of [1, 2]) {
+      client.settled(request, "done");
+      await tick();
+    }
+    expect(requests()).toEqual([1, 2, 1, 2, 3]);
   });
 });
 

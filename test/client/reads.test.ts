@@ -1,4 +1,5 @@
 /** Reads find the leader wherever it is, and nobody who does not lead answers them. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
@@ -8,6 +9,7 @@ import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { EVENT_TYPE } from "../../ts/native/frames.ts";
 import { event, events } from "../host/support.ts";
+import { inCallbacks } from "./callbacks.ts";
 import { Network, type Node, SHORT } from "./network.ts";
 
 const GROUP = 9;
@@ -65,6 +67,44 @@ test("reads of one tick to one node share a call, each with its own answer", asy
   expect(answers[0]).toBe("new");
   expect(answers[1]).toMatchObject({ code: "QUERY_FAILED" });
   expect(answers[2]).toMatchObject({ state: { value: "new" } });
+});
+
+test("so do those of several callbacks while another is under way, whatever time each has", async () => {
+  const { one, three } = cluster();
+  await read(one);
+  const before = three.called;
+  three.slowUntil = sleep(20);
+  const reads = await inCallbacks(20, (at) => read(one, 0, { ...DEFAULT_CALL, timeout: 900 + at }));
+  expect(await Promise.all(reads)).toEqual(new Array(20).fill("new"));
+  expect(three.called).toBe(before + 2);
+});
+
+test("reads that share a call end each in its own time", async () => {
+  const { one, three } = cluster();
+  await read(one);
+  const short = read(one, 0, { ...SHORT, retry: 0 }).catch(({ code }) => code);
+  three.slowUntil = short;
+  expect(await Promise.all([short, read(one)])).toEqual(["TIMEOUT", "new"]);
+});
+
+test("a group that nobody confirms holds up no reads of others, and is waited for apart", async () => {
+  const { network, one, three } = cluster();
+  const slow = GROUP + 1;
+  network.members.set(slow, [3]);
+  three.attach(slow, () => new DataMachine(module));
+  three.apply(slow, { argument: "slow" });
+  three.follow(slow, 3);
+  await read(one);
+  const asked = vi.spyOn(three.host.replica(slow)!, "readable");
+  const answered = vi.spyOn(three.host.replica(slow)!.machine, "query");
+  const waiting = one.reads.read(slow, encodeValue(0), DEFAULT_CALL, {});
+  for (let others = 0; others < 5; others++) expect(await read(one)).toBe("new");
+  expect(asked).toHaveBeenCalledTimes(2);
+  for (const { number } of three.made.seam.readsAsked) {
+    three.host.receive(events.readReady(slow, number), false);
+  }
+  expect(await waiting).toBe("slow");
+  expect(answered).toHaveBeenCalledOnce();
 });
 
 test("a read that waited for the disk is answered by who leads by then", async () => {

@@ -162,7 +162,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /missed|lacks|took effect 0 times|and then undefined/,
-    seed: 5,
+    seed: 1,
   },
   {
     name: "a line is run on a value that is not committed",
@@ -187,7 +187,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 7,
+    seed: 2,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",
@@ -253,7 +253,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range stay where it was",
     put: () => patch(Sessions.prototype, "within", () => () => []),
     breach: /took effect 2 times|sessions of .* differ/,
-    seed: 22,
+    seed: 2,
   },
   {
     name: "a range is opened without its certificate, and without what changed last",

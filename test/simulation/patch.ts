@@ -5,6 +5,7 @@ import { LiveHeap } from "../../ts/leader/live-heap.ts";
 import type { LiveKey } from "../../ts/leader/live-key.ts";
 import type { LiveKeys } from "../../ts/leader/live-keys.ts";
 import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
+import { Gathering } from "../../ts/native/gathering.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
 
@@ -17,6 +18,12 @@ export function patch(owner: object, name: string, patched: (real: never) => unk
   return () => {
     methods[name] = real;
   };
+}
+
+/** Has turns of the event loop end by the simulation's time; in long ones much happens while calls wait for that. */
+export function simulateTurns(areLong: boolean): () => void {
+  const atEnd = (ended: () => void) => (areLong ? setTimeout(ended, 3) : setImmediate(ended));
+  return patch(Gathering.prototype, "atTurnEnd", () => atEnd);
 }
 
 /** Has each entry count as a crowd, so that a few shards wait for their turns as hundreds do. */

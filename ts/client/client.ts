@@ -1,6 +1,6 @@
 /**
- * The commands of this node's callers: numbered, written into the outbox, handed to the engine once
- * per tick, settled by the host, and sent again where that is right.
+ * The commands of this node's callers: numbered, written into the outbox, handed to the engine
+ * together (`gathering.ts`), settled by the host, and sent again where that is right.
  *
  * Invariants:
  * - a promise is settled exactly once, whatever happens to the node;
@@ -24,6 +24,7 @@ import { Refusal, type Result } from "../machine/machine.ts";
 import { CallMetrics } from "../metrics/call-metrics.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { ROUTE_GROUP } from "../native/frames.ts";
+import { Gathering } from "../native/gathering.ts";
 import { untilCalled } from "./abort-signals.ts";
 import { Attempts } from "./attempts.ts";
 import {
@@ -67,7 +68,10 @@ export class Client {
   private readonly retries: Retries;
   private readonly attempts: Attempts;
   private closed: RaftKVError | undefined;
-  private readonly flushSoon = () => this.flush();
+  private readonly gathering = new Gathering(
+    () => this.flush(),
+    () => this.inFlight > (this.outbox.current?.offsets.length ?? 0),
+  );
 
   constructor(engine: NativeEngine, context: ClientContext) {
     this.engine = engine;
@@ -141,6 +145,7 @@ export class Client {
       this.encoding = false;
     }
     this.here.sends(live);
+    this.gathering.add();
     const promise = new Promise<unknown>(capture);
     const isTimed = current === undefined && (route & ROUTE_GROUP) === 0;
     const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
@@ -254,7 +259,7 @@ export class Client {
     this.outbox.clear();
   }
 
-  /** Hands the outbox to the engine now; otherwise that happens at the end of the tick. */
+  /** Hands the outbox to the engine now; otherwise that happens within the event loop's turn. */
   flush(): void {
     this.retries.flush();
     const chunk = this.outbox.take(this.clock.now());
@@ -271,7 +276,7 @@ export class Client {
   private openChunk(): Chunk {
     const { requests, outbox } = this;
     outbox.reclaim(requests.ringTail);
-    queueMicrotask(this.flushSoon);
+    this.gathering.add();
     return outbox.open(requests.next, requests.acknowledged());
   }
 
@@ -321,9 +326,9 @@ export class Client {
     return true;
   }
 
-  /** The slow form of a request that is not settled, though it was made in this very tick. */
+  /** The slow form of a request that is not settled. All that was called so far is under way by then. */
   private slow(request: number): SlowRequest | undefined {
-    if (request >= (this.outbox.current?.first ?? this.requests.next)) this.flush();
+    if (this.outbox.current !== undefined) this.flush();
     return this.underWay.slow(request);
   }
 

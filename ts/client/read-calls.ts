@@ -1,8 +1,9 @@
 /**
- * Reads as they cross between hosts: those of one tick for one node share a call, and the node that
+ * Reads as they cross between hosts: those for one node share a call (`gathering.ts`), and the node that
  * answers does for each what it would do for a read of its own, or says who leads. Once its answers are
- * as much as a message should take, it puts the others off.
+ * as much as a message should take, it puts the others off; so it does those that would hold up the rest.
  */
+import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
@@ -10,10 +11,12 @@ import {
   ANSWER_BYTES,
   ANSWER_BYTES_MAX,
   READ_BYTES_PER_CALL,
+  READS_HELD_UP_MS_MAX,
   READS_PER_CALL_MAX,
 } from "../limits.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
+import { Gathering } from "../native/gathering.ts";
 import { ENDED, within } from "./within.ts";
 
 /** Type of the calls. */
@@ -49,91 +52,116 @@ export interface NodeCalls {
   handle(type: string, handler: (message: { readonly type: string }) => unknown): void;
 }
 
+/** What is asked of another node. */
+export interface Question {
+  readonly group: number;
+  readonly kind: ReadKind;
+  readonly request: Uint8Array;
+  /** Was it put off? Then it may be a slow one, and shares a call only with its like. */
+  isPutOff: boolean;
+}
+
+interface Waiter {
+  readonly timeoutMs: number;
+  resolve(answer: ReadAnswer | Overdue): void;
+  reject(error: unknown): void;
+}
+
 interface Batch {
   readonly node: number;
-  readonly timeoutMs: number;
-  readonly limitMs: number;
+  /** The group of reads that were put off; `null`: others, of any groups. */
+  readonly apart: number | null;
   readonly reads: WireRead[];
-  readonly waiting: { resolve(answer: ReadAnswer | Overdue): void; reject(error: unknown): void }[];
+  readonly waiting: Waiter[];
+  limitMs: number;
   bytes: number;
 }
 
 /** Sends reads to other nodes, see the head of this file. */
 export class ReadCalls {
   private readonly calls: NodeCalls;
-  private readonly open = new Map<string, Batch>();
-  /** The batch that took the last read: most often the one that takes the next. */
-  private last: Batch | undefined;
+  /** Mostly one for each node. */
+  private readonly open: Batch[] = [];
+  /** How many calls have no answer yet. */
+  private underWay = 0;
+  private readonly gathering = new Gathering(
+    () => {
+      for (const batch of this.open.splice(0)) this.send(batch);
+    },
+    () => this.underWay > 0,
+  );
 
   constructor(calls: NodeCalls) {
     this.calls = calls;
   }
 
-  /** Asks a node; rejects as the call does, which may take `limitMs`. After `timeoutMs` it is overdue. */
+  /** Asks a node; rejects as the call does, which may take `limitMs` or more. After `timeoutMs` it is overdue. */
   ask(
     node: number,
-    group: number,
-    kind: ReadKind,
-    request: Uint8Array,
+    { group, kind, request, isPutOff }: Question,
     timeoutMs: number,
     limitMs: number,
   ): Promise<ReadAnswer | Overdue> {
     return new Promise((resolve, reject) => {
-      const batch = this.batch(node, Math.ceil(timeoutMs), Math.ceil(limitMs));
+      const batch = this.batch(node, isPutOff ? group : null);
       batch.reads.push([group, kind, request]);
-      batch.waiting.push({ resolve, reject });
+      batch.waiting.push({ timeoutMs: Math.ceil(timeoutMs), resolve, reject });
+      batch.limitMs = Math.max(batch.limitMs, Math.ceil(limitMs));
       batch.bytes += request.length;
+      this.gathering.add();
       if (batch.reads.length >= READS_PER_CALL_MAX || batch.bytes >= READ_BYTES_PER_CALL) {
+        this.open.splice(this.open.indexOf(batch), 1);
         this.send(batch);
       }
     });
   }
 
-  private batch(node: number, timeoutMs: number, limitMs: number): Batch {
-    const { last } = this;
-    if (last?.node === node && last.timeoutMs === timeoutMs && last.limitMs === limitMs)
-      return last;
-    const name = nameOf(node, timeoutMs, limitMs);
-    let batch = this.open.get(name);
-    if (batch === undefined) {
-      batch = this.begin(node, timeoutMs, limitMs);
-      this.open.set(name, batch);
+  private batch(node: number, apart: number | null): Batch {
+    for (const open of this.open) if (open.node === node && open.apart === apart) return open;
+    const batch: Batch = { node, apart, reads: [], waiting: [], limitMs: 0, bytes: 0 };
+    this.open.push(batch);
+    return batch;
+  }
+
+  private send({ node, apart, limitMs, reads, waiting }: Batch): void {
+    const mayHurry = apart === null;
+    const message = { type: READ_CALL, reads: new Rows(reads), mayPutOff: true, mayHurry };
+    const call = this.calls.call(node, message, limitMs);
+    const ended = () => this.underWay--;
+    this.underWay++;
+    call.then(ended, ended);
+    const answers = call.then((reply) => answersIn(reply, waiting.length));
+    // Those that follow one another mostly have the same time, and share its timer.
+    let from = 0;
+    for (const [at, { timeoutMs }] of waiting.entries()) {
+      if (waiting[at + 1]?.timeoutMs === timeoutMs) continue;
+      tell(waiting.slice(from, at + 1), answers, from, limitMs > timeoutMs ? timeoutMs : undefined);
+      from = at + 1;
     }
-    this.last = batch;
-    return batch;
   }
+}
 
-  private begin(node: number, timeoutMs: number, limitMs: number): Batch {
-    const batch: Batch = { node, timeoutMs, limitMs, reads: [], waiting: [], bytes: 0 };
-    queueMicrotask(() => this.send(batch));
-    return batch;
-  }
-
-  private send(batch: Batch): void {
-    const { node, timeoutMs, limitMs, reads, waiting } = batch;
-    const name = nameOf(node, timeoutMs, limitMs);
-    if (this.open.get(name) !== batch) return;
-    this.open.delete(name);
-    if (this.last === batch) this.last = undefined;
-    const message = { type: READ_CALL, reads, mayPutOff: true };
-    const answers = this.calls
-      .call(node, message, limitMs)
-      .then((reply) => answersIn(reply, waiting.length));
-    within(answers, limitMs > timeoutMs ? timeoutMs : undefined, undefined).then(
-      (come) => {
-        for (const [at, { resolve }] of waiting.entries()) {
-          resolve(
-            come === ENDED
-              ? { coming: answers.then((all) => all[at] as ReadAnswer) }
-              : (come[at] as ReadAnswer),
-          );
-        }
-      },
-      (error: unknown) => {
-        for (const { reject } of waiting) reject(error);
-      },
-    );
-  }
+/** Gives those who wait the answers from a place on, or tells them after so long that these are overdue. */
+function tell(
+  waiting: readonly Waiter[],
+  answers: Promise<ReadAnswer[]>,
+  from: number,
+  timeoutMs: number | undefined,
+): void {
+  within(answers, timeoutMs, undefined).then(
+    (come) => {
+      for (const [at, { resolve }] of waiting.entries()) {
+        resolve(
+          come === ENDED
+            ? { coming: answers.then((all) => all[from + at] as ReadAnswer) }
+            : (come[from + at] as ReadAnswer),
+        );
+      }
+    },
+    (error: unknown) => {
+      for (const { reject } of waiting) reject(error);
+    },
+  );
 }
 
 /** What reads at an address need of the calls between hosts. */
@@ -158,10 +186,6 @@ export async function readAt(
   return answersIn(reply, 1)[0] as ReadAnswer;
 }
 
-function nameOf(node: number, timeoutMs: number, limitMs: number): string {
-  return `${node}/${timeoutMs}/${limitMs}`;
-}
-
 function answersIn(reply: unknown, count: number): ReadAnswer[] {
   if (!Array.isArray(reply) || reply.length !== count) {
     throw new RaftKVError("INTERNAL", "another node's answer to reads cannot be read");
@@ -173,14 +197,32 @@ function answersIn(reply: unknown, count: number): ReadAnswer[] {
 }
 
 /** Answers a call of another node's `ReadCalls`. @throws `INVALID_ARGUMENT` when it is none */
-export async function answerReads(host: Host, message: object): Promise<WireAnswer[]> {
-  const { reads, mayPutOff } = message as Readonly<Record<string, unknown>>;
+export async function answerReads(host: Host, message: object): Promise<Rows> {
+  const { reads, mayPutOff, mayHurry } = message as Readonly<Record<string, unknown>>;
   if (!Array.isArray(reads) || !reads.every(isRead)) {
     throw new RaftKVError("INVALID_ARGUMENT", "the reads cannot be read");
   }
   // Earlier releases would take it for an answer of a node that does not lead.
   const room = { left: mayPutOff === true ? ANSWER_BYTES : Number.POSITIVE_INFINITY };
-  return Promise.all(reads.map((read) => answerRead(host, read, room)));
+  const answers = reads.map((read) => answerRead(host, read, room));
+  if (answers.every(Array.isArray)) return new Rows(answers);
+  return new Rows(await (mayHurry === true ? hurried(answers, room) : Promise.all(answers)));
+}
+
+/** Puts off what has no answer soon after the first has one: a group without its majority may take seconds. */
+async function hurried(
+  coming: readonly (WireAnswer | Promise<WireAnswer>)[],
+  room: Room,
+): Promise<WireAnswer[]> {
+  const answers = coming.map((): WireAnswer => [2]);
+  const noted = coming.map(async (answer, at) => {
+    answers[at] = await answer;
+  });
+  await Promise.race(noted);
+  await within(Promise.all(noted), READS_HELD_UP_MS_MAX, undefined);
+  // Their queries are not to run for nobody.
+  room.left = 0;
+  return answers;
 }
 
 function isRead(read: unknown): read is WireRead {

@@ -17,6 +17,7 @@ import {
   answerReads,
   isServing,
   type NodeCalls,
+  type Question,
   queried,
   READ_CALL,
   READ_KIND,
@@ -65,7 +66,7 @@ export function missError(miss: Miss, target: CallTarget): RaftKVError {
   return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
 }
 
-function questionOf(node: number, group: number, kind: ReadKind): string {
+function nameOf(node: number, group: number, kind: ReadKind): string {
   return `${node}/${group}/${kind}`;
 }
 
@@ -195,7 +196,12 @@ export class Reads {
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
     if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
-    const attempt = await this.elsewhere(group, kind, request, call, until, late);
+    const attempt = await this.elsewhere(
+      { group, kind, request, isPutOff: false },
+      call,
+      until,
+      late,
+    );
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
     if (typeof attempt === "object") return attempt;
     // A replica to which nothing was applied yet is better than no answer.
@@ -214,15 +220,13 @@ export class Reads {
   async leader(group: number, call: CallSettings): Promise<number> {
     const replica = this.host.replica(group);
     if (replica !== undefined) return replica.leader;
-    const nothing = new Uint8Array(0);
+    const question = { group, kind: READ_KIND.leader, request: new Uint8Array(0), isPutOff: false };
     const asked = new Set([this.context.node]);
     for (;;) {
       const node = this.next(group, this.hintOf(group), asked);
       if (node === undefined) return 0;
       asked.add(node);
-      const answer = await this.ask(node, group, READ_KIND.leader, nothing, call.timeout).catch(
-        () => undefined,
-      );
+      const answer = await this.ask(node, question, call.timeout).catch(() => undefined);
       if (typeof answer === "object" && "leader" in answer && answer.leader !== 0) {
         return answer.leader;
       }
@@ -268,13 +272,12 @@ export class Reads {
   }
 
   private async elsewhere(
-    group: number,
-    kind: ReadKind,
-    request: Uint8Array,
+    question: Question,
     call: CallSettings,
     until: number,
     late: LateAnswers | undefined,
   ): Promise<Attempt> {
+    const { group } = question;
     const limit = leaderLimit(call);
     let asked: Set<number> | undefined;
     let miss: Miss = "no leader";
@@ -290,7 +293,7 @@ export class Reads {
           node = this.next(group, hint, asked);
         }
         if (node === undefined || time <= 0 || call.signal?.aborted) return miss;
-        const asking = this.ask(node, group, kind, request, time, late, limit);
+        const asking = this.ask(node, question, time, late, limit);
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
@@ -298,6 +301,7 @@ export class Reads {
           return answer;
         }
         if (answer === "put off") {
+          question.isPutOff = true;
           [miss, hint] = ["no answer", node];
           continue;
         }
@@ -314,33 +318,34 @@ export class Reads {
   /** With `late` an answer counts for `limitMs`, though it is not waited for that long at a time. */
   private ask(
     node: number,
-    group: number,
-    kind: ReadKind,
-    request: Uint8Array,
+    question: Question,
     timeoutMs: number,
     late?: LateAnswers,
     limitMs = timeoutMs,
   ): Promise<ReadAnswer | Miss> {
-    const coming = late?.coming?.get(questionOf(node, group, kind));
+    const { group, kind } = question;
+    const coming = late?.coming?.get(nameOf(node, group, kind));
     const asking =
       coming === undefined
-        ? this.calls.ask(node, group, kind, request, timeoutMs, late ? limitMs : timeoutMs)
+        ? this.calls.ask(node, question, timeoutMs, late ? limitMs : timeoutMs)
         : within(coming, timeoutMs, undefined).then((come) => (come === ENDED ? { coming } : come));
     return asking.then(
       (answer) => {
-        if (late !== undefined && typeof answer === "object" && "coming" in answer) {
+        if (typeof answer === "object" && "coming" in answer) {
           // Nobody may be waiting any more when it fails.
           answer.coming.catch(() => undefined);
-          late.coming ??= new Map();
-          late.coming.set(questionOf(node, group, kind), answer.coming);
+          if (late !== undefined) {
+            late.coming ??= new Map();
+            late.coming.set(nameOf(node, group, kind), answer.coming);
+          }
           return this.unanswered(node, group, "TIMEOUT");
         }
-        late?.coming?.delete(questionOf(node, group, kind));
+        late?.coming?.delete(nameOf(node, group, kind));
         if (this.silentUntil.size > 0) this.silentUntil.delete(node);
-        return answer as ReadAnswer;
+        return answer;
       },
       (error: unknown) => {
-        late?.coming?.delete(questionOf(node, group, kind));
+        late?.coming?.delete(nameOf(node, group, kind));
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
         if (code !== "OVERLOADED") return this.unanswered(node, group, code);
         if (this.hints.get(group) === node) this.hints.delete(group);

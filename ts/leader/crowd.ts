@@ -5,8 +5,11 @@
  *
  * An entry counts for a few milliseconds at most: a slow disk, far members or a shard that has lost its majority hold
  * nobody up for longer.
+ *
+ * While any is on its way, a shard that has little to write waits for further callbacks of the event loop's turn.
  */
 import { CROWD_ENTRIES_MAX, CROWD_ROUND_MS } from "../limits.ts";
+import { Gathering } from "../native/gathering.ts";
 
 /** Has something to write. */
 export interface Member {
@@ -25,6 +28,21 @@ export class Crowd {
   private readonly line: Member[] = [];
   private isServing = false;
   private timer: NodeJS.Timeout | undefined;
+  /** Those that have little to write. */
+  private gathered = new Set<Member>();
+  private readonly gathering = new Gathering(() => {
+    const { gathered } = this;
+    this.gathered = new Set();
+    for (const member of gathered) if (this.admits(member)) member.write();
+  });
+
+  /** Has a member write the little that it has together with what it gets soon; `false`: that is not worth a wait. */
+  gathers(member: Member): boolean {
+    if (this.entries === 0 || member.isInLine) return false;
+    this.gathered.add(member);
+    this.gathering.wait();
+    return true;
+  }
 
   /** May a member write now? If not, it does once its turn has come. */
   admits(member: Member): boolean {

@@ -348,9 +348,9 @@ export class Leadership {
     return this.lines.effects.waiting;
   }
 
-  /** Resolves once the log has up to where the leader hook was told. */
+  /** Resolves once the log has what has run, and up to where the leader hook was told. */
   finish(): Promise<void> {
-    return this.lines.writeTold();
+    return this.lines.finish();
   }
 
   /** The engine is not to be asked for anything any more. */

@@ -8,6 +8,7 @@
  */
 import {
   decodeValue,
+  encodeBriefly,
   encodeValue,
   isPrimitive,
   keyIdentity,
@@ -21,6 +22,7 @@ import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/
 import { readBytes, readLong } from "../native/drained.ts";
 import type { KeptShardStanding, KeyHash, NativeEngine } from "../native/engine-types.ts";
 import { EVENT_TYPE } from "../native/frames.ts";
+import { atTickEnd } from "../native/gathering.ts";
 import { answerMortalQuery, answerQuery, isAskedWithin, queryContext } from "../shard/answer.ts";
 import {
   type CommandCheck,
@@ -269,7 +271,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (this.isTurnWatched) return;
     this.isTurnWatched = true;
     // Callers that wait for one another's promises get into one entry.
-    queueMicrotask(() => queueMicrotask(this.endTurn));
+    atTickEnd(() => atTickEnd(this.endTurn));
   }
 
   private readonly endTurn = (): void => {
@@ -348,7 +350,8 @@ export class LedShard extends KeptMachine implements HostedShard {
       const reply = answerRead(this, this.engine, read, waits);
       if (reply instanceof Refusal || reply instanceof Promise) return reply;
       if (read.type === "answer") this.heap.calls++;
-      return isPrimitive(reply) ? (reply as Result) : new EncodedResult(encodeValue(reply));
+      if (isPrimitive(reply)) return reply as Result;
+      return new EncodedResult(read.type === "answer" ? encodeBriefly(reply) : encodeValue(reply));
     } catch (thrown) {
       return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
     }

@@ -5,7 +5,7 @@
  * A line begins on what is committed. Commands that come while it is on its way through the log wait,
  * and are the next one.
  */
-import { ENTRY_BYTES_MAX, SWEPT_BYTES_MAX } from "../limits.ts";
+import { ENTRY_BYTES_MAX, ENTRY_LINES_MIN, SWEPT_BYTES_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import type { NativeEngine, Unsettled } from "../native/engine-types.ts";
 import { nextOf } from "../shard/alarms.ts";
@@ -277,16 +277,19 @@ export class Lines {
     else this.effects.begin();
   }
 
-  /** Has the log say how far the leader hook was told; resolves when it does. */
-  writeTold(): Promise<void> {
-    if (!this.mark.hasten()) return Promise.resolve();
-    return new Promise((resolve) => this.onceIdle(resolve));
+  /** Has the log take what has run, and then say how far the leader hook was told; resolves when it does. */
+  async finish(): Promise<void> {
+    this.flush();
+    await new Promise<void>((resolve) => this.onceTaken(resolve) || resolve());
+    if (this.mark.hasten()) await new Promise<void>((resolve) => this.onceIdle(resolve));
   }
 
   /** Writes what is left of the event loop's turn; lines alone may wait for the shard's turn. */
   endTurn(): void {
     const mayWait = this.sent.length === 0 && this.open.length > 0;
-    if (!mayWait || this.context.crowd.admits(this.member)) this.flush();
+    const { crowd } = this.context;
+    const waits = mayWait && this.open.length < ENTRY_LINES_MIN && crowd.gathers(this.member);
+    if (!mayWait || (!waits && crowd.admits(this.member))) this.flush();
     this.pace.turnEnds();
   }
 

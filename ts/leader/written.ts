@@ -81,7 +81,11 @@ export class Written {
   await(callback: () => void): boolean {
     const entry = this.entries.at(-1);
     if (entry?.number !== this.last) return false;
-    entry.onTold = callback;
+    const { onTold: before } = entry;
+    entry.onTold = () => {
+      before?.();
+      callback();
+    };
     return true;
   }
 

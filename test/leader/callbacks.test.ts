@@ -1,0 +1,50 @@
+/** Commands that come each in a callback of its own, as those of a service's requests do. */
+import { expect, it, vi } from "vitest";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { ENTRY_LINES_MIN } from "../../ts/limits.ts";
+import { inCallbacks } from "../client/callbacks.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+
+const stamps: ValuePerKey<number, number, null, number, null, number> = {
+  command: (_before, _size, _key, _arg, { now }) => [now, 1, now, 1],
+  query: (stamp) => [stamp, 1],
+};
+const KEYS = Array.from({ length: ENTRY_LINES_MIN + 5 }, (_, key) => key);
+
+/** A node that has all keys in use. */
+async function open(dataDir = ":memory:") {
+  const node = await openNode({ dataDir });
+  const keyspace = await node.kv.openKeyspace("stamps", stamps, null, { maxShards: 1 });
+  const before = await Promise.all(KEYS.map((key) => keyspace.query(key, null)));
+  const stamp = (key: number) => keyspace.command(key, null);
+  for (const key of [...KEYS, ...KEYS]) await stamp(key);
+  return { node, stamp, before };
+}
+
+it("share entries, but for the first, which waits for nobody", async () => {
+  const { node, stamp } = await open();
+  const { mock } = vi.spyOn(coreOf(node).engine, "propose");
+  const calls = await inCallbacks(KEYS.length, (key) => [mock.calls.length, stamp(key)]);
+  await Promise.all(calls.flat());
+  const entriesBefore = calls.map(([entries]) => entries);
+  expect(entriesBefore).toEqual([0, ...new Array(ENTRY_LINES_MIN).fill(1), 2, 2, 2, 2]);
+  expect(mock.calls).toHaveLength(3);
+});
+
+it("see each the time of its own callback", async () => {
+  const { stamp } = await open();
+  const calls = await inCallbacks(4, (key) => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3);
+    return stamp(key);
+  });
+  expect(new Set(await Promise.all(calls)).size).toBe(4);
+});
+
+it("are all kept by a node that is closed in their turn", async () => {
+  const dataDir = scratchDirectory();
+  const { node, stamp } = await open(dataDir);
+  const calls = await inCallbacks(KEYS.length, stamp);
+  await node.close();
+  expect((await open(dataDir)).before).toEqual(await Promise.all(calls));
+});
