@@ -11,8 +11,14 @@ import { statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
 import { fill, keyOf, valuesOf } from "./contenders/contender.ts";
-import { type Build, openStore, operationsOf, type Store } from "./contenders/raft-kv.ts";
-import { runClients } from "./loop.ts";
+import {
+  type Build,
+  openStore,
+  operationsOf,
+  type Registers,
+  type Store,
+} from "./contenders/raft-kv.ts";
+import { byRequest, type Operation, runClients } from "./loop.ts";
 import { type Figures, quantile } from "./statistics.ts";
 import type { Context } from "./suite.ts";
 
@@ -57,9 +63,24 @@ interface Pair {
 /** What two builds are compared by. */
 export type Rate = Pick<Figures, "perSecond" | "cpuMicroseconds">;
 
+/** What is compared. */
+export const CALLS = ["set", "get", "set by request"] as const;
+
+/** One of these. */
+export type CallName = (typeof CALLS)[number];
+
+/** Makes such calls on a keyspace, with values of so many bytes. */
+export function operationOf(keyspace: Registers, what: CallName, bytes: number): Operation {
+  const { set, get } = operationsOf(keyspace);
+  if (what === "get") return (turn) => get(keyOf(turn));
+  const value = valuesOf(bytes);
+  const setting: Operation = (turn) => set(keyOf(turn), value());
+  return what === "set" ? setting : byRequest(setting);
+}
+
 /** What one round came to, in one case. */
 export interface Comparison {
-  readonly what: "set" | "get" | "set on each of three processes";
+  readonly what: CallName | `${CallName} on each of three processes`;
   readonly clients: number;
   readonly pairs: readonly Pair[];
 }
@@ -97,7 +118,7 @@ export async function measureRound(
     const [own, others] = isOwnFirst ? stores : stores.toReversed();
     if (own === undefined || others === undefined) throw new Error("two stores are compared");
     const comparisons: Comparison[] = [];
-    for (const what of ["set", "get"] as const) {
+    for (const what of CALLS) {
       for (const clients of extent.clients) {
         const turnOf = (store: Store) => turnsOf(store, what, clients, extent);
         const pairs = await inTurns(turnOf(own), turnOf(others), isOwnFirst);
@@ -112,17 +133,12 @@ export async function measureRound(
 
 function turnsOf(
   { keyspace }: Store,
-  what: "set" | "get",
+  what: CallName,
   clients: number,
   { bytes, seconds }: Context["extent"],
 ): () => Promise<Figures> {
-  const { set, get } = operationsOf(keyspace);
-  const value = valuesOf(bytes[0] ?? 1);
-  const operations = {
-    set: (turn: number) => set(keyOf(turn), value()),
-    get: (turn: number) => get(keyOf(turn)),
-  };
-  return () => runClients(clients, seconds / TURNS_PER_RUN, operations[what]);
+  const operation = operationOf(keyspace, what, bytes[0] ?? 1);
+  return () => runClients(clients, seconds / TURNS_PER_RUN, operation);
 }
 
 /** Runs both in turns, each as often first as second. */

@@ -15,6 +15,11 @@ let latencies: Float64Array | undefined;
 
 const noOther: OtherCpu = async () => 0;
 
+/** Has each operation begin in a callback of its own, as those of a service's requests do. */
+export function byRequest(operation: Operation): Operation {
+  return (turn) => new Promise((resolve) => setImmediate(() => resolve(operation(turn))));
+}
+
 /** Runs `clients` loops over `operation` for about `seconds`. */
 export async function runClients(
   clients: number,

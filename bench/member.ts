@@ -21,7 +21,7 @@ export interface MemberRequest {
   readonly keyspaces?: readonly string[];
   /** How many groups of a program there are. */
   readonly groups?: number;
-  /** Who is to set keys here. */
+  /** Who is to call here. */
   readonly callers?: Callers;
   /** What is to be done with much data. */
   readonly large?: LargeStep;

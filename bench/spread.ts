@@ -1,38 +1,46 @@
 /**
- * Sets on three processes at once, of this build beside another one: each process leads a third of the data, and
+ * Calls on three processes at once, of this build beside another one: each process leads a third of the data, and
  * has callers for all of it.
  */
 import { join } from "node:path";
 import type { RaftKVNode } from "raft-kv";
-import { type Comparison, inTurns, type Rate } from "./against.ts";
+import {
+  CALLS,
+  type CallName,
+  type Comparison,
+  inTurns,
+  operationOf,
+  type Rate,
+} from "./against.ts";
 import { type Cluster, startCluster } from "./contenders/cluster.ts";
-import { fill, KEYS, keyOf, valuesOf } from "./contenders/contender.ts";
+import { fill, KEYS } from "./contenders/contender.ts";
 import { operationsOf, registers } from "./contenders/raft-kv.ts";
 import { runClients } from "./loop.ts";
 import type { Context } from "./suite.ts";
 
-/** Who sets keys in one process, of all these keyspaces. */
+/** Who calls in one process, on all these keyspaces. */
 export interface Callers {
+  readonly what: CallName;
   readonly clients: number;
   readonly seconds: number;
   readonly bytes: number;
   readonly keyspaces: readonly string[];
 }
 
-/** Has the callers of one process set keys; they begin at another key each time. */
+/** Has the callers of one process call; they begin at another key each time. */
 export async function runCallers(
   node: RaftKVNode,
-  { clients, seconds, bytes, keyspaces }: Callers,
+  { what, clients, seconds, bytes, keyspaces }: Callers,
 ): Promise<Rate> {
-  const value = valuesOf(bytes);
   const bound = await Promise.all(keyspaces.map((name) => node.kv.bindKeyspace(name, registers)));
+  const operations = bound.map((keyspace) => operationOf(keyspace, what, bytes));
   const first = Math.floor(Math.random() * KEYS);
   return runClients(clients, seconds, async (turn) => {
-    await bound[turn % bound.length]?.command(keyOf(first + turn), { set: value() });
+    await operations[turn % operations.length]?.(first + turn);
   });
 }
 
-/** Runs sets on clusters of both builds in turns; odd rounds start the other one first. */
+/** Runs calls on clusters of both builds in turns; odd rounds start the other one first. */
 export async function measureSpread(
   round: number,
   folder: string,
@@ -53,11 +61,13 @@ export async function measureSpread(
     const [own, other] = isOwnFirst ? clusters : clusters.toReversed();
     if (own === undefined || other === undefined) throw new Error("two clusters are compared");
     const comparisons: Comparison[] = [];
-    for (const clients of extent.clients) {
-      const callers = { clients, seconds: extent.seconds, bytes: extent.bytes[0] ?? 1 };
-      const turnOf = (cluster: Cluster) => () => runEverywhere(cluster, callers);
-      const pairs = await inTurns(turnOf(own), turnOf(other), isOwnFirst);
-      comparisons.push({ what: "set on each of three processes", clients, pairs });
+    for (const what of CALLS) {
+      for (const clients of extent.clients) {
+        const callers = { what, clients, seconds: extent.seconds, bytes: extent.bytes[0] ?? 1 };
+        const turnOf = (cluster: Cluster) => () => runEverywhere(cluster, callers);
+        const pairs = await inTurns(turnOf(own), turnOf(other), isOwnFirst);
+        comparisons.push({ what: `${what} on each of three processes`, clients, pairs });
+      }
     }
     return comparisons;
   } finally {

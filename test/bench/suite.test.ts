@@ -72,7 +72,9 @@ test("a build is compared with another one in turns", async () => {
   const ratio = String.raw`\d+\.\d+ times \(\d+\.\d+ to \d+\.\d+\)`;
   const form = (what: string) =>
     new RegExp(`^${what}, 16 clients: ${ratio} the operations, ${ratio} the CPU of each$`);
-  expect(lines).toEqual([expect.stringMatching(form("set")), expect.stringMatching(form("get"))]);
+  expect(lines).toEqual(
+    ["set", "get", "set by request"].map((what) => expect.stringMatching(form(what))),
+  );
 });
 
 test("workloads have names of their own, and are found by them", () => {
