@@ -268,6 +268,12 @@ describe("commands of several callbacks", () => {
     expect(requests()).toEqual([1, 2, 3, 4]);
   });
 
+  it("are each timed", async () => {
+    const timed = vi.spyOn(client.metrics, "timed");
+    await inCallbacks(4, command);
+    expect(timed).toHaveBeenCalledTimes(4);
+  });
+
   it("do not wait for the end of a long turn", async () => {
     expect(await inCallbacks(7, command, GATHERING_MS_MAX / 2)).toEqual([0, 1, 1, 1, 4, 4, 6]);
   });

@@ -134,8 +134,8 @@ export class Client {
       this.flush();
       this.attempts.fence(live.lastHere);
     }
-    const { current } = this.outbox;
-    const chunk = current ?? this.openChunk();
+    const isFirst = this.gathering.add();
+    const chunk = this.outbox.current ?? this.openChunk();
     this.encoding = true;
     try {
       chunk.add(route, key, argument, call.place?.hash, call.id);
@@ -145,9 +145,8 @@ export class Client {
       this.encoding = false;
     }
     this.here.sends(live);
-    this.gathering.add();
     const promise = new Promise<unknown>(capture);
-    const isTimed = current === undefined && (route & ROUTE_GROUP) === 0;
+    const isTimed = isFirst && (route & ROUTE_GROUP) === 0;
     const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
     if (this.lanes.empty) this.addFast(chunk, resolve, call);
     else if (!this.addSlow(chunk, route, resolve, call)) return promise;
@@ -161,11 +160,11 @@ export class Client {
   }
 
   private addHere(call: Call, settings: CallSettings): Promise<unknown> {
-    const { current } = this.outbox;
-    const chunk = current ?? this.openChunk();
+    const isFirst = this.gathering.add();
+    const chunk = this.outbox.current ?? this.openChunk();
     chunk.addHere(call);
     const promise = new Promise<unknown>(capture);
-    const resolve = current === undefined ? this.metrics.timed(captured, call.route) : captured;
+    const resolve = isFirst ? this.metrics.timed(captured, call.route) : captured;
     this.addFast(chunk, resolve, settings);
     return promise;
   }
@@ -276,7 +275,6 @@ export class Client {
   private openChunk(): Chunk {
     const { requests, outbox } = this;
     outbox.reclaim(requests.ringTail);
-    this.gathering.add();
     return outbox.open(requests.next, requests.acknowledged());
   }
 

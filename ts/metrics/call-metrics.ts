@@ -1,6 +1,6 @@
 /**
  * What this node counts of its callers' commands. Counting must not slow them: durations are taken
- * of the first of the commands that go together, everything else is counted where something went wrong.
+ * of the first command of each tick only, everything else is counted where something went wrong.
  */
 import { COMMAND_BUCKETS, Histogram } from "./histogram.ts";
 

@@ -31,11 +31,12 @@ export class Gathering {
     this.isBusy = isBusy;
   }
 
-  /** Something has come, and more may in this tick. */
-  add(): void {
-    if (this.isTickWatched) return;
+  /** Something has come, and more may in this tick. Whether it is the first there. */
+  add(): boolean {
+    if (this.isTickWatched) return false;
     this.isTickWatched = true;
     atTickEnd(this.tickEnds);
+    return true;
   }
 
   /** Has what is there wait for further callbacks. */
