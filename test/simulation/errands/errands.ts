@@ -132,7 +132,10 @@ export class Errands {
     } catch (error) {
       if (error instanceof RaftKVError) {
         const { code, action } = error;
-        const hasLeft = LEFT.includes(code) && site.lifecycle.activeCore() === undefined;
+        const core = site.lifecycle.activeCore();
+        // The fleet drops a node that leaves a moment before that closes.
+        const isOut = core === undefined || core.cluster.absenceOfFleet() !== undefined;
+        const hasLeft = LEFT.includes(code) && isOut;
         if (action === "retry" || hasLeft || errand.codes?.includes(code)) return code;
       }
       const what = error instanceof RaftKVError ? `${error.code}, ${error.message}` : error;
