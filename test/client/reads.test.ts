@@ -1,5 +1,4 @@
 /** Reads find the leader wherever it is, and nobody who does not lead answers them. */
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
@@ -73,9 +72,9 @@ test("so do those of several callbacks while another is under way, whatever time
   const { one, three } = cluster();
   await read(one);
   const before = three.called;
-  three.slowUntil = sleep(20);
-  const reads = await inCallbacks(20, (at) => read(one, 0, { ...DEFAULT_CALL, timeout: 900 + at }));
-  expect(await Promise.all(reads)).toEqual(new Array(20).fill("new"));
+  const reads = inCallbacks(20, (at) => read(one, 0, { ...DEFAULT_CALL, timeout: 900 + at }));
+  three.slowUntil = reads;
+  expect(await Promise.all(await reads)).toEqual(new Array(20).fill("new"));
   expect(three.called).toBe(before + 2);
 });
 

@@ -14,7 +14,8 @@ const KEYS = Array.from({ length: ENTRY_LINES_MIN + 5 }, (_, key) => key);
 
 /** A node that has all keys in use. */
 async function open(dataDir = ":memory:") {
-  const node = await openNode({ dataDir });
+  // A closing node does not wait long for its disk.
+  const node = await openNode({ dataDir, durability: "buffered" });
   const keyspace = await node.kv.openKeyspace("stamps", stamps, null, { maxShards: 1 });
   const before = await Promise.all(KEYS.map((key) => keyspace.query(key, null)));
   const stamp = (key: number) => keyspace.command(key, null);
