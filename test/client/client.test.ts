@@ -1,79 +1,27 @@
 /** The client over a seam: what it hands to the engine, and what answers make of it. */
 import { afterEach, beforeEach, describe, expect, it, test, vi } from "vitest";
 import { DEFAULT_CALL, DEFAULT_CALL_MS } from "../../ts/client/call.ts";
-import { Client } from "../../ts/client/client.ts";
 import { groupRoute, NO_KEY } from "../../ts/client/outbox.ts";
 import { RaftKVError } from "../../ts/errors.ts";
-import { GATHERING_MS_MAX, REFUSED_RETRIES_PER_MS } from "../../ts/limits.ts";
+import { REFUSED_RETRIES_PER_MS } from "../../ts/limits.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
-import type { NativeEngine } from "../../ts/native/engine.ts";
-import { COMMAND_REFUSAL, FLAG_RETRY, RECORD } from "../../ts/native/frames.ts";
-import { inCallbacks } from "./callbacks.ts";
+import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+import {
+  client,
+  GROUP,
+  groups,
+  KEYSPACE,
+  OTHER,
+  openClient,
+  requests,
+  type Sent,
+  sent,
+  settled,
+  tick,
+  withClients,
+} from "./seam.ts";
 
-const [KEYSPACE, OTHER] = [3, 4];
-const GROUP = 70;
-
-interface Sent {
-  readonly request: number;
-  readonly route: number;
-  readonly retry: boolean;
-}
-
-let sent: Sent[];
-let groups: Map<number, number>;
-let client: Client;
-let openClient: () => Client;
-
-/** A key's hash is the last byte of its code. */
-const hashOf = (key: Uint8Array) => key[key.length - 1] as number;
-
-beforeEach(() => {
-  sent = [];
-  groups = new Map([
-    [KEYSPACE, GROUP],
-    [OTHER, GROUP + 1],
-  ]);
-  const engine = {
-    submit: (bytes: Uint8Array, length: number, acknowledged: number) => {
-      const words = new DataView(bytes.buffer, bytes.byteOffset, length);
-      for (let at = 0; at < length; at += words.getUint32(at, true)) {
-        const word = (index: number) => words.getUint32(at + index * 4, true);
-        sent.push({
-          request: acknowledged + word(RECORD.request),
-          route: word(RECORD.route),
-          retry: (word(RECORD.key) & FLAG_RETRY) !== 0,
-        });
-      }
-    },
-    hashKey: (keyspace: number, key: Uint8Array) => ({
-      ...{ hash: hashOf(key), fingerprint: 0 },
-      group: groups.get(keyspace) ?? null,
-    }),
-    findGroup: (keyspace: number) => groups.get(keyspace) ?? null,
-  };
-  openClient = () =>
-    new Client(engine as unknown as NativeEngine, {
-      target: () => ({}),
-      storageError: () => undefined,
-      missed: () => undefined,
-      absence: () => undefined,
-    });
-  client = openClient();
-});
-
-afterEach(() => client.close(new RaftKVError("CLOSED", "over")));
-
-const settled = (promise: Promise<unknown>) => {
-  const outcome: unknown[] = [];
-  promise.then(
-    (value) => outcome.push(value),
-    (error: unknown) => outcome.push(error),
-  );
-  return outcome;
-};
-const requests = () => sent.map(({ request }) => request);
-/** Until the present turn of the event loop is over, with all that waits for its end. */
-const tick = () => new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
+withClients();
 
 describe("a request that was sent twice", () => {
   const twice = async () => {
@@ -255,43 +203,6 @@ describe("a request whose shard nobody knows here", () => {
   });
 });
 
-describe("commands of several callbacks", () => {
-  /** Makes one, and says how many were sent before. */
-  const command = (at: number) => {
-    settled(client.command(KEYSPACE, "a", at));
-    return sent.length;
-  };
-
-  it("go together at the end of their turn, without an answer; the first one at once", async () => {
-    expect(await inCallbacks(4, command)).toEqual([0, 1, 1, 1]);
-    await tick();
-    expect(requests()).toEqual([1, 2, 3, 4]);
-  });
-
-  it("are each timed", async () => {
-    const timed = vi.spyOn(client.metrics, "timed");
-    await inCallbacks(4, command);
-    expect(timed).toHaveBeenCalledTimes(4);
-  });
-
-  it("do not wait for the end of a long turn", async () => {
-    expect(await inCallbacks(7, command, GATHERING_MS_MAX / 2)).toEqual([0, 1, 1, 1, 4, 4, 6]);
-  });
-
-  it("keep their order when an earlier one has moved meanwhile", async () => {
-    const moved = (request: number) => client.settled(request, new Refusal("MOVED", "", GROUP + 5));
-    await inCallbacks(4, (at) => (at === 2 ? moved(1) : command(at)));
-    await tick();
-    expect(requests()).toEqual([1, 2, 1]);
-    moved(2);
-    for (const request of [1, 2]) {
-      client.settled(request, "done");
-      await tick();
-    }
-    expect(requests()).toEqual([1, 2, 1, 2, 3]);
-  });
-});
-
 describe("when routes change", () => {
   it("only what is under way on keys that move holds later ones back", async () => {
     const calls = [
@@ -403,7 +314,7 @@ describe("a request that waits behind another on its key", () => {
     await tick();
     client.refused(1, COMMAND_REFUSAL.notLeader, true);
     client.settled(2, new Refusal("MOVED", "there", MOVED_TO));
-    sent = [];
+    sent.length = 0;
   };
 
   it("does not go by another route before the other is settled", async () => {
@@ -425,7 +336,7 @@ describe("a request that waits behind another on its key", () => {
     client.command(KEYSPACE, "a", "second").catch(() => undefined);
     client.command(KEYSPACE, "b", "alone").catch(() => undefined);
     await tick();
-    sent = [];
+    sent.length = 0;
     // Two leaders answered, and the later one was faster.
     for (const request of [2, 3]) client.settled(request, new Refusal("MOVED", "there", MOVED_TO));
     client.settled(1, new Refusal("STALE", "late"));
@@ -452,7 +363,7 @@ describe("a request that waits behind another on its key", () => {
     client.routesChanging(KEYSPACE, () => true);
     groups.set(KEYSPACE, MOVED_TO + 1);
     client.refused(1, COMMAND_REFUSAL.notLeader, false);
-    sent = [];
+    sent.length = 0;
     client.leaderAppeared();
     await tick();
     void client.command(KEYSPACE, "a", "second").catch(() => undefined);
@@ -471,7 +382,7 @@ describe("a request that waits behind another on its key", () => {
     client.refused(1, COMMAND_REFUSAL.notLeader, true);
     client.routesChanging(KEYSPACE, () => true);
     groups.set(KEYSPACE, MOVED_TO + 1);
-    sent = [];
+    sent.length = 0;
     client.leaderAppeared();
     await tick();
     void client.command(KEYSPACE, "a", "second").catch(() => undefined);
@@ -492,7 +403,7 @@ describe("a client that follows another", () => {
     const second = settled(client.command(KEYSPACE, "a", "second"));
     const next = openClient();
     next.follow(client);
-    sent = [];
+    sent.length = 0;
     const third = settled(next.command(KEYSPACE, "a", "third"));
     void next.command(KEYSPACE, "b", "another").catch(() => undefined);
     await tick();

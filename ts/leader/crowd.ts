@@ -9,7 +9,7 @@
  * While any is on its way, a shard that has little to write waits for further callbacks of the event loop's turn.
  */
 import { CROWD_ENTRIES_MAX, CROWD_ROUND_MS } from "../limits.ts";
-import { Gathering } from "../native/gathering.ts";
+import { atTickEnd, Gathering } from "../native/gathering.ts";
 
 /** Has something to write. */
 export interface Member {
@@ -66,7 +66,7 @@ export class Crowd {
     if (this.line.length === 0 || this.isServing) return;
     this.isServing = true;
     // Behind the next commands of the callers that it has answered.
-    queueMicrotask(() => queueMicrotask(this.serve));
+    atTickEnd(() => atTickEnd(this.serve));
   }
 
   private hasRoom(): boolean {

@@ -286,11 +286,15 @@ export class Lines {
 
   /** Writes what is left of the event loop's turn; lines alone may wait for the shard's turn. */
   endTurn(): void {
-    const mayWait = this.sent.length === 0 && this.open.length > 0;
-    const { crowd } = this.context;
-    const waits = mayWait && this.open.length < ENTRY_LINES_MIN && crowd.gathers(this.member);
-    if (!mayWait || (!waits && crowd.admits(this.member))) this.flush();
+    if (!this.waitsInCrowd()) this.flush();
     this.pace.turnEnds();
+  }
+
+  private waitsInCrowd(): boolean {
+    const { open, sent, member, context } = this;
+    if (sent.length > 0 || open.length === 0) return false;
+    if (open.length < ENTRY_LINES_MIN && context.crowd.gathers(member)) return true;
+    return !context.crowd.admits(member);
   }
 
   private writeInTurn(): void {

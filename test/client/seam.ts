@@ -1,0 +1,75 @@
+/** A client whose engine only notes what it is handed. */
+import { afterEach, beforeEach } from "vitest";
+import { Client } from "../../ts/client/client.ts";
+import { RaftKVError } from "../../ts/errors.ts";
+import type { NativeEngine } from "../../ts/native/engine.ts";
+import { FLAG_RETRY, RECORD } from "../../ts/native/frames.ts";
+
+export const [KEYSPACE, OTHER] = [3, 4];
+export const GROUP = 70;
+
+export interface Sent {
+  readonly request: number;
+  readonly route: number;
+  readonly retry: boolean;
+}
+
+export let sent: Sent[];
+export let groups: Map<number, number>;
+export let client: Client;
+export let openClient: () => Client;
+
+/** A key's hash is the last byte of its code. */
+const hashOf = (key: Uint8Array) => key[key.length - 1] as number;
+
+function open(): void {
+  sent = [];
+  groups = new Map([
+    [KEYSPACE, GROUP],
+    [OTHER, GROUP + 1],
+  ]);
+  const engine = {
+    submit: (bytes: Uint8Array, length: number, acknowledged: number) => {
+      const words = new DataView(bytes.buffer, bytes.byteOffset, length);
+      for (let at = 0; at < length; at += words.getUint32(at, true)) {
+        const word = (index: number) => words.getUint32(at + index * 4, true);
+        sent.push({
+          request: acknowledged + word(RECORD.request),
+          route: word(RECORD.route),
+          retry: (word(RECORD.key) & FLAG_RETRY) !== 0,
+        });
+      }
+    },
+    hashKey: (keyspace: number, key: Uint8Array) => ({
+      ...{ hash: hashOf(key), fingerprint: 0 },
+      group: groups.get(keyspace) ?? null,
+    }),
+    findGroup: (keyspace: number) => groups.get(keyspace) ?? null,
+  };
+  openClient = () =>
+    new Client(engine as unknown as NativeEngine, {
+      target: () => ({}),
+      storageError: () => undefined,
+      missed: () => undefined,
+      absence: () => undefined,
+    });
+  client = openClient();
+}
+
+/** Gives each test of a file a client of its own. */
+export function withClients(): void {
+  beforeEach(open);
+  afterEach(() => client.close(new RaftKVError("CLOSED", "over")));
+}
+
+export const settled = (promise: Promise<unknown>) => {
+  const outcome: unknown[] = [];
+  promise.then(
+    (value) => outcome.push(value),
+    (error: unknown) => outcome.push(error),
+  );
+  return outcome;
+};
+export const requests = () => sent.map(({ request }) => request);
+/** Until the present turn of the event loop is over, with all that waits for its end. */
+export const tick = () => new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
