@@ -171,6 +171,15 @@ test("a leader that nobody confirms answers nothing, and the new one is found", 
   expect(await here).toBe("newer");
 });
 
+test("a leader that waits in vain to be confirmed blames nobody who had no time left", async () => {
+  const { two, three } = cluster();
+  three.lease(GROUP, false);
+  two.state = "silent";
+  const call = { ...SHORT, timeout: 100 };
+  const until = performance.now() + call.timeout + 10;
+  expect(await three.reads.attempt(GROUP, encodeValue(0), call, until, {})).toBe("no leader");
+});
+
 test("nobody leads: NO_LEADER after the call's time, TIMEOUT when the leader is silent", async () => {
   const { network, one, two, three } = cluster();
   three.follow(GROUP, 0);

@@ -179,9 +179,11 @@ export class Reads {
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
     const replica = this.host.replica(group);
     let isHere = replica?.canRead() || (isStale && replica !== undefined && isServing(replica));
+    let isTimeSpent = false;
     if (!isHere && !isStale && replica?.leading) {
       const time = Math.min(call.timeout, until - performance.now());
       isHere = await this.isConfirmed(replica, time, signal);
+      isTimeSpent = until - performance.now() < LEADER_POLL_MS;
     }
     if (isHere && replica !== undefined) {
       // With very many that wait, further ones hold their callers up.
@@ -210,7 +212,8 @@ export class Reads {
     // Without its storage this node neither leads nor learns who does: no wait would help.
     const failure = this.context.storageError();
     if (failure !== undefined) throw withOutcome(failure, "not applied");
-    return attempt;
+    // Others are not silent where the wait for a majority has left them next to no time.
+    return isTimeSpent ? "no leader" : attempt;
   }
 
   /**
