@@ -89,6 +89,9 @@ pub const WAKE_AFTER: Duration = Duration::from_secs(5);
 /// Entries that a shard whose keys rest takes in at once. Whoever waits for the first waits for all.
 pub const APPLIED_BESIDE_MAX: usize = 32;
 
+/// Up to so many of them are applied on openraft's thread, as far as their keys are at hand.
+pub const APPLIED_AT_HAND_MAX: usize = 4;
+
 /// Bytes in a second that shards take in when they are first slowed down, however little memory they may have.
 pub const SLOWED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 

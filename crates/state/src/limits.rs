@@ -19,6 +19,14 @@ pub(crate) const RESTING_MORTALS_MAX: u64 = 64;
 /// Bytes of memory that they take once they are read, unless it is one.
 pub(crate) const RESTING_BYTES_MAX: u64 = 256 * 1024;
 
+/// Keys of an entry, and its bytes, up to which they are brought to hand. With more a change of threads hardly counts.
+pub(crate) const AT_HAND_KEYS_MAX: usize = 32;
+pub(crate) const AT_HAND_BYTES_MAX: usize = 16 * 1024;
+
+/// Keys that a disk is asked for at once; and the first ones of them, by which it shows whether it has to be.
+pub(crate) const ASKED_AHEAD_KEYS_MAX: usize = 16 * 1024;
+pub(crate) const ASKED_AHEAD_TRIES: usize = 16;
+
 /// What a record takes beside itself: its share of the trie, spare room in its leaf, and what the allocator adds.
 pub(crate) const RECORD_SPARE_BYTES: usize = 80;
 

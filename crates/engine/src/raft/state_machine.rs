@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::entries::is_of_callers_at;
 use crate::host::Event;
-use crate::limits::APPLIED_BESIDE_MAX;
+use crate::limits::{APPLIED_AT_HAND_MAX, APPLIED_BESIDE_MAX};
 use crate::raft::building::Building;
 use crate::raft::replica::Replica;
 use crate::raft::shrunk::see_to_shrunk;
@@ -158,7 +158,11 @@ impl StateMachine {
     async fn apply_resting(&mut self, mut entries: Vec<Received>) -> io::Result<()> {
         while !entries.is_empty() {
             let commands = first_commands(&entries);
-            let mut outcomes = self.apply_beside(commands).await?.into_iter();
+            let is_own = entries[0].1.is_some();
+            let mut outcomes = match self.apply_at_hand(&commands) {
+                Some(outcome) => vec![outcome].into_iter(),
+                None => self.apply_beside(commands, is_own).await?.into_iter(),
+            };
             for entry in entries.drain(..outcomes.len().max(1)) {
                 self.apply_entry(entry, outcomes.next()).await?;
             }
@@ -166,17 +170,34 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Applies the first of a few commands, unless that may wait for the disk: the way to another thread and back takes
+    /// longer than they do.
+    fn apply_at_hand(&self, commands: &[(u64, Bytes)]) -> Option<Outcome> {
+        let is_few = commands.len() <= APPLIED_AT_HAND_MAX;
+        let (index, entry) = commands.first().filter(|_| is_few)?;
+        self.replica.shard.as_ref()?.apply_at_hand(*index, entry)
+    }
+
     /// Applies commands to a shard that is kept here, while other groups go on: they may wait for the disk. What
-    /// came of each, up to one that fails.
-    async fn apply_beside(&self, commands: Vec<(u64, Bytes)>) -> io::Result<Vec<Outcome>> {
+    /// came of each, up to one that fails. `is_own`: the host wrote them, and has read their keys.
+    async fn apply_beside(
+        &self,
+        commands: Vec<(u64, Bytes)>,
+        is_own: bool,
+    ) -> io::Result<Vec<Outcome>> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
         let replica = self.replica.clone();
         world::blocking(move || {
             let mut outcomes = Vec::with_capacity(commands.len());
+            let Some(shard) = &replica.shard else {
+                return outcomes;
+            };
+            if !is_own {
+                shard.ask_ahead(commands.iter().map(|(_, entry)| &entry[..]));
+            }
             for (index, entry) in commands {
-                let Some(shard) = &replica.shard else { break };
                 outcomes.push(shard.apply(index, &entry));
                 if matches!(outcomes.last(), Some(Err(_))) {
                     break;

@@ -19,11 +19,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Record,
-    Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
+    Restoring, Shard, Snapshot, Sought, Untold, UntoldWanted, Walk,
 };
 
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
@@ -148,7 +148,26 @@ impl KeptShard {
     /// Applies the next entry. One that cannot be read has changed nothing, and this member can go no
     /// further.
     pub(crate) fn apply(&self, index: u64, entry: &[u8]) -> Result<Taken, EntryError> {
-        let mut state = self.state.lock();
+        self.apply_to(self.state.lock(), index, entry)
+    }
+
+    /// The same, unless that [may wait](Self::may_wait) with this very entry: then `None`.
+    pub(crate) fn apply_at_hand(
+        &self,
+        index: u64,
+        entry: &[u8],
+    ) -> Option<Result<Taken, EntryError>> {
+        let mut state = self.state.try_lock()?;
+        let is_at_hand = state.shard.bring_to_hand(entry);
+        is_at_hand.then(|| self.apply_to(state, index, entry))
+    }
+
+    fn apply_to(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        index: u64,
+        entry: &[u8],
+    ) -> Result<Taken, EntryError> {
         let since = state.shard.changes();
         let taken = |now_ms, told| Taken {
             index,
@@ -171,6 +190,12 @@ impl KeptShard {
         let now_ms = state.shard.now_ms();
         drop(state);
         Ok(taken(now_ms, applied.told()))
+    }
+
+    /// See [`Shard::ask_ahead`].
+    pub(crate) fn ask_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
+        let shard = self.state.lock().shard.clone();
+        shard.ask_ahead(entries);
     }
 
     /// Whether the state is there, and may be read.
@@ -214,6 +239,7 @@ impl KeptShard {
         let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
         let damage = state.shard.damage().clone();
         drop(state);
+        Sought::ask_ahead(sought.iter().skip(1).cloned());
         let mut bytes = 0;
         let records = sought.iter().map_while(|sought| {
             let record = (bytes < FOUND_BYTES_MAX).then(|| sought.record())?;

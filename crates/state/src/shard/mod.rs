@@ -6,6 +6,7 @@ mod hooks;
 mod keys;
 mod lines;
 mod parking;
+mod reading_ahead;
 mod receiving;
 mod sending;
 mod status;

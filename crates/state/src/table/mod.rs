@@ -6,6 +6,7 @@
 //!
 //! Records can rest in a file; then only what changes is in memory.
 
+mod at_hand;
 mod ends;
 mod first_end;
 mod node;
@@ -166,8 +167,8 @@ pub(crate) struct Table {
     root: Node,
     /// Whether any records may rest.
     rests: bool,
-    /// The record of a key that rests, as it was last asked for, until anything changes: mostly that key.
-    read: Option<Record>,
+    /// The records that were last asked for of keys that rest, each until it changes.
+    read: Vec<Record>,
 }
 
 /// A few records, one of which may be that of a key.
@@ -202,10 +203,26 @@ impl Table {
         match leaf {
             Node::Leaf(records) => search(records, span, hash, key).ok().map(|at| &records[at]),
             _ => {
-                self.read = leaf.find(span, hash, key, Disk::WaitedFor)?;
-                self.read.as_ref()
+                if let Some(at) = self.place_read(hash, key) {
+                    return self.read.get(at);
+                }
+                let record = leaf.find(span, hash, key, Disk::WaitedFor)??;
+                self.read.clear();
+                self.read.push(record);
+                self.read.last()
             }
         }
+    }
+
+    fn place_read(&self, hash: KeyHash, key: &[u8]) -> Option<usize> {
+        let is_sought = |record: &Record| record.hash == hash && *record.key == *key;
+        self.read.iter().position(is_sought)
+    }
+
+    /// The record of a key that is about to change, if it was read.
+    fn take_read(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+        let at = self.place_read(hash, key)?;
+        Some(self.read.swap_remove(at))
     }
 
     /// Finds the record of a key. Takes no time.
@@ -247,14 +264,15 @@ impl Table {
 
     /// The same: the record becomes the former one, if it returns that there was one.
     pub(crate) fn exchange(&mut self, record: &mut Record) -> bool {
-        let (difference, read) = (&mut Total::default(), &mut self.read.take());
+        let difference = &mut Total::default();
+        let read = &mut self.take_read(record.hash, &record.key);
         self.root.exchange(Span::ALL, record, difference, read)
     }
 
     /// Removes the record of a key.
     pub(crate) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        self.read = None;
-        self.root.remove(Span::ALL, hash, key)
+        let read = self.take_read(hash, key);
+        self.root.remove(Span::ALL, hash, key, read)
     }
 
     /// What the records with a hash in the range come to. Takes a few steps, whatever their number.
@@ -277,11 +295,11 @@ impl Table {
 
     /// Cuts the records with a hash in the range out. Takes a few steps, whatever their number.
     pub(crate) fn cut(&mut self, range: HashRange) -> Self {
-        self.read = None;
+        self.read.clear();
         Self {
             root: self.root.cut(Span::ALL, range),
             rests: self.rests,
-            read: None,
+            read: Vec::new(),
         }
     }
 

@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// Puts a record in place of the one that its key had, which takes its own place; `false`: there was none.
-    /// `difference` becomes what the total grew by. `read`: a present record that need not be read again.
+    /// `difference` becomes what the total grew by. `read`: the key's record, if it was read.
     pub(super) fn exchange(
         &mut self,
         span: Span,
@@ -139,13 +139,19 @@ impl Node {
         }
     }
 
-    /// Removes the record of a key.
-    pub(super) fn remove(&mut self, span: Span, hash: KeyHash, key: &[u8]) -> Option<Record> {
+    /// Removes the record of a key; `read` as in `exchange`.
+    pub(super) fn remove(
+        &mut self,
+        span: Span,
+        hash: KeyHash,
+        key: &[u8],
+        read: Option<Record>,
+    ) -> Option<Record> {
         match self {
             Self::Empty => None,
             Self::Resting(resting) => {
                 let resting = Arc::make_mut(resting);
-                let removed = resting.remove(hash, key);
+                let removed = resting.remove(hash, key, read);
                 if resting.total.tally.keys == 0 {
                     *self = Self::Empty;
                 } else if resting.is_worn() {
@@ -167,7 +173,7 @@ impl Node {
                 let slot = span.slot_of(hash.hash);
                 let child = &mut branch.children[slot];
                 let before = child.total();
-                let removed = child.remove(span.child(slot), hash, key);
+                let removed = child.remove(span.child(slot), hash, key, read);
                 branch.total += child.total();
                 branch.total -= before;
                 if let Some(removed) = &removed {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_kv_routing::{HashRange, KeyHash};
 
-use crate::limits::{LEAF_RECORDS_MAX, RESTING_RECORDS_MAX};
+use crate::limits::{BLOCK_BYTES, LEAF_RECORDS_MAX, RESTING_RECORDS_MAX};
 use crate::spread::place_of;
 
 use super::Record;
@@ -171,11 +171,27 @@ impl Resting {
 
     /// Whether so much has changed that the records are as well in memory.
     pub(super) fn is_worn(&self) -> bool {
-        let most = self.total.tally.keys.min(RESTING_RECORDS_MAX) / 4 * 3;
-        self.changes.len() > LEAF_RECORDS_MAX.max(most as usize)
+        self.is_worn_after(0)
     }
 
-    /// Puts a record in place of the one that its key had. `read`: the present record of any key.
+    /// Whether that may be so after some more changes.
+    pub(super) fn is_worn_after(&self, changes: usize) -> bool {
+        let keys = self.total.tally.keys.saturating_sub(changes as u64);
+        let most = keys.min(RESTING_RECORDS_MAX) / 4 * 3;
+        self.changes.len() + changes > LEAF_RECORDS_MAX.max(most as usize)
+    }
+
+    /// Whether it takes long to read a record, wherever that is.
+    pub(super) fn is_heavy(&self) -> bool {
+        self.total.weight > self.total.tally.keys * BLOCK_BYTES
+    }
+
+    /// Whether no life ends before that of a record: all are read when it goes, or lives longer.
+    pub(super) fn ends_first(&self, record: &Record) -> bool {
+        self.first_end != NEVER && record.end() == self.first_end
+    }
+
+    /// Puts a record in place of the one that its key had. `read`: that one, if it was read.
     pub(super) fn put(&mut self, record: Record, read: Option<Record>) -> Option<Record> {
         let former = self.present(record.hash, &record.key, read);
         self.newest = self.newest.max(record.version);
@@ -186,15 +202,19 @@ impl Resting {
         self.change(Change { record, is_removed }, former)
     }
 
-    /// Removes the record of a key.
-    pub(super) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
-        let former = self.present(hash, key, None)?;
+    /// Removes the record of a key; `read` as in `put`.
+    pub(super) fn remove(
+        &mut self,
+        hash: KeyHash,
+        key: &[u8],
+        read: Option<Record>,
+    ) -> Option<Record> {
+        let former = self.present(hash, key, read)?;
         let (record, is_removed) = (former.removed(former.version), true);
         self.change(Change { record, is_removed }, Some(former))
     }
 
     fn present(&self, hash: KeyHash, key: &[u8], read: Option<Record>) -> Option<Record> {
-        let read = read.filter(|read| *read.key == *key);
         read.or_else(|| self.find(hash, key, Disk::WaitedFor)?)
     }
 

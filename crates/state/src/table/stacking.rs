@@ -19,7 +19,7 @@ impl Table {
         Self {
             root: node_of(&runs, Span::ALL, shelf),
             rests: true,
-            read: None,
+            read: Vec::new(),
         }
     }
 

@@ -9,6 +9,7 @@ mod layers;
 mod machines;
 mod model;
 mod program;
+mod reading_ahead;
 mod resting;
 mod sessions;
 mod snapshots;

@@ -1,0 +1,62 @@
+//! Looks for records that rest before they are needed, and never waits for a disk.
+
+use raft_kv_routing::KeyHash;
+
+use crate::limits::{ASKED_AHEAD_KEYS_MAX, ASKED_AHEAD_TRIES, BRANCH_RECORDS_MIN};
+
+use super::node::Node;
+use super::resting::Disk;
+use super::span::Span;
+use super::{Sought, Table};
+
+impl Sought<'_> {
+    /// Has the disk fetch records side by side that are going to be read one by one: Linux begins with what it
+    /// was asked for in vain. Where it has the first ones, the others are not worth a look.
+    pub fn ask_ahead(sought: impl Iterator<Item = Self>) {
+        let mut missing = sought.take(ASKED_AHEAD_KEYS_MAX).map(|it| {
+            let is_light = matches!(&it.leaf, Node::Resting(resting) if !resting.is_heavy());
+            is_light && it.record_at_hand().is_none()
+        });
+        if missing.by_ref().take(ASKED_AHEAD_TRIES).any(|it| it) {
+            missing.for_each(drop);
+        }
+    }
+}
+
+impl Table {
+    /// Reads the records of some keys. Whether each can then be changed or removed without a wait.
+    pub(crate) fn bring_to_hand(&mut self, keys: &[(KeyHash, &[u8])]) -> bool {
+        self.read.clear();
+        keys.iter().enumerate().all(|(at, &(hash, key))| {
+            // Nothing is known of the record that a second change would find.
+            let is_first = keys[..at].iter().all(|(other, _)| *other != hash);
+            is_first && self.bring(hash, key, keys.len())
+        })
+    }
+
+    /// The same for one key, `among` so many that change.
+    fn bring(&mut self, hash: KeyHash, key: &[u8], among: usize) -> bool {
+        let (mut node, mut span) = (&self.root, Span::ALL);
+        while let Node::Branch(branch) = node {
+            let rests = |child: &Node| matches!(child, Node::Resting(_) | Node::Branch(_));
+            let may_shrink = node.total().tally.keys <= BRANCH_RECORDS_MIN + among as u64;
+            if may_shrink && branch.children.iter().any(rests) {
+                return false;
+            }
+            let slot = span.slot_of(hash.hash);
+            (node, span) = (&branch.children[slot], span.child(slot));
+        }
+        let Node::Resting(resting) = node else {
+            return true;
+        };
+        if resting.is_heavy() {
+            return false;
+        }
+        let Some(record) = resting.find(hash, key, Disk::NotWaitedFor) else {
+            return false;
+        };
+        let is_first_to_end = record.as_ref().is_some_and(|it| resting.ends_first(it));
+        self.read.extend(record);
+        !is_first_to_end && !resting.is_worn_after(among)
+    }
+}
