@@ -149,6 +149,12 @@ export const TURN_LINES_MIN = 128;
 export const ADMITTED_BYTES_MIN: number = 256 * 1024;
 /** A value of up to so many bytes stays in the heap while its key waits for room there. */
 export const LIGHT_VALUE_BYTES_MAX = 1024;
+/** For so many keys on disk threads wait at once, as many as the engine has for that. */
+export const FETCHING_THREADS_MAX = 8;
+/** So many queries whose keys have come from the disk go on in one turn of the event loop, */
+export const FETCHED_PER_TURN_MIN = 32;
+/** or this share of all that wait. */
+export const FETCHED_PER_TURN_SHARE = 0.25;
 /** With so many entries of a node's leaders on their way, further ones wait for their turn, */
 export const CROWD_ENTRIES_MAX = 48;
 /** but only those count that were written within so many milliseconds. */

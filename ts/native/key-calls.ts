@@ -5,18 +5,12 @@ import { KEY_BYTES_MAX } from "../limits.ts";
 import type { Binding } from "./binding.ts";
 import type { KeyHash } from "./engine-types.ts";
 import { typedAsync, typedError } from "./failures.ts";
+import { Fetches } from "./fetches.ts";
 
 /** Has the key, and then the answer. */
 const memory = new ArrayBuffer(KEY_BYTES_MAX);
 const bytes = new Uint8Array(memory);
 const view = new DataView(memory);
-
-/** For how many milliseconds a key that comes from the disk is looked for in each turn of the event loop. */
-const LOOKS_MS = 0.3;
-/** Where that was in vain, so many further keys are left to threads at once. */
-const UNLOOKED_KEYS = 16;
-/** Taken now: a test may fake timers. */
-const { setImmediate } = globalThis;
 
 type KeyCall<Answer> = (number: number, bytes: Uint8Array, keyLength: number) => Answer;
 
@@ -35,17 +29,19 @@ function ask<Answer>(call: KeyCall<Answer>, number: number, key: Uint8Array): An
 
 /** See the head of this file, and the functions of these names that an engine has. */
 export class KeyCalls {
-  readonly #native: Binding.NativeEngine;
   readonly #hash: KeyCall<boolean>;
   readonly #findForCommand: KeyCall<number | Buffer>;
   readonly #findForQuery: KeyCall<number | Buffer>;
-  #unlooked = 0;
+  readonly #fetches: Fetches;
 
   constructor(native: Binding.NativeEngine) {
-    this.#native = native;
     this.#hash = native.keyHasher();
     this.#findForCommand = native.recordFinder(false);
     this.#findForQuery = native.recordFinder(true);
+    this.#fetches = new Fetches({
+      isAtHand: (group, key) => this.findRecordNow(group, key) !== false,
+      awaitKey: (group, key) => typedAsync(() => native.fetchRecord(group, key)),
+    });
   }
 
   hashKey(keyspace: number, key: Uint8Array): KeyHash | null {
@@ -64,20 +60,7 @@ export class KeyCalls {
     return found === 0 ? null : new Uint8Array(memory, 0, found);
   }
 
-  /** On Linux the look that failed has set the disk to work: a quick one is done before a thread could say so. */
-  async fetchRecord(group: number, key: Uint8Array): Promise<void> {
-    if (this.#unlooked > 0) this.#unlooked--;
-    else if (await this.#comesSoon(group, key)) return;
-    else this.#unlooked = UNLOOKED_KEYS;
-    await typedAsync(() => this.#native.fetchRecord(group, key));
-  }
-
-  async #comesSoon(group: number, key: Uint8Array): Promise<boolean> {
-    const end = process.uptime() + LOOKS_MS / 1000;
-    do {
-      await new Promise((resolve) => setImmediate(resolve));
-      if (this.findRecordNow(group, key) !== false) return true;
-    } while (process.uptime() < end);
-    return false;
+  fetchRecord(group: number, key: Uint8Array): Promise<void> {
+    return this.#fetches.fetch(group, key);
   }
 }

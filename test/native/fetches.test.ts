@@ -1,0 +1,87 @@
+/** How queries wait for keys that come from the disk. */
+import { setImmediate as turn } from "node:timers/promises";
+import { afterEach, expect, it, vi } from "vitest";
+import { FETCHED_PER_TURN_MIN, FETCHING_THREADS_MAX } from "../../ts/limits.ts";
+import { Fetches } from "../../ts/native/fetches.ts";
+
+afterEach(() => void vi.restoreAllMocks());
+
+/** So many keys are waited for, each of a group of its own, on a disk that has none of them yet. */
+function fetching(count: number) {
+  const uptime = vi.spyOn(process, "uptime").mockReturnValue(1);
+  const isAtHand = vi.fn((_group: number) => false);
+  const threads: { resolve(): void; reject(error: unknown): void }[] = [];
+  const awaitKey = () => new Promise<void>((resolve, reject) => threads.push({ resolve, reject }));
+  const fetches = new Fetches({ isAtHand, awaitKey });
+  const come: unknown[] = [];
+  for (let group = 0; group < count; group++) {
+    fetches.fetch(group, Uint8Array.of(1)).then(
+      () => come.push(group),
+      (error: unknown) => come.push(error),
+    );
+  }
+  /** The disk takes longer than keys are looked for. */
+  const linger = async () => {
+    await turn();
+    uptime.mockReturnValue(process.uptime() + 1);
+    await turn();
+  };
+  return { isAtHand, threads, come, linger };
+}
+
+it("needs no thread where the disk is quick, and looks only for the next key", async () => {
+  const { isAtHand, threads, come } = fetching(3);
+  await turn();
+  expect(isAtHand).toHaveBeenCalledTimes(1);
+  isAtHand.mockReturnValue(true);
+  await turn();
+  expect([come, threads]).toEqual([[0, 1, 2], []]);
+});
+
+it("lets the event loop rest while threads wait for a slow disk, and finds the others there", async () => {
+  const { isAtHand, threads, come, linger } = fetching(20);
+  await linger();
+  isAtHand.mockClear().mockReturnValue(true);
+  await turn();
+  expect(isAtHand).not.toHaveBeenCalled();
+  for (const { resolve } of threads) resolve();
+  await vi.waitFor(() => expect(come).toHaveLength(20));
+  expect(threads).toHaveLength(FETCHING_THREADS_MAX);
+});
+
+it("holds up no key behind one that does not come", async () => {
+  const { isAtHand, come, linger } = fetching(3);
+  isAtHand.mockImplementation((group) => group !== 0);
+  await linger();
+  expect(come).toEqual([1, 2]);
+});
+
+it("gets all keys by threads where the system does not tell what it has", async () => {
+  const { threads, come, linger } = fetching(100);
+  for (let round = 0; round < 100; round++) {
+    await linger();
+    expect(threads.length).toBeLessThanOrEqual(FETCHING_THREADS_MAX);
+    for (const { resolve } of threads.splice(0)) resolve();
+  }
+  expect(come).toHaveLength(100);
+});
+
+it("has many queries go on over some turns, the more the more wait", async () => {
+  const { isAtHand, come } = fetching(1000);
+  isAtHand.mockReturnValue(true);
+  await turn();
+  expect(come.length).toBeGreaterThan(FETCHED_PER_TURN_MIN);
+  expect(come.length).toBeLessThan(500);
+  await vi.waitFor(() => expect(come).toHaveLength(1000));
+});
+
+it("tells each of what has failed", async () => {
+  const { isAtHand, threads, come, linger } = fetching(FETCHING_THREADS_MAX + 2);
+  await linger();
+  const closed = new Error("closed");
+  isAtHand.mockImplementation(() => {
+    throw closed;
+  });
+  for (const { reject } of threads) reject(closed);
+  await vi.waitFor(() => expect(come).toEqual(new Array(FETCHING_THREADS_MAX + 2).fill(closed)));
+});
