@@ -147,6 +147,25 @@ it("that is damaged where it is led is served by another node, and comes back fr
   await Promise.all(nodes.map((node) => node.close()));
 });
 
+it("comes to nodes that join, and is changed there few keys at a time", async () => {
+  const addresses = await freeAddresses(3);
+  const options = { ...QUICK_CLUSTER, seeds: addresses.slice(0, 1), logger: null };
+  const openOne = (at: number) => open(scratchDirectory(), { ...options, listen: addresses[at] });
+  const first = await openOne(0);
+  // More entries than a log keeps below its snapshot.
+  const all = Array.from(Array(KEYS).keys());
+  for (let from = 0; from < KEYS; from += 20) await add(first, all.slice(from, from + 20), 1);
+  const others = await Promise.all([openOne(1), openOne(2)]);
+  const members = async () => (await first.kv.shards("kv"))[0]?.members.length;
+  await expect.poll(members, { timeout: 20_000 }).toBe(3);
+  const sample = all.filter((key) => key % 301 === 0);
+  for (const key of sample) expect(await add(first, [key, key + 1], 1)).toEqual(new Set([2]));
+  await first.close();
+  expect(await add(others[0], sample, 1)).toEqual(new Set([3]));
+  expect(await others[1].kv.query("kv", "key-2", null)).toBe(textOf(1));
+  await Promise.all(others.map((node) => node.close()));
+});
+
 it("is there at once when a node is opened, and comes into memory while that serves", async () => {
   const dataDir = scratchDirectory();
   const files = (ending: string) =>

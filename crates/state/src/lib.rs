@@ -64,6 +64,6 @@ pub use shard::{
     Status, Untold, UntoldWanted,
 };
 pub use small_bytes::SmallBytes;
-pub use snapshot::{PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};
+pub use snapshot::{Indexing, PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};
 pub use table::{ALARM, Damage, Disk, Record, Sought, Value, Walk};
 pub use tally::Tally;

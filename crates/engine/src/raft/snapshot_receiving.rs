@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use openraft::Snapshot;
+use raft_kv_journal::SnapshotFileWriter;
+use raft_kv_state::Indexing;
 
 use crate::network::{IncomingPieces, Vote};
 use crate::raft::codec::decode_snapshot_meta;
@@ -89,6 +91,7 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
     let attempt = receiving.take().map_or(0, |known| known.attempt) + 1;
     let log = replica.log.clone();
     let writer = blocking(move || log.begin_snapshot()).await?;
+    let shard = replica.shard.as_ref();
     *receiving = Some(Receiving {
         from,
         number,
@@ -96,6 +99,7 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
         attempt,
         offset: 0,
         writer,
+        indexing: shard.map(|it| Box::new(Indexing::new(it.restoring()))),
     });
     Ok((attempt, 0))
 }
@@ -107,14 +111,36 @@ async fn write(replica: Arc<Replica>, attempt: u64, pieces: Vec<Bytes>) -> io::R
         .ok_or_else(gone)?;
     let lengths = pieces.iter().map(|piece| PIECE_HEADER_BYTES + piece.len());
     known.offset += lengths.sum::<usize>() as u64;
-    let mut writer = known.writer;
-    known.writer = blocking(move || {
-        pieces.iter().try_for_each(|piece| writer.write(piece))?;
+    let written = blocking(move || {
+        for piece in pieces {
+            known.writer.write(&piece)?;
+            if let Some(indexing) = &mut known.indexing {
+                indexing.read(&piece);
+            }
+        }
+        Ok(known)
+    });
+    *receiving = Some(written.await?);
+    Ok(())
+}
+
+/// The file of a whole snapshot. Where its keys are going to rest it gets its index, and need not be read again.
+async fn indexed(replica: &Replica, known: Receiving) -> io::Result<SnapshotFileWriter> {
+    let Receiving {
+        writer, indexing, ..
+    } = known;
+    let (shard, bytes) = (replica.shard.as_ref(), writer.bytes());
+    let rests = shard.is_some_and(|it| it.memory.room_for(bytes).is_none());
+    let Some(indexing) = indexing.filter(|_| rests && replica.snapshots.is_large(bytes)) else {
+        return Ok(writer);
+    };
+    blocking(move || {
+        if let Some(index) = indexing.finish() {
+            writer.write_index(&index);
+        }
         Ok(writer)
     })
-    .await?;
-    *receiving = Some(known);
-    Ok(())
+    .await
 }
 
 async fn end(replica: Arc<Replica>, raft: Raft, attempt: u64, vote: Vote) -> io::Result<Vote> {
@@ -122,7 +148,7 @@ async fn end(replica: Arc<Replica>, raft: Raft, attempt: u64, vote: Vote) -> io:
     replica.heard_from(vote);
     let known = receiving.take_if(|known| known.attempt == attempt);
     let known = known.ok_or_else(gone)?;
-    let sent = decode_snapshot_meta(known.meta)?;
+    let sent = decode_snapshot_meta(known.meta.clone())?;
     let applied = raft.with_raft_state(|state| state.local_committed().copied());
     let applied = applied.await.map_err(io::Error::other)?;
     if sent.last_log_id <= applied {
@@ -133,7 +159,7 @@ async fn end(replica: Arc<Replica>, raft: Raft, attempt: u64, vote: Vote) -> io:
     let meta = match stored {
         Some(stored) => stored,
         None => {
-            finish(&replica, known.writer, &sent).await?;
+            finish(&replica, indexed(&replica, known).await?, &sent).await?;
             note_snapshot(&replica, "was sent a snapshot");
             replica.snapshot_stored();
             sent

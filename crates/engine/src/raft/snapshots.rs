@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use raft_kv_journal::{GroupLog, SnapshotFileWriter, SnapshotInfo};
+use raft_kv_state::Indexing;
 
 use crate::limits::{
     SNAPSHOT_LARGE_PART, SNAPSHOT_LAYERS_MAX, SNAPSHOT_LOG_MULTIPLE, SNAPSHOT_LOG_PART,
@@ -25,6 +26,8 @@ pub(crate) struct Receiving {
     /// Bytes that came and were written, as they are sent.
     pub(crate) offset: u64,
     pub(crate) writer: SnapshotFileWriter,
+    /// Of a shard that is kept here.
+    pub(crate) indexing: Option<Box<Indexing>>,
 }
 
 /// See the module.

@@ -7,6 +7,7 @@
 //! A *layer* is such a stream that has of the keys only what changed since the snapshot below it.
 
 mod blocks;
+mod indexing;
 mod restoring;
 mod shelf;
 mod sieve;
@@ -22,6 +23,7 @@ use crate::table::{Record, Table, Walk, Walks};
 
 use blocks::Blocks;
 
+pub use indexing::Indexing;
 pub use restoring::{Restoring, SnapshotError};
 pub use shelf::SnapshotFile;
 

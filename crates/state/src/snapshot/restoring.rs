@@ -10,7 +10,7 @@ use crate::limits::NUMBER_MAX;
 use crate::sessions::{Kept, Sessions};
 use crate::shard::{Ending, Parked, Shard, Status};
 use crate::small_bytes::SmallBytes;
-use crate::table::{Record, Run, Shelf, Table};
+use crate::table::{Record, Run, Shelf, Table, add_to_runs};
 use crate::tally::Tally;
 
 use super::blocks::Blocks;
@@ -54,6 +54,8 @@ pub struct Restoring {
     blocks: Blocks,
     /// What an index says that all keys come to.
     runs: Option<Vec<u8>>,
+    /// The same by the keys themselves, unless others are below them.
+    runs_read: Vec<Run>,
     /// The beginning of a unit whose end has not come yet.
     stream: Vec<u8>,
     /// How many bytes came before that.
@@ -152,7 +154,8 @@ impl Restoring {
             let shelf = SnapshotShelf::of(self.layers, shard.hasher, shard.damage.clone());
             let shelf: Arc<dyn Shelf> = Arc::new(shelf);
             let runs = self.runs.as_deref().map(runs_in).transpose()?;
-            shard.table = Table::resting(runs, &shelf);
+            let read = Some(self.runs_read).filter(|runs| !runs.is_empty());
+            shard.table = Table::resting(runs.or(read), &shelf);
         }
         if shard.damage.is_there() {
             return Err(SnapshotError::Damaged);
@@ -211,8 +214,7 @@ impl Restoring {
             unit::RECORD | unit::GONE | unit::REMOVED => {
                 let is_removed = kind == unit::REMOVED;
                 let rests = !is_removed && self.file.is_some();
-                let read = if rests { Record::skim } else { Record::read };
-                let record = read(&mut reader, shard.hasher)?;
+                let record = Record::read(&mut reader, shard.hasher)?;
                 let latest = self.latest.as_ref().filter(|latest| latest.0 == is_removed);
                 let is_next = latest.is_none_or(|(_, hash, key)| {
                     (hash.hash, hash.fingerprint, &key[..]) < record.place()
@@ -224,6 +226,9 @@ impl Restoring {
                 self.records += 1;
                 if !is_removed {
                     self.blocks.add(self.position + start as u64, unit, &record);
+                }
+                if rests && kind == unit::RECORD && self.layer.is_none() {
+                    add_to_runs(&mut self.runs_read, &record);
                 }
                 match kind {
                     _ if rests => None,

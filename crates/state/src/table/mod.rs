@@ -36,7 +36,7 @@ use walk::Only;
 
 pub use resting::{Damage, Disk};
 pub(crate) use resting::{Shelf, overlaid};
-pub(crate) use runs::Run;
+pub(crate) use runs::{Run, add_to_runs};
 pub use value::Value;
 pub use walk::Walk;
 pub(crate) use walk::Walks;
@@ -131,19 +131,6 @@ impl Record {
 
     /// Reads what `put` wrote.
     pub(crate) fn read(reader: &mut Reader<'_>, hasher: KeyspaceHasher) -> Result<Self, Malformed> {
-        Self::read_with(reader, hasher, Value::read)
-    }
-
-    /// The same without the value.
-    pub(crate) fn skim(reader: &mut Reader<'_>, hasher: KeyspaceHasher) -> Result<Self, Malformed> {
-        Self::read_with(reader, hasher, Value::skip)
-    }
-
-    fn read_with<'a>(
-        reader: &mut Reader<'a>,
-        hasher: KeyspaceHasher,
-        read_value: impl FnOnce(&mut Reader<'a>) -> Result<Value, Malformed>,
-    ) -> Result<Self, Malformed> {
         let key = reader.bytes()?;
         check_key(key)?;
         let record = Self {
@@ -152,7 +139,7 @@ impl Record {
             version: reader.number()?,
             size: Amount::read(reader)?,
             ends_ms: reader.number()?,
-            value: read_value(reader)?,
+            value: Value::read(reader)?,
         };
         match record.version {
             1..=NUMBER_MAX => Ok(record),

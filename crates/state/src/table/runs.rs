@@ -87,3 +87,24 @@ pub(super) fn part(records: &[Record], span: Span, runs: &mut Vec<Run>) {
         part(records, child, runs);
     }
 }
+
+/// The same of records that come one by one, in their order: a span's runs become one when it is left, if that is short.
+pub(crate) fn add_to_runs(runs: &mut Vec<Run>, record: &Record) {
+    if let Some(last) = runs.last() {
+        let spans = Span::around(last.hashes.1);
+        for span in spans.take_while(|span| span.end() <= record.hash.hash) {
+            let within = runs
+                .iter()
+                .rev()
+                .take_while(|run| run.hashes.0 >= span.base);
+            let first = runs.len() - within.count();
+            let whole = runs[first..].iter().copied().reduce(Run::with);
+            let Some(whole) = whole.filter(Run::is_short) else {
+                break;
+            };
+            runs.truncate(first);
+            runs.push(whole);
+        }
+    }
+    runs.push(Run::of(record));
+}

@@ -21,6 +21,16 @@ impl Span {
         bits: HASH_BITS,
     };
 
+    /// All that have a hash, from the lowest one up.
+    pub(super) fn around(hash: u32) -> impl Iterator<Item = Self> {
+        (0..=HASH_BITS)
+            .step_by(BITS_PER_LEVEL as usize)
+            .map(move |bits| Self {
+                base: hash >> bits << bits,
+                bits,
+            })
+    }
+
     /// The first hash behind the span.
     pub(super) fn end(self) -> u32 {
         self.base + (1 << self.bits)

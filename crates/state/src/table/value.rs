@@ -153,18 +153,6 @@ impl Value {
         }
     }
 
-    /// Steps over what `put` wrote.
-    pub(crate) fn skip(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let count = reader.number()?;
-        for _ in 0..count.max(1) {
-            if count > 0 {
-                reader.number()?;
-            }
-            reader.bytes()?;
-        }
-        Ok(Self::from([].as_slice()))
-    }
-
     /// Reads what `put` wrote.
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let count = reader.number()?;

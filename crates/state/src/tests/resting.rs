@@ -8,8 +8,10 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use raft_kv_routing::{HASH_SPACE, HashRange};
 
-use crate::table::{Record, Value};
-use crate::{Amount, Entry, EntryError, Restoring, Shard, SmallBytes, Snapshot, SnapshotError};
+use crate::table::{Record, Value, add_to_runs};
+use crate::{
+    Amount, Entry, EntryError, Indexing, Restoring, Shard, SmallBytes, Snapshot, SnapshotError,
+};
 
 use super::program::KEYSPACE;
 use super::snapshots::snapshot;
@@ -227,4 +229,39 @@ fn that_are_large_are_read_one_by_one() {
     assert!(resting.records(0, 0).next().as_ref() == Some(&first));
     assert!(resting.find(&first.key) == Some(first));
     assert!(!resting.damage().is_there());
+}
+
+fn index_of(pieces: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let mut indexing = Indexing::new(Restoring::new(KEYSPACE));
+    pieces.iter().for_each(|piece| indexing.read(piece));
+    indexing.finish()
+}
+
+#[test]
+fn get_the_index_of_their_writer_from_pieces_that_pass_by() {
+    // Values of 700 bytes live for ever. Among so many keys some have the same hash.
+    for (keys, length) in [(0, 1), (1, 1), (60_000, 1), (5_000, 700), (40, 100_000)] {
+        let mut shard = filled(0);
+        (0..keys).for_each(|key| set(&mut shard, key, length));
+        let mut writing = Snapshot::of(&shard).indexed();
+        let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+        assert!(index_of(&pieces) == writing.index(), "{keys} keys");
+    }
+}
+
+#[test]
+fn get_no_index_from_pieces_that_are_damaged_or_missing() {
+    let mut pieces = snapshot(&filled(2_000));
+    assert_eq!(index_of(&pieces[..2]), None);
+    pieces[1][30_000] ^= 1;
+    assert_eq!(index_of(&pieces), None);
+}
+
+#[test]
+fn need_few_runs_while_they_pass_by() {
+    let (shard, mut runs) = (filled(20_000), Vec::new());
+    shard
+        .records(0, 0)
+        .for_each(|record| add_to_runs(&mut runs, &record));
+    assert!(runs.len() < shard.table.runs().len() + 30, "{}", runs.len());
 }

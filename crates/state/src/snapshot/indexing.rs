@@ -1,0 +1,41 @@
+//! Makes the index of a snapshot whose pieces pass by on their way to a file.
+
+use std::io;
+
+use crate::table::Disk;
+
+use super::{Restoring, SnapshotFile};
+
+/// See the module. Of a snapshot that cannot be read it makes none: whoever reads that finds out why.
+#[derive(Debug)]
+pub struct Indexing(Option<Restoring>);
+
+/// The file, of which nothing has to be read for that.
+#[derive(Debug)]
+struct Unwritten;
+
+impl SnapshotFile for Unwritten {
+    fn read(&self, _: u64, _: usize, _: &mut [u8], _: Disk) -> io::Result<()> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl Indexing {
+    /// Of a snapshot without layers, which would be read so.
+    #[must_use]
+    pub fn new(reading: Restoring) -> Self {
+        Self(Some(reading.resting(Box::new(Unwritten))))
+    }
+
+    /// Takes the next piece in.
+    pub fn read(&mut self, piece: &[u8]) {
+        self.0.take_if(|reading| reading.read(piece).is_err());
+    }
+
+    /// The index, once all pieces were taken.
+    #[must_use]
+    pub fn finish(self) -> Option<Vec<u8>> {
+        let (state, index) = self.0?.finish_indexed().ok()?;
+        (!state.damage().is_there()).then_some(index)
+    }
+}
