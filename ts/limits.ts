@@ -129,6 +129,12 @@ export const SNAPSHOT_PIECE_BYTES = 64 * 1024;
 export const TRANSFER_CHUNK_BYTES = 64 * 1024;
 /** Bytes of the first chunk; each further one is twice as large, up to the limit. */
 export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
+/** Chunks grow up to so many bytes, which all transfers share, */
+export const TRANSFER_CHUNK_BYTES_MAX: number = 512 * 1024;
+/** once a copy has lasted for so many milliseconds, */
+export const TRANSFER_SHORT_MS = 250;
+/** as far as each arrives within so many: callers share its way. */
+export const TRANSFER_ARRIVAL_MS = 300;
 /** Entries of one chunk of a range that moves to another shard. */
 export const TRANSFER_CHUNK_ENTRIES = 512;
 /** Chunks of a range that its new shard takes in side by side, and their bytes with which no further one is sent. */

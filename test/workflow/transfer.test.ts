@@ -13,14 +13,23 @@ import { mapModule } from "../node/support/modules.ts";
 
 const CHUNKS = 20;
 
-/** A transfer of chunks of so many bytes. */
-function transferOf(bytes: number, install: () => Promise<void>): RangeTransfer {
+/** A transfer of chunks of so many bytes, `among` so many. `readMs`: how long it takes to get what is asked for. */
+function transferOf(
+  bytes: number,
+  install: () => Promise<void>,
+  readMs = (_asked: number) => 0,
+  among = 1,
+): RangeTransfer {
+  let now = 0;
   const entries = new Uint8Array(bytes);
   const workflow = { transfer: 1, start: 0, end: 99, sender: { group: 1 }, receiver: { group: 2 } };
   const ports = {
-    elapsed: () => 0,
+    elapsed: () => now,
+    directory: () => ({ workflows: { size: among } }),
     shardCommand: () => install().then(() => ({ type: "installed" }) as ShardReply),
-    async shardRead(_group: number, read: { type: string; cursor?: number }) {
+    async shardRead(_group: number, read: { type: string; cursor?: number; bytes?: number }) {
+      await setImmediate();
+      now += readMs(read.bytes ?? 0);
       const { type, cursor = 0 } = read;
       const status = { type: "copying", transfer: 1, since: 0 };
       const next = cursor + 1 < CHUNKS ? cursor + 1 : null;
@@ -39,10 +48,24 @@ it.each([
   let [underWay, most] = [0, 0];
   await transferOf(bytes, async () => {
     most = Math.max(most, ++underWay);
-    await setImmediate();
+    for (let turn = 0; turn < CHUNKS; turn++) await setImmediate();
     underWay--;
   }).copy();
   expect(most).toBe(expected);
+});
+
+it.each([
+  ["is soon over", 1, () => 1, [64, 64]],
+  ["takes long ways", 1, () => 30, [512, 512]],
+  ["does so beside another", 2, () => 30, [256, 256]],
+  ["does so beside many", 20, () => 30, [64, 64]],
+  ["has a thin link", 1, (kib: number) => 3 * kib, [64, 64]],
+  ["gets one", 1, (kib: number, chunk: number) => (chunk < 15 ? 40 : 5 * kib), [512, 64]],
+])("sizes the chunks of a copy that %s", async (_what, among, takes, mostAndLast) => {
+  const asked: number[] = [];
+  const readMs = (bytes: number) => takes(bytes / 1024, asked.push(bytes / 1024));
+  await transferOf(1, async () => undefined, readMs, among).copy();
+  expect([Math.max(...asked), asked.at(-1)]).toEqual(mostAndLast);
 });
 
 it("does not hold the chunks that one attempt lost against the next", async () => {

@@ -11,7 +11,6 @@ import {
   CATCH_UP_PASSES,
   CHANGES_LEFT_FEW,
   TRANSFER_CHUNK_BYTES,
-  TRANSFER_FIRST_CHUNK_BYTES,
   TRANSFER_INSTALLS_AT_ONCE,
   TRANSFER_INSTALLS_BYTES,
 } from "../limits.ts";
@@ -27,6 +26,7 @@ import type {
   StatusReply,
 } from "../shard/requests.ts";
 import { shardCommand, shardRead } from "../shard/requests.ts";
+import { type AskedChunk, ChunkSize, type ChunkSizePorts } from "./chunk-size.ts";
 
 /** The two shards of a transfer can't go on with it: it has to be given up. */
 export class CannotGoOn extends Error {
@@ -40,10 +40,9 @@ export class CannotGoOn extends Error {
 }
 
 /** What a transfer acts through. */
-export interface TransferPorts {
+export interface TransferPorts extends ChunkSizePorts {
   shardCommand(group: number, command: ShardCommand): Promise<ShardReply | Refusal>;
   shardRead(group: number, read: ShardRead): Promise<ShardReadReply | Refusal>;
-  elapsed(): number;
 }
 
 /** One transfer, as far as this process knows it. What it knows is a shortcut, never needed. */
@@ -55,6 +54,7 @@ export class RangeTransfer {
   private readonly sender: number;
   private readonly receiver: number;
   private readonly isForKept: boolean;
+  private size: ChunkSize;
   /** Changes up to here have been installed; `null` when this process did not copy. */
   private watermark: number | null = null;
   /** How long keys waited, once the receiver has opened under this process's eyes. */
@@ -64,6 +64,7 @@ export class RangeTransfer {
     const { transfer, start, end, sender, receiver } = workflow;
     if (receiver.group === null) throw new Error(`transfer ${transfer} has no receiver yet`);
     this.ports = ports;
+    this.size = new ChunkSize(ports);
     this.transfer = transfer;
     this.start = start;
     this.end = end;
@@ -180,13 +181,12 @@ export class RangeTransfer {
   private async copyChunks(): Promise<void> {
     const installs = new Installs((entries) => this.install(entries));
     let cursor: number | null = this.start;
-    // The first chunks are small: a process that never moved a range runs cold code for them.
-    let bytes = TRANSFER_FIRST_CHUNK_BYTES;
+    this.size = new ChunkSize(this.ports);
     while (cursor !== null) {
-      const read = shardRead.chunk(this.transfer, cursor, bytes, this.isForKept);
-      bytes = Math.min(bytes * 2, TRANSFER_CHUNK_BYTES);
+      const asked = this.size.next();
+      const read = shardRead.chunk(this.transfer, cursor, asked.bytes, this.isForKept);
       const chunk: ChunkReply = await this.read<ChunkReply>(this.sender, read, "chunk");
-      await installs.send(chunk);
+      await installs.send({ ...chunk, ...asked });
       cursor = chunk.cursor;
     }
     await installs.arrived();
@@ -235,10 +235,11 @@ export class RangeTransfer {
     }
   }
 
-  private readChanges(watermark: number | null): Promise<ChangesReply> {
+  private async readChanges(watermark: number | null): Promise<ChangesReply & AskedChunk> {
     const { transfer, isForKept } = this;
-    const read = shardRead.changes(transfer, watermark ?? 0, TRANSFER_CHUNK_BYTES, isForKept);
-    return this.read<ChangesReply>(this.sender, read, "changes");
+    const asked = this.size.next(TRANSFER_CHUNK_BYTES);
+    const read = shardRead.changes(transfer, watermark ?? 0, asked.bytes, isForKept);
+    return { ...(await this.read<ChangesReply>(this.sender, read, "changes")), ...asked };
   }
 
   private async install(entries: Uint8Array): Promise<void> {
@@ -290,10 +291,13 @@ class Installs {
   }
 
   /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
-  async send({ entries, count }: ChunkReply | ChangesReply): Promise<void> {
+  async send({ entries, count, arrived }: (ChunkReply | ChangesReply) & AskedChunk): Promise<void> {
     if (count === 0) return;
     const { sent } = this;
-    const installed = this.install(entries).then(() => entries.length);
+    const installed = this.install(entries).then(() => {
+      arrived();
+      return entries.length;
+    });
     installed.catch(() => undefined); // `arrived` tells of it, or the next one to be sent
     sent.push(installed);
     this.bytes += entries.length;

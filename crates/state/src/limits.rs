@@ -89,6 +89,9 @@ pub(crate) const REMOVED_KEYS_MAX: u64 = if cfg!(test) { 100 } else { 100_000 };
 /// Keys that go to another shard together: what is taken in without a stop.
 pub(crate) const KEYS_TOGETHER: u64 = 512;
 
+/// Where many bytes are asked for it is one for so many of them.
+pub(crate) const COPIED_KEY_BYTES: u64 = 128;
+
 /// What a command that a hook is to be told of takes beside its bytes.
 pub(crate) const HOOKED_SPARE_BYTES: usize = 200;
 

@@ -11,7 +11,7 @@ use raft_kv_routing::HashRange;
 
 use crate::coding::put_number;
 use crate::entry::{Certificate, Transfer};
-use crate::limits::KEYS_TOGETHER;
+use crate::limits::{COPIED_KEY_BYTES, KEYS_TOGETHER};
 use crate::sessions::Luggage;
 
 use super::{Applied, Ending, Rejection, Reply, Shard, Status};
@@ -51,10 +51,11 @@ impl Shard {
             next: None,
             changes: self.changes,
         };
+        let count_max = KEYS_TOGETHER.max(bytes as u64 / COPIED_KEY_BYTES);
         let mut latest = None;
         for (record, is_removed) in present.beside(removed) {
             let hash = record.hash.hash;
-            let is_full = copied.keys.len() >= bytes || copied.count >= KEYS_TOGETHER;
+            let is_full = copied.keys.len() >= bytes || copied.count >= count_max;
             if is_full && latest.is_some_and(|latest| latest != hash) {
                 copied.next = Some(hash);
                 break;
