@@ -31,7 +31,7 @@ const KEYS = 300;
 /** More than the least `memory` holds: the keys come to rest in a snapshot. */
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
 
-type Fault = "stalled" | "unreadable";
+type Fault = "stalled" | "stuck" | "unreadable";
 
 /** A node on a disk of its own. */
 class OnDisk extends ProcessNode {
@@ -152,6 +152,28 @@ describe.runIf(process.platform === "linux")("a node", () => {
       follower.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
     );
     await expectAll(follower, report);
+  });
+
+  it("that takes long to read a shard at its start has the others serve its callers, and reads it once", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const leader = await leaderOf(nodes, "counts_0");
+    const slow = nodes.find((node) => node !== leader) as OnDisk;
+    await count(leader, KEYS);
+    await eventually("a snapshot", () => snapshotsOf(slow).some((file) => file.endsWith(".index")));
+    await slow.call("close");
+    slow.suffer("stuck", ".index");
+    await restart(slow);
+    await slow.call("load", { ...LOAD, clients: 1, ballast: 0 });
+    await goesOn(slow, 20);
+    expect((await slow.call<LoadReport>("stopLoad")).errors).toEqual({});
+    expect(await slow.call("counts", "counts", 4)).toHaveLength(4);
+    slow.mend("stuck");
+    await eventually("its lead", () =>
+      slow.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+    );
+    const lines = await slow.call<string[]>("logged");
+    const told = (what: string) => lines.filter((line) => line.includes(what)).length;
+    expect(told("took over a snapshot")).toBe(1 + told("was sent a snapshot"));
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {

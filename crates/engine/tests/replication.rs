@@ -2,6 +2,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "tests look at the real clock")]
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::support::cluster::{Cluster, GROUP, until};
@@ -250,4 +251,27 @@ async fn a_group_may_have_an_election_timeout_of_its_own() {
     .await;
     set(&cluster, None);
     cluster.leader(&others).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_node_without_a_member_goes_straight_to_the_leader_that_it_has_found() {
+    const COMMANDS: u64 = 40;
+    let cluster = Cluster::start(3, 27, |_| {});
+    cluster.create(&[0, 1]).await;
+    let leader = cluster.leader(&[0, 1]).await;
+    let (caller, host) = (&cluster.node(2).engine, &cluster.node(2).host);
+    let members = vec![cluster.member(1 - leader), cluster.member(leader)];
+    caller.set_members_elsewhere(GROUP, members).await.unwrap();
+    let before = cluster.router.calls.load(Ordering::SeqCst);
+    for request in 0..COMMANDS {
+        caller
+            .submit(&frame(GROUP, request as _, 1, 50), 0)
+            .unwrap();
+        until("its result", || async {
+            host.view().results.len() as u64 > request
+        })
+        .await;
+    }
+    let calls = cluster.router.calls.load(Ordering::SeqCst) - before;
+    assert!(calls < 2 * COMMANDS, "{calls}");
 }

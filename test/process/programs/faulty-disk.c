@@ -1,6 +1,7 @@
 /*
  * Preloaded into a process, it has the disk misbehave for as long as there is a file in the folder FAULTS:
  * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
+ * With `stuck` such reads do not return.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -18,14 +19,19 @@ static const char *fault(const char *name, char *path) {
   return path;
 }
 
-static int is_unreadable(int file) {
+static int suffers(int file, const char *what) {
   char path[PATH_BYTES], part[PATH_BYTES] = {0}, name[PATH_BYTES] = {0};
-  int told = open(fault("unreadable", path), O_RDONLY);
+  int told = open(fault(what, path), O_RDONLY);
   if (told < 0) return 0;
   long length = syscall(SYS_read, told, part, sizeof part - 1);
   close(told);
   snprintf(path, sizeof path, "/proc/self/fd/%d", file);
-  if (length <= 0 || readlink(path, name, sizeof name - 1) < 0 || strstr(name, part) == NULL) return 0;
+  return length > 0 && readlink(path, name, sizeof name - 1) >= 0 && strstr(name, part) != NULL;
+}
+
+static int is_unreadable(int file) {
+  while (suffers(file, "stuck")) usleep(10000);
+  if (!suffers(file, "unreadable")) return 0;
   errno = EIO;
   return 1;
 }

@@ -92,7 +92,8 @@ impl Engine {
     }
 
     /// The host has the group's code: a group that is open without it is opened anew, and gives the
-    /// host its snapshot and its entries; one that is not open is opened. Returns the slot.
+    /// host its snapshot and its entries; one that is not open is opened. A shard that is kept here and
+    /// follows goes on as it is. Returns the slot.
     pub fn bind_group(&self, group: u32) -> Work<u32> {
         self.0.run(lifecycle::bind(self.0.clone(), group))
     }

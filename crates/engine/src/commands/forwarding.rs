@@ -121,7 +121,12 @@ impl Forward {
         } = self;
         let mut hint = 0;
         for attempt in 1..=FORWARD_ATTEMPTS_MAX {
-            match answered(&to, &[asked, leader], answer).await {
+            let outcome = answered(&to, &[asked, leader], answer).await;
+            to.found(
+                asked,
+                matches!(outcome, Ok(Outcome::Applied(_) | Outcome::OutOfTurn)),
+            );
+            match outcome {
                 Ok(Outcome::NotLeader(other)) => hint = if other == asked { 0 } else { other },
                 Ok(Outcome::LeftOut(membership)) => {
                     links.heard_left_out(to.queue().group, Some(membership));

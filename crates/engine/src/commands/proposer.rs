@@ -121,8 +121,10 @@ impl Proposer {
                 }
                 to.queue().listed.store(false, Ordering::SeqCst);
                 match &to {
-                    Destination::Here(group) => self.propose(group, &to).await,
-                    Destination::Elsewhere(_) => {
+                    Destination::Here(group) if !group.is_passed_by() => {
+                        self.propose(group, &to).await
+                    }
+                    _ => {
                         while let Some(proposal) = to.queue().next() {
                             self.send_on(&to, proposal);
                         }

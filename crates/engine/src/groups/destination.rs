@@ -1,6 +1,7 @@
 //! Where commands of this node's callers go: to a group with a member here, or to one without.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::groups::group::Group;
 use crate::groups::queue::CommandQueue;
@@ -28,14 +29,27 @@ impl Destination {
     /// The node that leads as far as is known here; 0 = none.
     pub(crate) fn leader(&self) -> u64 {
         match self {
-            Destination::Here(group) => group.replica.leadership.leader(),
-            Destination::Elsewhere(_) => 0,
+            Destination::Here(group) if group.raft().is_some() => group.replica.leadership.leader(),
+            _ => self.queue().taker.load(Ordering::Relaxed),
+        }
+    }
+
+    /// An entry was sent on to a node, which `leads` or does not seem to.
+    pub(crate) fn found(&self, node: u64, leads: bool) {
+        let taker = &self.queue().taker;
+        if leads {
+            taker.store(node, Ordering::Relaxed);
+        } else if taker.load(Ordering::Relaxed) == node {
+            taker.store(0, Ordering::Relaxed);
         }
     }
 
     /// The members on other nodes.
     pub(crate) fn other_members(&self) -> Vec<Member> {
         match self {
+            Destination::Here(group) if group.raft().is_none() => {
+                group.replica.other_members_stored()
+            }
             Destination::Here(group) => group.replica.other_members(),
             Destination::Elsewhere(group) => group.members(),
         }
@@ -45,7 +59,7 @@ impl Destination {
     /// sent on.
     pub(crate) fn needs_results(&self) -> bool {
         match self {
-            Destination::Here(group) => !group.replica.bound || group.replica.shard.is_some(),
+            Destination::Here(group) => !group.replica.is_bound() || group.replica.shard.is_some(),
             Destination::Elsewhere(_) => true,
         }
     }

@@ -64,6 +64,15 @@ impl Group {
         self.replica.runs.store(true, Ordering::SeqCst);
     }
 
+    /// Whether commands go to the other members, as the one here is still being opened: a shard may take seconds
+    /// to be read, and its results come from the leader anyway.
+    pub(crate) fn is_passed_by(&self) -> bool {
+        let replica = &self.replica;
+        self.raft().is_none()
+            && replica.shard.is_some()
+            && !replica.other_members_stored().is_empty()
+    }
+
     /// Whether the member here may lack something that it acknowledged.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.replica.promised_log_end().is_some()
@@ -71,7 +80,7 @@ impl Group {
 
     /// Whether this leader has nothing under way.
     pub(crate) fn is_at_rest(&self) -> bool {
-        self.replica.bound
+        self.replica.is_bound()
             && self.replica.beats()
             && self.queue.is_empty()
             && self.replica.members.lock().voter_sets().len() == 1

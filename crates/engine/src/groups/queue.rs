@@ -2,7 +2,7 @@
 //! not settled.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 
@@ -29,6 +29,8 @@ pub(crate) struct CommandQueue {
     pub(crate) flight: Arc<Flight>,
     /// Whether the proposer has the group on its list.
     pub(crate) listed: AtomicBool,
+    /// The node that has lately taken what was sent on; 0 = none.
+    pub(crate) taker: AtomicU64,
 }
 
 impl CommandQueue {
@@ -43,6 +45,7 @@ impl CommandQueue {
             }),
             flight,
             listed: AtomicBool::new(false),
+            taker: AtomicU64::new(0),
         }
     }
 

@@ -171,7 +171,7 @@ impl Timer {
 
     /// How long a follower waits for a sign of its leader. Those that could not serve let the others go first.
     fn patience(&self, replica: &Replica) -> Duration {
-        replica.hearing.patience() * if replica.bound { 1 } else { 2 }
+        replica.hearing.patience() * if replica.is_bound() { 1 } else { 2 }
     }
 
     /// When a follower that hears nothing more is to stand, or to be looked at again: its patience may be

@@ -117,7 +117,7 @@ async fn transfer(
     from: u64,
     request: &TransferRequest,
 ) -> Response {
-    if request.to == replica.node && !replica.bound {
+    if request.to == replica.node && !replica.is_bound() {
         return failed("the group's code is not bound here");
     }
     match requests::transfer(raft, request).await {

@@ -139,7 +139,7 @@ pub(crate) async fn begin(
     let is_behind = replica
         .promised_log_end()
         .is_some_and(|promised| !is_in_doubt(Some(promised)) && is_older(last, &promised));
-    if !replica.votes_alone() || !replica.bound || is_behind {
+    if !replica.votes_alone() || !replica.is_bound() || is_behind {
         return Ok(());
     }
     raft.trigger()

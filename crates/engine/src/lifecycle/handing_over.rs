@@ -42,7 +42,7 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
         }
         let unserved = shared.all().into_iter().filter(|group| {
             let replica = &group.replica;
-            !replica.bound && replica.beats()
+            !replica.is_bound() && replica.beats()
         });
         let unserved: Vec<_> = unserved.collect();
         if !unserved.is_empty() {

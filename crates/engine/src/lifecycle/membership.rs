@@ -108,7 +108,7 @@ pub(crate) async fn status(shared: Arc<Shared>, id: u32) -> Result<GroupStatus, 
         voter_sets: sets.clone(),
         last_index: replica.log.state().next_index.saturating_sub(1),
         last_term: last.map_or(0, |last| last.leader_id.term),
-        bound: replica.bound,
+        bound: replica.is_bound(),
     })
 }
 

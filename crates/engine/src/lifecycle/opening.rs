@@ -74,7 +74,7 @@ pub(crate) async fn create(
     }
     if let Some(group) = shared.find(id) {
         let waits = opening.founds() && is_empty(&log)?;
-        if !waits && (group.replica.bound || !opening.bound()) {
+        if !waits && (group.replica.is_bound() || !opening.bound()) {
             return Ok(group.replica.lease.slot());
         }
         // It was opened without its code, or as a member that waits for a leader which will not
@@ -149,7 +149,7 @@ pub(crate) async fn bind(shared: Arc<Shared>, id: u32) -> Result<u32, EngineErro
         return Err(EngineError::NoSuchGroup(id));
     }
     if let Some(group) = shared.find(id) {
-        if group.replica.bound {
+        if group.replica.is_bound() || group.replica.bind() {
             return Ok(group.replica.lease.slot());
         }
         // Opened anew, the group gives the host its snapshot and its entries from the beginning.

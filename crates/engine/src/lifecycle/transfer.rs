@@ -162,7 +162,7 @@ pub(crate) fn readiness(shared: &Shared, id: u32) -> Readiness {
         return Readiness::CannotLead;
     }
     match shared.find(id) {
-        Some(group) if group.replica.bound && group.raft().is_some() => Readiness::CouldLead,
+        Some(group) if group.replica.is_bound() && group.raft().is_some() => Readiness::CouldLead,
         _ => Readiness::CannotLead,
     }
 }

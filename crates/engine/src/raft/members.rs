@@ -78,15 +78,7 @@ impl MemberLog {
 
     /// All members and their addresses.
     pub(crate) fn members(&self) -> Vec<Member> {
-        let nodes = self.effective().map(|stored| {
-            let nodes = stored.membership().nodes();
-            let member = |(node, place): (&u64, &openraft::BasicNode)| Member {
-                node: *node,
-                address: place.addr.clone(),
-            };
-            nodes.map(member).collect()
-        });
-        nodes.unwrap_or_default()
+        self.effective().map(members_of).unwrap_or_default()
     }
 
     /// The last committed membership, if neither it nor a later one has a node.
@@ -97,6 +89,15 @@ impl MemberLog {
         let is_in = known.any(|stored| stored.membership().get_node(&node).is_some());
         committed.log_id().filter(|_| !is_in)
     }
+}
+
+/// All members of a membership and their addresses.
+pub(super) fn members_of(stored: &StoredMembership) -> Vec<Member> {
+    let member = |(node, place): (&u64, &openraft::BasicNode)| Member {
+        node: *node,
+        address: place.addr.clone(),
+    };
+    stored.membership().nodes().map(member).collect()
 }
 
 #[cfg(test)]

@@ -9,15 +9,16 @@ use raft_kv_journal::GroupLog;
 use tokio::time::Instant;
 
 use crate::entries::Stamper;
-use crate::host::{EventQueue, Lease};
+use crate::host::{Event, EventQueue, Lease};
 use crate::network::{self, Invitation, Member};
+use crate::raft::codec::decode_snapshot_meta;
 use crate::raft::doubts::may_lack;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
 use crate::raft::leadership::Leadership;
 use crate::raft::listener::ReplicaListener;
 use crate::raft::member_record::{MemberRecord, is_older};
-use crate::raft::members::MemberLog;
+use crate::raft::members::{MemberLog, members_of};
 use crate::raft::sleep_state::SleepState;
 use crate::raft::snapshots::Snapshots;
 use crate::raft::types::{LogId, Membership, StoredMembership};
@@ -31,8 +32,7 @@ pub(crate) struct Replica {
     pub(crate) id: u32,
     /// This node.
     pub(crate) node: u64,
-    /// The host has the group's code, and may lead it.
-    pub(crate) bound: bool,
+    bound: AtomicBool,
     pub(crate) log: GroupLog,
     pub(crate) lease: Lease,
     /// Time and chance of the entries that it proposes.
@@ -103,7 +103,7 @@ impl Replica {
             shard,
             id: parts.id,
             node: parts.node,
-            bound: parts.bound,
+            bound: AtomicBool::new(parts.bound),
             log: parts.log,
             lease: parts.lease,
             stamper: Arc::new(Stamper::new(parts.world)),
@@ -174,9 +174,35 @@ impl Replica {
         promised.take_if(|promised| !is_older(last, promised));
     }
 
+    /// Whether the host has the group's code, and may lead it.
+    pub(crate) fn is_bound(&self) -> bool {
+        self.bound.load(Ordering::SeqCst)
+    }
+
+    /// The host has the code from now on. `false`: the member has to be opened anew for that, as the host has missed
+    /// more than who leads. Of a sound shard that is kept here and follows it has not.
+    pub(crate) fn bind(&self) -> bool {
+        let (leader, term) = (self.leadership.leader(), self.leadership.term());
+        let is_sound = self.shard.as_ref().is_some_and(KeptShard::is_here)
+            && !self.snapshots.pauses.is_failing();
+        if !is_sound || leader == self.node || self.votes_alone() {
+            return false;
+        }
+        self.bound.store(true, Ordering::SeqCst);
+        if leader != 0 {
+            let group = self.id;
+            self.events.push(Event::LeaderChanged {
+                group,
+                leader,
+                term,
+            });
+        }
+        true
+    }
+
     /// Whether entries are applied here: by the host if it has the code, or by the engine.
     pub(crate) fn applies(&self) -> bool {
-        self.bound || self.shard.is_some()
+        self.is_bound() || self.shard.is_some()
     }
 
     /// Whether this member follows that leader, and has everything up to `last`.
@@ -223,6 +249,14 @@ impl Replica {
         let mut members = self.members.lock().members();
         members.retain(|member| member.node != self.node);
         members
+    }
+
+    /// The same as far as the snapshot says: that is known before the member has read anything.
+    pub(crate) fn other_members_stored(&self) -> Vec<Member> {
+        let stored = self.log.state().snapshot;
+        let meta = stored.and_then(|info| decode_snapshot_meta(info.meta).ok());
+        let members = meta.iter().flat_map(|it| members_of(&it.last_membership));
+        members.filter(|member| member.node != self.node).collect()
     }
 
     /// Whether this node is the only voter.

@@ -33,6 +33,11 @@ impl SnapshotPauses {
         over_at.filter(|over_at| *over_at > Instant::now())
     }
 
+    /// Whether the last one could not be stored.
+    pub(super) fn is_failing(&self) -> bool {
+        self.failing.lock().pause.is_some()
+    }
+
     /// Ends all pauses: the group closes.
     pub(crate) fn close(&self) {
         self.closed.notify_waiters();
