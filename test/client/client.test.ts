@@ -111,6 +111,24 @@ describe("a request that no leader takes", () => {
     expect(outcome).toMatchObject([{ code: "NO_LEADER", outcome: "not applied" }]);
   });
 
+  it.each([1, 2, 3, 4, 5, 6])(
+    "comes again soon where a leader refuses it that appeared after %i refusals",
+    async (times) => {
+      const outcome = settled(client.command(KEYSPACE, "a", 1));
+      await tick();
+      const refuse = () =>
+        client.refused((sent[0] as Sent).request, COMMAND_REFUSAL.notLeader, false);
+      for (let refused = 1; refused <= times; refused++) {
+        for (refuse(); sent.length === refused; await tick()) vi.advanceTimersByTime(10);
+      }
+      client.leaderAppeared();
+      refuse();
+      vi.advanceTimersByTime(100);
+      await tick();
+      expect([sent.length, outcome]).toEqual([times + 2, []]);
+    },
+  );
+
   it("leaves the machine time to elect one, however many wait, and goes at once when there is one", async () => {
     const many = 20_000;
     const patient = { ...DEFAULT_CALL, retry: 100 };

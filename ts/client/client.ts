@@ -196,6 +196,8 @@ export class Client {
   /** A group has a leader: requests that wait for one go at once. */
   leaderAppeared(): void {
     for (const state of this.requests.slow.values()) {
+      // It may refuse once more what was on its way: that is no reason for a long pause.
+      state.refusals = 0;
       if (state.waiting && !state.behind && state.lockAttempts === 0) this.attempts.resend(state);
     }
   }
