@@ -1,6 +1,6 @@
 /** A disk that stands still or cannot be read for a while, and a process that can open no further file. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import type { StatusView } from "../../ts/index.ts";
@@ -35,10 +35,9 @@ type Fault = "stalled" | "stuck" | "unreadable";
 
 /** A node on a disk of its own. */
 class OnDisk extends ProcessNode {
-  private readonly faults = join(scratchDirectory(), "faults");
+  private readonly faults = scratchDirectory();
 
   protected override launch(options: string): Running {
-    mkdirSync(this.faults, { recursive: true });
     const library = join(this.faults, "disk.so");
     execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-disk.c")]);
     return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
@@ -174,6 +173,21 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const lines = await slow.call<string[]>("logged");
     const told = (what: string) => lines.filter((line) => line.includes(what)).length;
     expect(told("took over a snapshot")).toBe(1 + told("was sent a snapshot"));
+  });
+
+  it("that has joined has the others serve its callers until it has their shard", async () => {
+    const [first] = await counting(OnDisk, 1);
+    await count(first, 2 * KEYS);
+    const [address = ""] = await freeAddresses(1);
+    const slow = new OnDisk(address, address, { seeds: [first.address], memory: "16 MiB" });
+    slow.suffer("stuck", ".index");
+    await restart(slow);
+    await eventually("the snapshot", () =>
+      snapshotsOf(slow).some((file) => file.endsWith(".index")),
+    );
+    await slow.call("load", { ...LOAD, clients: 1, ballast: 0 });
+    await goesOn(slow, 20);
+    expect((await slow.call<LoadReport>("stopLoad")).errors).toEqual({});
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {

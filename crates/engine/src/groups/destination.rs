@@ -50,7 +50,12 @@ impl Destination {
             Destination::Here(group) if group.raft().is_none() => {
                 group.replica.other_members_stored()
             }
-            Destination::Here(group) => group.replica.other_members(),
+            Destination::Here(group) => {
+                let mut members = group.replica.other_members();
+                let is_new = |leader: &Member| members.iter().all(|it| it.node != leader.node);
+                members.extend(group.replica.heard_leader().filter(is_new));
+                members
+            }
             Destination::Elsewhere(group) => group.members(),
         }
     }

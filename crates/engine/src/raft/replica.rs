@@ -236,7 +236,15 @@ impl Replica {
 
     /// Whether commands are to be sent on: another node may lead, and this one does not.
     pub(crate) fn sends_on(&self) -> bool {
-        self.lease.leading_term().is_none() && self.has_others.load(Ordering::SeqCst)
+        self.lease.leading_term().is_none() && (self.has_others() || self.heard_leader().is_some())
+    }
+
+    /// Another node that leads a shard which is kept here, wherever it was heard from. A member that waits for a
+    /// snapshot knows of nobody else, or of those who were members long ago.
+    pub(crate) fn heard_leader(&self) -> Option<Member> {
+        let (node, address) = (self.leadership.leader(), String::new());
+        let is_other = node != 0 && node != self.node;
+        (is_other && self.shard.is_some()).then_some(Member { node, address })
     }
 
     /// Whether there is anybody else to elect.
