@@ -5,12 +5,17 @@ import { runClients } from "./loop.ts";
 import { CLIENTS, fillKeys, zipfMix } from "./many.ts";
 import type { Figures } from "./statistics.ts";
 
-const POLICY = { maxShards: 1024, maxKeysPerShard: 100_000 };
+const KEYS_PER_SHARD = 100_000;
 const HEAP_LOOK_MS = 100;
 
 /** Fills keys in up to a number, makes so many live objects, or uses so many for some time. */
 export type LargeStep =
-  | { readonly what: "fill"; readonly from: number; readonly keys: number }
+  | {
+      readonly what: "fill";
+      readonly from: number;
+      readonly keys: number;
+      readonly keysPerShard?: number;
+    }
   | { readonly what: "first get" }
   | { readonly what: "wake"; readonly keys: number }
   | { readonly what: "get" | "mix"; readonly keys: number; readonly seconds: number };
@@ -29,7 +34,9 @@ export async function takeStep(
   { kv }: RaftKVNode,
   step: LargeStep,
 ): Promise<Filled | Figures | null> {
-  const store = operationsOf(await kv.openKeyspace("large", registers, null, POLICY));
+  const maxKeysPerShard = (step.what === "fill" && step.keysPerShard) || KEYS_PER_SHARD;
+  const policy = { maxShards: 1024, maxKeysPerShard };
+  const store = operationsOf(await kv.openKeyspace("large", registers, null, policy));
   const get = async (number: number) => {
     if ((await store.get(`key-${number}`)) === undefined) throw new Error(`key ${number} is lost`);
     return null;

@@ -5,6 +5,7 @@ import { cluster, failover } from "./workloads/cluster.ts";
 import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
+import { growing } from "./workloads/growing.ts";
 import { idle } from "./workloads/idle.ts";
 import { large } from "./workloads/large.ts";
 import { limits } from "./workloads/limits.ts";
@@ -21,7 +22,7 @@ import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, expiry, alarms, watching],
-  ...[shards, filling, manyKeys, large, replicas, split, splits],
+  ...[shards, filling, manyKeys, large, replicas, split, splits, growing],
   ...[sessions, limits, queue, cluster, failover, idle],
 ];
 

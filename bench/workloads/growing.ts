@@ -1,0 +1,63 @@
+/** Three processes fill a keyspace at full speed: how far its shards are behind what its policy wants. */
+import { setTimeout as sleep } from "node:timers/promises";
+import type { RaftKVNode } from "raft-kv";
+import { startCluster } from "../contenders/cluster.ts";
+import { type LargeStep, takeStep } from "../large-node.ts";
+import type { Workload } from "../suite.ts";
+
+/** Each process fills this share of the usual many keys in, which is that of so many shards. */
+const SHARE = 0.2;
+const SHARDS_OF_EACH = 10;
+const LOOK_MS = 100;
+const BEHIND_MS_MAX = 120_000;
+
+/** The most seconds from wanting a number of shards to having it. */
+async function longestLag(
+  { kv }: RaftKVNode,
+  keysPerShard: number,
+  filling: Promise<unknown>,
+): Promise<number> {
+  const partsOf = (keys: number): number => (keys > keysPerShard ? 2 * partsOf(keys / 2) : 1);
+  const filled = filling.then(() => true);
+  let wishes: { readonly shards: number; readonly since: number }[] = [];
+  let longest = 0;
+  for (let isFilled = false; !isFilled || wishes.length > 0; await sleep(LOOK_MS)) {
+    isFilled = await Promise.race([filled, false]);
+    const shards = await kv.shards("large");
+    const now = performance.now();
+    longest = Math.max(longest, now - (wishes[0]?.since ?? now));
+    if (longest > BEHIND_MS_MAX) throw new Error("the shards did not come");
+    const wanted = shards.reduce((sum, { keys }) => sum + partsOf(keys), 0);
+    wishes.push({ shards: wanted, since: now });
+    wishes = wishes.filter((wish) => Math.min(wish.shards, wanted) > shards.length);
+  }
+  return longest / 1000;
+}
+
+export const growing: Workload = {
+  name: "growing",
+  title: "splits of a keyspace that three processes fill at full speed",
+  run: async ({ directory, extent }) => {
+    const each = Math.ceil(extent.manyKeys * SHARE);
+    const keysPerShard = Math.ceil(each / SHARDS_OF_EACH);
+    const fill = (from: number, to: number): LargeStep => ({
+      what: "fill",
+      from: from * each,
+      keys: to * each,
+      keysPerShard,
+    });
+    const { node, members, close } = await startCluster(directory);
+    try {
+      await takeStep(node, fill(0, 0));
+      const filling = Promise.all([
+        takeStep(node, fill(0, 1)),
+        ...members.map((member, at) => member.ask({ call: "run", large: fill(at + 1, at + 2) })),
+      ]);
+      const what = `longest that shards of ${keysPerShard} keys are behind the policy`;
+      const values = [await longestLag(node, keysPerShard, filling)];
+      return { cases: [], measures: [{ what, unit: "s", values, goal: 5 }] };
+    } finally {
+      await close();
+    }
+  },
+};
