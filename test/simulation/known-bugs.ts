@@ -162,7 +162,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /missed|lacks|took effect 0 times|and then undefined/,
-    seed: 1,
+    seed: 4,
   },
   {
     name: "a line is run on a value that is not committed",
