@@ -298,7 +298,7 @@ class Installs {
       arrived();
       return entries.length;
     });
-    installed.catch(() => undefined); // `arrived` tells of it, or the next one to be sent
+    installed.catch(() => undefined); // `this.arrived` tells of it, or the next one to be sent
     sent.push(installed);
     this.bytes += entries.length;
     while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= TRANSFER_INSTALLS_BYTES) {

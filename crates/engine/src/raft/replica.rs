@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
 use crate::network::{self, Invitation, Member};
-use crate::raft::codec::decode_snapshot_meta;
 use crate::raft::doubts::may_lack;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
@@ -20,7 +19,7 @@ use crate::raft::listener::ReplicaListener;
 use crate::raft::member_record::{MemberRecord, is_older};
 use crate::raft::members::{MemberLog, members_of};
 use crate::raft::sleep_state::SleepState;
-use crate::raft::snapshots::Snapshots;
+use crate::raft::snapshots::{Snapshots, stored_meta};
 use crate::raft::types::{LogId, Membership, StoredMembership};
 use crate::shards::{KeptShard, Memory};
 use crate::statistics::Counters;
@@ -261,8 +260,7 @@ impl Replica {
 
     /// The same as far as the snapshot says: that is known before the member has read anything.
     pub(crate) fn other_members_stored(&self) -> Vec<Member> {
-        let stored = self.log.state().snapshot;
-        let meta = stored.and_then(|info| decode_snapshot_meta(info.meta).ok());
+        let meta = stored_meta(&self.log).ok().flatten();
         let members = meta.iter().flat_map(|it| members_of(&it.last_membership));
         members.filter(|member| member.node != self.node).collect()
     }

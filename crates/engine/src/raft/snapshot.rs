@@ -13,11 +13,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::error::io_error;
 use crate::host::Event;
 use crate::limits::{FOUND_LOG_PART, SNAPSHOT_LOG_PART};
-use crate::raft::codec::{decode_snapshot_meta, encode_snapshot_meta};
+use crate::raft::codec::encode_snapshot_meta;
 use crate::raft::replica::Replica;
 use crate::raft::resting::{rest, wake};
 use crate::raft::shard_snapshot::{Keys, is_damage, read_state, write_state};
 use crate::raft::snapshot_desk::{Delivery, Part};
+use crate::raft::snapshots::stored_meta;
 use crate::raft::types::{SnapshotMeta, TypeConfig};
 use crate::raft::whole_snapshot::{WholeSnapshot, open};
 use crate::shards::KeptShard;
@@ -198,14 +199,6 @@ pub(super) fn note_snapshot(replica: &Replica, what: &'static str) {
     let stored = replica.log.state().snapshot;
     let (bytes, layers) = stored.map_or((0, 0), |it| (it.all_bytes(), it.layers().count()));
     tracing::info!(group = replica.id, bytes, layers, "{what}");
-}
-
-/// What the journal's snapshot of a group stands for.
-pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
-    log.state()
-        .snapshot
-        .map(|info| decode_snapshot_meta(info.meta))
-        .transpose()
 }
 
 /// Has a written snapshot count from now on, unless a newer one does: while the host wrote it, a

@@ -15,10 +15,10 @@ use crate::raft::codec::decode_snapshot_meta;
 use crate::raft::handle::Raft;
 use crate::raft::ids::{vote_in, vote_out};
 use crate::raft::replica::Replica;
-use crate::raft::snapshot::{StoredSnapshot, blocking, finish, note_snapshot, stored_meta};
+use crate::raft::snapshot::{StoredSnapshot, blocking, finish, note_snapshot};
 use crate::raft::snapshot_failures::journal_error;
 use crate::raft::snapshot_wire::{Header, Joiner, PIECE_HEADER_BYTES};
-use crate::raft::snapshots::Receiving;
+use crate::raft::snapshots::{Receiving, stored_meta};
 use crate::world::spawn;
 
 fn gone() -> io::Error {

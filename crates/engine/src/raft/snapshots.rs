@@ -1,6 +1,7 @@
 //! What a member knows of its snapshots: whether one is due, and those that are being written, sent
 //! to it, or tried again.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -10,10 +11,20 @@ use raft_kv_state::Indexing;
 use crate::limits::{
     SNAPSHOT_LARGE_PART, SNAPSHOT_LAYERS_MAX, SNAPSHOT_LOG_MULTIPLE, SNAPSHOT_LOG_PART,
 };
+use crate::raft::codec::decode_snapshot_meta;
 use crate::raft::snapshot_desk::SnapshotDesk;
 use crate::raft::snapshot_pauses::SnapshotPauses;
 use crate::raft::snapshot_turns::SnapshotTurns;
+use crate::raft::types::SnapshotMeta;
 use crate::shards::KeptShard;
+
+/// What the journal's snapshot of a group stands for.
+pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
+    log.state()
+        .snapshot
+        .map(|info| decode_snapshot_meta(info.meta))
+        .transpose()
+}
 
 /// A snapshot that another node sends, as far as it has come: kept when the connection ends, and
 /// gone on with when the same sender sends the same snapshot again.

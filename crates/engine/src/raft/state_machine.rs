@@ -18,8 +18,9 @@ use crate::limits::{APPLIED_AT_HAND_MAX, APPLIED_BESIDE_MAX};
 use crate::raft::building::Building;
 use crate::raft::replica::Replica;
 use crate::raft::shrunk::see_to_shrunk;
-use crate::raft::snapshot::{SnapshotBuilder, StoredSnapshot, install, stored_meta};
+use crate::raft::snapshot::{SnapshotBuilder, StoredSnapshot, install};
 use crate::raft::snapshot_turns::SnapshotTurns;
+use crate::raft::snapshots::stored_meta;
 use crate::raft::types::{
     Applied, Entry, LogId, Payload, SnapshotMeta, StoredMembership, TypeConfig,
 };

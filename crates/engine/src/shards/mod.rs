@@ -239,6 +239,7 @@ impl KeptShard {
         let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
         let damage = state.shard.damage().clone();
         drop(state);
+        // The first one is read at once anyway.
         Sought::ask_ahead(sought.iter().skip(1).cloned());
         let mut bytes = 0;
         let records = sought.iter().map_while(|sought| {

@@ -52,10 +52,10 @@ pub struct Restoring {
     file: Option<Arc<dyn SnapshotFile>>,
     layers: Vec<Layer>,
     blocks: Blocks,
-    /// What an index says that all keys come to.
+    /// What an index says that all keys come to. Only that of the highest layer is read.
     runs: Option<Vec<u8>>,
     /// The same by the keys themselves, unless others are below them.
-    runs_read: Vec<Run>,
+    runs_read: Option<Vec<Run>>,
     /// The beginning of a unit whose end has not come yet.
     stream: Vec<u8>,
     /// How many bytes came before that.
@@ -154,8 +154,7 @@ impl Restoring {
             let shelf = SnapshotShelf::of(self.layers, shard.hasher, shard.damage.clone());
             let shelf: Arc<dyn Shelf> = Arc::new(shelf);
             let runs = self.runs.as_deref().map(runs_in).transpose()?;
-            let read = Some(self.runs_read).filter(|runs| !runs.is_empty());
-            shard.table = Table::resting(runs.or(read), &shelf);
+            shard.table = Table::resting(runs.or(self.runs_read), &shelf);
         }
         if shard.damage.is_there() {
             return Err(SnapshotError::Damaged);
@@ -228,7 +227,7 @@ impl Restoring {
                     self.blocks.add(self.position + start as u64, unit, &record);
                 }
                 if rests && kind == unit::RECORD && self.layer.is_none() {
-                    add_to_runs(&mut self.runs_read, &record);
+                    add_to_runs(self.runs_read.get_or_insert_default(), &record);
                 }
                 match kind {
                     _ if rests => None,
