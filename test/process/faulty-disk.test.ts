@@ -3,6 +3,7 @@ import { execFileSync } from "node:child_process";
 import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
+import { evict } from "../../bench/disk.ts";
 import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
@@ -26,7 +27,6 @@ import {
 
 const ONE_SHARD = { maxShards: 1 };
 const PATIENT = { timeout: 2_000, retry: 60, retryInterval: 100 };
-const FORGETTING = ["iflag=nocache", "count=0", "status=none"];
 const KEYS = 300;
 /** More than the least `memory` holds: the keys come to rest in a snapshot. */
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
@@ -126,7 +126,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await restart(node);
     node.suffer("unreadable", ".snapshot");
     // What the system has in memory is read without the disk.
-    for (const file of snapshotsOf(node)) execFileSync("dd", [`if=${file}`, ...FORGETTING]);
+    expect(evict(join(node.directory, "snapshots"))).toBe(true);
     await expect(node.call("counts", "counts", KEYS)).rejects.toThrow();
     node.mend("unreadable");
     await expectAll(node, report);
