@@ -35,11 +35,12 @@ import { type ShardReply, shardCommand } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
 import { WorkflowExecutor } from "../workflow/executor.ts";
 import { TransferPauses } from "../workflow/pauses.ts";
-import type { Cancel, TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
+import type { TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
 import { StatisticsReporter } from "../workflow/reporter.ts";
 import { KeyPages } from "./key-pages.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
+import { ShardLooks } from "./shard-looks.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { divided, served } from "./shard-waits.ts";
 import { NodePorts } from "./workflow-ports.ts";
@@ -50,8 +51,6 @@ const REPLICAS_DEFAULT = 3;
 const HOOK_POLL_MS = 20;
 /** How often a node looks whether it has heard of a keyspace, in milliseconds. */
 const DIRECTORY_POLL_MS = 20;
-/** How long after a command the figures of its shard are looked at, in milliseconds. */
-const SHARD_LOOK_MS = 20;
 
 type Success<T extends DirectoryCommand["type"]> = Extract<DirectoryReplies[T], { ok: true }>;
 
@@ -67,14 +66,12 @@ export class KeyspaceService {
   private readonly keyspaces: LocalKeyspaces;
   private readonly ports: NodePorts;
   private readonly reporter: StatisticsReporter;
+  private readonly looks: ShardLooks;
   private readonly pauses = new TransferPauses();
   private readonly pages: KeyPages;
   private readonly shardOptions: ShardOptions;
   /** Made anew for each time that this node leads the directory. */
   private executor: WorkflowExecutor | undefined;
-  /** Shards with commands since their figures were looked at, by their names. */
-  private readonly changed = new Map<string, HostedShard>();
-  private cancelLook: Cancel | undefined;
 
   private constructor(core: Core, keyspaces: LocalKeyspaces, directoryGroup: number) {
     this.core = core;
@@ -86,15 +83,19 @@ export class KeyspaceService {
       new NodeReporterPorts(this.ports, keyspaces),
       core.settings,
     );
+    this.looks = new ShardLooks(core, this.reporter);
   }
 
   /** Opens the directory on this node and starts to work for it. */
   static async start(core: Core, keyspaces: LocalKeyspaces): Promise<KeyspaceService> {
     const replica = await keyspaces.openDirectory();
     const service = new KeyspaceService(core, keyspaces, replica.group);
-    keyspaces.onDirectoryChange = () => service.executor?.wake();
+    keyspaces.onDirectoryChange = () => {
+      service.executor?.wake();
+      service.looks.addHalves(service.ports.directory());
+    };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
-    keyspaces.onShardApplied = (shard, name) => service.shardApplied(shard, name);
+    keyspaces.onShardApplied = (shard, name) => service.looks.add(shard, name);
     service.lead(replica.leading);
     service.reporter.start();
     return service;
@@ -103,7 +104,7 @@ export class KeyspaceService {
   /** Ends what runs in the background. */
   close(): void {
     this.reporter.stop();
-    this.cancelLook?.();
+    this.looks.stop();
     this.lead(false);
     this.keyspaces.onDirectoryChange = undefined;
     this.keyspaces.onDirectoryLeader = undefined;
@@ -410,21 +411,6 @@ export class KeyspaceService {
     if (!leading) return;
     this.executor = new WorkflowExecutor(this.ports, this.core.settings, this.pauses);
     this.executor.start();
-  }
-
-  private shardApplied(shard: HostedShard, name: string): void {
-    if (this.changed.size === 0) {
-      this.cancelLook = this.ports.schedule(SHARD_LOOK_MS, () => this.lookAtShards());
-    }
-    this.changed.set(name, shard);
-  }
-
-  private lookAtShards(): void {
-    for (const [name, shard] of this.changed) {
-      const { keys, size, load } = shard.statistics();
-      this.reporter.applied(shard.keyspace, name, keys, size, load);
-    }
-    this.changed.clear();
   }
 
   private ownership() {

@@ -82,6 +82,12 @@ export class StatisticsReporter {
     if (loadRatio(policy, { keys, size, load: counted }) > 1) this.hurry();
   }
 
+  /** The directory no longer knows that a shard is above a threshold. */
+  outdated(name: string): void {
+    const known = this.shards.get(name);
+    if (known !== undefined) known.over = false;
+  }
+
   /** Has a report made at once, or as soon as the last one is long enough ago. */
   hurry(): void {
     if (!this.running || this.cancelEarly !== null) return;
