@@ -129,17 +129,21 @@ export const SNAPSHOT_PIECE_BYTES = 64 * 1024;
 export const TRANSFER_CHUNK_BYTES = 64 * 1024;
 /** Bytes of the first chunk; each further one is twice as large, up to the limit. */
 export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
-/** Chunks grow up to so many bytes, which all transfers share, */
-export const TRANSFER_CHUNK_BYTES_MAX: number = 512 * 1024;
-/** once a copy has lasted for so many milliseconds, */
+/** Chunks grow up to about so many keys, */
+export const TRANSFER_CHUNK_KEYS_MAX = 4_096;
+/** and so many bytes, or those of one plain chunk for each millisecond that the sender's answer takes, */
+export const TRANSFER_NEAR_CHUNK_BYTES: number = 512 * 1024;
+/** once a transfer has lasted for so many milliseconds, */
 export const TRANSFER_SHORT_MS = 250;
-/** as far as each arrives within so many: callers share its way. */
+/** as far as those of all transfers arrive within so many, */
 export const TRANSFER_ARRIVAL_MS = 300;
+/** at the best rate of the last so many. */
+export const TRANSFER_RATE_MS = 3_000;
 /** Entries of one chunk of a range that moves to another shard. */
 export const TRANSFER_CHUNK_ENTRIES = 512;
 /** Chunks of a range that its new shard takes in side by side, and their bytes with which no further one is sent. */
 export const TRANSFER_INSTALLS_AT_ONCE = 8;
-export const TRANSFER_INSTALLS_BYTES: number = 4 * 1024 * 1024;
+export const TRANSFER_INSTALLS_BYTES: number = 8 * 1024 * 1024;
 /** Commands that a shard holds while it waits for a range to arrive. */
 export const PARKED_COMMANDS_MAX = 10_000;
 /** Bytes of the commands that a shard holds while it waits for a range to arrive. */

@@ -7,29 +7,29 @@ import { RaftKVError } from "../../ts/errors.ts";
 import { TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
 import type { ShardReadReply, ShardReply } from "../../ts/shard/requests.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { Capacity } from "../../ts/workflow/capacity.ts";
 import { RangeTransfer } from "../../ts/workflow/transfer.ts";
 import { coreOf, replicaOf } from "../node/support/checksums.ts";
 import { mapModule } from "../node/support/modules.ts";
 
 const CHUNKS = 20;
 
-/** A transfer of chunks of so many bytes, `among` so many. `readMs`: how long it takes to get what is asked for. */
+/** A transfer of chunks of so many bytes. Each read and each command is first shown to a function, which may fail. */
 function transferOf(
   bytes: number,
-  install: () => Promise<void>,
-  readMs = (_asked: number) => 0,
-  among = 1,
+  command: (type: string) => Promise<unknown>,
+  asked: (type: string) => unknown = () => undefined,
+  capacity = new Capacity(() => 0),
 ): RangeTransfer {
-  let now = 0;
   const entries = new Uint8Array(bytes);
   const workflow = { transfer: 1, start: 0, end: 99, sender: { group: 1 }, receiver: { group: 2 } };
   const ports = {
-    elapsed: () => now,
-    directory: () => ({ workflows: { size: among } }),
-    shardCommand: () => install().then(() => ({ type: "installed" }) as ShardReply),
-    async shardRead(_group: number, read: { type: string; cursor?: number; bytes?: number }) {
+    elapsed: () => 0,
+    shardCommand: (_group: number, { type }: { type: string }) =>
+      command(type).then(() => ({ type: "installed" }) as ShardReply),
+    async shardRead(_group: number, read: { type: string; cursor?: number }) {
       await setImmediate();
-      now += readMs(read.bytes ?? 0);
+      asked(read.type);
       const { type, cursor = 0 } = read;
       const status = { type: "copying", transfer: 1, since: 0 };
       const next = cursor + 1 < CHUNKS ? cursor + 1 : null;
@@ -38,7 +38,7 @@ function transferOf(
       return reply as unknown as ShardReadReply;
     },
   };
-  return new RangeTransfer(ports, workflow as TransferWorkflow);
+  return new RangeTransfer(ports, workflow as TransferWorkflow, capacity);
 }
 
 it.each([
@@ -54,18 +54,23 @@ it.each([
   expect(most).toBe(expected);
 });
 
-it.each([
-  ["is soon over", 1, () => 1, [64, 64]],
-  ["takes long ways", 1, () => 30, [512, 512]],
-  ["does so beside another", 2, () => 30, [256, 256]],
-  ["does so beside many", 20, () => 30, [64, 64]],
-  ["has a thin link", 1, (kib: number) => 3 * kib, [64, 64]],
-  ["gets one", 1, (kib: number, chunk: number) => (chunk < 15 ? 40 : 5 * kib), [512, 64]],
-])("sizes the chunks of a copy that %s", async (_what, among, takes, mostAndLast) => {
-  const asked: number[] = [];
-  const readMs = (bytes: number) => takes(bytes / 1024, asked.push(bytes / 1024));
-  await transferOf(1, async () => undefined, readMs, among).copy();
-  expect([Math.max(...asked), asked.at(-1)]).toEqual(mostAndLast);
+it.each(["chunk", "install"])("gives the room of a lost %s back", async (lost) => {
+  const capacity = new Capacity(() => 0);
+  const lose = (type: string) => {
+    if (type === lost) throw new Error("lost");
+  };
+  await expect(transferOf(1, async (type) => lose(type), lose, capacity).copy()).rejects.toThrow(
+    "lost",
+  );
+  await setImmediate();
+  expect(capacity.free).toBe(0);
+});
+
+it("brings the changes across before keys wait, also where another node has copied", async () => {
+  const steps: string[] = [];
+  const note = async (type: string) => steps.push(type);
+  await expect(transferOf(1, note, note).handOver()).rejects.toThrow("can't be handed over");
+  expect(steps).toEqual(["status", "changes", "handOver"]);
 });
 
 it("does not hold the chunks that one attempt lost against the next", async () => {

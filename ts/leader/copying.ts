@@ -1,23 +1,14 @@
 /**
  * Gives the keys of a range that moves to another shard: all of them in the order of their hashes, and
- * then what has changed, pass by pass. A pass gives what changed since the one before it began.
+ * then what has changed, pass by pass. A pass gives what changed since the one before it came by.
  */
-import { COPIED_BYTES_MAX } from "../limits.ts";
+import { COPIED_BYTES_MAX, TRANSFER_CHUNK_BYTES } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { ChangesRead, ChangesReply, ChunkRead, ChunkReply } from "../shard/requests.ts";
+import { extended, type Trail, trailAfter, watermarkOf } from "../shard/trail.ts";
 
 const HEAD_BYTES = 16;
-
-interface Pass {
-  readonly transfer: number;
-  /** What changed after this is given. */
-  readonly after: number;
-  /** How often keys had changed when the pass began. */
-  readonly since: number;
-  /** The hash to go on from. */
-  next: number;
-}
 
 interface Copied {
   readonly entries: Uint8Array;
@@ -31,8 +22,8 @@ interface Copied {
 export class Copying {
   private readonly engine: Pick<NativeEngine, "copyShard" | "shardStanding">;
   private readonly group: number;
-  /** The pass over changes that is under way. Another leader begins it anew. */
-  private pass: Pass | null = null;
+  /** For a node of an earlier release, which brings no trail. Another leader begins its pass anew. */
+  private last: { readonly transfer: number; readonly trail: Trail } | null = null;
 
   constructor(engine: Pick<NativeEngine, "copyShard" | "shardStanding">, group: number) {
     this.engine = engine;
@@ -40,24 +31,31 @@ export class Copying {
   }
 
   /** Keys from a hash on, whenever they changed. */
-  chunk({ transfer, cursor, bytes }: ChunkRead): ChunkReply | Refusal {
+  chunk({ transfer, cursor, bytes, trail: before }: ChunkRead): ChunkReply | Refusal {
     const copied = this.copy(transfer, 0, cursor, bytes);
     if (copied instanceof Refusal) return copied;
-    const { entries, count, next } = copied;
-    return { type: "chunk", entries, count, cursor: next === 0 ? null : next };
+    const { entries, count, next, changes } = copied;
+    const trail = before && extended(before, next, changes);
+    return { type: "chunk", entries, count, cursor: next === 0 ? null : next, trail };
   }
 
   /** What changed after a watermark, or more of it. */
-  changes({ transfer, after, bytes }: ChangesRead): ChangesReply | Refusal {
-    const { pass } = this;
-    const isSame = pass?.transfer === transfer && pass.after === after;
-    const copied = this.copy(transfer, after, isSame ? pass.next : 0, bytes);
+  changes(read: ChangesRead): ChangesReply | Refusal {
+    const { transfer, bytes } = read;
+    const before = read.trail ?? this.remembered(read);
+    const copied = this.copy(transfer, watermarkOf(before), before.cursor, bytes);
     if (copied instanceof Refusal) return copied;
     const { entries, count, next, changes } = copied;
-    const since = isSame ? pass.since : changes;
-    this.pass = next === 0 ? null : { transfer, after, since, next };
-    const watermark = next === 0 ? since : after;
-    return { type: "changes", entries, count, watermark, left: changes - watermark };
+    const trail = extended(before, next, changes);
+    if (read.trail === undefined) this.last = { transfer, trail };
+    const watermark = watermarkOf(trail);
+    return { type: "changes", entries, count, watermark, left: changes - watermark, trail };
+  }
+
+  private remembered({ transfer, after }: ChangesRead): Trail {
+    const { last } = this;
+    const isSame = last?.transfer === transfer && watermarkOf(last.trail) === after;
+    return isSame ? last.trail : trailAfter(after);
   }
 
   private copy(transfer: number, after: number, from: number, bytes: number): Copied | Refusal {
@@ -65,6 +63,10 @@ export class Copying {
     const copied = engine.copyShard(group, transfer, after, from, Math.max(1, bytes));
     if (copied === null)
       return new Refusal("REJECTED", `transfer ${transfer} sends nothing from here`);
+    // The largest value fits only behind few others.
+    if (copied.length > COPIED_BYTES_MAX && bytes > TRANSFER_CHUNK_BYTES) {
+      return this.copy(transfer, after, from, TRANSFER_CHUNK_BYTES);
+    }
     // Behind the hand-over there is no way back; one that has grown a little since still gets through.
     if (copied.length > COPIED_BYTES_MAX && engine.shardStanding(group)?.status === "copying") {
       const message = `a value takes about ${copied.length} bytes, too many to move: spread it over several keys`;

@@ -5,10 +5,12 @@
  * A transfer command may come twice or late. Answered with `over`, it changed nothing because its
  * transfer is over on this shard; for a repeated step that is as good as `done`.
  */
+
 import type { SessionMark } from "../machine/machine.ts";
 import type { PackedRetainedResult } from "../machine/result.ts";
 import type { HashRange, StatusImage } from "./status.ts";
 import type { TallyImage } from "./tally.ts";
+import type { Trail } from "./trail.ts";
 
 /** What a hand-over certifies: the receiver opens with exactly this. */
 export interface Certificate {
@@ -165,7 +167,7 @@ export type ShardRead =
  * Entries of the range in transfer in hash order. `isForKept`: the engine keeps the receiver's state, not
  * the sender's.
  */
-export interface ChunkRead {
+export interface ChunkRead extends WithTrail {
   readonly type: "chunk";
   readonly transfer: number;
   readonly cursor: number;
@@ -173,13 +175,18 @@ export interface ChunkRead {
   readonly isForKept?: boolean;
 }
 
-/** The same in version order. */
-export interface ChangesRead {
+/** The same for what changed after a watermark. */
+export interface ChangesRead extends WithTrail {
   readonly type: "changes";
   readonly transfer: number;
   readonly after: number;
   readonly bytes: number;
   readonly isForKept?: boolean;
+}
+
+/** Nodes and shards of earlier releases know nothing of trails. */
+interface WithTrail {
+  readonly trail?: Trail | undefined;
 }
 
 /** A query on one key that another node passes on. */
@@ -230,7 +237,7 @@ export interface KeysReply {
 }
 
 /** Answer to `chunk`: entries to install; `cursor` is `null` after the last. */
-export interface ChunkReply {
+export interface ChunkReply extends WithTrail {
   readonly type: "chunk";
   readonly entries: Uint8Array;
   readonly count: number;
@@ -238,7 +245,7 @@ export interface ChunkReply {
 }
 
 /** Answer to `changes`: entries to install, where to read on, and how many are left at most. */
-export interface ChangesReply {
+export interface ChangesReply extends WithTrail {
   readonly type: "changes";
   readonly entries: Uint8Array;
   readonly count: number;
@@ -283,7 +290,7 @@ export const shardRead = {
   /** Keys from a hash on, about `limit` of them; `from` must be in the shard's range. */
   keys: (from: number, limit: number): ShardRead => ({ type: "keys", from, limit }),
   /** Entries of the range in transfer from a hash on, about `bytes` of them. */
-  chunk: (transfer: number, cursor: number, bytes: number, isForKept = false): ShardRead => ({
+  chunk: (transfer: number, cursor: number, bytes: number, isForKept = false): ChunkRead => ({
     type: "chunk",
     transfer,
     cursor,
@@ -291,7 +298,7 @@ export const shardRead = {
     isForKept,
   }),
   /** Entries of the range in transfer that changed after a watermark, about `bytes` of them. */
-  changes: (transfer: number, after: number, bytes: number, isForKept = false): ShardRead => ({
+  changes: (transfer: number, after: number, bytes: number, isForKept = false): ChangesRead => ({
     type: "changes",
     transfer,
     after,

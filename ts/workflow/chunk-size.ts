@@ -1,58 +1,65 @@
 /**
  * How much of a range is asked for at a time. Small chunks hold callers up least. But each takes a way to the sender and
- * back, and busy callers write more than that meanwhile: so those of a copy that lasts grow, as long as they arrive soon.
+ * back, and busy callers write more than that meanwhile: so those of a transfer that lasts grow, as far as there is room.
  */
 import {
   TRANSFER_ARRIVAL_MS,
   TRANSFER_CHUNK_BYTES,
-  TRANSFER_CHUNK_BYTES_MAX,
+  TRANSFER_CHUNK_KEYS_MAX,
   TRANSFER_FIRST_CHUNK_BYTES,
+  TRANSFER_NEAR_CHUNK_BYTES,
   TRANSFER_SHORT_MS,
 } from "../limits.ts";
-
-/** What it goes by. */
-export interface ChunkSizePorts {
-  elapsed(): number;
-  /** Workflows that run side by side share what chunks may have. */
-  directory(): { readonly workflows: { readonly size: number } };
-}
+import type { Capacity, Passage } from "./capacity.ts";
 
 /** A chunk that is asked for. */
-export interface AskedChunk {
+export interface AskedChunk extends Passage {
   readonly bytes: number;
-  /** The receiver has taken it in. */
-  arrived(): void;
+  /** The sender has answered, with so many bytes for so many keys. */
+  given(bytes: number, keys: number): void;
 }
 
 /** See the head of this file. */
 export class ChunkSize {
-  private readonly ports: ChunkSizePorts;
+  private readonly elapsed: () => number;
+  private readonly capacity: Capacity;
   private readonly since: number;
   /** The first chunks are small: a process that never moved a range runs cold code for them. */
-  private bytes: number = TRANSFER_FIRST_CHUNK_BYTES;
+  private early: number = TRANSFER_FIRST_CHUNK_BYTES;
+  /** What this transfer's own way takes, which may be thinner than those of the others. */
+  private most: number = 4 * TRANSFER_CHUNK_BYTES;
+  /** More would hold callers up for no gain, as the sender's last answer has it. */
+  private useful: number = TRANSFER_NEAR_CHUNK_BYTES;
 
-  /** For a copy that begins now. */
-  constructor(ports: ChunkSizePorts) {
-    this.ports = ports;
-    this.since = ports.elapsed();
+  /** For a transfer that begins now. */
+  constructor(elapsed: () => number, capacity: Capacity) {
+    this.elapsed = elapsed;
+    this.capacity = capacity;
+    this.since = elapsed();
   }
 
   /** The chunk that is asked for now, of so many bytes at least. */
   next(least = 0): AskedChunk {
-    const share = TRANSFER_CHUNK_BYTES_MAX / Math.max(1, this.ports.directory().workflows.size);
-    const most = Math.max(share, TRANSFER_CHUNK_BYTES);
-    const bytes = Math.floor(Math.min(Math.max(least, this.bytes), most));
-    const asked = this.ports.elapsed();
-    this.bytes = bytes < TRANSFER_CHUNK_BYTES ? 2 * bytes : bytes;
-    return { bytes, arrived: () => this.arrived(bytes, asked) };
+    const asked = this.elapsed();
+    const lasts = asked - this.since > TRANSFER_SHORT_MS;
+    const bytes = Math.max(least, lasts ? this.grown() : this.early);
+    this.early = Math.min(2 * this.early, TRANSFER_CHUNK_BYTES);
+    const passage = this.capacity.take(bytes);
+    const end = (arrived: number): void => {
+      passage.end(arrived);
+      if (lasts) this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / (this.elapsed() - asked);
+    };
+    const given = (length: number, keys: number): void => {
+      const far = (this.elapsed() - asked) * TRANSFER_CHUNK_BYTES;
+      const ofKeys = keys > 0 ? (length / keys) * TRANSFER_CHUNK_KEYS_MAX : this.useful;
+      this.useful = Math.min(Math.max(far, TRANSFER_NEAR_CHUNK_BYTES), ofKeys);
+    };
+    return { bytes, given, end };
   }
 
-  private arrived(bytes: number, asked: number): void {
-    const now = this.ports.elapsed();
-    if (now - asked > TRANSFER_ARRIVAL_MS) {
-      this.bytes = Math.min(this.bytes, Math.max(bytes / 2, TRANSFER_CHUNK_BYTES));
-    } else if (now - asked < TRANSFER_ARRIVAL_MS / 2 && now - this.since > TRANSFER_SHORT_MS) {
-      this.bytes = Math.max(this.bytes, 2 * bytes);
-    }
+  /** Half of the room is left to the next chunk, which may be another transfer's. */
+  private grown(): number {
+    const bytes = Math.min(this.capacity.free / 2, this.most, this.useful);
+    return Math.max(Math.floor(bytes), TRANSFER_CHUNK_BYTES);
   }
 }

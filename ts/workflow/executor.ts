@@ -18,6 +18,7 @@ import {
   STEP_RETRY_MS_MAX,
   STEP_RETRY_MS_MIN,
 } from "../limits.ts";
+import { Capacity } from "./capacity.ts";
 import { TransferPauses } from "./pauses.ts";
 import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
 import { WorkflowSteps } from "./steps.ts";
@@ -52,6 +53,7 @@ export class WorkflowExecutor {
   readonly pauses: TransferPauses;
   private readonly ports: WorkflowPorts;
   private readonly options: ExecutorOptions;
+  private readonly capacity = new Capacity(() => this.ports.elapsed());
   private readonly tasks = new Map<number, Task>();
   private running = false;
   private planning = false;
@@ -157,7 +159,7 @@ export class WorkflowExecutor {
 
   private begin(id: number): void {
     const goesOn = () => this.isCurrent(id, task) && this.ports.directory().workflows.has(id);
-    const steps = new WorkflowSteps(stoppable(this.ports, goesOn));
+    const steps = new WorkflowSteps(stoppable(this.ports, goesOn), this.capacity);
     const task: Task = {
       steps,
       since: this.ports.elapsed(),

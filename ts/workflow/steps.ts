@@ -10,6 +10,7 @@ import type {
   TransferWorkflow,
   Workflow,
 } from "../directory/workflow.ts";
+import type { Capacity } from "./capacity.ts";
 import type { StepPorts } from "./ports.ts";
 import { CannotGoOn, RangeTransfer } from "./transfer.ts";
 
@@ -22,10 +23,12 @@ export interface StepResult {
 /** The steps of one workflow, as far as they are carried out by this process. */
 export class WorkflowSteps {
   private readonly ports: StepPorts;
+  private readonly capacity: Capacity;
   private transfer: RangeTransfer | null = null;
 
-  constructor(ports: StepPorts) {
+  constructor(ports: StepPorts, capacity: Capacity) {
     this.ports = ports;
+    this.capacity = capacity;
   }
 
   /** How long keys waited for the transfer's receiver; `null` when that was not seen here. */
@@ -61,7 +64,7 @@ export class WorkflowSteps {
   }
 
   private transferOf(workflow: TransferWorkflow): RangeTransfer {
-    this.transfer ??= new RangeTransfer(this.ports, workflow);
+    this.transfer ??= new RangeTransfer(this.ports, workflow, this.capacity);
     return this.transfer;
   }
 

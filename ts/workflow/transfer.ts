@@ -16,7 +16,9 @@ import {
 } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import type {
+  ChangesRead,
   ChangesReply,
+  ChunkRead,
   ChunkReply,
   GivenCertificate,
   ShardCommand,
@@ -26,7 +28,9 @@ import type {
   StatusReply,
 } from "../shard/requests.ts";
 import { shardCommand, shardRead } from "../shard/requests.ts";
-import { type AskedChunk, ChunkSize, type ChunkSizePorts } from "./chunk-size.ts";
+import { type Trail, trailAfter } from "../shard/trail.ts";
+import type { Capacity, Passage } from "./capacity.ts";
+import { type AskedChunk, ChunkSize } from "./chunk-size.ts";
 
 /** The two shards of a transfer can't go on with it: it has to be given up. */
 export class CannotGoOn extends Error {
@@ -39,8 +43,15 @@ export class CannotGoOn extends Error {
   }
 }
 
+/** How far changes were read. */
+type Position = Pick<ChangesReply, "watermark" | "trail">;
+
+/** Keys between sender and receiver. */
+type Keys = (ChunkReply | ChangesReply) & Passage;
+
 /** What a transfer acts through. */
-export interface TransferPorts extends ChunkSizePorts {
+export interface TransferPorts {
+  elapsed(): number;
   shardCommand(group: number, command: ShardCommand): Promise<ShardReply | Refusal>;
   shardRead(group: number, read: ShardRead): Promise<ShardReadReply | Refusal>;
 }
@@ -54,17 +65,19 @@ export class RangeTransfer {
   private readonly sender: number;
   private readonly receiver: number;
   private readonly isForKept: boolean;
-  private size: ChunkSize;
+  private readonly size: ChunkSize;
+  /** From where on the sender notes changes; `null` when this process did not begin. */
+  private since: number | null = null;
   /** Changes up to here have been installed; `null` when this process did not copy. */
-  private watermark: number | null = null;
+  private position: Position | null = null;
   /** How long keys waited, once the receiver has opened under this process's eyes. */
   pauseMs: number | null = null;
 
-  constructor(ports: TransferPorts, workflow: TransferWorkflow) {
+  constructor(ports: TransferPorts, workflow: TransferWorkflow, capacity: Capacity) {
     const { transfer, start, end, sender, receiver } = workflow;
     if (receiver.group === null) throw new Error(`transfer ${transfer} has no receiver yet`);
     this.ports = ports;
-    this.size = new ChunkSize(ports);
+    this.size = new ChunkSize(() => ports.elapsed(), capacity);
     this.transfer = transfer;
     this.start = start;
     this.end = end;
@@ -78,29 +91,32 @@ export class RangeTransfer {
     const { transfer, start, end } = this;
     const range = { start, end };
     await this.ask(this.receiver, shardCommand.expect(transfer, range, this.sender), ["done"]);
-    await this.ask(this.sender, shardCommand.begin(transfer, range, this.receiver), ["begun"]);
+    const begin = shardCommand.begin(transfer, range, this.receiver);
+    const reply = await this.ask(this.sender, begin, ["begun"]);
+    if (reply.type === "begun") this.since = reply.watermark;
   }
 
-  /** Copies the range in bounded chunks, then what changed meanwhile, until little is left. */
+  /** Copies the range in bounded chunks, then what changed meanwhile. */
   async copy(): Promise<void> {
-    this.watermark = null;
-    const since = await this.changesSince();
-    await this.copyChunks();
-    this.watermark = since;
-    await this.catchUp();
+    this.position = null;
+    const watermark = this.since ?? (await this.changesSince());
+    const installs = this.installs();
+    await this.bringChanges({ watermark, trail: await this.sendChunks(installs) }, installs);
   }
 
   /** Hands over, brings the rest across, opens. */
   async handOver(): Promise<void> {
-    await this.catchUpIfCopied();
+    await this.tryToCatchUp();
     const from = this.ports.elapsed();
     const certificate = await this.giveUpRange();
     if (certificate === null) return;
-    if (this.watermark === null) this.watermark = await this.changesSince();
+    this.position ??= { watermark: await this.changesSince() };
     const opened = (await this.installRestAndOpen(certificate)) || (await this.open(certificate));
     if (!opened) {
       // The buffer lacks what was copied before; the sender still has all of it, frozen.
-      await this.copyChunks();
+      const installs = this.installs();
+      await this.sendChunks(installs);
+      await installs.arrived();
       if (!(await this.installRestAndOpen(certificate)) && !(await this.open(certificate))) {
         throw new Error(`transfer ${this.transfer} can't open what was handed over`);
       }
@@ -133,9 +149,9 @@ export class RangeTransfer {
   }
 
   /** Leaves less for the pause. When it can't, the hand-over itself gives the definite answer. */
-  private async catchUpIfCopied(): Promise<void> {
-    if (this.watermark === null) return;
+  private async tryToCatchUp(): Promise<void> {
     try {
+      this.position ??= { watermark: await this.changesSince() };
       await this.catchUp();
     } catch (error) {
       if (!(error instanceof CannotGoOn)) throw error;
@@ -178,18 +194,21 @@ export class RangeTransfer {
     return status.since;
   }
 
-  private async copyChunks(): Promise<void> {
-    const installs = new Installs((entries) => this.install(entries));
+  /** Sends the whole range, of which the last chunks are still on their way then. */
+  private async sendChunks(installs: Installs): Promise<Trail | undefined> {
+    let trail: Trail | undefined = trailAfter(0);
     let cursor: number | null = this.start;
-    this.size = new ChunkSize(this.ports);
     while (cursor !== null) {
       const asked = this.size.next();
       const read = shardRead.chunk(this.transfer, cursor, asked.bytes, this.isForKept);
-      const chunk: ChunkReply = await this.read<ChunkReply>(this.sender, read, "chunk");
-      await installs.send({ ...chunk, ...asked });
-      cursor = chunk.cursor;
+      const chunk: ChunkReply & Passage = await this.readKeys<ChunkReply>(
+        { ...read, trail },
+        asked,
+      );
+      await installs.send(chunk);
+      ({ cursor, trail } = chunk);
     }
-    await installs.arrived();
+    return trail;
   }
 
   /**
@@ -199,24 +218,23 @@ export class RangeTransfer {
   private async catchUp(): Promise<void> {
     let before = Number.POSITIVE_INFINITY;
     for (let pass = 0; pass < CATCH_UP_PASSES; pass++) {
-      const left = await this.bringChanges();
+      const left = await this.bringChanges(this.position, this.installs());
       if (left <= CHANGES_LEFT_FEW || left > before / 2) return;
       before = left;
     }
   }
 
   /** One such pass; how much was left behind its first chunk. */
-  private async bringChanges(): Promise<number> {
-    const installs = new Installs((entries) => this.install(entries));
-    let changes = await this.readChanges(this.watermark);
+  private async bringChanges(after: Position | null, installs: Installs): Promise<number> {
+    let changes = await this.readChanges(after);
     const { left } = changes;
     for (let ahead = left; ; ahead -= Math.max(1, changes.count)) {
       await installs.send(changes);
       if (ahead <= 0 || changes.left === 0) break;
-      changes = await this.readChanges(changes.watermark);
+      changes = await this.readChanges(changes);
     }
     await installs.arrived();
-    this.watermark = changes.watermark;
+    this.position = changes;
     return left;
   }
 
@@ -226,25 +244,51 @@ export class RangeTransfer {
    */
   private async installRestAndOpen(certificate: GivenCertificate): Promise<boolean> {
     for (;;) {
-      const changes = await this.readChanges(this.watermark);
-      const installed = changes.count > 0 ? this.install(changes.entries) : Promise.resolve();
+      const changes = await this.readChanges(this.position);
+      const installed = this.install(changes);
       const isLast = changes.left === 0;
       const [opened] = await Promise.all([isLast && this.open(certificate), installed]);
-      this.watermark = changes.watermark;
+      this.position = changes;
       if (isLast) return opened;
     }
   }
 
-  private async readChanges(watermark: number | null): Promise<ChangesReply & AskedChunk> {
+  private readChanges(after: Position | null): Promise<ChangesReply & Passage> {
     const { transfer, isForKept } = this;
     const asked = this.size.next(TRANSFER_CHUNK_BYTES);
-    const read = shardRead.changes(transfer, watermark ?? 0, asked.bytes, isForKept);
-    return { ...(await this.read<ChangesReply>(this.sender, read, "changes")), ...asked };
+    const read = shardRead.changes(transfer, after?.watermark ?? 0, asked.bytes, isForKept);
+    const trail = after?.trail ?? trailAfter(read.after);
+    return this.readKeys<ChangesReply>({ ...read, trail }, asked);
   }
 
-  private async install(entries: Uint8Array): Promise<void> {
-    const command = shardCommand.install(this.transfer, entries);
-    await this.ask(this.receiver, command, ["installed"]);
+  /** Keys of the sender. They keep their room until `install` is done with them. */
+  private async readKeys<R extends ChunkReply | ChangesReply>(
+    read: ChunkRead | ChangesRead,
+    { given, end }: AskedChunk,
+  ): Promise<R & Passage> {
+    try {
+      const reply = await this.read<R>(this.sender, read, read.type);
+      given(reply.entries.length, reply.count);
+      return { ...reply, end };
+    } catch (error) {
+      end(0);
+      throw error;
+    }
+  }
+
+  private installs(): Installs {
+    return new Installs((keys) => this.install(keys));
+  }
+
+  private async install({ entries, count, end }: Keys): Promise<void> {
+    let arrived = 0;
+    try {
+      if (count === 0) return;
+      await this.ask(this.receiver, shardCommand.install(this.transfer, entries), ["installed"]);
+      arrived = entries.length;
+    } finally {
+      end(arrived);
+    }
   }
 
   /** Sends a command that must take effect; "over" and "rejected" mean that it never will. */
@@ -252,16 +296,17 @@ export class RangeTransfer {
     group: number,
     command: ShardCommand,
     expected: readonly ShardReply["type"][],
-  ): Promise<void> {
+  ): Promise<ShardReply> {
     const reply = await this.ports.shardCommand(group, command);
     if (reply instanceof Refusal) {
       if (reply.code === "REJECTED") throw new CannotGoOn(reply.message);
       throw new Error(reply.message);
     }
-    if (reply.type === "over" && reply.outcome === "completed") return;
+    if (reply.type === "over" && reply.outcome === "completed") return reply;
     if (!expected.includes(reply.type)) {
       throw new CannotGoOn(`${command.type} of transfer ${this.transfer}: ${reply.type}`);
     }
+    return reply;
   }
 
   private async read<R extends ShardReadReply>(
@@ -281,26 +326,23 @@ export class RangeTransfer {
 
 /** Keys on their way into the receiver, of one pass: what a failed one has left means nothing to the next. */
 class Installs {
-  private readonly install: (entries: Uint8Array) => Promise<void>;
+  private readonly install: (keys: Keys) => Promise<void>;
   /** In the order in which they were sent; each resolves to its bytes. */
   private readonly sent: Promise<number>[] = [];
   private bytes = 0;
 
-  constructor(install: (entries: Uint8Array) => Promise<void>) {
+  constructor(install: (keys: Keys) => Promise<void>) {
     this.install = install;
   }
 
   /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
-  async send({ entries, count, arrived }: (ChunkReply | ChangesReply) & AskedChunk): Promise<void> {
-    if (count === 0) return;
+  async send(keys: Keys): Promise<void> {
     const { sent } = this;
-    const installed = this.install(entries).then(() => {
-      arrived();
-      return entries.length;
-    });
+    const { length } = keys.entries;
+    const installed = this.install(keys).then(() => length);
     installed.catch(() => undefined); // `this.arrived` tells of it, or the next one to be sent
     sent.push(installed);
-    this.bytes += entries.length;
+    this.bytes += length;
     while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= TRANSFER_INSTALLS_BYTES) {
       this.bytes -= await (sent.shift() as Promise<number>);
     }
