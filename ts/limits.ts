@@ -129,12 +129,14 @@ export const SNAPSHOT_PIECE_BYTES = 64 * 1024;
 export const TRANSFER_CHUNK_BYTES = 64 * 1024;
 /** Bytes of the first chunk; each further one is twice as large, up to the limit. */
 export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
-/** Chunks grow up to about so many keys, */
-export const TRANSFER_CHUNK_KEYS_MAX = 4_096;
-/** and so many bytes, or those of one plain chunk for each millisecond that the sender's answer takes, */
-export const TRANSFER_NEAR_CHUNK_BYTES: number = 512 * 1024;
-/** once a transfer has lasted for so many milliseconds, */
+/** A transfer that has lasted for so many milliseconds does without such small ones. */
 export const TRANSFER_SHORT_MS = 250;
+/** Bytes that a transfer has on their way for each millisecond that its fastest chunk took, */
+export const TRANSFER_BYTES_PER_MS: number = 32 * 1024;
+/** or keys for each change that callers make meanwhile, */
+export const TRANSFER_KEYS_PER_CHANGE = 4;
+/** in chunks of about so many keys at most, */
+export const TRANSFER_CHUNK_KEYS_MAX = 4_096;
 /** as far as those of all transfers arrive within so many, */
 export const TRANSFER_ARRIVAL_MS = 300;
 /** at the best rate of the last so many. */

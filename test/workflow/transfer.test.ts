@@ -6,6 +6,7 @@ import type { TransferWorkflow } from "../../ts/directory/workflow.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
 import type { ShardReadReply, ShardReply } from "../../ts/shard/requests.ts";
+import { type Trail, trailAfter } from "../../ts/shard/trail.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { Capacity } from "../../ts/workflow/capacity.ts";
 import { RangeTransfer } from "../../ts/workflow/transfer.ts";
@@ -14,12 +15,17 @@ import { mapModule } from "../node/support/modules.ts";
 
 const CHUNKS = 20;
 
+interface Around {
+  readonly asked?: (type: string) => unknown;
+  readonly capacity?: Capacity;
+  readonly trail?: Trail | undefined;
+}
+
 /** A transfer of chunks of so many bytes. Each read and each command is first shown to a function, which may fail. */
 function transferOf(
   bytes: number,
   command: (type: string) => Promise<unknown>,
-  asked: (type: string) => unknown = () => undefined,
-  capacity = new Capacity(() => 0),
+  { asked, capacity = new Capacity(() => 0), trail }: Around = {},
 ): RangeTransfer {
   const entries = new Uint8Array(bytes);
   const workflow = { transfer: 1, start: 0, end: 99, sender: { group: 1 }, receiver: { group: 2 } };
@@ -29,29 +35,38 @@ function transferOf(
       command(type).then(() => ({ type: "installed" }) as ShardReply),
     async shardRead(_group: number, read: { type: string; cursor?: number }) {
       await setImmediate();
-      asked(read.type);
+      asked?.(read.type);
       const { type, cursor = 0 } = read;
       const status = { type: "copying", transfer: 1, since: 0 };
       const next = cursor + 1 < CHUNKS ? cursor + 1 : null;
       const count = type === "chunk" ? 1 : 0;
-      const reply = { type, status, entries, count, cursor: next, watermark: 0, left: 0 };
+      const reply = { type, status, entries, count, cursor: next, watermark: 0, left: 0, trail };
       return reply as unknown as ShardReadReply;
     },
   };
   return new RangeTransfer(ports, workflow as TransferWorkflow, capacity);
 }
 
+async function mostUnderWay(bytes: number, trail?: Trail): Promise<number> {
+  let [underWay, most] = [0, 0];
+  const install = async () => {
+    most = Math.max(most, ++underWay);
+    for (let turn = 0; turn < CHUNKS; turn++) await setImmediate();
+    underWay--;
+  };
+  await transferOf(bytes, install, { trail }).copy();
+  return most;
+}
+
 it.each([
   [TRANSFER_INSTALLS_AT_ONCE, 64 * 1024],
   [1, 8 * 2 ** 20],
 ])("has %i chunks of %i bytes on their way at most", async (expected, bytes) => {
-  let [underWay, most] = [0, 0];
-  await transferOf(bytes, async () => {
-    most = Math.max(most, ++underWay);
-    for (let turn = 0; turn < CHUNKS; turn++) await setImmediate();
-    underWay--;
-  }).copy();
-  expect(most).toBe(expected);
+  expect(await mostUnderWay(bytes)).toBe(expected);
+});
+
+it("has one on its way where the sender says that nobody writes", async () => {
+  expect(await mostUnderWay(64 * 1024, trailAfter(0))).toBe(1);
 });
 
 it.each(["chunk", "install"])("gives the room of a lost %s back", async (lost) => {
@@ -59,9 +74,9 @@ it.each(["chunk", "install"])("gives the room of a lost %s back", async (lost) =
   const lose = (type: string) => {
     if (type === lost) throw new Error("lost");
   };
-  await expect(transferOf(1, async (type) => lose(type), lose, capacity).copy()).rejects.toThrow(
-    "lost",
-  );
+  await expect(
+    transferOf(1, async (type) => lose(type), { asked: lose, capacity }).copy(),
+  ).rejects.toThrow("lost");
   await setImmediate();
   expect(capacity.free).toBe(0);
 });
@@ -69,7 +84,9 @@ it.each(["chunk", "install"])("gives the room of a lost %s back", async (lost) =
 it("brings the changes across before keys wait, also where another node has copied", async () => {
   const steps: string[] = [];
   const note = async (type: string) => steps.push(type);
-  await expect(transferOf(1, note, note).handOver()).rejects.toThrow("can't be handed over");
+  await expect(transferOf(1, note, { asked: note }).handOver()).rejects.toThrow(
+    "can't be handed over",
+  );
   expect(steps).toEqual(["status", "changes", "handOver"]);
 });
 

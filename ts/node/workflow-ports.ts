@@ -2,7 +2,7 @@
 
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { refusalOf } from "../client/failure.ts";
-import { decodeValue, encodeValue } from "../codec/value.ts";
+import { decodeMessage, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import { schedule } from "../core/schedule.ts";
 import type { DirectoryCommand, DirectoryQuery, DirectoryReply } from "../directory/commands.ts";
@@ -172,7 +172,7 @@ export class NodePorts implements WorkflowPorts {
     const { reads } = this.core;
     const result = await reads.read(group, encodeValue(read), SHARD_READ_CALL, {});
     if (result instanceof Refusal) return result;
-    if (result instanceof EncodedResult) return decodeValue(result.bytes) as ShardReadReply;
+    if (result instanceof EncodedResult) return decodeMessage(result.bytes) as ShardReadReply;
     throw new RaftKVError("INTERNAL", "a shard answered a read with a plain value");
   }
 

@@ -15,11 +15,13 @@ export interface Trail {
   readonly cursor: number;
   /** In the order of their hashes, from 0 on. */
   readonly marks: readonly Mark[];
+  /** The shard's number of changes at the last read. */
+  readonly changes: number;
 }
 
 /** The trail where nothing is known but a watermark. */
 export function trailAfter(watermark: number): Trail {
-  return { cursor: 0, marks: [[0, watermark]] };
+  return { cursor: 0, marks: [[0, watermark]], changes: watermark };
 }
 
 /** All changes up to this one were given. */
@@ -38,5 +40,5 @@ export function extended(trail: Trail, next: number, changes: number): Trail {
     const ahead = trail.marks.filter(([hash]) => hash > next);
     marks.push([next, watermarkOf({ ...trail, cursor: next })], ...ahead);
   }
-  return { cursor: next, marks };
+  return { cursor: next, marks, changes };
 }

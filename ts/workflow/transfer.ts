@@ -12,7 +12,6 @@ import {
   CHANGES_LEFT_FEW,
   TRANSFER_CHUNK_BYTES,
   TRANSFER_INSTALLS_AT_ONCE,
-  TRANSFER_INSTALLS_BYTES,
 } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
 import type {
@@ -30,7 +29,7 @@ import type {
 import { shardCommand, shardRead } from "../shard/requests.ts";
 import { type Trail, trailAfter } from "../shard/trail.ts";
 import type { Capacity, Passage } from "./capacity.ts";
-import { type AskedChunk, ChunkSize } from "./chunk-size.ts";
+import { type AskedChunk, CopyPace } from "./copy-pace.ts";
 
 /** The two shards of a transfer can't go on with it: it has to be given up. */
 export class CannotGoOn extends Error {
@@ -65,7 +64,7 @@ export class RangeTransfer {
   private readonly sender: number;
   private readonly receiver: number;
   private readonly isForKept: boolean;
-  private readonly size: ChunkSize;
+  private readonly pace: CopyPace;
   /** From where on the sender notes changes; `null` when this process did not begin. */
   private since: number | null = null;
   /** Changes up to here have been installed; `null` when this process did not copy. */
@@ -77,7 +76,7 @@ export class RangeTransfer {
     const { transfer, start, end, sender, receiver } = workflow;
     if (receiver.group === null) throw new Error(`transfer ${transfer} has no receiver yet`);
     this.ports = ports;
-    this.size = new ChunkSize(() => ports.elapsed(), capacity);
+    this.pace = new CopyPace(() => ports.elapsed(), capacity);
     this.transfer = transfer;
     this.start = start;
     this.end = end;
@@ -199,7 +198,7 @@ export class RangeTransfer {
     let trail: Trail | undefined = trailAfter(0);
     let cursor: number | null = this.start;
     while (cursor !== null) {
-      const asked = this.size.next();
+      const asked = this.pace.next();
       const read = shardRead.chunk(this.transfer, cursor, asked.bytes, this.isForKept);
       const chunk: ChunkReply & Passage = await this.readKeys<ChunkReply>(
         { ...read, trail },
@@ -255,7 +254,7 @@ export class RangeTransfer {
 
   private readChanges(after: Position | null): Promise<ChangesReply & Passage> {
     const { transfer, isForKept } = this;
-    const asked = this.size.next(TRANSFER_CHUNK_BYTES);
+    const asked = this.pace.next(TRANSFER_CHUNK_BYTES);
     const read = shardRead.changes(transfer, after?.watermark ?? 0, asked.bytes, isForKept);
     const trail = after?.trail ?? trailAfter(read.after);
     return this.readKeys<ChangesReply>({ ...read, trail }, asked);
@@ -268,7 +267,7 @@ export class RangeTransfer {
   ): Promise<R & Passage> {
     try {
       const reply = await this.read<R>(this.sender, read, read.type);
-      given(reply.entries.length, reply.count);
+      given(reply.entries.length, reply.count, reply.trail?.changes);
       return { ...reply, end };
     } catch (error) {
       end(0);
@@ -277,7 +276,7 @@ export class RangeTransfer {
   }
 
   private installs(): Installs {
-    return new Installs((keys) => this.install(keys));
+    return new Installs((keys) => this.install(keys), this.pace);
   }
 
   private async install({ entries, count, end }: Keys): Promise<void> {
@@ -327,12 +326,14 @@ export class RangeTransfer {
 /** Keys on their way into the receiver, of one pass: what a failed one has left means nothing to the next. */
 class Installs {
   private readonly install: (keys: Keys) => Promise<void>;
+  private readonly pace: CopyPace;
   /** In the order in which they were sent; each resolves to its bytes. */
   private readonly sent: Promise<number>[] = [];
   private bytes = 0;
 
-  constructor(install: (keys: Keys) => Promise<void>) {
+  constructor(install: (keys: Keys) => Promise<void>, pace: CopyPace) {
     this.install = install;
+    this.pace = pace;
   }
 
   /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
@@ -343,7 +344,7 @@ class Installs {
     installed.catch(() => undefined); // `this.arrived` tells of it, or the next one to be sent
     sent.push(installed);
     this.bytes += length;
-    while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= TRANSFER_INSTALLS_BYTES) {
+    while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= this.pace.window) {
       this.bytes -= await (sent.shift() as Promise<number>);
     }
   }

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { TRANSFER_ARRIVAL_MS, TRANSFER_INSTALLS_BYTES } from "../../ts/limits.ts";
 import { Capacity } from "../../ts/workflow/capacity.ts";
-import { ChunkSize } from "../../ts/workflow/chunk-size.ts";
+import { CopyPace } from "../../ts/workflow/copy-pace.ts";
 
 const KIB = 1024;
 
@@ -17,19 +17,22 @@ async function copy({
   transfers = 1,
   wayMs = 50,
   keyBytes = 128,
+  changesPerMs = (): number => 0,
   rate = (): number => 1_000,
 }) {
   const capacity = new Capacity(Date.now);
   const sent: { kib: number; queueMs: number; underWay: number }[] = [];
   let [freeAt, underWay] = [0, 0];
   const one = async () => {
-    const size = new ChunkSize(Date.now, capacity);
+    let changes = 0;
+    const pace = new CopyPace(Date.now, capacity);
     const installs: Promise<void>[] = [];
     while (Date.now() < ms) {
-      const { bytes, given, end } = size.next();
+      const { bytes, given, end } = pace.next();
       underWay += bytes;
       await pass(wayMs);
-      given(bytes, bytes / keyBytes);
+      changes += wayMs * changesPerMs();
+      given(bytes, bytes / keyBytes, changes);
       freeAt = Math.max(freeAt, Date.now()) + bytes / KIB / rate();
       const queueMs = freeAt - Date.now();
       sent.push({ kib: bytes / KIB, queueMs, underWay });
@@ -46,11 +49,16 @@ async function copy({
 }
 
 it.each([
-  ["is soon over", { ms: 200, wayMs: 1 }, 64],
+  ["takes short ways", { ms: 1_000, wayMs: 1 }, 64],
+  ["does so under busy callers", { ms: 1_000, wayMs: 1, changesPerMs: (): number => 3_000 }, 512],
+  [
+    "outlasts them",
+    { ms: 1_000, wayMs: 1, changesPerMs: () => (Date.now() < 500 ? 3_000 : 0) },
+    64,
+  ],
   ["takes long ways", {}, 512],
   ["does so beside others", { transfers: 4 }, 512],
   ["has larger values", { keyBytes: 256 }, 1_024],
-  ["has them, and its sender near", { ms: 1_000, keyBytes: 256, wayMs: 2 }, 512],
   ["has a thin link", { rate: (): number => 0.3 }, 64],
   ["gets one", { ms: 30_000, rate: () => (Date.now() < 5_000 ? 1_000 : 0.3) }, 64],
 ])("sizes the chunks of a copy that %s", async (_what, how, kib) => {

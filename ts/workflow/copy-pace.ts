@@ -1,0 +1,87 @@
+/**
+ * How much of a range is asked for, and on its way, at a time. Callers wait behind all of that, so it is little: more only where
+ * ways are long anyhow, or where callers write so much that the copy would not end, and only as far as there is room.
+ */
+import {
+  TRANSFER_ARRIVAL_MS,
+  TRANSFER_BYTES_PER_MS,
+  TRANSFER_CHUNK_BYTES,
+  TRANSFER_CHUNK_KEYS_MAX,
+  TRANSFER_FIRST_CHUNK_BYTES,
+  TRANSFER_INSTALLS_BYTES,
+  TRANSFER_KEYS_PER_CHANGE,
+  TRANSFER_SHORT_MS,
+} from "../limits.ts";
+import type { Capacity, Passage } from "./capacity.ts";
+
+/** Callers write in bursts, of which so much is still counted with each further chunk. */
+const FADING = 0.75;
+
+/** A chunk that is asked for. */
+export interface AskedChunk extends Passage {
+  readonly bytes: number;
+  /** The sender has answered with so many bytes and keys. One of an earlier release does not say its number of changes. */
+  given(bytes: number, keys: number, changes: number | undefined): void;
+}
+
+/** See the head of this file. */
+export class CopyPace {
+  private readonly elapsed: () => number;
+  private readonly capacity: Capacity;
+  private readonly since: number;
+  /** The first chunks are small: a process that never moved a range runs cold code for them. */
+  private early: number = TRANSFER_FIRST_CHUNK_BYTES;
+  /** The largest chunk for this transfer's own way, which may be thinner than those of the others. */
+  private most: number = 4 * TRANSFER_CHUNK_BYTES;
+  private fastestMs: number | undefined;
+  private keyBytes = 0;
+  /** The sender's number of changes, and how much that grows while a chunk is on its way. */
+  private changes: number | undefined;
+  private written = 0;
+
+  /** For a transfer that begins now. */
+  constructor(elapsed: () => number, capacity: Capacity) {
+    this.elapsed = elapsed;
+    this.capacity = capacity;
+    this.since = elapsed();
+  }
+
+  /** With so many bytes on their way into the receiver no further chunk is asked for. */
+  get window(): number {
+    const ofWay = (this.fastestMs ?? 0) * TRANSFER_BYTES_PER_MS;
+    const written = this.changes === undefined ? TRANSFER_CHUNK_KEYS_MAX : this.written;
+    const ofCallers = written * TRANSFER_KEYS_PER_CHANGE * this.keyBytes;
+    return Math.min(Math.max(ofWay, ofCallers, TRANSFER_CHUNK_BYTES), TRANSFER_INSTALLS_BYTES);
+  }
+
+  /** The chunk that is asked for now, of so many bytes at least. */
+  next(least = 0): AskedChunk {
+    const [asked, before] = [this.elapsed(), this.changes];
+    const isEarly = this.early < TRANSFER_CHUNK_BYTES && asked - this.since < TRANSFER_SHORT_MS;
+    const bytes = Math.max(least, isEarly ? this.early : this.grown());
+    if (isEarly) this.early *= 2;
+    const passage = this.capacity.take(bytes);
+    return {
+      bytes,
+      given: (length, keys, changes) => {
+        if (keys > 0) this.keyBytes = length / keys;
+        this.changes = changes;
+      },
+      end: (arrived) => {
+        passage.end(arrived);
+        const tookMs = this.elapsed() - asked;
+        if (!isEarly) this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
+        if (arrived > 0) this.fastestMs = Math.min(this.fastestMs ?? tookMs, tookMs);
+        if (before === undefined || this.changes === undefined) return;
+        this.written = Math.max(this.changes - before, this.written * FADING);
+      },
+    };
+  }
+
+  /** Half of the room is left to the next chunk, which may be another transfer's. */
+  private grown(): number {
+    const room = Math.min(this.window, this.capacity.free);
+    const bytes = Math.min(room / 2, this.most, this.keyBytes * TRANSFER_CHUNK_KEYS_MAX);
+    return Math.max(Math.floor(bytes), TRANSFER_CHUNK_BYTES);
+  }
+}
