@@ -6,6 +6,7 @@
 mod checks;
 pub(crate) mod descriptor;
 mod feed;
+mod finding;
 mod memory;
 mod rebuilding;
 mod shrinking;
@@ -22,11 +23,11 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Record,
-    Restoring, Shard, Snapshot, Sought, Untold, UntoldWanted, Walk,
+    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin,
+    Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
-use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
+use crate::world;
 
 use checks::Checks;
 pub use feed::{Feed, Wanted, feed_page};
@@ -189,7 +190,11 @@ impl KeptShard {
         self.note(&mut state);
         let now_ms = state.shard.now_ms();
         drop(state);
-        Ok(taken(now_ms, applied.told()))
+        let told = applied.told();
+        if !applied.dropped.is_empty() {
+            world::discard(applied.dropped);
+        }
+        Ok(taken(now_ms, told))
     }
 
     /// See [`Shard::ask_ahead`].
@@ -211,47 +216,6 @@ impl KeptShard {
         self.shrinking.changed(state.shard.weight());
         self.rests.store(state.shard.rests(), Ordering::Relaxed);
         *self.standing.lock() = state.standing();
-    }
-
-    /// The record of a key that is held here.
-    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
-        // Where it rests the shard goes on while it is read.
-        Ok(self.find_all(&[key])?.pop().flatten())
-    }
-
-    /// The same, unless it would have to wait for an entry or for the disk: then `None`. A query waits a little for
-    /// an entry.
-    pub(crate) fn find_now(&self, key: &[u8], is_query: bool) -> Option<Option<Record>> {
-        let state = match is_query {
-            true => self.state.try_lock_for(QUERY_WAIT),
-            false => self.state.try_lock(),
-        };
-        let sought = state
-            .filter(|it| !it.shard.damage().is_there())?
-            .shard
-            .seek(key);
-        sought.record_at_hand()
-    }
-
-    /// The records of some keys, as they are at one moment: of the first ones, until they have [`FOUND_BYTES_MAX`].
-    pub(crate) fn find_all(&self, keys: &[&[u8]]) -> Result<Vec<Option<Record>>, Unreadable> {
-        let state = self.state.lock();
-        let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
-        let damage = state.shard.damage().clone();
-        drop(state);
-        // The first one is read at once anyway.
-        Sought::ask_ahead(sought.iter().skip(1).cloned());
-        let mut bytes = 0;
-        let records = sought.iter().map_while(|sought| {
-            let record = (bytes < FOUND_BYTES_MAX).then(|| sought.record())?;
-            bytes += record.as_ref().map_or(0, |it| it.value.length());
-            Some(record)
-        });
-        let records = records.collect();
-        if damage.is_there() {
-            return Err(Unreadable);
-        }
-        Ok(records)
     }
 
     /// Whether keys rest on disk.
@@ -482,6 +446,11 @@ impl KeptShard {
 impl Drop for KeptShard {
     fn drop(&mut self) {
         self.memory.closed(self.bytes());
+        // The files of keys that rest are to be closed with their group.
+        if !self.rests() {
+            let empty = Shard::new(&self.keyspace, None);
+            world::discard(std::mem::replace(&mut self.state.get_mut().shard, empty));
+        }
     }
 }
 

@@ -28,7 +28,7 @@ use tracing::instrument::WithSubscriber;
 use crate::error::EngineError;
 use crate::world::runtime::{is_current, runtime};
 
-pub(crate) use runtime::write_for;
+pub(crate) use runtime::{discard, write_for};
 pub use traps::Traps;
 
 struct Simulated {
@@ -191,6 +191,20 @@ mod tests {
         for world in [real, World::simulated(runtime, 3, Traps::default())] {
             assert!((0..100).all(|_| (0.0..1.0).contains(&world.random_share())));
         }
+    }
+
+    #[test]
+    fn what_is_discarded_is_dropped_on_another_thread() {
+        struct Told(std::sync::mpsc::Sender<std::thread::ThreadId>);
+        impl Drop for Told {
+            fn drop(&mut self) {
+                self.0.send(std::thread::current().id()).unwrap();
+            }
+        }
+        runtime().unwrap();
+        let (sender, dropped) = std::sync::mpsc::channel();
+        discard(Told(sender));
+        assert_ne!(dropped.recv().unwrap(), std::thread::current().id());
     }
 
     #[test]

@@ -64,6 +64,14 @@ pub(crate) fn is_current() -> bool {
     crew.is_some_and(|crew| crew.runtime.handle().id() == Handle::current().id())
 }
 
+/// Gives the memory of something large back on another thread: nothing of any group would go on meanwhile.
+#[expect(clippy::disallowed_methods, reason = "this is the door to threads")]
+pub(crate) fn discard(large: impl Send + 'static) {
+    if let Some(crew) = CREW.get() {
+        drop(crew.runtime.spawn_blocking(move || drop(large)));
+    }
+}
+
 /// Has the first thread write the rounds of a journal that come up on it.
 pub(crate) fn write_for(journal: &Journal) {
     journal.take_help(|helper| {

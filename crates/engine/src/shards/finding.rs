@@ -1,0 +1,50 @@
+//! Finds the records of a shard's keys.
+
+use raft_kv_state::{Record, Sought};
+
+use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
+
+use super::{KeptShard, Unreadable};
+
+impl KeptShard {
+    /// The record of a key that is held here.
+    pub(crate) fn find(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
+        // Where it rests the shard goes on while it is read.
+        Ok(self.find_all(&[key])?.pop().flatten())
+    }
+
+    /// The same, unless it would have to wait for an entry or for the disk: then `None`. A query waits a little for
+    /// an entry.
+    pub(crate) fn find_now(&self, key: &[u8], is_query: bool) -> Option<Option<Record>> {
+        let state = match is_query {
+            true => self.state.try_lock_for(QUERY_WAIT),
+            false => self.state.try_lock(),
+        };
+        let sought = state
+            .filter(|it| !it.shard.damage().is_there())?
+            .shard
+            .seek(key);
+        sought.record_at_hand()
+    }
+
+    /// The records of some keys, as they are at one moment: of the first ones, until they have [`FOUND_BYTES_MAX`].
+    pub(crate) fn find_all(&self, keys: &[&[u8]]) -> Result<Vec<Option<Record>>, Unreadable> {
+        let state = self.state.lock();
+        let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
+        let damage = state.shard.damage().clone();
+        drop(state);
+        // The first one is read at once anyway.
+        Sought::ask_ahead(sought.iter().skip(1).cloned());
+        let mut bytes = 0;
+        let records = sought.iter().map_while(|sought| {
+            let record = (bytes < FOUND_BYTES_MAX).then(|| sought.record())?;
+            bytes += record.as_ref().map_or(0, |it| it.value.length());
+            Some(record)
+        });
+        let records = records.collect();
+        if damage.is_there() {
+            return Err(Unreadable);
+        }
+        Ok(records)
+    }
+}
