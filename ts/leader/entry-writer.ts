@@ -15,7 +15,7 @@ import type { Sender } from "./senders.ts";
 import { type ChangedKey, type Outcome, writeShortLine } from "./short-line.ts";
 import { kindOfStep, type StepCommand, writeStep } from "./steps.ts";
 
-/** The room that each shard has for its entries at first, and that which it keeps at most. */
+/** The room that there is for an entry at first, and that which is kept for the next at most. */
 const ROOM_BYTES = 16 * 1024;
 const ROOM_BYTES_MAX = 2 * ENTRY_BYTES_MAX;
 
@@ -45,9 +45,19 @@ export type Content = Uint8Array | ChangedPieces | null;
 const NO_PIECES: ChangedPieces = { isWhole: false, pieces: [] };
 const NOTHING = new Uint8Array(0);
 
+/** All shards share it: each would keep the room of its largest entry. */
+let idle: EntryWriter | null = null;
+
 /** Writes one entry after the other, see the head of this file. */
 export class EntryWriter {
-  private entry = new Writer(ROOM_BYTES);
+  private readonly entry = new Writer(ROOM_BYTES);
+
+  /** One that nobody uses, until its entry is proposed. */
+  static take(): EntryWriter {
+    const writer = idle ?? new EntryWriter();
+    idle = null;
+    return writer;
+  }
 
   /** How many bytes were written since `begin`. */
   get length(): number {
@@ -79,8 +89,8 @@ export class EntryWriter {
   /** Gives what was written to the engine, as the entry of this number. */
   propose(engine: Pick<NativeEngine, "propose">, group: number, number: number): void {
     const { bytes, length } = this.entry;
-    if (bytes.length > ROOM_BYTES_MAX) this.entry = new Writer(ROOM_BYTES);
     engine.propose(group, number, bytes, length);
+    if (bytes.length <= ROOM_BYTES_MAX) idle = this;
   }
 
   /** Adds the line of one command, if it is the usual one. */

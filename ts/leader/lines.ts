@@ -66,7 +66,6 @@ const NOTHING: readonly Call[] = [];
 /** See the head of this file. */
 export class Lines {
   private readonly context: LinesContext;
-  private readonly writer = new EntryWriter();
   private readonly lookups: Lookups;
   private readonly admission: Admission;
   /** Keys whose lines are to be written. */
@@ -465,7 +464,7 @@ export class Lines {
     bytesMax: number = ENTRY_BYTES_MAX,
   ): number {
     const { engine, group, node, time, crowd } = this.context;
-    const { writer } = this;
+    const writer = EntryWriter.take();
     writer.begin(node, time.now, this.senders);
     const first = this.mark.addTo(writer);
     let end = from;
