@@ -3,20 +3,21 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createNode, type RaftKVNode, SplitMergePolicy } from "raft-kv";
 import { registers } from "./contenders/raft-kv.ts";
 
-const CLIENTS = 64;
+/** Clients go on for so long behind a move, in which the sender drops its keys. */
+const AFTER_MS = 300;
 const WAIT_MS_MAX = 60_000;
 
 /** Fills one shard, lets it split and merge under clients, and records the longest waits. */
-export async function measureSplit(dataDir: string, keys: number) {
+export async function measureSplit(dataDir: string, keys: number, clients: number) {
   const node = createNode({ dataDir });
   try {
-    return await splitAndMerge(node, keys);
+    return await splitAndMerge(node, keys, clients);
   } finally {
     await node.close();
   }
 }
 
-async function splitAndMerge(node: RaftKVNode, keys: number) {
+async function splitAndMerge(node: RaftKVNode, keys: number, clients: number) {
   await node.fleet.activate("bench");
   await node.kv.init();
   const still = new SplitMergePolicy({ maxShards: 1 });
@@ -44,6 +45,7 @@ async function splitAndMerge(node: RaftKVNode, keys: number) {
       const move = await Promise.race([done, late]);
       if (move === null) throw new Error(`no ${kind} within ${WAIT_MS_MAX} ms`);
       const seconds = (performance.now() - started) / 1000;
+      await sleep(AFTER_MS);
       over = true;
       return { pause: move.pause, seconds, wait: await during };
     } finally {
@@ -65,7 +67,7 @@ async function splitAndMerge(node: RaftKVNode, keys: number) {
         if (turn % 2 !== 0) await new Promise((resolve) => setImmediate(resolve));
       }
     };
-    await Promise.all(Array.from({ length: CLIENTS }, client));
+    await Promise.all(Array.from({ length: clients }, client));
     return longest;
   }
 }
