@@ -38,6 +38,8 @@ export interface HereContext {
 export class HereCalls implements Callers {
   /** The last request that was sent for the first time, on a key that does not note it. */
   lastSent = 0;
+  /** The same on any key. */
+  private lastOfAll = 0;
   private readonly requests: Numbers;
   private readonly context: HereContext;
 
@@ -48,6 +50,7 @@ export class HereCalls implements Callers {
 
   /** The next request is sent: what is called later on its key must not overtake it. */
   sends(key: LiveKey | undefined): void {
+    this.lastOfAll = this.requests.next;
     // A getter of its argument may have had the key forgotten.
     if (key?.holder) key.lastSent = this.requests.next;
     else this.lastSent = this.requests.next;
@@ -57,7 +60,7 @@ export class HereCalls implements Callers {
     return this.context.openFrom();
   }
 
-  forgot(request: number): void {
+  forgot(request: number = this.lastOfAll): void {
     this.lastSent = Math.max(this.lastSent, request);
   }
 

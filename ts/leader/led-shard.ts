@@ -323,6 +323,10 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.heap.trim();
   }
 
+  tidy(): boolean {
+    return this.keys.tidy();
+  }
+
   giveUp(error: unknown): void {
     this.failed(error);
     this.leadership.giveUp();
@@ -459,8 +463,12 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   private know(): void {
-    this.known = this.engine.shardStanding(this.group) ?? NO_STANDING;
-    [this.ownedFrom, this.ownedTo] = [this.known.start, this.known.end];
+    const known = this.engine.shardStanding(this.group) ?? NO_STANDING;
+    if (known.end > this.ownedTo) this.keys.dropMoved();
+    else if (known.status !== this.known?.status || known.end < this.ownedTo) this.keys.moved();
+    // Commands at the keys' new shard must not overtake those that are noted here.
+    if (known.end < this.ownedTo) this.callers.forgot();
+    [this.known, this.ownedFrom, this.ownedTo] = [known, known.start, known.end];
   }
 
   /** A step of a transfer was applied: the shard may own other hashes now. */
@@ -468,7 +476,6 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (this.known === null) return;
     const hashes = this.ownedTo - this.ownedFrom;
     this.know();
-    this.keys.dropMoved();
     this.leadership.lookForEnds();
     if (this.ownedTo - this.ownedFrom !== hashes) this.tellHookSoon();
   }

@@ -11,6 +11,8 @@ import type { Call, Callers, Ticket } from "./tickets.ts";
 
 /** Values with less are not worth counting. */
 const BYTES_COUNTED_MIN = 128;
+/** So many keys are looked at in one step of tidying. */
+const TIDIED_KEYS = 256;
 
 /** See the head of this file. */
 export class LiveKeys implements KeyHolder {
@@ -21,6 +23,8 @@ export class LiveKeys implements KeyHolder {
   // A Set would take a twentieth of the time of a command on a new key.
   private readonly keys: LiveKey[] = [];
   private readonly heap: LiveHeap;
+  /** The first so many keys have yet to be looked at by `tidy`. */
+  private untidy = 0;
 
   /** `callers` and `heap` are those of this node. */
   constructor(
@@ -184,11 +188,27 @@ export class LiveKeys implements KeyHolder {
     unlink(this.index, key);
   }
 
-  /** Forgets those that the shard does not own any more, and on which nothing runs or waits. */
-  dropMoved(): void {
-    for (const key of [...this.keys]) {
-      if (key.isIdle && !this.shard.owns(key.hash)) this.drop(key);
+  /** The shard may have given hashes up: `tidy` is to forget their keys. Nobody finds these meanwhile. */
+  moved(): void {
+    this.untidy = this.keys.length;
+  }
+
+  /** Looks at some, and forgets those that the shard does not own and on which nothing runs or waits. Are more left? */
+  tidy(count: number = TIDIED_KEYS): boolean {
+    const from = Math.min(this.untidy, this.keys.length);
+    this.untidy = Math.max(from - count, 0);
+    // From the end, for the last one takes the place of one that leaves.
+    for (let at = from - 1; at >= this.untidy; at--) {
+      const key = this.keys[at] as LiveKey;
+      if (!this.shard.owns(key.hash) && key.isIdle) this.drop(key);
     }
+    return this.untidy > 0;
+  }
+
+  /** The same with all, before the shard gets further hashes: what it once knew of their keys is out of date. */
+  dropMoved(): void {
+    this.moved();
+    this.tidy(this.untidy);
   }
 
   /** Has the values of those read anew on which nothing runs or waits. */

@@ -24,8 +24,8 @@ export interface Callers {
   readonly openFrom: number;
   /** All requests below this number are settled. */
   acknowledged(): number;
-  /** A key is forgotten on which the last command that was sent has this number. */
-  forgot(request: number): void;
+  /** A key is forgotten on which the last command that was sent has this number. Without one: any keys may be. */
+  forgot(request?: number): void;
   settled(request: number, result: Result): void;
   /** A command has no outcome here, since this node does not lead; `unknown`: it may have had an effect. */
   givenBack(request: number, unknown: boolean): void;

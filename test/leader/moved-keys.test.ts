@@ -1,0 +1,63 @@
+/** Keys that were in use at a shard which gave them up are forgotten little by little, and mislead nobody meanwhile. */
+import { afterEach, expect, it, vi } from "vitest";
+import { HereCalls } from "../../ts/client/here-calls.ts";
+import { LedShard } from "../../ts/leader/led-shard.ts";
+import { LiveKeys } from "../../ts/leader/live-keys.ts";
+import { counterModule } from "../node/support/modules.ts";
+import { openNode, QUICK } from "../node/support/nodes.ts";
+
+const KEYS = Array.from({ length: 4_000 }, (_, key) => key);
+const UPPER = `kv_${2 ** 26}`;
+
+afterEach(() => void vi.restoreAllMocks());
+
+async function filled() {
+  const { kv, fleet } = await openNode(QUICK);
+  const counters = await kv.openKeyspace("kv", counterModule, null, { maxShards: 2 });
+  const addToAll = async () =>
+    new Set(await Promise.all(KEYS.map((key) => counters.command(key, "add"))));
+  await addToAll();
+  return { kv, admin: fleet.admin, counters, addToAll };
+}
+
+it("forgets none of them while keys wait, and all of them later", async () => {
+  const { kv, admin, counters } = await filled();
+  const drop = vi.spyOn(LiveKeys.prototype, "drop");
+  const tidy = vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(true);
+  await admin.split("kv_0");
+  expect(drop.mock.calls.length).toBe(0);
+  tidy.mockRestore();
+  const [, upper] = await kv.shards("kv");
+  await vi.waitFor(() => expect(drop.mock.calls.length).toBe(upper?.keys), 10_000);
+  expect(await counters.command(0, "add")).toBe(2);
+});
+
+it("does not answer from them when their range comes back before that", async () => {
+  const { admin, counters, addToAll } = await filled();
+  vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(false);
+  await admin.split("kv_0");
+  expect(await addToAll()).toEqual(new Set([2]));
+  await admin.merge(UPPER);
+  const answers = await Promise.all(KEYS.map((key) => counters.query(key, "get")));
+  expect(new Set(answers)).toEqual(new Set([2]));
+});
+
+it("has commands at the new shard wait for those that were sent on them", async () => {
+  const { admin, counters } = await filled();
+  vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(false);
+  const command = vi.spyOn(HereCalls.prototype, "command");
+  const step = LedShard.prototype.step;
+  let openAfterSent = Number.NaN;
+  vi.spyOn(LedShard.prototype, "step").mockImplementation(async function (this: LedShard, taken) {
+    if (taken.type !== "handOver") return step.call(this, taken);
+    // By the engine, as one with a large argument goes.
+    command.mockReturnValueOnce(null);
+    await counters.command(0, "add");
+    const reply = await step.call(this, taken);
+    const lastSent = command.mock.lastCall?.[1].lastSent ?? Number.NaN;
+    openAfterSent = (command.mock.contexts[0] as HereCalls).openFrom - lastSent;
+    return reply;
+  });
+  await admin.split("kv_0");
+  expect(openAfterSent).toBeGreaterThan(0);
+});
