@@ -4,6 +4,9 @@
  * a refusal waits until nothing is under way any more, or is refused as well; see
  * `crates/engine/src/entries/order.rs`.
  */
+import { settleResults } from "../../ts/host/foreign-results.ts";
+import type { Result } from "../../ts/machine/machine.ts";
+import { isFinal } from "../../ts/machine/sessions.ts";
 import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
 import { batchOf, entryOf, type SubmittedRecord } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
@@ -30,6 +33,8 @@ interface Flight {
   readonly follows: number;
   readonly records: readonly SubmittedRecord[];
   isOver: boolean;
+  /** Its sender heard that some had no effect. That stays true: an engine sends nothing again that may have arrived. */
+  isTurnedAway?: boolean;
 }
 
 const NOTHING = new Uint8Array(0);
@@ -186,10 +191,18 @@ export class KeptLine implements CommandLine {
     if (time.chance(chaos.doubled)) this.comeLate(flight, 3_000);
     const isLost = time.chance(chaos.lost);
     there.run(group, flight.entry, flight.follows, true, (ran) => {
+      flight.isTurnedAway = !isLost && this.turnsAway(ran);
       if (isLost) this.answer(flight, UNKNOWN, 5, 2_000);
       else this.answer(flight, ran);
     });
     this.watch(flight, there);
+  }
+
+  private turnsAway({ outcome, results }: Ran): boolean {
+    if (results.length === 0) return outcome === "notRun";
+    const all: Result[] = [];
+    settleResults(results, this.engine.session, (_request, result) => all.push(result));
+    return !all.every(isFinal);
   }
 
   /** Gives an answer up that may not come: its node is silent, or leads no longer. */
@@ -209,9 +222,11 @@ export class KeptLine implements CommandLine {
   }
 
   /** A copy that was held up somewhere arrives at whoever leads by then. */
-  private comeLate({ entry, follows }: Flight, most: number): void {
+  private comeLate(flight: Flight, most: number): void {
+    const { entry, follows } = flight;
     const { time } = this.world;
     time.schedule(undefined, time.between(1, most), () => {
+      if (flight.isTurnedAway) return;
       const group = this.world.groups.get(this.group);
       const leader = this.leaderOf(group);
       if (group !== undefined) leader?.run(group, entry, follows, true, () => undefined);
