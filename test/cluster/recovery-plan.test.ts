@@ -60,6 +60,13 @@ describe("a group without its lost members", () => {
     expect(purgedFew(growing, isFirst)).toEqual([]);
   });
 
+  test("does not wait for one of three when a fourth is to join, which nobody is left to confirm", () => {
+    const growing = { members: [1, 2, 3, 4], leaving: [], version: 2, confirmed: 1 };
+    expect(purgedFew(growing, (node) => node === 1)).toEqual([1]);
+    expect(purgedFew(growing, (node) => node <= 2)).toEqual([]);
+    expect(purgedFew({ ...growing, version: 1, confirmed: 0 }, (node) => node === 1)).toEqual([]);
+  });
+
   test("goes on with the newest log, which the other holders follow", () => {
     const voters = { voterSets: [[1, 2, 3, 4, 5]], members: [1, 2, 3, 4, 5, 6] };
     const held = [

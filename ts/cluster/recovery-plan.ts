@@ -123,9 +123,10 @@ type Placed = Pick<FleetGroup, "members" | "leaving" | "version" | "confirmed">;
 /** The purged nodes of a group, unless they could be a majority of its voters. */
 export function purgedFew(group: Placed, isPurged: (node: number) => boolean): number[] {
   const { members, leaving, version, confirmed } = group;
-  // One that grows may still have its only voter, however many its target has.
-  if (confirmed !== version && leaving.length === 0) return [];
+  const mayGrow = confirmed !== version && leaving.length === 0;
+  // A step adds one voter. But a new group may still have its only one, however many its target has.
+  if (mayGrow && (confirmed === 0 || version > confirmed + 1)) return [];
   const nodes = [...members, ...leaving];
   const purged = nodes.filter(isPurged);
-  return purged.length * 2 < nodes.length ? purged : [];
+  return purged.length * 2 < nodes.length - Number(mayGrow) ? purged : [];
 }
