@@ -16,6 +16,7 @@ async function copy({
   ms = 10_000,
   transfers = 1,
   wayMs = 50,
+  installMs = 0,
   keyBytes = 128,
   changesPerMs = (): number => 0,
   rate = (): number => 1_000,
@@ -40,7 +41,8 @@ async function copy({
         underWay -= bytes;
         end(bytes);
       };
-      if (installs.push(pass(queueMs + wayMs).then(arrive)) >= 8) await installs.shift();
+      if (installs.push(pass(queueMs + wayMs + installMs).then(arrive)) >= 8)
+        await installs.shift();
     }
   };
   await Promise.all([...Array.from({ length: transfers }, one), vi.runAllTimersAsync()]);
@@ -50,7 +52,7 @@ async function copy({
 
 it.each([
   ["takes short ways", { ms: 1_000, wayMs: 1 }, 64],
-  ["does so under busy callers", { ms: 1_000, wayMs: 1, changesPerMs: (): number => 3_000 }, 512],
+  ["does so under busy callers", { ms: 1_000, wayMs: 1, changesPerMs: (): number => 10_000 }, 512],
   [
     "outlasts them",
     { ms: 1_000, wayMs: 1, changesPerMs: () => (Date.now() < 500 ? 3_000 : 0) },
@@ -58,7 +60,8 @@ it.each([
   ],
   ["takes long ways", {}, 512],
   ["does so beside others", { transfers: 4 }, 512],
-  ["has larger values", { keyBytes: 256 }, 1_024],
+  ["has larger values", { keyBytes: 160 }, 640],
+  ["has only its receiver far away", { ms: 2_000, wayMs: 1, installMs: 50 }, 64],
   ["has a thin link", { rate: (): number => 0.3 }, 64],
   ["gets one", { ms: 30_000, rate: () => (Date.now() < 5_000 ? 1_000 : 0.3) }, 64],
 ])("sizes the chunks of a copy that %s", async (_what, how, kib) => {

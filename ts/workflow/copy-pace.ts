@@ -8,6 +8,7 @@ import {
   TRANSFER_CHUNK_BYTES,
   TRANSFER_CHUNK_KEYS_MAX,
   TRANSFER_FIRST_CHUNK_BYTES,
+  TRANSFER_INSTALLS_AT_ONCE,
   TRANSFER_INSTALLS_BYTES,
   TRANSFER_KEYS_PER_CHANGE,
   TRANSFER_SHORT_MS,
@@ -34,6 +35,8 @@ export class CopyPace {
   /** The largest chunk for this transfer's own way, which may be thinner than those of the others. */
   private most: number = 4 * TRANSFER_CHUNK_BYTES;
   private fastestMs: number | undefined;
+  /** What the sender's last answer took, and each key in it. */
+  private readMs = 0;
   private keyBytes = 0;
   /** The sender's number of changes, and how much that grows while a chunk is on its way. */
   private changes: number | undefined;
@@ -49,9 +52,12 @@ export class CopyPace {
   /** With so many bytes on their way into the receiver no further chunk is asked for. */
   get window(): number {
     const ofWay = (this.fastestMs ?? 0) * TRANSFER_BYTES_PER_MS;
+    return Math.min(Math.max(ofWay, this.ofCallers, TRANSFER_CHUNK_BYTES), TRANSFER_INSTALLS_BYTES);
+  }
+
+  private get ofCallers(): number {
     const written = this.changes === undefined ? TRANSFER_CHUNK_KEYS_MAX : this.written;
-    const ofCallers = written * TRANSFER_KEYS_PER_CHANGE * this.keyBytes;
-    return Math.min(Math.max(ofWay, ofCallers, TRANSFER_CHUNK_BYTES), TRANSFER_INSTALLS_BYTES);
+    return written * TRANSFER_KEYS_PER_CHANGE * this.keyBytes;
   }
 
   /** The chunk that is asked for now, of so many bytes at least. */
@@ -65,6 +71,7 @@ export class CopyPace {
       bytes,
       given: (length, keys, changes) => {
         if (keys > 0) this.keyBytes = length / keys;
+        this.readMs = this.elapsed() - asked;
         this.changes = changes;
       },
       end: (arrived) => {
@@ -78,10 +85,13 @@ export class CopyPace {
     };
   }
 
-  /** Half of the room is left to the next chunk, which may be another transfer's. */
   private grown(): number {
-    const room = Math.min(this.window, this.capacity.free);
-    const bytes = Math.min(room / 2, this.most, this.keyBytes * TRANSFER_CHUNK_KEYS_MAX);
+    // Large chunks cost memory, and a sender that answers at once fills the window with small ones.
+    const ofWay = (this.readMs * TRANSFER_BYTES_PER_MS) / 2;
+    const needed = Math.max(ofWay, this.ofCallers / TRANSFER_INSTALLS_AT_ONCE);
+    // Half of the room is left to the next chunk, which may be another transfer's.
+    const room = Math.min(this.window, this.capacity.free) / 2;
+    const bytes = Math.min(needed, room, this.most, this.keyBytes * TRANSFER_CHUNK_KEYS_MAX);
     return Math.max(Math.floor(bytes), TRANSFER_CHUNK_BYTES);
   }
 }
