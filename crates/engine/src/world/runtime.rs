@@ -65,7 +65,6 @@ pub(crate) fn is_current() -> bool {
 }
 
 /// Gives the memory of something large back on another thread: nothing of any group would go on meanwhile.
-#[expect(clippy::disallowed_methods, reason = "this is the door to threads")]
 pub(crate) fn discard(large: impl Send + 'static) {
     if let Some(crew) = CREW.get() {
         drop(crew.runtime.spawn_blocking(move || drop(large)));
