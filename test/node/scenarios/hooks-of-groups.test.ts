@@ -17,7 +17,7 @@ import { eventually, shardNames, shardsServing } from "../support/waiting.ts";
 nothingUnhandled();
 
 const LIMIT_MS = 120_000;
-const OUTAGES_MAX = 4;
+const OUTAGES_MAX = 20;
 const POLICY = { maxShards: 1 };
 /** A group and a shard, and what their hooks are told first of each: its state, and its name. */
 const GROUPS = [
