@@ -56,8 +56,17 @@ describe("a group without its lost members", () => {
       1,
     ]);
     expect(purgedFew(three, (node) => node < 3)).toEqual([]);
-    const growing = { ...three, confirmed: 1 };
-    expect(purgedFew(growing, isFirst)).toEqual([]);
+    expect(purgedFew({ ...three, members: [1, 2], confirmed: 1 }, isFirst)).toEqual([]);
+  });
+
+  test.each([2, 3, 4, 5, 6])("waits for no minority of %i while a step is under way", (count) => {
+    const members = Array.from({ length: count }, (_, at) => at + 1);
+    const moving = { members, leaving: [], version: 2, confirmed: 1 };
+    for (const purged of members) {
+      // The step may add the last one, or only name another leader.
+      const couldServe = [count - 1, count].some((voters) => 2 * purged > voters);
+      expect(purgedFew(moving, (node) => node <= purged)).toHaveLength(couldServe ? 0 : purged);
+    }
   });
 
   test("does not wait for one of three when a fourth is to join, which nobody is left to confirm", () => {

@@ -124,9 +124,10 @@ type Placed = Pick<FleetGroup, "members" | "leaving" | "version" | "confirmed">;
 export function purgedFew(group: Placed, isPurged: (node: number) => boolean): number[] {
   const { members, leaving, version, confirmed } = group;
   const mayGrow = confirmed !== version && leaving.length === 0;
-  // A step adds one voter. But a new group may still have its only one, however many its target has.
+  // A step adds one voter at most, and a minority is no majority of one less. But a new group may still have its only
+  // one, however many its target has.
   if (mayGrow && (confirmed === 0 || version > confirmed + 1)) return [];
   const nodes = [...members, ...leaving];
   const purged = nodes.filter(isPurged);
-  return purged.length * 2 < nodes.length - Number(mayGrow) ? purged : [];
+  return purged.length * 2 < nodes.length ? purged : [];
 }
