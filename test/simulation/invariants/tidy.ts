@@ -23,7 +23,9 @@ export function untidy(
       const group = groupById(fleet, id);
       if (group?.state !== "active") return `${name} has no group`;
       // A move waits for minutes if it was given up, or if a clock that was ahead has dated the shard.
-      const isAhead = shard.changedAt > world.time.wallTime(undefined);
+      const isAhead = world.running.some(
+        ({ owner }) => shard.changedAt > world.time.wallTime(owner),
+      );
       if (isToMove(keyspace, shard) && (shard.changedBy === "attempt" || isAhead)) continue;
       const options = ["replicas", "durability", "electionTimeout"] as const;
       const other = options.find((option) => group[option] !== settings[option]);
