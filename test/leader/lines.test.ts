@@ -21,14 +21,14 @@ const numbers: ValuePerKey<number, string, number, number, null, number> = {
 /** Lines of numbers: what they write, and what commands are told, goes into these lists. */
 function linesOf(written: string[], told: string[], crowd = new Crowd()) {
   const ignore = () => undefined;
-  const shard = { group: 1, gate: null, owns: () => true, answer: ignore };
+  const shard = { group: 1, gate: null, owns: () => true, has: () => true, answer: ignore };
   const key = new LiveKey(shard, "key", keyIdentity("key"), 0, 0, 0);
   const lines: Lines = new Lines({
     engine: {
       findRecord: () => null,
       findRecordNow: () => null,
       findRecords: () => Promise.reject(),
-      ...{ findPiece: () => null, idStanding: () => null, untold: () => null },
+      ...{ findPieces: () => Buffer.alloc(0), idStanding: () => null, untold: () => null },
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
     ...{ group: 1, node: 1, crowd, time: new ReplicaContext(ignore) },

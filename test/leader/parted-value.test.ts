@@ -49,7 +49,9 @@ class Store {
   }
 
   read(): PartedValue {
-    return new PartedValue(this.sorted, 1, (number) => this.pieces.get(number) ?? null);
+    return new PartedValue(this.sorted, 1, (numbers) =>
+      numbers.map((number) => this.pieces.get(number) ?? null),
+    );
   }
 }
 

@@ -134,8 +134,8 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return Buffer.concat(found);
   }
 
-  findPiece(group: number, key: Uint8Array, piece: number): Buffer | null {
-    return this.shard(group)?.findPiece(key, piece) ?? null;
+  findPieces(group: number, key: Uint8Array, numbers: number[]): Buffer {
+    return this.shard(group)?.findPieces(key, numbers) ?? Buffer.alloc(0);
   }
 
   findAnswer(group: number, ...asked: Parameters<LoneShard["findAnswer"]>): Buffer | null {

@@ -91,8 +91,8 @@ export class KeptWitness {
     key.version = version;
     const engine = {
       findRecord: (_group: number, encoded: Uint8Array) => shard.findRecord(encoded),
-      findPiece: (_group: number, encoded: Uint8Array, piece: number) =>
-        shard.findPiece(encoded, piece),
+      findPieces: (_group: number, encoded: Uint8Array, numbers: number[]) =>
+        shard.findPieces(encoded, numbers),
     };
     const { value, size, ends, alarms } = readCommitted(engine, group, key.encoded);
     if (surroundings.keys.includes(key.name)) {

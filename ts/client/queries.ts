@@ -178,7 +178,12 @@ export class Queries {
         if (!isPrimitive(argument)) copyValue(argument);
         return Promise.resolve(shard.answerMissing());
       }
-      if (entry !== null) return this.answer(entry, argument, call);
+      if (entry !== null) {
+        // A value that is not in use may take long to read: the clock is asked for each.
+        const turn = turnDue();
+        const answer = this.answer(entry, argument, call);
+        return turn === undefined ? answer : afterTurn(answer, turn);
+      }
     }
     return this.seek(hash, requestOf(key, found, argument), call, group);
   }

@@ -40,7 +40,7 @@ const PIECE_BYTES = 12;
 
 /** Reads an encoded key of a shard; one that does not exist has the value `undefined`. */
 export function readCommitted(
-  engine: Pick<NativeEngine, "findRecord" | "findPiece">,
+  engine: Pick<NativeEngine, "findRecord" | "findPieces">,
   group: number,
   key: Uint8Array,
 ): Committed {
@@ -49,7 +49,7 @@ export function readCommitted(
 
 /** What a record that the engine gave says; `null`: the key does not exist. */
 export function committedOf(
-  engine: Pick<NativeEngine, "findPiece">,
+  engine: Pick<NativeEngine, "findPieces">,
   group: number,
   key: { readonly encoded: Uint8Array },
   record: Uint8Array | null,
@@ -66,9 +66,20 @@ export function committedOf(
     return { value, size, version, ends: ends ?? due, alarms, parts: null, bytes };
   }
   const encoded = key.encoded.slice();
-  const find = (number: number) => engine.findPiece(group, encoded, number);
+  const find = (numbers: number[]) => itemsIn(engine.findPieces(group, encoded, numbers));
   const parts = new PartedValue(piecesIn(record, head, count), size, find);
   return { value: parts.root, size, version, ends: due, alarms: null, parts, bytes: parts.bytes };
+}
+
+/** Records or pieces as the engine gives several: each behind its length, which is 0 for `null`. */
+export function itemsIn(found: Buffer): (Uint8Array | null)[] {
+  const items: (Uint8Array | null)[] = [];
+  for (let at = 0; at < found.length; ) {
+    const length = found.readUInt32LE(at);
+    at += 4 + length;
+    items.push(length === 0 ? null : found.subarray(at - length, at));
+  }
+  return items;
 }
 
 function* piecesIn(

@@ -5,7 +5,7 @@
 import { writeIdentity } from "../codec/key.ts";
 import { Writer } from "../codec/writer.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
-import { type Committed, committedOf } from "./committed.ts";
+import { type Committed, committedOf, itemsIn } from "./committed.ts";
 import type { LiveKey } from "./live-key.ts";
 
 const LENGTH_BYTES = 4;
@@ -14,7 +14,7 @@ const writer = new Writer();
 
 /** What they are done for. */
 export interface LookupsContext {
-  readonly engine: Pick<NativeEngine, "findRecordNow" | "findRecords" | "findPiece">;
+  readonly engine: Pick<NativeEngine, "findRecordNow" | "findRecords" | "findPieces">;
   readonly group: number;
   /** What is committed of some keys: of the first ones, where that is much. */
   found(keys: readonly LiveKey[], committed: readonly Committed[]): void;
@@ -25,7 +25,7 @@ export interface LookupsContext {
 export class Lookups {
   private readonly context: LookupsContext;
   private keys: LiveKey[] = [];
-  private underWay = 0;
+  private underWay: LiveKey[][] = [];
   /** Counts how often all were forgotten. */
   private epoch = 0;
 
@@ -35,7 +35,12 @@ export class Lookups {
 
   /** Is no key looked up? */
   get isIdle(): boolean {
-    return this.underWay === 0 && this.keys.length === 0;
+    return this.underWay.length === 0 && this.keys.length === 0;
+  }
+
+  /** Those that are. */
+  get sought(): LiveKey[] {
+    return [...this.underWay.flat(), ...this.keys];
   }
 
   /** What is committed of a key; `null`: that is told later. */
@@ -60,7 +65,7 @@ export class Lookups {
   /** Forgets all. */
   clear(): void {
     this.keys = [];
-    this.underWay = 0;
+    this.underWay = [];
     this.epoch++;
   }
 
@@ -68,7 +73,7 @@ export class Lookups {
     const { keys, epoch, context } = this;
     if (keys.length === 0) return;
     this.keys = [];
-    this.underWay++;
+    this.underWay.push(keys);
     writer.reset();
     for (const { identity } of keys) {
       const start = writer.length;
@@ -81,14 +86,10 @@ export class Lookups {
     try {
       const found = await engine.findRecords(group, writer.copy());
       if (epoch !== this.epoch) return;
-      this.underWay--;
-      const committed: Committed[] = [];
-      for (let at = 0; at < found.length; ) {
-        const length = found.readUInt32LE(at);
-        at += LENGTH_BYTES + length;
-        const record = length === 0 ? null : found.subarray(at - length, at);
-        committed.push(committedOf(engine, group, keys[committed.length] as LiveKey, record));
-      }
+      this.underWay.splice(this.underWay.indexOf(keys), 1);
+      const committed = itemsIn(found).map((record, at) =>
+        committedOf(engine, group, keys[at] as LiveKey, record),
+      );
       context.found(keys, committed);
     } catch (error) {
       if (epoch === this.epoch) context.failed(error);

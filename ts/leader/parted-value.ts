@@ -84,6 +84,12 @@ function numberOfEntry(map: number, entry: number): number {
   return (2 * map + 1) * NUMBERS + entry;
 }
 
+/** Asks the engine for pieces. Of a value that rests on disk it reads all for that, each time. */
+type StoredPieces = (numbers: number[]) => readonly (Uint8Array | null)[];
+
+/** Gives a piece as it was last captured. */
+type Former = (number: number) => Uint8Array;
+
 /** See the head of this file. */
 export class PartedValue {
   /** The value as functions are given it. */
@@ -103,14 +109,10 @@ export class PartedValue {
   /** What those entries count for that are worth noting, and the rest; and the sum of that. */
   private readonly weights = new Map<number, number>();
   private weight = 0;
-  private readonly stored: (number: number) => Uint8Array | null;
+  private readonly stored: StoredPieces;
 
-  /** `pieces` are all that the engine has; `stored` asks it for one. */
-  constructor(
-    pieces: Iterable<readonly [number, Uint8Array]>,
-    size: number,
-    stored: (number: number) => Uint8Array | null,
-  ) {
+  /** `pieces` are all that the engine has. */
+  constructor(pieces: Iterable<readonly [number, Uint8Array]>, size: number, stored: StoredPieces) {
     this.size = size;
     this.stored = stored;
     const rest: Uint8Array[] = [];
@@ -218,8 +220,10 @@ export class PartedValue {
     const rest = scratch.copy();
     const contents = places.map((place) => touchedIn(encoding, place));
     if (encoding.hasReferences || contents.includes(null)) return false;
+    const former = this.former(isObject);
     const isOther = this.captureRest(rest, places) || value !== this.root;
-    for (const [at, touched] of contents.entries()) this.captureEntries(at, touched as Contents);
+    for (const [at, touched] of contents.entries())
+      this.captureEntries(at, touched as Contents, former);
     if (isOther) this.readRest();
     this.size = size;
     return true;
@@ -227,6 +231,7 @@ export class PartedValue {
 
   /** Makes the value again what it was when it was last captured, or read. */
   revert(): unknown {
+    const former = this.former(() => true);
     for (const [at, map] of this.maps.entries()) {
       const { touched, numbers } = WatchedMap.notesOf(map);
       let isSorted = true;
@@ -237,7 +242,7 @@ export class PartedValue {
           continue;
         }
         isSorted &&= numbers.get(key) === number;
-        WatchedMap.fill(map, number, key, readEntry(this.find(numberOfEntry(at, number)))[1]);
+        WatchedMap.fill(map, number, key, readEntry(former(numberOfEntry(at, number)))[1]);
       }
       touched.clear();
       if (!isSorted) WatchedMap.sort(map);
@@ -271,7 +276,7 @@ export class PartedValue {
     return isOther;
   }
 
-  private captureEntries(at: number, contents: Contents): void {
+  private captureEntries(at: number, contents: Contents, former: Former): void {
     const map = this.maps[at] as WatchedMap;
     const { touched, numbers } = WatchedMap.notesOf(map);
     let next = 0;
@@ -287,7 +292,7 @@ export class PartedValue {
       const place = numberOfEntry(at, number);
       if (isObject(value)) {
         // Most objects that a command is given are only read.
-        if (before === number && Buffer.compare(content, this.find(place)) === 0) continue;
+        if (before === number && Buffer.compare(content, former(place)) === 0) continue;
         Map.prototype.set.call(map, key, this.readEntry(place, content)[1]);
       } else {
         if (typeof value === "string") Map.prototype.set.call(map, key, toKeep(value));
@@ -324,9 +329,22 @@ export class PartedValue {
     else weights.delete(number);
   }
 
-  private find(number: number): Uint8Array {
-    const found = this.changed.get(number) ?? this.stored(number);
-    if (found === null) throw new Error(`the engine has no piece ${number} of a value`);
-    return found;
+  /** The entries that were touched as they were before: those that are wanted, by what they are now. */
+  private former(isWanted: (value: unknown) => boolean): Former {
+    const { maps, changed } = this;
+    const numbers: number[] = [];
+    for (const [at, map] of maps.entries()) {
+      for (const [key, before] of WatchedMap.notesOf(map).touched) {
+        if (before === undefined || changed.get(numberOfEntry(at, before))) continue;
+        if (isWanted(Map.prototype.get.call(map, key))) numbers.push(numberOfEntry(at, before));
+      }
+    }
+    const pieces = numbers.length === 0 ? null : this.stored(numbers);
+    const stored = pieces && new Map(numbers.map((number, at) => [number, pieces[at]]));
+    return (number) => {
+      const found = changed.get(number) ?? stored?.get(number);
+      if (!found) throw new Error(`the engine has no piece ${number} of a value`);
+      return found;
+    };
   }
 }

@@ -26,7 +26,7 @@ export class KeptEntries implements EntriesReading {
 
   next(): EntriesPiece | null {
     const read = this.reading?.next(BACKUP_PIECE_BYTES) ?? null;
-    if (read === null || read.length === 0) return null;
+    if (read === null) return null;
     const { writer } = this;
     writer.reset();
     let count = 0;

@@ -118,7 +118,7 @@ export class UntoldPage {
     if (readVarint(r) === 1) {
       const size = readAmount(r);
       const pieces = readPieces(part(r)) as [number, Uint8Array][];
-      views.set(identity, new PartedValue(pieces, size, () => null));
+      views.set(identity, new PartedValue(pieces, size, () => []));
     }
     const view = views.get(identity) as PartedValue;
     const sizeBefore = view.size;

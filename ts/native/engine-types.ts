@@ -295,8 +295,8 @@ export interface NativeShards {
   groupTime(group: number): number;
   /** The time of a group that this node leads is this one from now on, unless it is later already. */
   goOnFrom(group: number, time: number): void;
-  /** One piece of the value under an encoded key, or null. */
-  findPiece(group: number, key: Uint8Array, piece: number): Buffer | null;
+  /** Pieces of the value under an encoded key, each behind its length, 4 little-endian bytes; 0: none. */
+  findPieces(group: number, key: Uint8Array, numbers: number[]): Buffer;
   /** How a shard stands on this node, or null: its state is not kept here. */
   shardStanding(group: number): KeptShardStanding | null;
   /**
@@ -324,7 +324,8 @@ export interface NativeShards {
    * Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them; null if
    * the shard does not own that hash. Before them stand, as 4 little-endian bytes each, the hash to go on
    * from and how many there are; each has its hash and its fingerprint in the same form, and then itself,
-   * encoded. Those whose life has ended by the time `now` are left out.
+   * encoded. Those whose life has ended by the time `now` are left out. There are fewer, or none, where
+   * much has to be read for them.
    */
   shardKeys(group: number, from: number, limit: number, now: number): Buffer | null;
   /**

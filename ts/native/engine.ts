@@ -210,8 +210,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.groupTime(group));
   }
 
-  findPiece(group: number, key: Uint8Array, piece: number): Buffer | null {
-    return typed(() => this.#native.findPiece(group, key, piece));
+  findPieces(group: number, key: Uint8Array, numbers: number[]): Buffer {
+    return typed(() => this.#native.findPieces(group, key, numbers));
   }
 
   shardStanding(group: number): KeptShardStanding | null {

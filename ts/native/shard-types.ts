@@ -7,11 +7,12 @@ export interface KeptShardReading {
   /** How many keys it had in all. */
   readonly keys: number;
   /**
-   * The next keys, of about so many bytes; empty after the last one. Each has, as 4 little-endian bytes
+   * The next keys, of about so many bytes; none among many whose life has ended, and null after the last one.
+   * Each has, as 4 little-endian bytes
    * each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life, a
    * double each; and then key and value, encoded.
    */
-  next(maxBytes: number): Buffer;
+  next(maxBytes: number): Buffer | null;
 }
 
 /** How a shard stands whose state the engine keeps. */

@@ -16,7 +16,8 @@ use crate::{
     luggage::NativeLuggage,
     rebuilds::NativeShardState,
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, record_bytes, untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, record_bytes,
+        untold_bytes,
     },
     shards::{NativeShardReading, NativeShardStanding, origin, untold_wanted},
 };
@@ -83,12 +84,10 @@ impl NativeKeptShard {
         self.shard.seek(key).record().as_ref().map(record_bytes)
     }
 
-    /// One piece of the value under an encoded key, or null.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn find_piece(&self, key: &[u8], piece: f64) -> Result<Option<Buffer>> {
-        let piece = number("piece", piece)?;
-        let record = self.shard.seek(key).record();
-        Ok(record.and_then(|record| record.value.piece(piece).map(Into::into)))
+    /// Pieces of the value under an encoded key.
+    #[napi(catch_unwind)]
+    pub fn find_pieces(&self, key: &[u8], numbers: Vec<f64>) -> Result<Buffer> {
+        pieces_bytes(self.shard.seek(key).record(), &numbers)
     }
 
     /// What a command would be told instead of being taken, or null.

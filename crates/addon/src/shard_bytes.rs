@@ -6,7 +6,7 @@ use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
 use raft_kv_state::{Answer, Copied, Ended, IdStanding, Untold};
 
-use crate::limits::KEYS_PAGE_BYTES;
+use crate::{arguments::number, errors::Result, limits::KEYS_PAGE_BYTES};
 
 const RECORD_HEAD_BYTES: usize = 28;
 
@@ -49,6 +49,19 @@ fn record_head(record: &Record, pieces: usize) -> [u8; RECORD_HEAD_BYTES] {
     head[..24].copy_from_slice(numbers.map(f64::to_le_bytes).as_flattened());
     head[24..].copy_from_slice(&(pieces as u32).to_le_bytes());
     head
+}
+
+/// Pieces of a record's value as `findPieces` gives them.
+pub fn pieces_bytes(record: Option<Record>, numbers: &[f64]) -> Result<Buffer> {
+    let mut bytes = Vec::new();
+    for &given in numbers {
+        let number = number("piece", given)?;
+        let piece = record.as_ref().and_then(|it| it.value.piece(number));
+        let piece = piece.unwrap_or_default();
+        bytes.extend((piece.len() as u32).to_le_bytes());
+        bytes.extend_from_slice(piece);
+    }
+    Ok(bytes.into())
 }
 
 /// An answer as `findAnswer` gives it.
@@ -122,22 +135,17 @@ pub fn untold_bytes(untold: &Untold) -> Buffer {
 }
 
 /// Keys as `shardKeys` gives them.
-pub fn keys_page(OwnedRecords { end, walk, .. }: OwnedRecords, limit: u32) -> Buffer {
+pub fn keys_page(OwnedRecords { end, mut walk, .. }: OwnedRecords, limit: u32) -> Buffer {
     let mut bytes = vec![0; 8];
-    let (mut next, mut count, mut last) = (end, 0_u32, None);
-    for record in walk {
-        let hash = record.hash.hash;
-        if (count >= limit || bytes.len() >= KEYS_PAGE_BYTES) && last != Some(hash) {
-            next = hash;
-            break;
-        }
-        last = Some(hash);
+    let mut count = 0_u32;
+    let next = walk.page(0, |Record { hash, key, .. }| {
         count += 1;
-        bytes.extend(hash.to_le_bytes());
-        bytes.extend(record.hash.fingerprint.to_le_bytes());
-        bytes.extend_from_slice(&record.key);
-    }
-    bytes[..4].copy_from_slice(&next.to_le_bytes());
+        bytes.extend(hash.hash.to_le_bytes());
+        bytes.extend(hash.fingerprint.to_le_bytes());
+        bytes.extend_from_slice(&key);
+        count >= limit || bytes.len() >= KEYS_PAGE_BYTES
+    });
+    bytes[..4].copy_from_slice(&next.unwrap_or(end).to_le_bytes());
     bytes[4..8].copy_from_slice(&count.to_le_bytes());
     bytes.into()
 }

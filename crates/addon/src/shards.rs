@@ -15,8 +15,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     promise::promise,
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, record_bytes, record_content,
-        untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, record_bytes,
+        record_content, untold_bytes,
     },
 };
 
@@ -113,14 +113,15 @@ impl NativeEngine {
             .with_engine(|engine| Ok(engine.group_time_ms(group).unwrap_or(0.0)))
     }
 
-    /// One piece of the value that a shard has under an encoded key on this node, or null.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn find_piece(&self, group: f64, key: &[u8], piece: f64) -> Result<Option<Buffer>> {
-        let (group, piece) = (id("group", group)?, number("piece", piece)?);
+    /// Pieces of the value that a shard has under an encoded key on this node, each behind its length, 4
+    /// little-endian bytes; 0: there is none with that number.
+    #[napi(catch_unwind)]
+    pub fn find_pieces(&self, group: f64, key: &[u8], numbers: Vec<f64>) -> Result<Buffer> {
+        let group = id("group", group)?;
         let record = self
             .delivery
             .with_engine(|engine| found(engine.find_record(group, key)))?;
-        Ok(record.and_then(|record| record.value.piece(piece).map(Into::into)))
+        pieces_bytes(record, &numbers)
     }
 
     /// How a shard stands whose state the engine keeps, or null.
@@ -192,7 +193,7 @@ impl NativeEngine {
     /// that have the hash of the last one; null if the shard does not own that hash. Before them stand, as
     /// little-endian numbers of 4 bytes, the hash to go on from and how many there are; each has its hash
     /// and its fingerprint as two more, and then itself, encoded. Those whose life has ended by the time
-    /// `now` are left out.
+    /// `now` are left out. There are fewer, or none, where much has to be read for them.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn shard_keys(
         &self,
@@ -351,23 +352,23 @@ impl From<OwnedRecords> for NativeShardReading {
 
 #[napi]
 impl NativeShardReading {
-    /// The next keys, of about so many bytes; empty after the last one. Each has, as 4 little-endian bytes
+    /// The next keys, of about so many bytes; none among many whose life has ended, and null after the last
+    /// one. Each has, as 4 little-endian bytes
     /// each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life,
     /// a double each; and then key and value, encoded.
-    #[napi(catch_unwind)]
-    pub fn next(&mut self, max_bytes: f64) -> Result<Buffer> {
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn next(&mut self, max_bytes: f64) -> Result<Option<Buffer>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         let mut bytes = Vec::new();
-        while bytes.len() < bytes_max
-            && let Some(Record {
+        let next = self.walk.page(bytes_max, |record| {
+            let Record {
                 hash,
                 key,
                 value,
                 size,
                 ends_ms,
                 ..
-            }) = self.walk.next()
-        {
+            } = record;
             let lengths = [key.len() as u32, value.length() as u32];
             for part in [[hash.hash, hash.fingerprint], lengths].as_flattened() {
                 bytes.extend(part.to_le_bytes());
@@ -376,8 +377,10 @@ impl NativeShardReading {
             bytes.extend((ends_ms as f64).to_le_bytes());
             bytes.extend_from_slice(&key);
             value.append_to(&mut bytes);
-        }
-        whole(bytes.into(), &self.damage)
+            bytes.len() >= bytes_max
+        });
+        let goes_on = next.is_some() || !bytes.is_empty();
+        whole(goes_on.then(|| bytes.into()), &self.damage)
     }
 }
 

@@ -19,6 +19,12 @@ pub(crate) const RESTING_MORTALS_MAX: u64 = 64;
 /// Bytes of memory that they take once they are read, unless it is one.
 pub(crate) const RESTING_BYTES_MAX: u64 = 256 * 1024;
 
+/// Bytes that are read for a page of records beside those that it is to have: an event loop waits for it.
+pub(crate) const PAGE_EFFORT_BYTES: usize = 2 * 1024 * 1024;
+
+/// What the look at a record counts for among them.
+pub(crate) const RECORD_EFFORT_BYTES: usize = 64;
+
 /// Keys of an entry, and its bytes, up to which they are brought to hand. With more a change of threads hardly counts.
 pub(crate) const AT_HAND_KEYS_MAX: usize = 32;
 pub(crate) const AT_HAND_BYTES_MAX: usize = 16 * 1024;
@@ -107,5 +113,5 @@ pub(crate) const ENDED_TOGETHER: u64 = 1_000;
 /// Bytes of keys of either kind from which on no further one goes with them.
 pub(crate) const ENDED_BYTES: usize = 256 * 1024;
 
-/// The same of the values that go: applying the entry brings all of them into memory, for watches and the hook.
+/// The same of their values: all are read to be found, and come into memory for alarms, watches and the hook.
 pub(crate) const ENDED_VALUES_BYTES: usize = 4 * 1024 * 1024;

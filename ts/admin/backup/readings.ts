@@ -3,6 +3,7 @@
  * is read as it was at one index of its log, piece by piece, while commands go on.
  */
 import type { EntriesPiece } from "../../backup/ports.ts";
+import { turnDue } from "../../client/event-loop.ts";
 import { ENDED, within } from "../../client/within.ts";
 import type { CallMessage, HostCalls } from "../../cluster/calls.ts";
 import { RaftKVError } from "../../errors.ts";
@@ -110,7 +111,16 @@ export class BackupReadings {
     return { reading, start, end, keys, index: replica.applied, at: Date.now() };
   }
 
-  private nextHere(number: number): EntriesPiece | null {
+  /** A backup has no empty pieces. */
+  private async nextHere(number: number): Promise<EntriesPiece | null> {
+    for (;;) {
+      const piece = this.read(number);
+      if (piece?.count !== 0) return piece;
+      await turnDue();
+    }
+  }
+
+  private read(number: number): EntriesPiece | null {
     const reading = this.open.get(number);
     if (reading === undefined) throw ended();
     const { replica, entries } = reading;

@@ -106,7 +106,7 @@ export class ClusterTarget implements RestoreTarget {
       const image = entryIn(reader);
       key.reset();
       writeKey(key, image.key);
-      const hashes = this.ports.hashOf(number, key.copy());
+      const hashes = this.ports.hashOf(number, key.bytes.subarray(0, key.length));
       if (hashes === null) throw nobody(keyspace.name);
       const { hash } = hashes;
       const fingerprint = hashes.fingerprint | 0;

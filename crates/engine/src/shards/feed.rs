@@ -348,25 +348,19 @@ impl Changes {
 
 /// Keys as they are behind an entry, of about so many bytes, and the hash to go on from, in the form of changes
 /// that created them. All with the hash of the last one are there.
-pub fn feed_page(index: u64, end: u32, records: Walk, bytes_max: usize) -> Vec<u8> {
+pub fn feed_page(index: u64, end: u32, mut records: Walk, bytes_max: usize) -> Vec<u8> {
     let mut items = Vec::new();
-    let (mut next, mut last) = (end, None);
-    for record in records {
-        let hash = record.hash.hash;
-        if items.len() >= bytes_max && last != Some(hash) {
-            next = hash;
-            break;
-        }
-        last = Some(hash);
+    let next = records.page(bytes_max, |record| {
         let changed = Changed {
             version: record.version,
             before: None,
             after: Some(&record),
         };
         put_changed(&mut items, index, &changed);
-    }
+        items.len() >= bytes_max
+    });
     let mut out = (index as f64).to_le_bytes().to_vec();
-    out.extend(next.to_le_bytes());
+    out.extend(next.unwrap_or(end).to_le_bytes());
     out.append(&mut items);
     out
 }

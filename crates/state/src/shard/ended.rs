@@ -33,13 +33,15 @@ impl Shard {
         let mut content = Vec::new();
         let (mut alarms, mut values_bytes) = (0, 0);
         for record in self.table.due(self.range, now_ms) {
+            values_bytes += record.value.length();
+            let is_much = values_bytes >= ENDED_VALUES_BYTES;
             if !record.has_ended(now_ms) {
                 let KeyHash { hash, fingerprint } = record.hash;
                 ended.alarms.extend(hash.to_le_bytes());
                 ended.alarms.extend(fingerprint.to_le_bytes());
                 ended.alarms.extend_from_slice(&record.key);
                 alarms += 1;
-                if alarms == ALARMS_TOGETHER || ended.alarms.len() > ENDED_BYTES {
+                if alarms == ALARMS_TOGETHER || ended.alarms.len() > ENDED_BYTES || is_much {
                     break;
                 }
                 continue;
@@ -57,11 +59,7 @@ impl Shard {
                 Section::Hook { argument }.append_to(&mut ended.sections, &mut content);
             }
             ended.keys += 1;
-            values_bytes += record.value.length();
-            if ended.keys == ENDED_TOGETHER
-                || ended.sections.len() > ENDED_BYTES
-                || values_bytes >= ENDED_VALUES_BYTES
-            {
+            if ended.keys == ENDED_TOGETHER || ended.sections.len() > ENDED_BYTES || is_much {
                 break;
             }
         }

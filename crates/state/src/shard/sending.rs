@@ -13,6 +13,7 @@ use crate::coding::put_number;
 use crate::entry::{Certificate, Transfer};
 use crate::limits::{COPIED_KEY_BYTES, KEYS_TOGETHER};
 use crate::sessions::Luggage;
+use crate::table::Walks;
 
 use super::{Applied, Ending, Rejection, Reply, Shard, Status};
 
@@ -32,7 +33,7 @@ pub struct Copied {
 
 impl Shard {
     /// Keys of the range that the transfer moves away, from a hash on, which changed after a version
-    /// (0: all of them): about so many bytes. Those of one hash stay together. `None` when the transfer
+    /// (0: all of them): about so many bytes, fewer where they are far apart. Those of one hash stay together. `None` when the transfer
     /// sends nothing from here.
     #[must_use]
     pub fn copy(&self, transfer: u64, after: u64, from: u32, bytes: usize) -> Option<Copied> {
@@ -42,18 +43,26 @@ impl Shard {
             }
             _ => return None,
         };
-        let range = HashRange::new(from.max(range.start()), range.end()).ok();
-        let present = self.table.changed(range, after);
-        let removed = self.removed.changed(range, after);
+        let up_to = |end| HashRange::new(from.max(range.start()), end).ok();
+        let count_max = KEYS_TOGETHER.max(bytes as u64 / COPIED_KEY_BYTES);
+        let (mut present, mut taken) = (Vec::new(), 0);
+        let mut changed = self.table.changed(up_to(range.end()), after);
+        let next = changed.page(bytes, |record| {
+            taken += record.key.len() + record.value.length();
+            present.push(record);
+            taken >= bytes || present.len() as u64 >= count_max
+        });
+        let removed = self
+            .removed
+            .changed(up_to(next.unwrap_or(range.end())), after);
         let mut copied = Copied {
             keys: Vec::new(),
             count: 0,
-            next: None,
+            next,
             changes: self.changes,
         };
-        let count_max = KEYS_TOGETHER.max(bytes as u64 / COPIED_KEY_BYTES);
         let mut latest = None;
-        for (record, is_removed) in present.beside(removed) {
+        for (record, is_removed) in Walks::new(present.into_iter(), removed) {
             let hash = record.hash.hash;
             let is_full = copied.keys.len() >= bytes || copied.count >= count_max;
             if is_full && latest.is_some_and(|latest| latest != hash) {

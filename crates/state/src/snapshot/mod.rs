@@ -101,7 +101,11 @@ impl Snapshot {
     #[must_use]
     pub fn of(shard: &Shard) -> Self {
         let all = shard.table.walk(ALL);
-        Self::with(shard, None, Some(all.beside(Table::default().walk(None))))
+        Self::with(
+            shard,
+            None,
+            Some(Walks::new(all, Table::default().walk(None))),
+        )
     }
 
     /// The same as a layer above the snapshot that it was [last saved](Shard::mark_saved) in, or read from, if it
@@ -109,7 +113,7 @@ impl Snapshot {
     #[must_use]
     pub fn layer_of(shard: &Shard) -> Option<Self> {
         let Unsaved { since, gone } = shard.unsaved.as_ref()?;
-        let keys = shard.table.changed(ALL, *since).beside(gone.walk(ALL));
+        let keys = Walks::new(shard.table.changed(ALL, *since), gone.walk(ALL));
         Some(Self::with(shard, Some(*since), Some(keys)))
     }
 

@@ -3,6 +3,8 @@
 //!
 //! Ends are counted in ticks: a value that gets another end soon again costs no look at its neighbours.
 
+use super::Record;
+
 /// Bits of a time in milliseconds that a tick leaves out: it takes four seconds.
 const TICK_BITS: u32 = 12;
 
@@ -17,6 +19,41 @@ pub(super) fn tick_of(time_ms: u64) -> u64 {
 /// When a tick begins.
 pub(super) fn time_of(tick: u64) -> u64 {
     tick << TICK_BITS
+}
+
+/// For each record that ends in one tick, in which millisecond of it.
+#[derive(Clone, Debug)]
+pub(super) struct Moments(Vec<u16>);
+
+impl Moments {
+    /// Those of a tick among some records.
+    pub(super) fn of<'a>(tick: u64, records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let within = records
+            .into_iter()
+            .filter(|it| tick != NEVER && it.end() == tick);
+        Self(within.map(moment_of).collect())
+    }
+
+    /// Whether one has come by a time.
+    pub(super) fn has_come(&self, tick: u64, now_ms: u64) -> bool {
+        self.0
+            .iter()
+            .any(|&it| time_of(tick) + u64::from(it) <= now_ms)
+    }
+
+    /// One of the records goes, and one comes. Whether any is left.
+    pub(super) fn exchange(&mut self, former: Option<&Record>, present: Option<&Record>) -> bool {
+        let former = former.map(moment_of);
+        if let Some(at) = self.0.iter().position(|&it| Some(it) == former) {
+            self.0.swap_remove(at);
+        }
+        self.0.extend(present.map(moment_of));
+        !self.0.is_empty()
+    }
+}
+
+fn moment_of(record: &Record) -> u16 {
+    (record.due_ms() % time_of(1)) as u16
 }
 
 /// For each child the first end among its records.

@@ -2,8 +2,8 @@
 //! that have changed since.
 
 use std::fmt::Debug;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use raft_kv_routing::{HashRange, KeyHash};
 
@@ -11,7 +11,7 @@ use crate::limits::{BLOCK_BYTES, LEAF_RECORDS_MAX, RESTING_RECORDS_MAX};
 use crate::spread::place_of;
 
 use super::Record;
-use super::ends::NEVER;
+use super::ends::{Moments, NEVER};
 use super::runs::Run;
 use super::total::Total;
 
@@ -98,6 +98,8 @@ pub(crate) struct Resting {
     pub(super) newest: u64,
     /// When the first life ends.
     pub(super) first_end: u64,
+    /// When lives end within that tick, once the records were read for it: else they would be for each look and each end.
+    moments: OnceLock<Moments>,
     /// No hash is lower than the first, or higher than the second.
     pub(super) hashes: (u32, u32),
 }
@@ -131,6 +133,7 @@ impl Resting {
             total,
             newest: run.newest,
             first_end: run.first_end,
+            moments: OnceLock::new(),
             hashes: run.hashes,
         }
     }
@@ -169,6 +172,18 @@ impl Resting {
         overlaid(self.shelf.within(self.hashes, after), changes)
     }
 
+    /// The same, but those of which nothing is due by a time may be missing.
+    pub(super) fn due(&self, now_ms: u64) -> Vec<Record> {
+        let known = self.moments.get();
+        if known.is_some_and(|moments| !moments.has_come(self.first_end, now_ms)) {
+            return Vec::new();
+        }
+        let records = self.records();
+        self.moments
+            .get_or_init(|| Moments::of(self.first_end, &records));
+        records
+    }
+
     /// Whether so much has changed that the records are as well in memory.
     pub(super) fn is_worn(&self) -> bool {
         self.is_worn_after(0)
@@ -186,7 +201,7 @@ impl Resting {
         self.total.weight > self.total.tally.keys * BLOCK_BYTES
     }
 
-    /// Whether no life ends before that of a record: all are read when it goes, or lives longer.
+    /// Whether no life ends before that of a record: all may be read when it goes, or lives longer.
     pub(super) fn ends_first(&self, record: &Record) -> bool {
         self.first_end != NEVER && record.end() == self.first_end
     }
@@ -220,12 +235,8 @@ impl Resting {
 
     fn change(&mut self, change: Change, former: Option<Record>) -> Option<Record> {
         let Change { record, .. } = &change;
-        let former_end = former.as_ref().map_or(NEVER, Record::end);
-        let end = if change.is_removed {
-            NEVER
-        } else {
-            record.end()
-        };
+        let present = (!change.is_removed).then_some(record);
+        let is_end_known = self.note_ends(former.as_ref(), present);
         if let Some(former) = &former {
             // The index of an earlier release may have too little for values in pieces.
             let mut gone = former.total().at_rest();
@@ -240,13 +251,27 @@ impl Resting {
             }
             Err(at) => insert(&mut self.changes, at, change),
         }
-        if end <= self.first_end {
-            self.first_end = end;
-        } else if former_end == self.first_end {
-            let ends = self.records().iter().map(Record::end).min();
-            self.first_end = ends.unwrap_or(NEVER);
+        if !is_end_known {
+            let records = self.records();
+            self.first_end = records.iter().map(Record::end).min().unwrap_or(NEVER);
+            self.moments = Moments::of(self.first_end, &records).into();
         }
         former
+    }
+
+    /// One record takes the place of another. Whether the first end is known without a look at all others.
+    fn note_ends(&mut self, former: Option<&Record>, present: Option<&Record>) -> bool {
+        if let Some(present) = present.filter(|it| it.end() < self.first_end) {
+            self.first_end = present.end();
+            self.moments = Moments::of(self.first_end, [present]).into();
+            return true;
+        }
+        let [former, present] = [former, present].map(|it| it.filter(|it| self.ends_first(it)));
+        let are_left = match self.moments.get_mut() {
+            Some(moments) => moments.exchange(former, present),
+            None => present.is_some(),
+        };
+        are_left || former.is_none()
     }
 
     fn search(&self, hash: KeyHash, key: &[u8]) -> Result<usize, usize> {

@@ -4,6 +4,8 @@ use std::iter::Peekable;
 
 use raft_kv_routing::HashRange;
 
+use crate::limits::{PAGE_EFFORT_BYTES, RECORD_EFFORT_BYTES};
+
 use super::Record;
 use super::ends::tick_of;
 use super::node::{Branch, Node};
@@ -17,6 +19,8 @@ pub struct Walk {
     levels: Vec<Level>,
     range: Option<HashRange>,
     only: Only,
+    /// What was looked at for a page, in bytes that were read.
+    effort: usize,
 }
 
 /// Which records are given.
@@ -59,9 +63,15 @@ struct Level {
 
 /// Gives the records of two walks in one order, and of each whether it is of the second.
 #[derive(Clone, Debug)]
-pub(crate) struct Walks(Peekable<Walk>, Peekable<Walk>);
+pub(crate) struct Walks<First: Iterator<Item = Record> = Walk>(Peekable<First>, Peekable<Walk>);
 
-impl Iterator for Walks {
+impl<First: Iterator<Item = Record>> Walks<First> {
+    pub(crate) fn new(first: First, second: Walk) -> Self {
+        Self(first.peekable(), second.peekable())
+    }
+}
+
+impl<First: Iterator<Item = Record>> Iterator for Walks<First> {
     type Item = (Record, bool);
 
     fn next(&mut self) -> Option<(Record, bool)> {
@@ -69,17 +79,16 @@ impl Iterator for Walks {
             (Some(first), Some(second)) => second.place() < first.place(),
             (first, _) => first.is_none(),
         };
-        let walk = if is_second { &mut self.1 } else { &mut self.0 };
-        walk.next().map(|record| (record, is_second))
+        let record = if is_second {
+            self.1.next()
+        } else {
+            self.0.next()
+        };
+        record.map(|record| (record, is_second))
     }
 }
 
 impl Walk {
-    /// This walk and a second one together.
-    pub(crate) fn beside(self, second: Self) -> Walks {
-        Walks(self.peekable(), second.peekable())
-    }
-
     pub(super) fn new(root: &Node, range: Option<HashRange>, only: Only) -> Self {
         let root = Level {
             node: root.clone(),
@@ -90,31 +99,42 @@ impl Walk {
             levels: vec![root],
             range,
             only,
+            effort: 0,
         }
     }
-}
 
-impl Iterator for Walk {
-    type Item = Record;
-
-    fn next(&mut self) -> Option<Record> {
+    /// Goes on for whoever cannot wait for long: until `take` says that it has enough, or much was looked at beside
+    /// the `bytes` that it is after. So a page may be empty. The records of one hash stay together. Returns the
+    /// hash to go on from, unless none is left.
+    pub fn page(&mut self, bytes: usize, mut take: impl FnMut(Record) -> bool) -> Option<u32> {
         let range = self.range?;
-        while let Some(level) = self.levels.last_mut() {
-            if let Node::Resting(resting) = &level.node {
-                level.node = Node::few(match self.only {
-                    Only::Changed { after } => resting.changed(after),
-                    _ => resting.records(),
-                });
+        let effort_max = bytes.saturating_add(PAGE_EFFORT_BYTES);
+        let (mut is_full, mut last) = (false, range.start());
+        self.effort = 0;
+        while let Some(hash) = self.next_hash(range) {
+            if hash >= range.end() {
+                break;
             }
+            let is_over = self.effort >= effort_max || (is_full && self.may_be_next());
+            if is_over && hash > last {
+                return Some(hash);
+            }
+            last = last.max(hash);
+            is_full |= self.step(range).is_some_and(&mut take);
+        }
+        None
+    }
+
+    /// Goes to the next record, or to the next ones that rest, and reads nothing: none has a lower hash.
+    fn next_hash(&mut self, range: HashRange) -> Option<u32> {
+        loop {
+            let level = self.levels.last_mut()?;
             let at = level.next;
-            level.next += 1;
             match &level.node {
-                Node::Leaf(records) if at < records.len() => {
-                    if range.contains(records[at].hash.hash) && self.only.has(&records[at]) {
-                        return Some(records[at].clone());
-                    }
-                }
+                Node::Resting(resting) => return Some(resting.hashes.0),
+                Node::Leaf(records) if at < records.len() => return Some(records[at].hash.hash),
                 Node::Branch(branch) if at < FANOUT => {
+                    level.next += 1;
                     let span = level.span.child(at);
                     let is_within = span.base < range.end() && range.start() < span.end();
                     if is_within && self.only.may_be_in(branch, at) {
@@ -131,6 +151,52 @@ impl Iterator for Walk {
                 }
             }
         }
-        None
+    }
+
+    /// Whether a record may be given of what the walk is at.
+    fn may_be_next(&self) -> bool {
+        self.levels.last().is_some_and(|level| match &level.node {
+            Node::Leaf(records) => self.only.has(&records[level.next]),
+            _ => true,
+        })
+    }
+
+    /// Passes the record that the walk is at, and gives it if it is wanted; or reads those that rest there.
+    fn step(&mut self, range: HashRange) -> Option<Record> {
+        let level = self.levels.last_mut()?;
+        match &level.node {
+            Node::Resting(resting) => {
+                let records = match self.only {
+                    Only::Changed { after } => resting.changed(after),
+                    Only::Due { now_ms } => resting.due(now_ms),
+                    Only::Living { .. } => resting.records(),
+                };
+                let bytes = records.iter().map(|it| it.key.len() + it.value.length());
+                self.effort = self.effort.saturating_add(bytes.sum());
+                level.node = Node::few(records);
+                None
+            }
+            Node::Leaf(records) => {
+                let record = &records[level.next];
+                level.next += 1;
+                self.effort = self.effort.saturating_add(RECORD_EFFORT_BYTES);
+                (range.contains(record.hash.hash) && self.only.has(record)).then(|| record.clone())
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Iterator for Walk {
+    type Item = Record;
+
+    fn next(&mut self) -> Option<Record> {
+        let range = self.range?;
+        loop {
+            self.next_hash(range)?;
+            if let Some(record) = self.step(range) {
+                return Some(record);
+            }
+        }
     }
 }

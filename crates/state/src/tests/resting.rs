@@ -55,6 +55,10 @@ pub(super) fn by_index(shard: &Shard) -> Shard {
 }
 
 pub(super) fn set(shard: &mut Shard, key: u16, length: usize) {
+    set_ending(shard, key, length, length as u64 % 7 * 10_000);
+}
+
+pub(super) fn set_ending(shard: &mut Shard, key: u16, length: usize, ends_ms: u64) {
     let key = key.to_le_bytes();
     shard.changes += 1;
     shard.set(&mut Record {
@@ -63,7 +67,7 @@ pub(super) fn set(shard: &mut Shard, key: u16, length: usize) {
         version: shard.changes,
         value: Value::from(vec![length as u8; length].as_slice()),
         size: Amount::new(length as f64).unwrap(),
-        ends_ms: length as u64 % 7 * 10_000,
+        ends_ms,
     });
 }
 

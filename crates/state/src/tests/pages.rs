@@ -1,0 +1,74 @@
+//! Pages of a walk: together they have its records, and none takes long, however few of those are wanted.
+
+use proptest::prelude::*;
+use raft_kv_routing::{HASH_SPACE, HashRange};
+
+use crate::Shard;
+use crate::limits::{PAGE_EFFORT_BYTES, RECORD_EFFORT_BYTES};
+use crate::table::{Record, Walk};
+
+use super::resting::{by_index, delete, filled, set};
+
+/// Pages of so many records, each of a new walk from a hash on.
+fn pages(walk: impl Fn(u32) -> Walk, count: usize) -> Vec<Vec<Record>> {
+    let (mut pages, mut next) = (Vec::new(), Some(0));
+    while let Some(from) = next {
+        let mut page = Vec::new();
+        next = walk(from).page(0, |record| {
+            page.push(record);
+            page.len() >= count
+        });
+        assert!(next.is_none_or(|next| next > from));
+        pages.push(page);
+    }
+    pages
+}
+
+fn changed(shard: &Shard, after: u64, end: u32) -> impl Fn(u32) -> Walk {
+    move |from| shard.table.changed(HashRange::new(from, end).ok(), after)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(20))]
+
+    #[test]
+    fn have_each_record_once(keys in 1..2_000_u16, count in 1..99_usize, end in 1..=HASH_SPACE) {
+        let mut shard = by_index(&filled(keys));
+        for key in (0..keys).step_by(5) {
+            delete(&mut shard, key);
+            set(&mut shard, 2 * key + 1, key.into());
+        }
+        for after in [0, keys.into()] {
+            let walk = changed(&shard, after, end);
+            prop_assert_eq!(pages(&walk, count).concat(), walk(0).collect::<Vec<_>>());
+        }
+        let living = |from| shard.records(from, 30_000);
+        prop_assert_eq!(pages(living, count).concat(), living(0).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn end_among_lives_that_have_ended() {
+    let shard = filled((PAGE_EFFORT_BYTES / RECORD_EFFORT_BYTES + 100) as u16);
+    assert_eq!(pages(|from| shard.records(from, 99_000), 1), [[], []]);
+}
+
+#[test]
+fn end_where_few_changes_rest_among_many_keys() {
+    let mut shard = filled(0);
+    (0..2_000).for_each(|key| set(&mut shard, key, PAGE_EFFORT_BYTES / 400));
+    let after = shard.changes;
+    (0..200).for_each(|key| set(&mut shard, key, 1));
+    assert_eq!(pages(changed(&shard, after, HASH_SPACE), 999).len(), 1);
+    let found = pages(changed(&by_index(&shard), after, HASH_SPACE), 999);
+    assert!(found.len() >= 4);
+    assert_eq!(found.concat().len(), 200);
+}
+
+#[test]
+fn get_past_values_that_are_more_than_a_page() {
+    let mut shard = filled(0);
+    (0..4).for_each(|key| set(&mut shard, key, PAGE_EFFORT_BYTES));
+    let found = pages(changed(&by_index(&shard), 0, HASH_SPACE), 999);
+    assert_eq!(found.iter().map(Vec::len).collect::<Vec<_>>(), [1; 4]);
+}

@@ -1,0 +1,87 @@
+//! Lives that end among keys that rest: their neighbours are not read over and over.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use crate::limits::ENDED_VALUES_BYTES;
+use crate::{ALARM, Disk, Restoring, Shard, SnapshotFile};
+
+use super::program::KEYSPACE;
+use super::resting::{Kept, by_index, delete, filled, set_ending};
+use super::snapshots::snapshot;
+
+const KEYS: u16 = 2_000;
+
+/// Counts the bytes that are read.
+#[derive(Debug)]
+struct Counted(Kept, Arc<AtomicUsize>);
+
+impl SnapshotFile for Counted {
+    fn read(&self, piece: u64, from: usize, into: &mut [u8], disk: Disk) -> io::Result<()> {
+        self.1.fetch_add(into.len(), Ordering::Relaxed);
+        self.0.read(piece, from, into, disk)
+    }
+}
+
+/// Values of a length that rest, and how many bytes were read since that was last asked.
+fn resting(length: usize, ends_ms: u64) -> (Shard, impl Fn() -> usize) {
+    let mut shard = filled(0);
+    (0..KEYS).for_each(|key| set_ending(&mut shard, key, length, ends_ms));
+    let (pieces, read) = (Arc::new(snapshot(&shard)), Arc::<AtomicUsize>::default());
+    let file = Counted(Kept(pieces.clone()), read.clone());
+    let mut reading = Restoring::new(KEYSPACE).resting(Box::new(file));
+    for piece in pieces.iter() {
+        reading.read(piece).unwrap();
+    }
+    let shard = reading.finish().unwrap();
+    (shard, move || read.swap(0, Ordering::Relaxed))
+}
+
+#[test]
+fn are_read_once_until_one_is_due() {
+    let (shard, read) = resting(100, 4_000);
+    assert_eq!(shard.clone().ended(1, false).keys, 0);
+    assert!(read() > 0);
+    assert_eq!((shard.clone().ended(3_999, false).keys, read()), (0, 0));
+    assert!(shard.ended(4_000, false).keys > 0);
+}
+
+#[test]
+fn are_not_read_for_each_that_goes() {
+    let (mut shard, read) = resting(4_000, 4_000);
+    (0..KEYS).for_each(|key| delete(&mut shard, key));
+    assert!(read() < 6 * 4_000 * usize::from(KEYS));
+}
+
+#[test]
+fn are_read_for_some_alarms_at_a_time() {
+    let (shard, read) = resting(10_000, ALARM + 1);
+    assert!(!shard.ended(1, false).alarms.is_empty());
+    assert!(read() < 2 * ENDED_VALUES_BYTES);
+}
+
+proptest! {
+    #[test]
+    fn are_due_to_the_millisecond(
+        steps in vec((0..12_u16, prop::option::of(4_092..4_100_u64), 4_090..4_101_u64), 0..60),
+    ) {
+        let mut awake = filled(40);
+        let mut shard = by_index(&awake);
+        for (at, (key, ends_ms, now_ms)) in steps.into_iter().enumerate() {
+            if at % 20 == 19 {
+                shard = by_index(&shard);
+            }
+            for shard in [&mut shard, &mut awake] {
+                match ends_ms {
+                    Some(ends_ms) => set_ending(shard, key, 7, ends_ms),
+                    None => delete(shard, key),
+                }
+            }
+            prop_assert_eq!(shard.ended(now_ms, false), awake.ended(now_ms, false));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+/** What the event loop reads of keys that rest on disk is little in each turn, and no more than is needed. */
+import { existsSync, readFileSync } from "node:fs";
+import { setImmediate } from "node:timers/promises";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { LedShard } from "../../ts/leader/led-shard.ts";
+import { ANSWERS_AT_ONCE_MS_MAX } from "../../ts/limits.ts";
+import { coreOf } from "./support/checksums.ts";
+import { openNode, scratchDirectory } from "./support/nodes.ts";
+import { eventually } from "./support/waiting.ts";
+
+const MIB = 2 ** 20;
+const MEMORY = 16 * MIB;
+const COUNTERS = "/proc/thread-self/io";
+const KEYS = Array.from({ length: 192 }, (_, key) => key);
+const ENTRIES = 256;
+const VALUE_BYTES = ENTRIES * 1024;
+const ALL_BYTES = KEYS.length * VALUE_BYTES;
+
+type Pages = Map<number, { text: string }>;
+type Asked = "make" | "count" | "spoil" | "remove";
+
+const books: ValuePerKey<Pages, number, Asked, number, null, number> = {
+  command: (pages = new Map(), _size, _key, asked) => {
+    if (asked === "remove") return [0, 1, undefined, 0];
+    while (pages.size < ENTRIES) pages.set(pages.size, { text: "a".repeat(1024) });
+    if (asked === "spoil") {
+      for (const page of pages.values()) page.text = "";
+      throw new Error("spoilt");
+    }
+    return [[...pages.values()].reduce((sum, { text }) => sum + text.length, 0), 1, pages, 1];
+  },
+  query: (pages) => [pages.size, 1],
+};
+
+async function resting() {
+  const node = await openNode({
+    dataDir: scratchDirectory(),
+    memory: MEMORY,
+    durability: "buffered",
+  });
+  const keyspace = await node.kv.openKeyspace("books", books, null, { maxShards: 1 });
+  for (const key of KEYS) await keyspace.command(key, "make");
+  await eventually("rest", () => coreOf(node).engine.statistics().shardBytes <= MEMORY / 2);
+  return keyspace;
+}
+
+/** How many bytes this thread reads for something. */
+async function readFor(work: () => Promise<unknown>): Promise<number> {
+  const read = () => Number(/rchar: (\d+)/.exec(readFileSync(COUNTERS, "utf8"))?.[1]);
+  const before = read();
+  await work();
+  return read() - before;
+}
+
+describe.runIf(existsSync(COUNTERS))("the event loop", () => {
+  it("reads a large Map a few times, however many of its entries a command touches", async () => {
+    const keyspace = await resting();
+    const count = (key: number) =>
+      expect(keyspace.command(key, "count")).resolves.toBe(VALUE_BYTES);
+    expect(await readFor(() => count(0))).toBeLessThan(8 * VALUE_BYTES);
+    const takenBack = async () => {
+      await expect(keyspace.command(1, "spoil")).rejects.toThrow("spoilt");
+      await count(1);
+    };
+    expect(await readFor(takenBack)).toBeLessThan(8 * VALUE_BYTES);
+  });
+
+  it("has its turn between queries that take long to read", async () => {
+    const keyspace = await resting();
+    const { lookUp } = LedShard.prototype;
+    const slow = vi.spyOn(LedShard.prototype, "lookUp");
+    onTestFinished(() => slow.mockRestore());
+    slow.mockImplementation(function (this: LedShard, ...sought) {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ANSWERS_AT_ONCE_MS_MAX + 1);
+      return lookUp.apply(this, sought);
+    });
+    const readBeforeTurn = setImmediate().then(() => slow.mock.calls.length);
+    for (const key of KEYS.slice(0, 10)) expect(await keyspace.query(key, null)).toBe(ENTRIES);
+    expect(await readBeforeTurn).toBeLessThanOrEqual(2);
+  });
+
+  it("reads few values for a page of keys", async () => {
+    const keys = (await resting()).keys();
+    const found: unknown[] = [];
+    expect(await readFor(async () => found.push((await keys.next()).value))).toBeLessThan(4 * MIB);
+    for await (const key of keys) found.push(key);
+    expect((found as number[]).sort((a, b) => a - b)).toEqual(KEYS);
+  });
+
+  it("reads each value twice at most for a command on all keys", async () => {
+    const keyspace = await resting();
+    expect(await readFor(() => keyspace.commandOnAllKeys("remove"))).toBeLessThan(2.5 * ALL_BYTES);
+    expect((await keyspace.keys().next()).done).toBe(true);
+  });
+});
