@@ -45,6 +45,8 @@ export const ADMIN_LOOK_MS = 500;
 
 /** Bytes of the entries that are read, written and placed at a time; a single one may be longer. */
 export const BACKUP_PIECE_BYTES = 128 * 1024;
+/** Bytes of a backup that are flushed at a time: a log on the same disk waits for each flush. */
+export const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;
 /** Ranges that a node gives to whoever makes a backup, at a time. */
 export const BACKUP_READINGS_MAX = 4;
 /** Milliseconds after which a range that nobody takes the next piece of is given no longer. */

@@ -10,6 +10,7 @@ import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
+import { BACKUP_SYNC_BYTES } from "../limits.ts";
 import { VERSION } from "../version.ts";
 import {
   DESCRIPTION_FILE,
@@ -218,6 +219,8 @@ export class KeyspaceWriter {
         const { bytesWritten } = await this.handle.write(frame, at, left, this.length + at);
         at += bytesWritten;
       }
+      const unsynced = (this.length % BACKUP_SYNC_BYTES) + frame.length;
+      if (unsynced >= BACKUP_SYNC_BYTES) await sync(this.handle);
     });
     this.hash.update(frame);
     this.length += frame.length;
