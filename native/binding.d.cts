@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (9587c8d51976cf85) by `npm run build`. Private.
+// Generated from crates/addon/src (f41e3117444ac37a) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -197,8 +197,11 @@ export declare class NativeEngine {
   fetchRecord(group: number, key: Uint8Array): Promise<void>
   /** The time that commands of a group see which its leader runs now, in milliseconds since 1970, or 0. */
   groupTime(group: number): number
-  /** One piece of the value that a shard has under an encoded key on this node, or null. */
-  findPiece(group: number, key: Uint8Array, piece: number): Buffer | null
+  /**
+   * Pieces of the value that a shard has under an encoded key on this node, each behind its length, 4
+   * little-endian bytes; 0: there is none with that number.
+   */
+  findPieces(group: number, key: Uint8Array, numbers: Array<number>): Buffer
   /** How a shard stands whose state the engine keeps, or null. */
   shardStanding(group: number): NativeShardStanding | null
   /**
@@ -226,7 +229,7 @@ export declare class NativeEngine {
    * that have the hash of the last one; null if the shard does not own that hash. Before them stand, as
    * little-endian numbers of 4 bytes, the hash to go on from and how many there are; each has its hash
    * and its fingerprint as two more, and then itself, encoded. Those whose life has ended by the time
-   * `now` are left out.
+   * `now` are left out. There are fewer, or none, where much has to be read for them.
    */
   shardKeys(group: number, from: number, limit: number, now: number): Buffer | null
   /**
@@ -264,8 +267,8 @@ export declare class NativeKeptShard {
   apply(index: number, entry: Uint8Array): Buffer
   /** The record of an encoded key, or null. */
   findRecord(key: Uint8Array): Buffer | null
-  /** One piece of the value under an encoded key, or null. */
-  findPiece(key: Uint8Array, piece: number): Buffer | null
+  /** Pieces of the value under an encoded key. */
+  findPieces(key: Uint8Array, numbers: Array<number>): Buffer
   /** What a command would be told instead of being taken, or null. */
   findAnswer(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /** What is known of the id of a command. `group` is that of the shard. */
@@ -307,11 +310,12 @@ export declare class NativeShardReading {
   /** How many keys it had in all. */
   readonly keys: number
   /**
-   * The next keys, of about so many bytes; empty after the last one. Each has, as 4 little-endian bytes
+   * The next keys, of about so many bytes; none among many whose life has ended, and null after the last
+   * one. Each has, as 4 little-endian bytes
    * each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life,
    * a double each; and then key and value, encoded.
    */
-  next(maxBytes: number): Buffer
+  next(maxBytes: number): Buffer | null
 }
 
 /** The state of a shard at one moment, while it goes on. */

@@ -16,7 +16,13 @@ const fingerprintOf = (name: string) => createHash("md5").update(name).digest().
 
 /** The keys in use of a shard, whose callers do not care. */
 function keysOf(group: number, heap: LiveHeap) {
-  const shard: Shard = { group, gate: null, owns: () => true, answer: () => undefined };
+  const shard: Shard = {
+    group,
+    gate: null,
+    owns: () => true,
+    has: () => true,
+    answer: () => undefined,
+  };
   const index = new Map();
   const keys = new LiveKeys(shard, index, { openFrom: 0, forgot: () => undefined }, heap);
   const add = (name: string) => {

@@ -1,8 +1,10 @@
-/** Keys that were in use at a shard which gave them up are forgotten little by little, and mislead nobody meanwhile. */
+/** Keys that were in use at a shard which gave them up, or its lead, are forgotten little by little, and mislead nobody meanwhile. */
 import { afterEach, expect, it, vi } from "vitest";
 import { HereCalls } from "../../ts/client/here-calls.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKeys } from "../../ts/leader/live-keys.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { keysInUse } from "../node/support/checksums.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";
 
@@ -60,4 +62,32 @@ it("has commands at the new shard wait for those that were sent on them", async 
   });
   await admin.split("kv_0");
   expect(openAfterSent).toBeGreaterThan(0);
+});
+
+it("forgets none as the lead goes, and answers from none when it comes back", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, { maxShards: 1 }),
+  });
+  await cluster.settled();
+  const [one, other] = cluster.nodes as readonly [TestNode, TestNode];
+  const lead = async ({ fleet }: TestNode) =>
+    fleet.admin.transferLeader("kv_0", await fleet.nodeName());
+  const all = async (call: (key: number) => Promise<unknown>) => [
+    ...new Set(await Promise.all(KEYS.map(call))),
+  ];
+  const add = (key: number) => one.kv.command("kv", key, "add");
+  await lead(one);
+  await all(add);
+  const tidy = vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(false);
+  await lead(other);
+  expect(keysInUse(one, "kv")).toHaveLength(KEYS.length);
+  const stale = (key: number) => one.kv.query("kv", key, "get", { consistency: "stale" });
+  expect(await all(add)).toEqual([2]);
+  await vi.waitFor(async () => expect(await stale(0)).toBe(2), 10_000);
+  await lead(one);
+  const get = (key: number) => one.kv.query("kv", key, "get");
+  expect(await all((key) => (key % 2 === 0 ? get(key) : add(key)))).toEqual([2, 3]);
+  tidy.mockRestore();
+  await lead(other);
+  await vi.waitFor(() => expect(keysInUse(one, "kv")).toHaveLength(0), 10_000);
 });

@@ -59,7 +59,13 @@ it("and nothing stays of those that wait for it", () => {
     },
     query: () => [null, 1],
   };
-  const shard = { group: 1, gate: null, owns: () => true, answer: () => undefined };
+  const shard = {
+    group: 1,
+    gate: null,
+    owns: () => true,
+    has: () => true,
+    answer: () => undefined,
+  };
   const key = new LiveKey(shard, "a", "a", 0, 0, 0);
   key.gone();
   const refresh = () => {

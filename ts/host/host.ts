@@ -96,7 +96,7 @@ export class Host {
     this.checks.cancel(replica);
     replica.quarantine?.end();
     // The engine waits for what a leader holds before it closes the group.
-    if (!this.closed) replica.kept?.lead(false, false);
+    if (!this.closed) this.tellLead(replica, false, false);
     replica.kept?.end();
     this.replicas.delete(group);
     replica.end();
@@ -408,10 +408,16 @@ export class Host {
     this.checks.leaderChanged(replica);
     this.listener.leaderChanged(replica);
     // Commands that came early run now: whoever is to hear of them has to be there.
-    replica.kept?.lead(replica.leading, replica.leader === this.self.node);
+    this.tellLead(replica, replica.leading, replica.leader === this.self.node);
     const waiting = this.leaderWaits.get(replica.group);
     this.leaderWaits.delete(replica.group);
     for (const callback of waiting ?? []) callback();
+  }
+
+  private tellLead({ kept }: Replica, isLeading: boolean, isElected: boolean): void {
+    if (kept === null) return;
+    kept.lead(isLeading, isElected);
+    this.tidying.begin(kept);
   }
 
   /** What another node sent must not end this node's work, whatever it is. */

@@ -23,7 +23,8 @@ export class Admission {
   private readonly context: AdmissionContext;
   /** What was run on, or written, since an entry of the shard was last committed: so another one is to come. */
   private bytes = 0;
-  private waiting: LiveKey[] = [];
+  /** The keys that wait for their turn. */
+  waiting: LiveKey[] = [];
   /** Has one of them kept a heavy value? */
   private hasHeavy = false;
 

@@ -312,7 +312,7 @@ export class Leadership {
   /** An entry of this leader was not, or nobody knows: what else is on its way may be in vain as well. */
   notTaken(): void {
     this.lines.written.notTaken();
-    this.giveUp();
+    this.giveUp(this.lines.busy());
   }
 
   /** Has the shard take a step of a transfer. @throws `NO_LEADER`, also when it may have been taken */
@@ -366,19 +366,21 @@ export class Leadership {
   stepDown(): void {
     this.lines.effects.stop();
     this.endings.stop();
-    this.giveUp();
+    this.giveUp(this.lines.busy());
   }
 
-  /** Gives back all that has no outcome: this node does not lead, or may not know that it does not. */
-  giveUp(): void {
+  /**
+   * Gives back all that has no outcome: this node does not lead, or may not know that it does not. After a failure
+   * in the middle of their work the lines do not know which keys are `busy`.
+   */
+  giveUp(busy: readonly LiveKey[] = this.context.keys.all()): void {
     const { callers, keys } = this.context;
-    const here = keys.callsHere();
+    const here = keys.clear(busy);
     this.parked.clear();
     this.lines.clear();
     this.sweeps.clear();
     this.ringing.clear();
     this.endings.startAgain();
-    this.context.keys.clear();
     this.senders.clear();
     this.own = null;
     this.tickets.giveUp();

@@ -24,13 +24,7 @@ import type { KeptShardStanding, KeyHash, NativeEngine } from "../native/engine-
 import { EVENT_TYPE } from "../native/frames.ts";
 import { atTickEnd } from "../native/gathering.ts";
 import { answerMortalQuery, answerQuery, isAskedWithin, queryContext } from "../shard/answer.ts";
-import {
-  type CommandCheck,
-  CommandRunner,
-  ringingOf,
-  type WhyAlarmless,
-  type WhyEndless,
-} from "../shard/command.ts";
+import { type CommandCheck, CommandRunner, ringingOf } from "../shard/command.ts";
 import { describeThrown } from "../shard/describe.ts";
 import type { KeyIndex, ShardEntry } from "../shard/entry.ts";
 import type { Expiry } from "../shard/expiry.ts";
@@ -42,33 +36,16 @@ import type { ShardRead, ShardReply, StatisticsReply } from "../shard/requests.t
 import type { HashRange } from "../shard/status.ts";
 import { type CommittedKey, committedOf, readCommitted } from "./committed.ts";
 import { Copying } from "./copying.ts";
-import type { Crowd } from "./crowd.ts";
 import { Leadership } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
 import { LiveKeys } from "./live-keys.ts";
+import type { LeaderPlace } from "./place.ts";
 import { answerRead, beingEnded, beingMoved } from "./reads.ts";
 import { KeptEntries } from "./saving.ts";
 import { NO_STANDING, ownershipOf, statusOf } from "./standing.ts";
 import { noLeader, type StepCommand } from "./steps.ts";
-import type { SendResults } from "./ticket-results.ts";
 import type { Call, Callers } from "./tickets.ts";
-
-/** Where commands of a led shard run. */
-export interface LeaderPlace {
-  readonly engine: NativeEngine;
-  /** This node's id. */
-  readonly node: number;
-  readonly incarnation: number;
-  readonly callers: Callers;
-  readonly sendResults: SendResults;
-  readonly heap: LiveHeap;
-  readonly crowd: Crowd;
-  /** Something failed that should not have. */
-  readonly failed: (error: unknown) => void;
-  readonly whyEndless: WhyEndless;
-  readonly whyAlarmless: WhyAlarmless;
-}
 
 /** What a led shard is made of. */
 export interface LedShardOptions {
@@ -211,6 +188,10 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (this.known !== null) return hash >= this.ownedFrom && hash < this.ownedTo;
     const { start, end } = this.standing;
     return hash >= start && hash < end;
+  }
+
+  has({ hash, epoch }: ShardEntry): boolean {
+    return epoch === this.keys.epoch && this.owns(hash);
   }
 
   movedTo(hash: number): number | null {

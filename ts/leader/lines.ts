@@ -203,6 +203,12 @@ export class Lines {
     return isWritten && this.lookups.isIdle && this.admission.isIdle;
   }
 
+  /** The keys on which something runs or waits. */
+  busy(): LiveKey[] {
+    const written = this.written.parts.filter((part) => part instanceof LiveKey);
+    return [...this.open, ...written, ...this.lookups.sought, ...this.admission.waiting];
+  }
+
   /** Calls back once the entry that was written last has been applied; `false`: that was before. */
   onceTaken(callback: () => void): boolean {
     return this.written.await(callback);

@@ -1,7 +1,6 @@
 /** The keys in use at a shard's leader, a bounded number of them; see `live-key.ts`. */
-import { isShortTextKey, keyIdentity, readKey, writeKey } from "../codec/key.ts";
+import { isShortTextKey, type Key, keyIdentity, readKey } from "../codec/key.ts";
 import { Reader } from "../codec/reader.ts";
-import { Writer } from "../codec/writer.ts";
 import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../shard/entry.ts";
 import type { EntryImage } from "../shard/entry-bytes.ts";
 import { RecentEntries } from "../shard/recent.ts";
@@ -16,6 +15,8 @@ const TIDIED_KEYS = 256;
 
 /** See the head of this file. */
 export class LiveKeys implements KeyHolder {
+  /** Counts how often all were forgotten. Keys of an earlier one are here until they are met, and count for nothing. */
+  epoch = 0;
   private readonly shard: Shard;
   private readonly index: KeyIndex;
   private readonly callers: Pick<Callers, "openFrom" | "forgot">;
@@ -25,6 +26,8 @@ export class LiveKeys implements KeyHolder {
   private readonly heap: LiveHeap;
   /** The first so many keys have yet to be looked at by `tidy`. */
   private untidy = 0;
+  /** Was any added in this epoch? */
+  private hasAny = false;
 
   /** `callers` and `heap` are those of this node. */
   constructor(
@@ -41,7 +44,7 @@ export class LiveKeys implements KeyHolder {
 
   /** The same key as it is here now. It may have been forgotten, and come back, since it was found. */
   known(key: LiveKey): LiveKey {
-    if (key.holder !== null) return key;
+    if (key.holder !== null && key.epoch === this.epoch) return key;
     const known = this.find(key.identity);
     if (known !== undefined) return known;
     key.forget();
@@ -49,19 +52,9 @@ export class LiveKeys implements KeyHolder {
     return key;
   }
 
-  /** The commands of callers of this node that have no outcome, in the order of their calls. */
-  callsHere(): Call[] {
-    const calls: Call[] = [];
-    for (const { line, waiting } of this.keys) {
-      for (const call of line) if (call.ticket === null && !call.isSwept) calls.push(call);
-      for (const call of waiting) if (call.ticket === null) calls.push(call);
-    }
-    return calls.sort((a, b) => a.request - b.request);
-  }
-
-  /** Those on which commands have run that are not committed. */
-  busy(): LiveKey[] {
-    return this.keys.filter(({ first }) => first !== null);
+  /** All that are not forgotten. */
+  all(): LiveKey[] {
+    return this.keys.filter(({ epoch }) => epoch === this.epoch);
   }
 
   /** The key that a command is on; one that is not here yet is added, without its value. */
@@ -111,14 +104,15 @@ export class LiveKeys implements KeyHolder {
 
   /** The key of an entry; one that is not here yet is added, without its value. */
   ofImage({ key, hash, fingerprint }: Pick<EntryImage, "key" | "hash" | "fingerprint">): LiveKey {
-    const writer = new Writer(256);
-    writeKey(writer, key);
-    return this.read(new Reader(writer.copy()), hash, fingerprint | 0);
+    return this.of(key as Key, hash, fingerprint | 0);
   }
 
   /** The key that is encoded at a reader's place; one that is not here yet is added, without its value. */
   read(reader: Reader, hash: number, fingerprint: number): LiveKey {
-    const key = readKey(reader);
+    return this.of(readKey(reader), hash, fingerprint);
+  }
+
+  private of(key: Key, hash: number, fingerprint: number): LiveKey {
     const identity = keyIdentity(key);
     const known = this.find(identity);
     if (known !== undefined) return known;
@@ -131,6 +125,8 @@ export class LiveKeys implements KeyHolder {
   add(key: LiveKey): void {
     key.openFrom = this.callers.openFrom;
     key.holder = this;
+    key.epoch = this.epoch;
+    this.hasAny = true;
     link(this.index, key);
     key.slot = this.keys.push(key) - 1;
     this.heap.add(key);
@@ -165,18 +161,16 @@ export class LiveKeys implements KeyHolder {
   /** The key, if it is here. */
   find(identity: KeyIdentity): LiveKey | undefined {
     for (let at = this.index.get(identity) ?? null; at !== null; at = at.other) {
-      if (at.shard === this.shard) return at as LiveKey;
+      if (at.shard !== this.shard) continue;
+      if (at.epoch === this.epoch) return at as LiveKey;
+      this.drop(at as LiveKey);
+      break;
     }
     return undefined;
   }
 
   /** Forgets a key on which nothing runs or waits. */
   drop(key: LiveKey): void {
-    this.leave(key);
-    this.recent.delete(key);
-  }
-
-  private leave(key: LiveKey): void {
     if (key.holder === null) return;
     this.heap.weigh(key, 0);
     key.holder = null;
@@ -186,6 +180,13 @@ export class LiveKeys implements KeyHolder {
     last.slot = key.slot;
     this.heap.delete(key);
     unlink(this.index, key);
+    this.recent.delete(key);
+  }
+
+  /** Does something, and says which keys were added for it. */
+  addedBy<T>(work: () => T): [T, LiveKey[]] {
+    const { length } = this.keys;
+    return [work(), this.keys.slice(length)];
   }
 
   /** The shard may have given hashes up: `tidy` is to forget their keys. Nobody finds these meanwhile. */
@@ -193,14 +194,14 @@ export class LiveKeys implements KeyHolder {
     this.untidy = this.keys.length;
   }
 
-  /** Looks at some, and forgets those that the shard does not own and on which nothing runs or waits. Are more left? */
+  /** Looks at some, and forgets those that the shard does not have and on which nothing runs or waits. Are more left? */
   tidy(count: number = TIDIED_KEYS): boolean {
     const from = Math.min(this.untidy, this.keys.length);
     this.untidy = Math.max(from - count, 0);
     // From the end, for the last one takes the place of one that leaves.
     for (let at = from - 1; at >= this.untidy; at--) {
       const key = this.keys[at] as LiveKey;
-      if (!this.shard.owns(key.hash) && key.isIdle) this.drop(key);
+      if (!this.shard.has(key) && key.isIdle) this.drop(key);
     }
     return this.untidy > 0;
   }
@@ -213,15 +214,26 @@ export class LiveKeys implements KeyHolder {
 
   /** Has the values of those read anew on which nothing runs or waits. */
   forgetValues(): void {
+    if (!this.hasAny) return;
     for (const key of this.keys) if (key.isIdle) key.forget();
   }
 
-  /** Forgets all. */
-  clear(): void {
-    for (const key of [...this.keys]) {
-      this.leave(key);
+  /**
+   * Forgets all, without a look at those on which nothing runs or waits: `busy` has the others. Returns the commands of
+   * callers of this node that have no outcome, in the order of their calls.
+   */
+  clear(busy: readonly LiveKey[]): Call[] {
+    const calls: Call[] = [];
+    for (const key of busy) {
+      for (const call of key.line) if (call.ticket === null && !call.isSwept) calls.push(call);
+      for (const call of key.waiting) if (call.ticket === null) calls.push(call);
       key.end();
     }
+    this.epoch++;
+    this.hasAny = false;
+    this.moved();
+    this.callers.forgot();
     this.recent.clear();
+    return calls.sort((a, b) => a.request - b.request);
   }
 }

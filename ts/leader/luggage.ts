@@ -11,28 +11,26 @@ import { Refusal } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { HashRange } from "../shard/status.ts";
 import type { Lines } from "./lines.ts";
-import type { LiveKeys } from "./live-keys.ts";
 import type { StepCommand } from "./steps.ts";
 
 /** Whose keys move. */
 export interface LuggageContext {
   readonly engine: Pick<NativeEngine, "luggage" | "shardStanding" | "groupTime">;
   readonly group: number;
-  /** The lines of those that are busy come before a step. */
-  readonly keys: Pick<LiveKeys, "busy">;
 }
 
 /** Why a step is not to be taken, if it is one that moves too much. Otherwise it has to go into the next entry of `lines`. */
 export function luggageFault(
   context: LuggageContext,
   step: StepCommand,
-  lines: Pick<Lines, "settle">,
+  lines: Pick<Lines, "settle" | "busy">,
 ): Refusal | null {
   const range = rangeOf(context, step);
   if (range === null) return null;
   const { engine, group } = context;
   let { bytes, senders } = engine.luggage(group, range.start, range.end);
-  for (const { hash, brought, isShown, bytes: valueBytes } of context.keys.busy()) {
+  // Their lines come before the step.
+  for (const { hash, brought, isShown, bytes: valueBytes } of lines.busy()) {
     // A hook has the result once more, and the value as it was.
     if (hash >= range.start && hash < range.end)
       bytes += isShown ? 2 * brought + valueBytes : brought;

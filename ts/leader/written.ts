@@ -48,6 +48,11 @@ export class Written {
     return this.entries.length;
   }
 
+  /** What was written in them. */
+  get parts(): (LiveKey | Sent)[] {
+    return this.entries.flatMap(({ parts }) => parts);
+  }
+
   /** Is there one of which the engine has not told yet, forgotten or not? */
   get hasUnanswered(): boolean {
     return this.answered < this.last;

@@ -8,8 +8,8 @@ import {
   nodesWithoutEnds,
 } from "../fleet/state.ts";
 import { Crowd } from "../leader/crowd.ts";
-import type { LeaderPlace } from "../leader/led-shard.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
+import type { LeaderPlace } from "../leader/place.ts";
 import { sendResults } from "./large-calls.ts";
 
 /** Where the commands of a group run. */

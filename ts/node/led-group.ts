@@ -6,7 +6,8 @@ import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import { callGroupHook, type GroupEvent } from "../core/group-news.ts";
 import { watchHook } from "../core/hook-failures.ts";
 import type { ProgramMachine } from "../core/hooked-machine.ts";
-import { type LeaderPlace, LedShard } from "../leader/led-shard.ts";
+import { LedShard } from "../leader/led-shard.ts";
+import type { LeaderPlace } from "../leader/place.ts";
 import { checkedOutcome, firstState } from "../machine/data-machine.ts";
 import type { DataHook, DataModule } from "../machine/data-module.ts";
 import { type EventBytes, KeptMachine } from "../machine/kept-machine.ts";
@@ -104,6 +105,10 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
 
   flush(): void {
     this.shard.flush();
+  }
+
+  tidy(): boolean {
+    return this.shard.tidy();
   }
 
   giveUp(error: unknown): void {

@@ -21,6 +21,8 @@ export interface Shard {
   readonly gate: ReadGate | null;
   /** Does the shard own the hash now? */
   owns(hash: number): boolean;
+  /** Does one of its entries count now? */
+  has(entry: ShardEntry): boolean;
   /** Answers a query from an entry that `findEntry` gave: its result or a refusal. */
   answer(entry: ShardEntry, argument: unknown): unknown;
 }
@@ -41,7 +43,7 @@ export class ShardEntry {
   size: number;
   /** The shard's change count when this entry last changed. */
   version: number;
-  /** Number of the latest view that has this entry, or that it must not be in. */
+  /** Number of the latest view that has this entry, or that it must not be in; of a key in use see `LiveKeys`. */
   epoch: number;
   /** The next entry of the same key, in another shard of this node. */
   other: ShardEntry | null = null;
@@ -72,9 +74,9 @@ export type KeyIndex = Map<KeyIdentity, ShardEntry>;
 /** The entry of a key in the shard of this node that owns the key, if it has a value. */
 export function findEntry(index: KeyIndex, identity: KeyIdentity): ShardEntry | undefined {
   const first = index.get(identity);
-  if (first === undefined || first.shard.owns(first.hash)) return first;
+  if (first === undefined || first.shard.has(first)) return first;
   for (let entry = first.other; entry !== null; entry = entry.other) {
-    if (entry.shard.owns(entry.hash)) return entry;
+    if (entry.shard.has(entry)) return entry;
   }
   return undefined;
 }

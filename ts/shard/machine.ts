@@ -100,6 +100,10 @@ export class ShardMachine implements HostedShard {
     this.executor.endDropped = callback;
   }
 
+  has({ hash }: ShardEntry): boolean {
+    return this.owns(hash);
+  }
+
   /** Does the shard own the hash now? */
   owns(hash: number): boolean {
     const { state } = this;

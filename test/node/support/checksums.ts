@@ -1,12 +1,24 @@
 /** What replicas of a group are, as their checksums say. Programs have no use for it. */
+
 import { expect } from "vitest";
 import type { Core } from "../../../ts/core/core.ts";
 import type { Replica } from "../../../ts/host/replica.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
+import type { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
 import { eventually } from "./waiting.ts";
 
 export function coreOf(node: RaftKVNode): Core {
-  return (node.fleet as unknown as { lifecycle: { core(): Core } }).lifecycle.core();
+  return lifecycleOf(node).core();
+}
+
+/** The keys of a keyspace that a node has as objects. */
+export function keysInUse(node: RaftKVNode, keyspace: string): unknown[] {
+  const { index } = lifecycleOf(node).gateway().keyspaces.get(keyspace);
+  return Array.from(index.values(), ({ key }) => key);
+}
+
+function lifecycleOf(node: RaftKVNode): NodeLifecycle {
+  return (node.fleet as unknown as { lifecycle: NodeLifecycle }).lifecycle;
 }
 
 /** A node's replica of a group. */

@@ -1,0 +1,23 @@
+/** What all shards that a node leads share. */
+import type { NativeEngine } from "../native/engine-types.ts";
+import type { WhyAlarmless, WhyEndless } from "../shard/command.ts";
+import type { Crowd } from "./crowd.ts";
+import type { LiveHeap } from "./live-heap.ts";
+import type { SendResults } from "./ticket-results.ts";
+import type { Callers } from "./tickets.ts";
+
+/** Where commands of a led shard run. */
+export interface LeaderPlace {
+  readonly engine: NativeEngine;
+  /** This node's id. */
+  readonly node: number;
+  readonly incarnation: number;
+  readonly callers: Callers;
+  readonly sendResults: SendResults;
+  readonly heap: LiveHeap;
+  readonly crowd: Crowd;
+  /** Something failed that should not have. */
+  readonly failed: (error: unknown) => void;
+  readonly whyEndless: WhyEndless;
+  readonly whyAlarmless: WhyAlarmless;
+}
