@@ -3,6 +3,7 @@ import type { ShardInformation } from "../admin/types.ts";
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { mayThrow, refuse } from "../client/event-loop.ts";
 import type { Key } from "../codec/key.ts";
+import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
 import { feedPorts, refusingPorts } from "../node/feed-ports.ts";
@@ -121,10 +122,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * "unknown" may have come when some of the keys had been met.
    */
   async commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
+    const argument = copyValue(arg);
     const service = await this.lifecycle.service();
-    this.find().checks?.commands.check(arg);
+    this.find().checks?.commands.check(argument);
     const call = resolveCallOptions(options);
-    await service.commandOnKeyspace(this.name, arg, call);
+    await service.commandOnKeyspace(this.name, argument, call);
   }
 
   /** The keyspace on the active node, once it can be called. */

@@ -1,8 +1,10 @@
 /** The functions of `RaftKV`: keyspaces, and commands and queries on their keys. */
+
 import { markSchedules } from "../admin/schedules.ts";
 import type { ShardInformation } from "../admin/types.ts";
 import { inTurn, turnDue } from "../client/event-loop.ts";
 import type { Key, KeyRefusal } from "../codec/key.ts";
+import { copyValue } from "../codec/value.ts";
 import type { RaftKVEventEmitter } from "../core/events.ts";
 import { tellHookFailure } from "../core/hook-failures.ts";
 import { RaftKVError } from "../errors.ts";
@@ -259,8 +261,9 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_SHARD` as `listKeysInShard`, and as `command`
    */
   async commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+    const argument = copyValue(arg);
     const service = await this.lifecycle.service();
-    await service.commandOnAllKeys(shard, arg, resolveCallOptions(options));
+    await service.commandOnAllKeys(shard, argument, resolveCallOptions(options));
   }
 
   /**

@@ -81,13 +81,18 @@ export class Sweeps {
 
   /** Looks whether the next one can run, or what waits can go on. */
   advance(): void {
-    const { lines } = this.context;
+    const { lines, keys } = this.context;
     while (lines.isIdle) {
       const next = this.waiting[0];
       if (next === undefined) break;
-      if (!this.run(next.call, next.command)) continue;
-      if (lines.isIdle) this.waiting.shift();
-      else lines.onceIdle(() => this.waiting.shift());
+      const [hasRun, added] = keys.addedBy(() => this.run(next.call, next.command));
+      const end = () => {
+        if (hasRun) this.waiting.shift();
+        // They would take the room of those that callers use.
+        for (const key of added) if (key.isIdle && !key.isInUse) keys.drop(key);
+      };
+      if (lines.isIdle) end();
+      else lines.onceIdle(end);
     }
     if (this.isHolding) return;
     for (const work of this.held.splice(0)) {

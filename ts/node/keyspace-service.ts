@@ -7,7 +7,6 @@ import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { afterEffect, asError, withOutcome } from "../client/failure.ts";
-import { groupRoute, NO_KEY } from "../client/outbox.ts";
 import { pause } from "../client/pause.ts";
 import type { Key } from "../codec/key.ts";
 import type { Core } from "../core/core.ts";
@@ -25,18 +24,17 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { EFFECTS_ROOM_WAIT_MS, GROUP_WAIT_MS_MAX } from "../limits.ts";
+import { GROUP_WAIT_MS_MAX } from "../limits.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
 import { ownOptions } from "../own-options.ts";
 import { SplitMergePolicy, type SplitMergePolicyFields } from "../policy.ts";
 import type { HostedShard } from "../shard/hosted.ts";
-import { type ShardReply, shardCommand } from "../shard/requests.ts";
-import type { HashRange } from "../shard/status.ts";
 import { WorkflowExecutor } from "../workflow/executor.ts";
 import { TransferPauses } from "../workflow/pauses.ts";
 import type { TransferEvent, WorkflowEvent } from "../workflow/ports.ts";
 import { StatisticsReporter } from "../workflow/reporter.ts";
+import { AllKeys } from "./all-keys.ts";
 import { KeyPages } from "./key-pages.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./keyspaces.ts";
 import { NodeReporterPorts } from "./reporter-ports.ts";
@@ -47,8 +45,6 @@ import { NodePorts } from "./workflow-ports.ts";
 
 /** Replicas of a shard, unless the program says otherwise. */
 const REPLICAS_DEFAULT = 3;
-/** How often a command on all keys looks whether a hook has room again, in milliseconds. */
-const HOOK_POLL_MS = 20;
 /** How often a node looks whether it has heard of a keyspace, in milliseconds. */
 const DIRECTORY_POLL_MS = 20;
 
@@ -68,6 +64,7 @@ export class KeyspaceService {
   private readonly reporter: StatisticsReporter;
   private readonly looks: ShardLooks;
   private readonly pauses = new TransferPauses();
+  private readonly allKeys: AllKeys;
   private readonly pages: KeyPages;
   private readonly shardOptions: ShardOptions;
   /** Made anew for each time that this node leads the directory. */
@@ -77,6 +74,7 @@ export class KeyspaceService {
     this.core = core;
     this.keyspaces = keyspaces;
     this.ports = new NodePorts(core, keyspaces, directoryGroup, (event) => this.tell(event));
+    this.allKeys = new AllKeys(core, (name) => this.missing(name));
     this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
     this.shardOptions = new ShardOptions(core, () => this.ports.directory());
     this.reporter = new StatisticsReporter(
@@ -271,60 +269,14 @@ export class KeyspaceService {
     if (found === null) return;
     const { keyspace, shard } = found;
     this.keyspaces.get(keyspace.name).checks?.commands.check(argument);
-    await this.commandWithin(keyspace, shard, argument, call);
+    await this.allKeys.commandWithin(keyspace, shard, argument, call);
   }
 
-  /**
-   * Runs a command on every key of a keyspace: once on each that exists throughout, also while shards
-   * split and merge. Shards are asked side by side, each for its part of the hash space; what one
-   * does not own any more is asked of who does.
-   */
+  /** Runs a command on every key of a keyspace. */
   async commandOnKeyspace(name: string, argument: unknown, call: CallSettings): Promise<void> {
     // Others may know its first shard already, and have given it keys.
     if (this.known(name).shards.length === 0) await this.catchUp(call);
-    const keyspace = this.known(name);
-    const parts = keyspace.shards.map((shard) =>
-      this.commandWithin(keyspace, shard, argument, call),
-    );
-    const outcomes = await Promise.allSettled(parts);
-    const failed = outcomes.flatMap((it) => (it.status === "rejected" ? [asError(it.reason)] : []));
-    const [error] = failed;
-    if (error === undefined) return;
-    const nothing = failed.length === parts.length;
-    const untouched = nothing && failed.every(({ outcome }) => outcome === "not applied");
-    throw withOutcome(error, untouched ? "not applied" : "unknown");
-  }
-
-  private async commandWithin(
-    keyspace: KeyspaceEntry,
-    { start, end }: HashRange,
-    argument: unknown,
-    call: CallSettings,
-  ): Promise<void> {
-    const { engine, client } = this.core;
-    let wentOnAt = performance.now();
-    for (let from = start; from < end; ) {
-      const hash = from;
-      const route = () => {
-        // The client asks also while it ends its calls, and a closed engine throws.
-        const group = engine.isEnding ? null : engine.findGroup(keyspace.number, hash);
-        return group === null ? undefined : groupRoute(group);
-      };
-      const first = route();
-      const command = shardCommand.allWithin(argument, { start: hash, end });
-      const placed = { ...call, place: { keyspace: keyspace.number, hash, route } };
-      try {
-        if (engine.isEnding) throw callError("CLOSED", "not applied", { keyspace: keyspace.name });
-        if (first === undefined) throw this.missing(keyspace.name);
-        const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
-        if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
-        // Its hook is far behind.
-        if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
-        else [from, wentOnAt] = [reply.end, performance.now()];
-      } catch (error) {
-        throw partly(asError(error), from > start);
-      }
-    }
+    await this.allKeys.command(this.known(name), argument, call);
   }
 
   private information(
@@ -446,17 +398,5 @@ const DONE: Readonly<Record<TransferEvent["type"], string>> = {
   merge: "merged two shards",
   convert: "moved a shard into a new one",
 };
-
-/** Gives a hook a moment, unless it has had long enough since a time. @throws `OVERLOADED` */
-function waitForHook(keyspace: string, since: number, signal?: AbortSignal): Promise<void> {
-  if (performance.now() - since < EFFECTS_ROOM_WAIT_MS) return pause(HOOK_POLL_MS, signal);
-  const message = `too many calls of the hook of keyspace ${keyspace} wait: see the events "warning", and call again once they succeed`;
-  throw new RaftKVError("OVERLOADED", message, { keyspace, outcome: "not applied" });
-}
-
-/** The error of a command that may have taken effect on other keys before. */
-function partly(error: RaftKVError, begun: boolean): RaftKVError {
-  return begun ? withOutcome(error, "unknown") : error;
-}
 
 const HASHES = 2 ** 27;

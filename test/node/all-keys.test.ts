@@ -1,0 +1,81 @@
+/** What takes all keys of a keyspace leaves room for other calls, and for the keys that these use. */
+import { join } from "node:path";
+import { afterEach, expect, it, vi } from "vitest";
+import { RaftKVError, type ValuePerKey } from "../../ts/index.ts";
+import { Sweeps } from "../../ts/leader/sweeps.ts";
+import { SHARDS_SWEPT_PER_NODE } from "../../ts/limits.ts";
+import { coreOf, keysInUse } from "./support/checksums.ts";
+import { openNode, scratchDirectory } from "./support/nodes.ts";
+
+const SHARDS = 8;
+const KEYS = Array.from({ length: 2_000 }, (_, key) => key);
+
+const sums: ValuePerKey<number, number, { by: number }, null, null, number> = {
+  command: (sum = 0, _size, _key, { by }) => [null, 1, sum + by, 1],
+  query: (sum) => [sum, 1],
+};
+
+afterEach(() => void vi.restoreAllMocks());
+
+async function start(keys: readonly number[] = KEYS) {
+  const node = await openNode();
+  const policy = { minShards: SHARDS, maxShards: SHARDS };
+  const keyspace = await node.kv.openKeyspace("kv", sums, null, policy);
+  await Promise.all(keys.map((key) => keyspace.command(key, { by: 1 })));
+  const values = async () =>
+    new Set(await Promise.all(KEYS.map((key) => keyspace.query(key, null))));
+  return { node, keyspace, values };
+}
+
+it("runs on a few shards at a time", async () => {
+  const { keyspace, values } = await start();
+  const added = vi.spyOn(Sweeps.prototype, "add");
+  await keyspace.commandOnAllKeys({ by: 1 });
+  const steps = added.mock.contexts;
+  const begun = (at: number) => new Set(steps.slice(0, at + 1));
+  const underWay = steps.map((_, at) => [...begun(at)].filter((it) => steps.includes(it, at)));
+  expect(Math.max(...underWay.map(({ length }) => length))).toBe(SHARDS_SWEPT_PER_NODE);
+  expect(await values()).toEqual(new Set([2]));
+});
+
+it("does not wait for shards that fail one after the other", async () => {
+  const { node, keyspace } = await start();
+  const failures: (() => void)[] = [];
+  const { client } = coreOf(node);
+  const command = client.command.bind(client);
+  const error = new RaftKVError("NO_LEADER", "nobody leads", { outcome: "not applied" });
+  vi.spyOn(client, "command").mockImplementation((...given) =>
+    given[3]?.place === undefined
+      ? command(...given)
+      : new Promise((_, reject) => failures.push(() => reject(error))),
+  );
+  const swept = keyspace.commandOnAllKeys({ by: 1 });
+  await vi.waitFor(() => expect(failures.length).toBeGreaterThan(0));
+  failures[0]?.();
+  await vi.waitFor(() => expect(failures).toHaveLength(SHARDS));
+  for (const fail of failures) fail();
+  await expect(swept).rejects.toMatchObject({ code: "NO_LEADER", outcome: "not applied" });
+});
+
+it("gives all keys the argument as it was in the call", async () => {
+  const { node, keyspace, values } = await start();
+  const shards = await node.kv.shards("kv");
+  const argument = { by: 1 };
+  const calls = shards.map(({ name }) => node.kv.commandOnAllKeysInShard(name, argument));
+  calls.push(keyspace.commandOnAllKeys(argument));
+  argument.by = 100;
+  await Promise.all(calls);
+  expect(await values()).toEqual(new Set([3]));
+});
+
+it("leaves those keys in use that were, and no others", async () => {
+  const backup = join(scratchDirectory(), "backup");
+  await (await start()).node.fleet.admin.backup(backup);
+  const { node, keyspace, values } = await start([7]);
+  await node.fleet.admin.restore(backup);
+  expect(keysInUse(node, "kv")).toEqual([7]);
+  await node.fleet.admin.restore(backup);
+  await keyspace.commandOnAllKeys({ by: 1 });
+  expect(keysInUse(node, "kv")).toEqual([7]);
+  expect(await values()).toEqual(new Set([2]));
+});

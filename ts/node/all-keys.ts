@@ -1,0 +1,98 @@
+/**
+ * Runs a command on every key: once on each that exists throughout, also while shards split and merge. Each shard is
+ * asked for its part of the hash space, step by step; what one does not own any more is asked of who does.
+ */
+import { type CallSettings, callError } from "../client/call.ts";
+import { asError, withOutcome } from "../client/failure.ts";
+import { groupRoute, NO_KEY } from "../client/outbox.ts";
+import { pause } from "../client/pause.ts";
+import type { Core } from "../core/core.ts";
+import type { KeyspaceEntry } from "../directory/state.ts";
+import { RaftKVError } from "../errors.ts";
+import { EFFECTS_ROOM_WAIT_MS, SHARDS_SWEPT_PER_NODE } from "../limits.ts";
+import { type ShardReply, shardCommand } from "../shard/requests.ts";
+import type { HashRange } from "../shard/status.ts";
+
+/** How often a command on all keys looks whether a hook has room again, in milliseconds. */
+const HOOK_POLL_MS = 20;
+
+/** See the head of this file. */
+export class AllKeys {
+  private readonly core: Core;
+  private readonly missing: (keyspace: string) => RaftKVError;
+
+  constructor(core: Core, missing: (keyspace: string) => RaftKVError) {
+    this.core = core;
+    this.missing = missing;
+  }
+
+  /** On those of a keyspace, a few shards at a time. */
+  async command(keyspace: KeyspaceEntry, argument: unknown, call: CallSettings): Promise<void> {
+    const left = [...keyspace.shards];
+    const failed: RaftKVError[] = [];
+    const begin = (count: number): Promise<unknown> =>
+      Promise.all(
+        left.splice(0, count).map((shard) =>
+          this.commandWithin(keyspace, shard, argument, call).then(
+            () => begin(1),
+            (error) => {
+              failed.push(asError(error));
+              // One after the other each might take all of its attempts to fail.
+              return begin(left.length);
+            },
+          ),
+        ),
+      );
+    await begin(SHARDS_SWEPT_PER_NODE * Math.max(1, this.core.fleet.nodes.size));
+    const [error] = failed;
+    if (error === undefined) return;
+    const nothing = failed.length === keyspace.shards.length;
+    const untouched = nothing && failed.every(({ outcome }) => outcome === "not applied");
+    throw withOutcome(error, untouched ? "not applied" : "unknown");
+  }
+
+  /** On those whose hashes are in a range. */
+  async commandWithin(
+    keyspace: KeyspaceEntry,
+    { start, end }: HashRange,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<void> {
+    const { engine, client } = this.core;
+    let wentOnAt = performance.now();
+    for (let from = start; from < end; ) {
+      const hash = from;
+      const route = () => {
+        // The client asks also while it ends its calls, and a closed engine throws.
+        const group = engine.isEnding ? null : engine.findGroup(keyspace.number, hash);
+        return group === null ? undefined : groupRoute(group);
+      };
+      const first = route();
+      const command = shardCommand.allWithin(argument, { start: hash, end });
+      const placed = { ...call, place: { keyspace: keyspace.number, hash, route } };
+      try {
+        if (engine.isEnding) throw callError("CLOSED", "not applied", { keyspace: keyspace.name });
+        if (first === undefined) throw this.missing(keyspace.name);
+        const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
+        if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
+        // Its hook is far behind.
+        if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
+        else [from, wentOnAt] = [reply.end, performance.now()];
+      } catch (error) {
+        throw partly(asError(error), from > start);
+      }
+    }
+  }
+}
+
+/** Gives a hook a moment, unless it has had long enough since a time. @throws `OVERLOADED` */
+function waitForHook(keyspace: string, since: number, signal?: AbortSignal): Promise<void> {
+  if (performance.now() - since < EFFECTS_ROOM_WAIT_MS) return pause(HOOK_POLL_MS, signal);
+  const message = `too many calls of the hook of keyspace ${keyspace} wait: see the events "warning", and call again once they succeed`;
+  throw new RaftKVError("OVERLOADED", message, { keyspace, outcome: "not applied" });
+}
+
+/** The error of a command that may have taken effect on other keys before. */
+function partly(error: RaftKVError, begun: boolean): RaftKVError {
+  return begun ? withOutcome(error, "unknown") : error;
+}
