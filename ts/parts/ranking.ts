@@ -46,9 +46,10 @@ export function insert(ranking: Ranking, member: string, score: number, weight: 
       link(entries, member, [score, weight], ...split(entries, root, member, score));
       return member;
     }
-    const [, , , better, worse] = entry;
-    if (isBefore(member, score, root, entry[0])) link(entries, root, entry, put(better), worse);
-    else link(entries, root, entry, better, put(worse));
+    const [, , count, better, worse] = entry;
+    const isBetter = isBefore(member, score, root, entry[0]);
+    if (isBetter) link(entries, root, entry, put(better), worse, count + 1);
+    else link(entries, root, entry, better, put(worse), count + 1);
     return root;
   };
   ranking.top = put(ranking.top);
@@ -63,9 +64,10 @@ export function remove(ranking: Ranking, member: string): boolean {
   const take = (root: string | null): string | null => {
     const entry = find(entries, root);
     if (root === null || entry === undefined || root === member) return join(entries, ...below);
-    const [, , , better, worse] = entry;
-    if (isBefore(member, score, root, entry[0])) link(entries, root, entry, take(better), worse);
-    else link(entries, root, entry, better, take(worse));
+    const [, , count, better, worse] = entry;
+    const isBetter = isBefore(member, score, root, entry[0]);
+    if (isBetter) link(entries, root, entry, take(better), worse, count - 1);
+    else link(entries, root, entry, better, take(worse), count - 1);
     return root;
   };
   ranking.top = take(ranking.top);
@@ -132,8 +134,8 @@ function link(
   [score, weight]: readonly [score: number, weight: number, ...unknown[]],
   better: string | null,
   worse: string | null,
+  count: number = countOf(entries, better) + countOf(entries, worse) + 1,
 ): void {
-  const count = countOf(entries, better) + countOf(entries, worse) + 1;
   entries.set(member, JSON.stringify([score, weight, count, better, worse] satisfies Entry));
 }
 
