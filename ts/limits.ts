@@ -224,7 +224,7 @@ export const KEYS_RUNG_AT_ONCE = 1_000;
 export const REVERT_MS_MAX = 5;
 /** Keys on which a command on all keys takes effect in one entry. */
 export const KEYS_SWEPT_AT_ONCE = 512;
-/** Once its values take this many bytes, it takes effect on no further key in the same entry. */
+/** Once the values that it finds or leaves take this many bytes, it takes effect on no further key in the same entry. */
 export const SWEPT_BYTES_MAX: number = 2 * 1024 * 1024;
 /** Shards on which it runs at a time, for each node: other calls wait for a step of each of them. */
 export const SHARDS_SWEPT_PER_NODE = 2;

@@ -221,14 +221,14 @@ export class Lines {
 
   /**
    * Does something to keys on which nothing runs or waits, in the order of their hashes, and writes all
-   * that came of it into one entry, with the outcome of the command that it is done for. Where that
-   * would be too much, the last ones are left out: `resultOf` gets the first hash of these, if any.
+   * that came of it into one entry, with the outcome of the command that it is done for. Where to run
+   * that command would be too much, the last ones are left out: `resultOf` gets the first hash of these, if any.
    */
   sweep(
     keys: readonly LiveKey[],
     call: Call,
     resultOf: (next: number | undefined) => Result,
-    change: (key: LiveKey, swept: Call) => void = (key, swept) => this.runLiving(key, swept),
+    change?: (key: LiveKey, swept: Call) => void,
   ): void {
     const done: LiveKey[] = [];
     let next: number | undefined;
@@ -236,12 +236,13 @@ export class Lines {
     for (const key of keys) {
       // Only commands that have run here can have used the heap's room up: none before the first key.
       const isMuch = bytes > SWEPT_BYTES_MAX || this.admission.isTight;
-      if (isMuch && key.hash !== done.at(-1)?.hash) {
+      if (isMuch && change === undefined && key.hash !== done.at(-1)?.hash) {
         next = key.hash;
         break;
       }
-      change(key, call.swept());
-      bytes += key.measure() + key.brought;
+      if (change === undefined) this.runLiving(key, call.swept());
+      else change(key, call.swept());
+      bytes += Math.max(key.measure(), key.bytes) + key.brought;
       done.push(key);
     }
     call.result = resultOf(next);
