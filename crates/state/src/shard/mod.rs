@@ -213,7 +213,7 @@ impl Shard {
     /// About how many bytes of memory the keys take that do not rest in a file.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.table.bytes() + self.unsaved.as_ref().map_or(0, |it| it.gone.bytes())
+        self.table.bytes() + self.unsaved.as_ref().map_or(0, Unsaved::bytes)
     }
 
     /// About how many bytes of memory all keys would take.

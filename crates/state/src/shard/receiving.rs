@@ -72,6 +72,7 @@ impl Shard {
         let start = self.range.unwrap_or(transfer.range).start();
         self.range = HashRange::new(start, transfer.range.end()).ok();
         self.changes = self.changes.max(given_up.changes);
+        self.unsaved = None;
         applied
             .dropped
             .push(std::mem::take(&mut self.removed).walk(Some(transfer.range)));
@@ -162,6 +163,9 @@ impl Shard {
         let known = present.or_else(|| self.removed.get(record.hash, &record.key));
         if known.is_some_and(|known| known.version >= record.version) && stands(Guard::Newer) {
             return;
+        }
+        if let Some(unsaved) = &mut self.unsaved {
+            unsaved.note_come(&record, is_removed);
         }
         let (to, from) = match is_removed {
             true => (&mut self.removed, &mut self.table),

@@ -1,8 +1,10 @@
 //! What has changed since a snapshot, so that the next one can be a layer above it. It is not replicated.
 //!
-//! Keys that were set are known by their versions. That does not hold for those which come from another shard, or
-//! go there: then the next snapshot has all.
+//! Keys that were set are known by their versions. That does not hold for those which come from another shard: where keys
+//! rest these are noted, for memory may ask for many snapshots until all have come. The next snapshot has all keys once
+//! a range is expected, was taken over, or was given up.
 
+use crate::limits::RECORD_SPARE_BYTES;
 use crate::table::{Record, Table};
 
 use super::Shard;
@@ -14,14 +16,34 @@ pub(crate) struct Unsaved {
     pub(crate) since: u64,
     /// The keys that were removed.
     pub(crate) gone: Table,
+    /// Those that came from another shard.
+    pub(crate) came: Table,
+}
+
+impl Unsaved {
+    /// About how many bytes of memory it takes. Values are those of the shard's table.
+    pub(super) fn bytes(&self) -> u64 {
+        self.gone.bytes() + self.came.keys() * (size_of::<Record>() + RECORD_SPARE_BYTES) as u64
+    }
+
+    /// Another shard has sent a key, or that it was removed.
+    pub(super) fn note_come(&mut self, record: &Record, is_removed: bool) {
+        let (to, from) = match is_removed {
+            true => (&mut self.gone, &mut self.came),
+            false => (&mut self.came, &mut self.gone),
+        };
+        from.remove(record.hash, &record.key);
+        to.put(record.clone());
+    }
 }
 
 impl Shard {
     /// A snapshot has the state as it is now.
     pub fn mark_saved(&mut self) {
-        self.unsaved = (!self.takes_keys_in()).then(|| Unsaved {
+        self.unsaved = (!self.takes_keys_in() || self.table.rests()).then(|| Unsaved {
             since: self.changes,
             gone: Table::default(),
+            came: Table::default(),
         });
     }
 

@@ -12,6 +12,8 @@ mod restoring;
 mod shelf;
 mod sieve;
 
+use std::iter::Chain;
+
 use raft_kv_routing::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -57,6 +59,9 @@ mod unit {
     pub(super) const RUNS: u64 = 11;
 }
 
+/// The keys of a shard, those that came behind them, and those that are gone.
+type Keys = Walks<Chain<Walk, Walk>>;
+
 /// What comes next in the stream.
 #[derive(Clone, Debug)]
 enum Next {
@@ -67,7 +72,7 @@ enum Next {
     Parked(usize),
     /// What the hook is to be told, from this part on.
     Hook(HookPart),
-    Record(Box<Walks>),
+    Record(Box<Keys>),
     Removed(Walk),
     Nothing,
 }
@@ -81,7 +86,7 @@ pub struct Snapshot {
     /// Of a layer: how often keys had changed in the snapshot below it.
     since: Option<u64>,
     /// The keys, until it is their turn.
-    keys: Option<Box<Walks>>,
+    keys: Option<Box<Keys>>,
     /// Where they stand, if an index is made.
     blocks: Option<Blocks>,
     /// Room for the content of a unit.
@@ -100,24 +105,27 @@ impl Snapshot {
     /// Begins a snapshot of the state as it is now. Takes hardly any time.
     #[must_use]
     pub fn of(shard: &Shard) -> Self {
-        let all = shard.table.walk(ALL);
-        Self::with(
-            shard,
-            None,
-            Some(Walks::new(all, Table::default().walk(None))),
-        )
+        let none = || Table::default().walk(None);
+        let keys = Walks::new(shard.table.walk(ALL).chain(none()), none());
+        Self::with(shard, None, Some(keys))
     }
 
     /// The same as a layer above the snapshot that it was [last saved](Shard::mark_saved) in, or read from, if it
     /// can be one.
     #[must_use]
     pub fn layer_of(shard: &Shard) -> Option<Self> {
-        let Unsaved { since, gone } = shard.unsaved.as_ref()?;
-        let keys = Walks::new(shard.table.changed(ALL, *since), gone.walk(ALL));
+        let Unsaved { since, gone, came } = shard.unsaved.as_ref()?;
+        let own = if shard.takes_keys_in() {
+            shard.range
+        } else {
+            ALL
+        };
+        let set = shard.table.changed(own, *since).chain(came.walk(ALL));
+        let keys = Walks::new(set, gone.walk(ALL));
         Some(Self::with(shard, Some(*since), Some(keys)))
     }
 
-    fn with(shard: &Shard, since: Option<u64>, keys: Option<Walks>) -> Self {
+    fn with(shard: &Shard, since: Option<u64>, keys: Option<Keys>) -> Self {
         Self {
             shard: shard.clone(),
             next: Next::Head,

@@ -63,7 +63,7 @@ struct Level {
 
 /// Gives the records of two walks in one order, and of each whether it is of the second.
 #[derive(Clone, Debug)]
-pub(crate) struct Walks<First: Iterator<Item = Record> = Walk>(Peekable<First>, Peekable<Walk>);
+pub(crate) struct Walks<First: Iterator<Item = Record>>(Peekable<First>, Peekable<Walk>);
 
 impl<First: Iterator<Item = Record>> Walks<First> {
     pub(crate) fn new(first: First, second: Walk) -> Self {

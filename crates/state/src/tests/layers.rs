@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use raft_kv_routing::HashRange;
+use raft_kv_routing::{HASH_SPACE, HashRange};
 
-use crate::{Restoring, Shard, Snapshot, SnapshotError};
+use crate::{Reply, Restoring, Shard, Snapshot, SnapshotError, Step, Transfer};
 
 use super::program::KEYSPACE;
 use super::resting::{Kept, delete, filled, set};
 use super::snapshots::snapshot;
+use super::statuses::step;
 
 /// The snapshot of a shard: pieces and index of each layer.
 #[derive(Clone, Debug, Default)]
@@ -132,5 +133,86 @@ fn are_refused_without_one_that_was_below_them() {
                 Err(SnapshotError::Malformed(_))
             ));
         }
+    }
+}
+
+/// Sets or removes those of some keys that the shard owns: each turn others.
+fn change_some(shard: &mut Shard, turn: u16) {
+    for key in (0..2_000_u16).step_by(turn.into()) {
+        let hash = shard.hasher.hash(&key.to_le_bytes()).hash;
+        match shard.range().is_some_and(|own| own.contains(hash)) {
+            true if key / turn % 9 == 4 => delete(shard, key),
+            true => set(shard, key, turn.into()),
+            false => {}
+        }
+    }
+}
+
+#[test]
+fn take_in_keys_of_another_shard_without_those_that_came_before() {
+    let (below, range) = HashRange::FULL.split(HASH_SPACE / 2).unwrap();
+    let transfer = Transfer {
+        number: 1,
+        range,
+        peer: 9,
+    };
+    for own in [None, Some(below)] {
+        let (mut sender, mut model) =
+            (Shard::new(KEYSPACE, Some(range)), Shard::new(KEYSPACE, own));
+        step(&mut sender, Step::Begin(transfer));
+        step(&mut model, Step::Expect(transfer));
+        let (mut shard, mut layers) = (model.clone(), Layers::default());
+        let mut check = |shard: &mut Shard, model: &Shard| {
+            layers.save(shard);
+            for indexes in [None, Some(0), Some(u64::MAX)] {
+                *shard = layers.read(indexes).unwrap();
+                assert!(snapshot(shard) == snapshot(model));
+            }
+            layers
+                .0
+                .iter()
+                .map(|(file, _)| file.0.concat().len())
+                .collect::<Vec<_>>()
+        };
+        for (saved, turns) in [[1, 1], [10, 20], [20, 10], [30, 15]]
+            .into_iter()
+            .enumerate()
+        {
+            for turn in turns {
+                let after = sender.changes;
+                change_some(&mut sender, turn);
+                let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().keys;
+                for shard in [&mut shard, &mut model] {
+                    step(shard, Step::Install { transfer: 1, keys });
+                    change_some(shard, turn);
+                }
+            }
+            let lengths = check(&mut shard, &model);
+            assert_eq!(lengths.len(), saved + 1);
+            assert!(lengths[1..].iter().all(|length| 2 * length < lengths[0]));
+        }
+        let after = sender.changes;
+        change_some(&mut sender, 7);
+        let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().keys;
+        let Reply::HandedOver(certificate) = step(&mut sender, Step::HandOver { transfer: 1 })
+        else {
+            panic!("it was not handed over");
+        };
+        for shard in [&mut shard, &mut model] {
+            step(shard, Step::Install { transfer: 1, keys });
+            let certificate = certificate.clone();
+            assert_eq!(
+                step(
+                    shard,
+                    Step::Open {
+                        transfer: 1,
+                        certificate
+                    }
+                ),
+                Reply::Done
+            );
+            change_some(shard, 14);
+        }
+        check(&mut shard, &model);
     }
 }

@@ -46,7 +46,7 @@ fn apply(shard: &mut Shard, now_ms: u64, sections: Vec<Section<'_>>) -> Applied 
     shard.apply(77, &entry.encode().unwrap()).unwrap()
 }
 
-fn step(shard: &mut Shard, step: Step<'_>) -> Reply {
+pub(super) fn step(shard: &mut Shard, step: Step<'_>) -> Reply {
     match apply(shard, 1, vec![Section::Step(step)]).effects.pop() {
         Some(Effect::Replied(reply)) => reply,
         effect => panic!("{effect:?}"),
