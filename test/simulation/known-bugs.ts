@@ -230,7 +230,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 1,
+    seed: 15,
   },
   {
     name: "shards keep the options that they were made with",
