@@ -2,16 +2,22 @@
 import { join } from "node:path";
 import { afterEach, expect, it, vi } from "vitest";
 import { RaftKVError, type ValuePerKey } from "../../ts/index.ts";
+import { Endings } from "../../ts/leader/endings.ts";
+import { KeptEntries } from "../../ts/leader/saving.ts";
 import { Sweeps } from "../../ts/leader/sweeps.ts";
 import { SHARDS_SWEPT_PER_NODE } from "../../ts/limits.ts";
 import { coreOf, keysInUse } from "./support/checksums.ts";
 import { openNode, scratchDirectory } from "./support/nodes.ts";
+import { sleep } from "./support/waiting.ts";
 
 const SHARDS = 8;
 const KEYS = Array.from({ length: 2_000 }, (_, key) => key);
 
-const sums: ValuePerKey<number, number, { by: number }, null, null, number> = {
-  command: (sum = 0, _size, _key, { by }) => [null, 1, sum + by, 1],
+const sums: ValuePerKey<number, number, { by: number; life?: number }, null, null, number> = {
+  command: (sum = 0, _size, _key, { by, life }, context) => {
+    if (life !== undefined) context.endsAt = context.now + life;
+    return [null, 1, sum + by, 1];
+  },
   query: (sum) => [sum, 1],
 };
 
@@ -78,4 +84,24 @@ it("leaves those keys in use that were, and no others", async () => {
   await keyspace.commandOnAllKeys({ by: 1 });
   expect(keysInUse(node, "kv")).toEqual([7]);
   expect(await values()).toEqual(new Set([2]));
+});
+
+it("finds a key among more that have ended than are looked at in one go", async () => {
+  vi.spyOn(Endings.prototype, "start").mockReturnValue();
+  const { kv, fleet } = await openNode();
+  const keyspace = await kv.openKeyspace("kv", sums, null, { maxShards: 1 });
+  for (let from = 0; from < 100_000; from += KEYS.length) {
+    await Promise.all(KEYS.map((key) => keyspace.command(from + key, { by: 1, life: 1 })));
+  }
+  await sleep(5);
+  await keyspace.command(-1, { by: 1 });
+  expect(await kv.listKeysInShard("kv_0")).toEqual([-1]);
+  const backup = join(scratchDirectory(), "backup");
+  const pieces = vi.spyOn(KeptEntries.prototype, "next");
+  await fleet.admin.backup(backup);
+  expect(pieces).toHaveReturnedWith(expect.objectContaining({ count: 0 }));
+  await keyspace.commandOnAllKeys({ by: 1 });
+  expect(await keyspace.query(-1, null)).toBe(2);
+  expect((await fleet.admin.restore(backup, { overwrite: true })).keys).toBe(1);
+  expect(await keyspace.query(-1, null)).toBe(1);
 });
