@@ -13,6 +13,7 @@ import { manyKeys } from "./workloads/many-keys.ts";
 import { queue } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
+import { resting } from "./workloads/resting.ts";
 import { sessions } from "./workloads/sessions.ts";
 import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
@@ -22,7 +23,7 @@ import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, expiry, alarms, watching],
-  ...[shards, filling, manyKeys, large, replicas, split, splits, growing],
+  ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[sessions, limits, queue, cluster, failover, idle],
 ];
 
