@@ -269,8 +269,8 @@ function answerRead(
   if (!replica.leading) return elsewhere(replica);
   return replica.readable().then(
     () => {
-      // It may have been taken away, or begun to install a snapshot, since it was confirmed.
-      if (host.replica(group) !== replica || !replica.whole) return [1, 0];
+      // It may have lost the lead, been taken away, or begun to install a snapshot, since it was confirmed.
+      if (host.replica(group) !== replica || !replica.leading || !replica.whole) return [1, 0];
       return answer();
     },
     () => elsewhere(replica),

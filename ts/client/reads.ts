@@ -271,7 +271,8 @@ export class Reads {
       () => false,
     );
     const outcome = await within(confirmed, Math.max(1, milliseconds), signal);
-    return outcome === true && this.host.replica(replica.group) === replica && replica.whole;
+    const isHere = this.host.replica(replica.group) === replica;
+    return outcome === true && isHere && replica.leading && replica.whole;
   }
 
   private async elsewhere(

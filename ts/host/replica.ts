@@ -160,7 +160,7 @@ export class Replica {
    */
   canRead(): boolean {
     const { leases, leaseSlot } = this;
-    return leases.holds(leaseSlot) && leases.missing(leaseSlot, this.applied) <= 0;
+    return this.leading && leases.holds(leaseSlot) && leases.missing(leaseSlot, this.applied) <= 0;
   }
 
   /**

@@ -1,0 +1,51 @@
+/** A node that has heard that it leads no more cannot have the log say that a life has ended: so it tells nobody. */
+import { afterEach, expect, it, vi } from "vitest";
+import type { ValuePerKey } from "../../ts/index.ts";
+import { Endings } from "../../ts/leader/endings.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { replicaOf } from "../node/support/checksums.ts";
+import { sleep } from "../node/support/waiting.ts";
+
+const brief: ValuePerKey<string, string, string, null, null, string> = {
+  command: (_before, _size, _key, text, context) => {
+    context.endsAt = context.now + 1;
+    return [null, 1, text, 1];
+  },
+  query: (text) => [text, 1],
+};
+
+afterEach(() => void vi.restoreAllMocks());
+
+it.each([
+  ["its own callers", "under its lease"],
+  ["its own callers", "as it is confirmed"],
+  ["other nodes", "under its lease"],
+  ["other nodes", "as it is confirmed"],
+])("gives %s no answer when it hears that %s", async (whom, when) => {
+  vi.spyOn(Endings.prototype, "start").mockReturnValue();
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", brief, null, { maxShards: 1 }),
+  });
+  await cluster.settled();
+  // The leader is to stay the same for the engines.
+  await cluster.nodes[0]?.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("kv_0");
+  await leader.kv.command("kv", "key", "text");
+  await sleep(5);
+  const replica = replicaOf(leader, "kv_0");
+  const hear = async () => {
+    replica.leading = false;
+    replica.kept?.lead(false, false);
+  };
+  if (when === "under its lease") {
+    await hear();
+  } else {
+    vi.spyOn(replica, "canRead").mockReturnValue(false);
+    vi.spyOn(replica, "readable").mockImplementation(hear);
+  }
+  const { kv } =
+    whom === "other nodes" ? (cluster.nodes.find((it) => it !== leader) as TestNode) : leader;
+  const asked = kv.query("kv", "key", null, { timeout: 200, retry: 0 });
+  await expect(asked).rejects.toMatchObject({ code: expect.stringMatching(/NO_LEADER|TIMEOUT/) });
+});
