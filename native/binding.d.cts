@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (f41e3117444ac37a) by `npm run build`. Private.
+// Generated from crates/addon/src (ebf49876babd3951) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -138,6 +138,8 @@ export declare class NativeEngine {
    * entry that is applied; a query does that for a moment. A value that is large, or in pieces, gets a buffer of its own.
    */
   recordFinder(isQuery: boolean): (group: number, bytes: Uint8Array, keyLength: number) => number | Buffer
+  /** Gives `start`, `end`, `time` and `applied` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key. */
+  reachFinder(): (group: number, bytes: Uint8Array, keyLength: number) => boolean
   /** Listens for other nodes, and resolves to the address at which they reach this one. */
   listen(options: NativeListenOptions): Promise<string>
   /** This node belongs to this cluster from now on. */
@@ -171,6 +173,12 @@ export declare class NativeEngine {
   rebuildShard(group: number, index: number): Promise<boolean>
   /** The leader's state is not waited for any more. Harmless once the engine is closed. */
   endRebuild(group: number): void
+  /**
+   * Looks at a key of a shard on this node. `true`: it has what it had. `false`: that would have to wait, unless it
+   * `waits`. Of a value that was in pieces, and is: what `findRecord` gives, with those alone that are others; one that is
+   * gone has the length 2^32 - 1. Else null.
+   */
+  lookAgain(group: number, seen: NativeSeenRecord, waits: boolean): boolean | Buffer | null
   /**
    * Answers the event "run". `outcome`: 0 = all commands have their outcome, 1 = none was run, 2 =
    * some may have had an effect. Whether somebody still waits.
@@ -267,6 +275,8 @@ export declare class NativeKeptShard {
   apply(index: number, entry: Uint8Array): Buffer
   /** The record of an encoded key, or null. */
   findRecord(key: Uint8Array): Buffer | null
+  /** What is new of a key. */
+  lookAgain(seen: NativeSeenRecord): boolean | Buffer | null
   /** Pieces of the value under an encoded key. */
   findPieces(key: Uint8Array, numbers: Array<number>): Buffer
   /** What a command would be told instead of being taken, or null. */
@@ -301,6 +311,16 @@ export declare class NativeKeptShard {
   checksum(): string
   /** The checksum of the state behind an entry that asks for it, or null. */
   checksumAt(index: number): string | null
+}
+
+/** See the module. */
+export declare class NativeSeenRecord {
+  /** Nothing yet of an encoded key. */
+  constructor(key: Uint8Array)
+  /** What `findRecord` would have given at the last look. */
+  record(): Buffer | null
+  /** Gives the memory back, of which V8 knows nothing. */
+  forget(): void
 }
 
 /** What a shard had at one moment, while it goes on. */

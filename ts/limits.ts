@@ -186,6 +186,8 @@ export const LUGGAGE_BYTES_MAX: number = 32 * 1024 * 1024;
 export const COPIED_BYTES_MAX: number = LINE_BYTES_MAX + 1024 * 1024;
 /** Milliseconds after a node's last command on a shard from which on its results keep no range from moving. */
 export const UNSETTLED_RESULTS_MS: number = 10 * 60_000;
+/** Bytes from which on a value stays a live object where a follower has answered a query from it. */
+export const FOLLOWED_BYTES_MIN: number = 4 * 1024;
 /** Bytes from which on a value may be kept in pieces. */
 export const PARTED_VALUE_BYTES_MIN: number = 4 * 1024;
 /** Entries from which on a Map of such a value is: each of them is a piece. */

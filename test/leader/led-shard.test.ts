@@ -48,6 +48,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
   const standing = { ...NO_STANDING, end: OWNED_END, status: "serving" };
   const engine = {
     shardStanding: () => (isOpen ? standing : null),
+    shardReach: () => (isOpen ? standing : null),
     groupTime: () => record.now,
     timeOfDay: () => record.now,
     goOnFrom: (_group: number, time: number) => {

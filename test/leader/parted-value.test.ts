@@ -121,6 +121,28 @@ test.prop([fc.array(commands, { minLength: 1, maxLength: 5 })], { numRuns: 30 })
   },
 );
 
+test("a value follows no differences by which its entries would be others, or in another order", () => {
+  const first = board();
+  const pieces = new Store(first).pieces;
+  const [number, next] = [...pieces.keys()].slice(3) as [number, number];
+  const parts = new Store(first).read();
+  expect(parts.canFollow([[number, pieces.get(number)!]])).toBe(true);
+  expect(parts.canFollow([[number, pieces.get(next)!]])).toBe(false);
+  parts.follow([[number, null]]);
+  expect(parts.canFollow([[number, pieces.get(number)!]])).toBe(false);
+});
+
+test("an entry that came and went takes no other one along where the value is followed", () => {
+  const store = new Store(new Map<unknown, number>(board().scores).set(undefined, 1));
+  const [parts, follower] = [store.read(), store.read()];
+  const scores = parts.root as Map<unknown, number>;
+  parts.capture(scores.set("guest", 0), 1);
+  scores.delete("guest");
+  parts.capture(scores, 1);
+  parts.committed(follower);
+  expect(follower.root).toEqual(scores);
+});
+
 test("a small change of a large value is a small change of its pieces", () => {
   const store = new Store(board());
   const parts = store.read();

@@ -5,12 +5,15 @@
  * The state is the real one. It may be ahead of what the host has heard, also between two calls.
  */
 import { RaftKVError } from "../../ts/errors.ts";
+import { loadBinding } from "../../ts/native/binding.ts";
 import type {
   KeptShardReading,
   KeptShardStanding,
   KeptShardState,
   Luggage,
   NativeShards,
+  SeenRecord,
+  ShardReach,
 } from "../../ts/native/engine-types.ts";
 import { RAN } from "../../ts/native/frames.ts";
 import type { LoneShard } from "../../ts/native/lone-shard.ts";
@@ -162,6 +165,21 @@ export class KeptEngine extends EngineCore implements NativeShards {
 
   goOnFrom(group: number, time: number): void {
     this.open.get(group)?.time.goOnFrom(time);
+  }
+
+  unseen(key: Uint8Array): SeenRecord {
+    return new (loadBinding().NativeSeenRecord)(key);
+  }
+
+  lookAgain(group: number, seen: SeenRecord, waits: boolean): boolean | Buffer | null {
+    if (!waits && this.world.time.chance(IS_CHANGING)) return false;
+    const shard = this.shard(group);
+    if (!shard) seen.forget();
+    return shard?.lookAgain(seen) ?? null;
+  }
+
+  shardReach(group: number): ShardReach | null {
+    return this.shardStanding(group);
   }
 
   shardStanding(group: number): KeptShardStanding | null {

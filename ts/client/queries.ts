@@ -174,11 +174,12 @@ export class Queries {
       const encoded = writer.bytes.subarray(0, writer.length);
       const identity = keyIdentity(key as Key);
       const entry = shard.lookUp({ key: key as Key, identity, encoded, hash, fingerprint }, false);
-      if (entry === undefined) {
+      // Where another node leads, the key may have moved away just now.
+      if (entry === undefined && shard.owns(hash)) {
         if (!isPrimitive(argument)) copyValue(argument);
         return Promise.resolve(shard.answerMissing());
       }
-      if (entry !== null) {
+      if (entry) {
         // A value that is not in use may take long to read: the clock is asked for each.
         const turn = turnDue();
         const answer = this.answer(entry, argument, call);

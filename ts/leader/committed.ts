@@ -3,7 +3,7 @@ import { Reader } from "../codec/reader.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import { type Alarms, readStored } from "../shard/alarms.ts";
 import type { ShardEntry } from "../shard/entry.ts";
-import { PartedValue } from "./parted-value.ts";
+import { PartedValue, type Piece } from "./parted-value.ts";
 import { decodedWeight } from "./weight.ts";
 
 /** A key's committed value. */
@@ -37,6 +37,8 @@ export const NOTHING: Committed = {
 };
 const HEAD_BYTES = 28;
 const PIECE_BYTES = 12;
+/** In place of the length of a piece. */
+const GONE = 0xffff_ffff;
 
 /** Reads an encoded key of a shard; one that does not exist has the value `undefined`. */
 export function readCommitted(
@@ -55,10 +57,7 @@ export function committedOf(
   record: Uint8Array | null,
 ): Committed {
   if (record === null) return NOTHING;
-  const head = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  const [version, size] = [head.getFloat64(0, true), head.getFloat64(8, true)];
-  const due = head.getFloat64(16, true);
-  const count = head.getUint32(24, true);
+  const { version, size, due, count } = headOf(record);
   if (count === 0) {
     const before = decodedWeight();
     const { value, alarms, ends } = readStored(new Reader(record, HEAD_BYTES));
@@ -67,7 +66,16 @@ export function committedOf(
   }
   const encoded = key.encoded.slice();
   const find = (numbers: number[]) => itemsIn(engine.findPieces(group, encoded, numbers));
-  const parts = new PartedValue(piecesIn(record, head, count), size, find);
+  const parts = new PartedValue(piecesIn(record), size, find);
+  return { value: parts.root, size, version, ends: due, alarms: null, parts, bytes: parts.bytes };
+}
+
+/** What a value in pieces comes to by the changes that `lookAgain` gave; `null`: it has to be made anew. */
+export function followed(parts: PartedValue, changes: Uint8Array): Committed | null {
+  const pieces = [...piecesIn(changes)];
+  if (!parts.canFollow(pieces)) return null;
+  parts.follow(pieces);
+  const { version, size, due } = headOf(changes);
   return { value: parts.root, size, version, ends: due, alarms: null, parts, bytes: parts.bytes };
 }
 
@@ -82,15 +90,20 @@ export function itemsIn(found: Buffer): (Uint8Array | null)[] {
   return items;
 }
 
-function* piecesIn(
-  record: Uint8Array,
-  head: DataView,
-  count: number,
-): Generator<[number, Uint8Array]> {
-  let at = HEAD_BYTES + count * PIECE_BYTES;
+function headOf({ buffer, byteOffset, byteLength }: Uint8Array) {
+  const view = new DataView(buffer, byteOffset, byteLength);
+  const [version, size] = [view.getFloat64(0, true), view.getFloat64(8, true)];
+  return { view, version, size, due: view.getFloat64(16, true), count: view.getUint32(24, true) };
+}
+
+function* piecesIn(record: Uint8Array): Generator<Piece> {
+  const { view, count } = headOf(record);
+  const { buffer, byteOffset } = record;
+  let at = byteOffset + HEAD_BYTES + count * PIECE_BYTES;
   for (let place = HEAD_BYTES, left = count; left > 0; left--, place += PIECE_BYTES) {
-    const end = at + head.getUint32(place + 8, true);
-    yield [head.getFloat64(place, true), record.subarray(at, end)];
-    at = end;
+    const length = view.getUint32(place + 8, true);
+    const content = length === GONE ? null : new Uint8Array(buffer, at, length);
+    yield [view.getFloat64(place, true), content];
+    at += content?.length ?? 0;
   }
 }

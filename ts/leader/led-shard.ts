@@ -6,21 +6,18 @@
  * nothing, whatever it did to the value in place. What an entry held that was not taken runs again, or
  * is given back to whoever sent it, who sends it again.
  */
-import {
-  decodeValue,
-  encodeBriefly,
-  encodeValue,
-  isPrimitive,
-  keyIdentity,
-  Reader,
-  readKey,
-} from "../codec/index.ts";
+import { decodeValue, encodeBriefly, encodeValue, isPrimitive, Reader } from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
 import { type EventBytes, KeptMachine } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { readBytes, readLong } from "../native/drained.ts";
-import type { KeptShardStanding, KeyHash, NativeEngine } from "../native/engine-types.ts";
+import type {
+  KeptShardStanding,
+  KeyHash,
+  NativeEngine,
+  ShardReach,
+} from "../native/engine-types.ts";
 import { EVENT_TYPE } from "../native/frames.ts";
 import { atTickEnd } from "../native/gathering.ts";
 import { answerMortalQuery, answerQuery, isAskedWithin, queryContext } from "../shard/answer.ts";
@@ -34,8 +31,9 @@ import type { ShardObserver } from "../shard/observer.ts";
 import { movedTo, outsideRefusal } from "../shard/ownership.ts";
 import type { ShardRead, ShardReply, StatisticsReply } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
-import { type CommittedKey, committedOf, readCommitted } from "./committed.ts";
+import type { CommittedKey } from "./committed.ts";
 import { Copying } from "./copying.ts";
+import { Finding } from "./finding.ts";
 import { Leadership } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
@@ -78,6 +76,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   private readonly ringer: CommandRunner;
   private readonly heap: LiveHeap;
   private readonly keys: LiveKeys;
+  private readonly finding: Finding;
   private readonly leadership: Leadership;
   /** How the shard stood when that last changed; only while this node leads. */
   private known: KeptShardStanding | null = null;
@@ -114,6 +113,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       runner.whyAlarmless = place.whyAlarmless;
     }
     this.keys = new LiveKeys(this, index, callers, heap);
+    this.finding = new Finding(this, this.keys, engine, heap);
     this.copying = new Copying(engine, group);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
@@ -143,12 +143,16 @@ export class LedShard extends KeptMachine implements HostedShard {
     return this.known ?? this.engine.shardStanding(this.group) ?? NO_STANDING;
   }
 
+  private get reach(): ShardReach {
+    return this.engine.shardReach(this.group) ?? NO_STANDING;
+  }
+
   get range(): HashRange {
     return this.standing;
   }
 
   get isClosed(): boolean {
-    return this.engine.shardStanding(this.group) === null;
+    return this.engine.shardReach(this.group) === null;
   }
 
   get statusName(): string {
@@ -165,7 +169,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   get applied(): number {
-    return this.engine.shardStanding(this.group)?.applied ?? 0;
+    return this.reach.applied;
   }
 
   checksumAt(index: number): Promise<string | null> {
@@ -186,7 +190,7 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   owns(hash: number): boolean {
     if (this.known !== null) return hash >= this.ownedFrom && hash < this.ownedTo;
-    const { start, end } = this.standing;
+    const { start, end } = this.reach;
     return hash >= start && hash < end;
   }
 
@@ -214,6 +218,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.isElected = isElected;
     if (isLeading !== (this.known !== null)) {
       if (isLeading) {
+        this.finding.followed.clear();
         this.know();
         this.leadership.begin();
         this.tellHook();
@@ -318,6 +323,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   end(): void {
+    this.finding.followed.clear();
     this.leadership.close();
   }
 
@@ -343,25 +349,8 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   lookUp(sought: SoughtKey, waits: boolean): ShardEntry | undefined | null {
-    const { identity, hash, fingerprint, encoded } = sought;
-    const known = this.keys.find(identity);
-    if (known !== undefined) return known;
-    const { engine, group } = this;
-    const record = waits
-      ? engine.findRecord(group, encoded)
-      : engine.findRecordNow(group, encoded, true);
-    if (record === false) return null;
-    const committed = committedOf(engine, group, sought, record);
-    // Others are counted as they are taken into use.
-    if (committed.value === undefined || this.known === null) this.heap.misses++;
-    if (committed.value === undefined) return undefined;
-    // The caller's may change, or be a part of a long text.
-    const key = readKey(new Reader(encoded));
-    const found = new LiveKey(this, key, keyIdentity(key), hash, fingerprint | 0, 0);
-    found.become(committed);
-    // Where others lead nobody says when it changes.
-    if (this.known !== null) this.keys.addAsked(found, committed.bytes);
-    return found;
+    const { finding, known } = this;
+    return known === null ? finding.asFollower(sought, waits) : finding.asLeader(sought, waits);
   }
 
   /** Takes a key into use, if this node leads and the shard owns it. */
@@ -398,7 +387,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   /** The shard's time as far as it is known here, which never goes back. */
   get now(): number {
     if (this.known !== null) return this.leadership.clock.shown;
-    return Math.max(this.engine.timeOfDay(), this.standing.time);
+    return Math.max(this.engine.timeOfDay(), this.reach.time);
   }
 
   living(entry: ShardEntry): CommittedKey | Refusal | undefined {
@@ -423,7 +412,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   valueOfOnlyKey(): unknown {
     const key = this.onlyKey as LiveKey;
     if (this.known !== null) return this.committed(this.keys.known(key)).value;
-    return readCommitted(this.engine, this.group, key.encoded).value;
+    return this.finding.asFollower(key, true)?.value;
   }
 
   answerMissing(): undefined {

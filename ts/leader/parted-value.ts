@@ -7,6 +7,7 @@
  */
 import { type MapPlace, PartsEncoding, readEntry, readRest } from "../codec/parts.ts";
 import { toKeep } from "../codec/text.ts";
+import { decodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
 import { PARTED_MAP_ENTRIES_MIN, PARTED_MAPS_MAX, PARTED_REST_BYTES_MAX } from "../limits.ts";
 import { isObject, WatchedMap } from "./watched-map.ts";
@@ -104,21 +105,20 @@ export class PartedValue {
   private readonly changed = new Map<number, Uint8Array | null>();
   /** What of it was not taken yet. */
   private latest = new Map<number, Uint8Array | null>();
-  /** Keys by the numbers of their entries, for each Map; only where another value is followed. */
-  private keys: Map<number, unknown>[] | null = null;
   /** What those entries count for that are worth noting, and the rest; and the sum of that. */
   private readonly weights = new Map<number, number>();
   private weight = 0;
   private readonly stored: StoredPieces;
 
   /** `pieces` are all that the engine has. */
-  constructor(pieces: Iterable<readonly [number, Uint8Array]>, size: number, stored: StoredPieces) {
+  constructor(pieces: Iterable<Piece>, size: number, stored: StoredPieces) {
     this.size = size;
     this.stored = stored;
     const rest: Uint8Array[] = [];
     const places: number[] = [];
     let length = 0;
     for (const [number, content] of pieces) {
+      if (content === null) continue;
       const place = Math.floor(number / NUMBERS);
       if (place % 2 === 0) {
         if (rest.length > 0) places.push(length);
@@ -156,12 +156,23 @@ export class PartedValue {
     return inOrder(latest);
   }
 
+  /**
+   * Is what differs from some later value such as commands on this one could have captured? It need not be: a value that
+   * is written as a whole gives its entries other numbers.
+   */
+  canFollow(pieces: readonly Piece[]): boolean {
+    return pieces.every(([number, content]) => {
+      const [place, entry] = [Math.floor(number / NUMBERS), number % NUMBERS];
+      if (place > 2 * this.maps.length) return false;
+      if (place % 2 === 0) return content !== null;
+      if (content === null) return true;
+      const { keys, next } = WatchedMap.notesOf(this.maps[(place - 1) / 2] as WatchedMap);
+      return keys.has(entry) ? Object.is(keys.get(entry), decodeValue(content)) : entry >= next;
+    });
+  }
+
   /** Becomes what another one was that had captured these pieces: both began as the same value. */
   follow(pieces: readonly Piece[]): void {
-    this.keys ??= this.maps.map((map) => {
-      const { numbers } = WatchedMap.notesOf(map);
-      return new Map(Array.from(numbers, ([key, number]) => [number, key]));
-    });
     const ends = [...this.places, this.rest.length];
     const rest = ends.map((end, at) => this.rest.subarray(ends[at - 1] ?? 0, end));
     let isOther = false;
@@ -172,17 +183,9 @@ export class PartedValue {
         isOther = true;
         continue;
       }
-      const at = (place - 1) / 2;
-      const [map, keys] = [this.maps[at] as WatchedMap, this.keys[at] as Map<number, unknown>];
-      const entry = number % NUMBERS;
-      if (content === null) {
-        Map.prototype.delete.call(map, keys.get(entry));
-        keys.delete(entry);
-      } else {
-        const [key, value] = readEntry(content);
-        Map.prototype.set.call(map, key, value);
-        keys.set(entry, key);
-      }
+      if (content === null) this.weigh(number, 0);
+      const map = this.maps[(place - 1) / 2] as WatchedMap;
+      WatchedMap.follow(map, number % NUMBERS, content && this.readEntry(number, content));
     }
     if (!isOther) return;
     let length = 0;

@@ -96,7 +96,8 @@ function readOne(
   const encoded = writer.bytes.subarray(0, writer.length);
   const entry = shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded }, waits);
   if (entry === null) return engine.fetchRecord(shard.group, writer.copy());
-  if (entry === undefined && shard.isClosed) return beingMoved();
+  // Where another node leads, the key may have moved away since the shard was asked for its range.
+  if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.living(entry));
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
 }

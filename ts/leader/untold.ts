@@ -117,8 +117,7 @@ export class UntoldPage {
     r.at++;
     if (readVarint(r) === 1) {
       const size = readAmount(r);
-      const pieces = readPieces(part(r)) as [number, Uint8Array][];
-      views.set(identity, new PartedValue(pieces, size, () => []));
+      views.set(identity, new PartedValue(readPieces(part(r)), size, () => []));
     }
     const view = views.get(identity) as PartedValue;
     const sizeBefore = view.size;

@@ -18,6 +18,16 @@ export class MapNotes {
   hasObjectKeys = false;
   /** The number of the next new entry. */
   next = 0;
+  private byNumbers: Map<number, unknown> | null = null;
+
+  /** Keys by the numbers of their entries, in place of `numbers`: of a Map that follows another, and on which no command runs. */
+  get keys(): Map<number, unknown> {
+    if (this.byNumbers !== null) return this.byNumbers;
+    this.byNumbers = new Map();
+    for (const [key, number] of this.numbers) this.byNumbers.set(number, key);
+    this.numbers.clear();
+    return this.byNumbers;
+  }
 
   touch(key: unknown): void {
     if (!this.touched.has(key)) this.touched.set(key, this.numbers.get(key));
@@ -40,6 +50,20 @@ export class WatchedMap extends Map<unknown, unknown> {
     notes.next = Math.max(notes.next, number + 1);
     map.#note(key, value);
     Map.prototype.set.call(map, key, value);
+  }
+
+  /** Has the entry of a number be what it is in another Map; `null`: it is gone. */
+  static follow(map: WatchedMap, number: number, entry: readonly [unknown, unknown] | null): void {
+    const notes = map.#notes;
+    const { keys } = notes;
+    if (entry !== null) {
+      Map.prototype.set.call(map, ...entry);
+      keys.set(number, entry[0]);
+      notes.next = Math.max(notes.next, number + 1);
+    } else if (keys.has(number)) {
+      Map.prototype.delete.call(map, keys.get(number));
+      keys.delete(number);
+    }
   }
 
   /** Puts the entries in the order of their numbers. */

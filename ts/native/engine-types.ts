@@ -7,6 +7,8 @@ import type {
   KeptShardStanding,
   KeptShardState,
   Luggage,
+  SeenRecord,
+  ShardReach,
 } from "./shard-types.ts";
 
 export type * from "./shard-types.ts";
@@ -299,6 +301,15 @@ export interface NativeShards {
   findPieces(group: number, key: Uint8Array, numbers: number[]): Buffer;
   /** How a shard stands on this node, or null: its state is not kept here. */
   shardStanding(group: number): KeptShardStanding | null;
+  /** Some of that, in a small part of the time. */
+  shardReach(group: number): ShardReach | null;
+  /** An encoded key that has yet to be looked at. */
+  unseen(key: Uint8Array): SeenRecord;
+  /**
+   * Looks at it. `true`: it has what it had; `false` as with `findRecordNow`, unless it `waits`. Of a value that was in
+   * pieces, and is: its record with those alone that are others; one that is gone has the length 2^32 - 1. Else null.
+   */
+  lookAgain(group: number, seen: SeenRecord, waits: boolean): boolean | Buffer | null;
   /**
    * What a shard would tell a command on an encoded key instead of taking it, as the event "taken" has an
    * answer, or null. Without a key: only what holds for any.

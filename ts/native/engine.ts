@@ -20,6 +20,7 @@ import type {
   MemberAddress,
   NativeEngine,
   OnEvents,
+  SeenRecord,
   StoredGroup,
   TestableEngine,
 } from "./engine-types.ts";
@@ -212,6 +213,14 @@ class OpenEngine extends KeyCalls implements TestableEngine {
 
   findPieces(group: number, key: Uint8Array, numbers: number[]): Buffer {
     return typed(() => this.#native.findPieces(group, key, numbers));
+  }
+
+  unseen(key: Uint8Array): SeenRecord {
+    return typed(() => new (loadBinding().NativeSeenRecord)(key));
+  }
+
+  lookAgain(group: number, seen: SeenRecord, waits: boolean): boolean | Buffer | null {
+    return typed(() => this.#native.lookAgain(group, seen, waits));
   }
 
   shardStanding(group: number): KeptShardStanding | null {

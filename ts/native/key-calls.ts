@@ -3,7 +3,7 @@ import { copyBytes } from "../codec/writer.ts";
 import { RaftKVError } from "../errors.ts";
 import { KEY_BYTES_MAX } from "../limits.ts";
 import type { Binding } from "./binding.ts";
-import type { KeyHash } from "./engine-types.ts";
+import type { KeyHash, ShardReach } from "./engine-types.ts";
 import { typedAsync, typedError } from "./failures.ts";
 import { Fetches } from "./fetches.ts";
 
@@ -11,6 +11,7 @@ import { Fetches } from "./fetches.ts";
 const memory = new ArrayBuffer(KEY_BYTES_MAX);
 const bytes = new Uint8Array(memory);
 const view = new DataView(memory);
+const NO_KEY = new Uint8Array(0);
 
 type KeyCall<Answer> = (number: number, bytes: Uint8Array, keyLength: number) => Answer;
 
@@ -30,12 +31,14 @@ function ask<Answer>(call: KeyCall<Answer>, number: number, key: Uint8Array): An
 /** See the head of this file, and the functions of these names that an engine has. */
 export class KeyCalls {
   readonly #hash: KeyCall<boolean>;
+  readonly #reach: KeyCall<boolean>;
   readonly #findForCommand: KeyCall<number | Buffer>;
   readonly #findForQuery: KeyCall<number | Buffer>;
   readonly #fetches: Fetches;
 
   constructor(native: Binding.NativeEngine) {
     this.#hash = native.keyHasher();
+    this.#reach = native.reachFinder();
     this.#findForCommand = native.recordFinder(false);
     this.#findForQuery = native.recordFinder(true);
     this.#fetches = new Fetches({
@@ -50,6 +53,16 @@ export class KeyCalls {
       hash: view.getUint32(0, true),
       fingerprint: view.getUint32(4, true),
       group: view.getUint32(8, true) || null,
+    };
+  }
+
+  shardReach(group: number): ShardReach | null {
+    if (!ask(this.#reach, group, NO_KEY)) return null;
+    return {
+      start: view.getFloat64(0, true),
+      end: view.getFloat64(8, true),
+      time: view.getFloat64(16, true),
+      applied: view.getFloat64(24, true),
     };
   }
 

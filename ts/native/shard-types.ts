@@ -38,6 +38,17 @@ export interface KeptShardStanding {
   readonly time: number;
 }
 
+/** What a query needs of that. */
+export type ShardReach = Pick<KeptShardStanding, "start" | "end" | "time" | "applied">;
+
+/** A key as it was when it was last looked at. */
+export interface SeenRecord {
+  /** What `findRecord` would have given then. */
+  record(): Buffer | null;
+  /** Gives the memory back, of which V8 knows nothing. */
+  forget(): void;
+}
+
 /** The state of a shard at one moment, while it goes on. */
 export interface KeptShardState {
   /** Index of the last entry in it. */

@@ -6,7 +6,7 @@ use napi::bindgen_prelude::{Buffer, Uint32ArraySlice};
 use napi_derive::napi;
 use raft_kv_engine::{Feed, OwnedRecords, ShardStanding, feed_page};
 use raft_kv_routing::{HashRange, KeyspaceHasher};
-use raft_kv_state::{Restoring, Shard, Snapshot};
+use raft_kv_state::{Disk, Restoring, Shard, Snapshot};
 
 use crate::{
     arguments::{id, integer, number},
@@ -15,6 +15,7 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     luggage::NativeLuggage,
     rebuilds::NativeShardState,
+    seen::{NativeSeenRecord, News},
     shard_bytes::{
         answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, record_bytes,
         untold_bytes,
@@ -82,6 +83,12 @@ impl NativeKeptShard {
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn find_record(&self, key: &[u8]) -> Option<Buffer> {
         self.shard.seek(key).record().as_ref().map(record_bytes)
+    }
+
+    /// What is new of a key.
+    #[napi(catch_unwind, ts_return_type = "boolean | Buffer | null")]
+    pub fn look_again(&self, seen: &mut NativeSeenRecord) -> Result<News> {
+        seen.news(|key, seen| Ok(seen.look(&self.shard.seek(key), Disk::WaitedFor)))
     }
 
     /// Pieces of the value under an encoded key.

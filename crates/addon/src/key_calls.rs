@@ -27,10 +27,7 @@ impl NativeEngine {
                 return Ok(false);
             };
             let words = [found.hash, found.fingerprint, group.unwrap_or(0)].map(u32::to_le_bytes);
-            let room = bytes.get_mut(..size_of_val(&words));
-            let room = room.ok_or_else(|| invalid("bytes must have room for three numbers"))?;
-            room.copy_from_slice(words.as_flattened());
-            Ok(true)
+            put_numbers(words.as_flattened(), bytes)
         })
     }
 
@@ -58,6 +55,26 @@ impl NativeEngine {
         })
     }
 
+    /// Gives `start`, `end`, `time` and `applied` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key.
+    #[napi(
+        catch_unwind,
+        ts_return_type = "(group: number, bytes: Uint8Array, keyLength: number) => boolean"
+    )]
+    pub fn reach_finder<'env>(&self, env: &'env Env) -> Result<Function<'env, (), bool>> {
+        self.key_call(env, |engine, group, bytes, _| {
+            let Some(it) = engine.shard_standing(group) else {
+                return Ok(false);
+            };
+            let numbers = [
+                it.start.into(),
+                it.end.into(),
+                it.now_ms as f64,
+                it.applied as f64,
+            ];
+            put_numbers(numbers.map(f64::to_le_bytes).as_flattened(), bytes)
+        })
+    }
+
     /// A function of a number, a buffer, and the length of the key in it.
     fn key_call<'env, T: ToNapiValue>(
         &self,
@@ -77,4 +94,11 @@ impl NativeEngine {
         env.create_function_from_closure("keyCall", call)
             .map_err(from_napi)
     }
+}
+
+fn put_numbers(numbers: &[u8], bytes: &mut [u8]) -> Result<bool> {
+    let room = bytes.get_mut(..numbers.len());
+    let room = room.ok_or_else(|| invalid("bytes must have room for the answer"))?;
+    room.copy_from_slice(numbers);
+    Ok(true)
 }

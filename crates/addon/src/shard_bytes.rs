@@ -22,8 +22,7 @@ pub fn record_content(record: &Record) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(RECORD_HEAD_BYTES + whole.map_or(0, <[u8]>::len));
     bytes.extend(record_head(record, count));
     for (number, piece) in record.value.pieces().take(count) {
-        bytes.extend((number as f64).to_le_bytes());
-        bytes.extend((piece.len() as u32).to_le_bytes());
+        put_piece_head(&mut bytes, number, Some(piece));
     }
     record.value.append_to(&mut bytes);
     bytes
@@ -37,6 +36,23 @@ pub fn put_record(record: &Record, room: &mut [u8]) -> Option<usize> {
     head.copy_from_slice(&record_head(record, 0));
     value.copy_from_slice(whole);
     Some(length)
+}
+
+/// A record with the pieces that have changed, as `lookAgain` gives it.
+pub fn changes_bytes(record: &Record, pieces: &[(u64, Option<&[u8]>)]) -> Buffer {
+    let mut bytes = record_head(record, pieces.len()).to_vec();
+    for &(number, piece) in pieces {
+        put_piece_head(&mut bytes, number, piece);
+    }
+    for (_, piece) in pieces {
+        bytes.extend_from_slice(piece.unwrap_or_default());
+    }
+    bytes.into()
+}
+
+fn put_piece_head(out: &mut Vec<u8>, number: u64, piece: Option<&[u8]>) {
+    out.extend((number as f64).to_le_bytes());
+    out.extend(piece.map_or(u32::MAX, |it| it.len() as u32).to_le_bytes());
 }
 
 fn record_head(record: &Record, pieces: usize) -> [u8; RECORD_HEAD_BYTES] {
@@ -57,11 +73,16 @@ pub fn pieces_bytes(record: Option<Record>, numbers: &[f64]) -> Result<Buffer> {
     for &given in numbers {
         let number = number("piece", given)?;
         let piece = record.as_ref().and_then(|it| it.value.piece(number));
-        let piece = piece.unwrap_or_default();
-        bytes.extend((piece.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(piece);
+        put_item(&mut bytes, piece);
     }
     Ok(bytes.into())
+}
+
+/// Appends one of several records or pieces behind its length, which is 0 where there is none.
+pub fn put_item(out: &mut Vec<u8>, item: Option<&[u8]>) {
+    let item = item.unwrap_or_default();
+    out.extend((item.len() as u32).to_le_bytes());
+    out.extend_from_slice(item);
 }
 
 /// An answer as `findAnswer` gives it.

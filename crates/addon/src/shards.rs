@@ -15,8 +15,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     promise::promise,
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, record_bytes,
-        record_content, untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, put_item,
+        record_bytes, record_content, untold_bytes,
     },
 };
 
@@ -79,9 +79,7 @@ impl NativeEngine {
         promise(env, &engine, async move {
             let mut bytes = Vec::new();
             for record in asked.find_records(group, keys).await? {
-                let record = record.map_or_else(Vec::new, |record| record_content(&record));
-                bytes.extend((record.len() as u32).to_le_bytes());
-                bytes.extend(record);
+                put_item(&mut bytes, record.as_ref().map(record_content).as_deref());
             }
             Ok(Buffer::from(bytes))
         })

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Ended, IdStanding, Luggage, Origin, Record, Snapshot, Untold, UntoldWanted,
+    Answer, Copied, Disk, Ended, IdStanding, Luggage, Origin, Record, Seen, Snapshot, Untold,
+    UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -91,6 +92,21 @@ impl Engine {
         let found = found.await.ok().flatten();
         let malformed = || EngineError::InvalidArgument("these are no keys".into());
         found.ok_or_else(malformed)?.map_err(|_| unreadable(group))
+    }
+
+    /// Looks at a key that was seen before; see [`Seen::look`].
+    pub fn look_again(
+        &self,
+        group: u32,
+        key: &[u8],
+        seen: &mut Seen,
+        disk: Disk,
+    ) -> Result<bool, EngineError> {
+        let Some(has_looked) = self.shard(group, |shard| shard.look(key, seen, disk)) else {
+            *seen = Seen::default();
+            return Ok(true);
+        };
+        has_looked.map_err(|_| unreadable(group))
     }
 
     /// Has the system bring a key from the disk into its memory: the next look for it does not wait.

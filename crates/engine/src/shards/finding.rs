@@ -1,6 +1,6 @@
 //! Finds the records of a shard's keys.
 
-use raft_kv_state::{Record, Sought};
+use raft_kv_state::{Disk, Record, Seen, Sought};
 
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
 
@@ -16,15 +16,29 @@ impl KeptShard {
     /// The same, unless it would have to wait for an entry or for the disk: then `None`. A query waits a little for
     /// an entry.
     pub(crate) fn find_now(&self, key: &[u8], is_query: bool) -> Option<Option<Record>> {
+        self.seek_now(key, is_query)?.record_at_hand()
+    }
+
+    fn seek_now<'a>(&self, key: &'a [u8], is_query: bool) -> Option<Sought<'a>> {
         let state = match is_query {
-            true => self.state.try_lock_for(QUERY_WAIT),
-            false => self.state.try_lock(),
+            true => self.state.try_lock_for(QUERY_WAIT)?,
+            false => self.state.try_lock()?,
         };
-        let sought = state
-            .filter(|it| !it.shard.damage().is_there())?
-            .shard
-            .seek(key);
-        sought.record_at_hand()
+        (!state.shard.damage().is_there()).then(|| state.shard.seek(key))
+    }
+
+    /// See [`Seen::look`]. Who does not wait for the disk waits for an entry as a query does.
+    pub(crate) fn look(&self, key: &[u8], seen: &mut Seen, disk: Disk) -> Result<bool, Unreadable> {
+        if disk == Disk::NotWaitedFor {
+            return Ok(self
+                .seek_now(key, true)
+                .is_some_and(|it| seen.look(&it, disk)));
+        }
+        let state = self.state.lock();
+        let (sought, damage) = (state.shard.seek(key), state.shard.damage().clone());
+        drop(state);
+        seen.look(&sought, disk);
+        (!damage.is_there()).then_some(true).ok_or(Unreadable)
     }
 
     /// The records of some keys, as they are at one moment: of the first ones, until they have [`FOUND_BYTES_MAX`].

@@ -160,6 +160,11 @@ impl Resting {
         }
     }
 
+    /// Where that would be looked for; `None`: the key has changed since.
+    pub(super) fn shelf_of(&self, hash: KeyHash, key: &[u8]) -> Option<&Arc<dyn Shelf>> {
+        self.search(hash, key).is_err().then_some(&self.shelf)
+    }
+
     /// All records in order.
     pub(super) fn records(&self) -> Vec<Record> {
         self.changed(0)

@@ -94,21 +94,24 @@ impl Value {
         let Some(other @ Self(Form::Parted(others, _))) = other else {
             return self.bytes_elsewhere();
         };
-        let mut others = others.iter().peekable();
-        let mut bytes = size_of_val(groups.as_slice());
-        for group in groups.iter() {
-            // Most are the same, and are not looked into.
-            if others.next_if(|it| Arc::ptr_eq(it, group)).is_some() {
-                continue;
-            }
-            for (number, content) in group.iter() {
-                let is_shared = other.piece(*number).map(<[u8]>::as_ptr) == Some(content.as_ptr());
-                bytes += PIECE_SPARE_BYTES + if is_shared { 0 } else { content.len() };
-            }
-            let last = group[group.len() - 1].0;
-            while others.next_if(|it| it[0].0 <= last).is_some() {}
+        let bytes = unshared(groups, others).map(|(number, content)| {
+            let is_shared = other.piece(number).map(<[u8]>::as_ptr) == Some(content.as_ptr());
+            PIECE_SPARE_BYTES + if is_shared { 0 } else { content.len() }
+        });
+        size_of_val(groups.as_slice()) + bytes.sum::<usize>()
+    }
+
+    /// The pieces that are others than in a former value, in order; `None` for one that is gone. What both share is
+    /// not looked at.
+    #[must_use]
+    pub fn changes_since(&self, former: &Self) -> Vec<(u64, Option<&[u8]>)> {
+        let (Form::Parted(groups, _), Form::Parted(others, _)) = (&self.0, &former.0) else {
+            return differences(former.pieces(), self.pieces());
+        };
+        if Arc::ptr_eq(groups, others) {
+            return Vec::new();
         }
-        bytes
+        differences(unshared(others, groups), unshared(groups, others))
     }
 
     /// Appends the bytes.
@@ -173,6 +176,41 @@ impl Value {
             None => Ok(value),
         }
     }
+}
+
+/// The pieces of those groups that another value does not have.
+fn unshared<'a>(
+    groups: &'a [Arc<Group>],
+    others: &[Arc<Group>],
+) -> impl Iterator<Item = (u64, &'a [u8])> {
+    let mut others = others.iter().peekable();
+    let own = groups.iter().filter(move |group| {
+        // Most are the same, and are not looked into.
+        let is_before = |it: &&Arc<Group>| !Arc::ptr_eq(it, group) && it[0].0 <= group[0].0;
+        while others.next_if(is_before).is_some() {}
+        others.next_if(|it| Arc::ptr_eq(it, group)).is_none()
+    });
+    own.flat_map(|group| group.iter().map(|(number, bytes)| (*number, &**bytes)))
+}
+
+/// What leads from some pieces to others.
+fn differences<'a, 'b>(
+    former: impl Iterator<Item = (u64, &'b [u8])>,
+    present: impl Iterator<Item = (u64, &'a [u8])>,
+) -> Vec<(u64, Option<&'a [u8]>)> {
+    let mut former = former.peekable();
+    let mut changes = Vec::new();
+    for (number, content) in present {
+        while let Some((gone, _)) = former.next_if(|it| it.0 < number) {
+            changes.push((gone, None));
+        }
+        let was = former.next_if(|it| it.0 == number);
+        if !was.is_some_and(|(_, was)| std::ptr::eq(was, content) || was == content) {
+            changes.push((number, Some(content)));
+        }
+    }
+    changes.extend(former.map(|(gone, _)| (gone, None)));
+    changes
 }
 
 /// Which group has a piece of this number, or would have it; 0 where there is none.

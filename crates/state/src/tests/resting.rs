@@ -10,7 +10,8 @@ use raft_kv_routing::{HASH_SPACE, HashRange};
 
 use crate::table::{Record, Value, add_to_runs};
 use crate::{
-    Amount, Entry, EntryError, Indexing, Restoring, Shard, SmallBytes, Snapshot, SnapshotError,
+    Amount, Disk, Entry, EntryError, Indexing, Restoring, Seen, Shard, SmallBytes, Snapshot,
+    SnapshotError,
 };
 
 use super::program::KEYSPACE;
@@ -18,7 +19,7 @@ use super::snapshots::snapshot;
 
 mod parking {
     use super::*;
-    use crate::{Disk, SnapshotFile};
+    use crate::SnapshotFile;
 
     /// A snapshot's pieces in memory, which can be damaged. They stand for what is on a disk.
     #[derive(Clone, Debug)]
@@ -268,4 +269,27 @@ fn need_few_runs_while_they_pass_by() {
         .records(0, 0)
         .for_each(|record| add_to_runs(&mut runs, &record));
     assert!(runs.len() < shard.table.runs().len() + 30, "{}", runs.len());
+}
+
+#[test]
+fn one_that_was_seen_is_read_again_only_from_another_snapshot() {
+    let key = 7_u16.to_le_bytes();
+    let mut seen = Seen::default();
+    let mut look = |shard: &Shard, disk| {
+        let has_looked = seen.look(&shard.seek(&key), disk);
+        has_looked.then(|| seen.record().map(|it| it.value.length()))
+    };
+    let mut shard = by_index(&filled(100));
+    assert_eq!(look(&shard, Disk::NotWaitedFor), None);
+    assert_eq!(look(&shard, Disk::WaitedFor), Some(Some(100)));
+    set(&mut shard, 8, 10);
+    assert_eq!(look(&shard, Disk::NotWaitedFor), Some(Some(100)));
+    set(&mut shard, 7, 20);
+    let mut shard = by_index(&shard);
+    assert_eq!(look(&shard, Disk::NotWaitedFor), None);
+    assert_eq!(look(&shard, Disk::WaitedFor), Some(Some(20)));
+    set(&mut shard, 7, 30);
+    assert_eq!(look(&shard, Disk::NotWaitedFor), Some(Some(30)));
+    delete(&mut shard, 7);
+    assert_eq!(look(&shard, Disk::NotWaitedFor), Some(None));
 }

@@ -1,6 +1,6 @@
 //! Values in pieces: what a change leaves, whatever led to it, and that copies stay as they were.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -16,7 +16,10 @@ type Changes = (bool, BTreeMap<u64, Option<Vec<u8>>>);
 fn changes() -> impl Strategy<Value = Changes> {
     let numbers = 0..4 * PIECES_TOGETHER_MAX as u64;
     let content = proptest::option::weighted(0.7, vec(any::<u8>(), 0..4));
-    let pieces = proptest::collection::btree_map(numbers, content, 0..300);
+    // A few leave most groups shared.
+    let pieces = prop_oneof![Just(3), Just(300_usize)].prop_flat_map(move |most| {
+        proptest::collection::btree_map(numbers.clone(), content.clone(), 0..most)
+    });
     (proptest::bool::weighted(0.1), pieces)
 }
 
@@ -61,6 +64,7 @@ proptest! {
     fn a_value_has_the_pieces_that_changes_leave(all in vec(changes(), 1..12)) {
         let mut model = Model::from([(0, b"first".to_vec())]);
         let mut value = Value::from(b"first".as_slice());
+        let mut earlier = Vec::new();
         for changes in &all {
             let (before, copy) = (model.clone(), value.clone());
             apply(&mut model, changes);
@@ -68,6 +72,13 @@ proptest! {
             value = Value::changed(Some(value), Pieces::new(is_whole, &bytes).unwrap());
             prop_assert_eq!(&found(&value), &model);
             prop_assert_eq!(&found(&copy), &before);
+            earlier.push((copy, before));
+            for (former, had) in &earlier {
+                let numbers: BTreeSet<_> = had.keys().chain(model.keys()).collect();
+                let others = numbers.into_iter().filter(|it| had.get(it) != model.get(it));
+                let others = others.map(|it| (*it, model.get(it).map(Vec::as_slice)));
+                prop_assert_eq!(value.changes_since(former), others.collect::<Vec<_>>());
+            }
             prop_assert_eq!(value.length(), model.values().map(Vec::len).sum::<usize>());
             for number in [0, 1, 5, 200] {
                 prop_assert_eq!(value.piece(number), model.get(&number).map(Vec::as_slice));

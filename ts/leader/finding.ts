@@ -1,0 +1,81 @@
+/** Finds the key that a query is about, and keeps it where the next one can rely on it. */
+import { keyIdentity, Reader, readKey } from "../codec/index.ts";
+import { FOLLOWED_BYTES_MIN } from "../limits.ts";
+import type { NativeEngine } from "../native/engine-types.ts";
+import type { Shard } from "../shard/entry.ts";
+import type { SoughtKey } from "../shard/hosted.ts";
+import { committedOf } from "./committed.ts";
+import { FollowedKeys } from "./followed-keys.ts";
+import type { LiveHeap } from "./live-heap.ts";
+import { LiveKey } from "./live-key.ts";
+import type { LiveKeys } from "./live-keys.ts";
+
+/** `undefined`: the key does not exist; `null`: the engine would have to be waited for, and was not to be. */
+type Found = LiveKey | undefined | null;
+
+type Sought = Omit<SoughtKey, "key">;
+
+/** See the head of this file. */
+export class Finding {
+  readonly followed: FollowedKeys;
+  private readonly shard: Shard;
+  private readonly keys: LiveKeys;
+  private readonly engine: NativeEngine;
+  private readonly heap: LiveHeap;
+
+  constructor(shard: Shard, keys: LiveKeys, engine: NativeEngine, heap: LiveHeap) {
+    this.shard = shard;
+    this.keys = keys;
+    this.engine = engine;
+    this.heap = heap;
+    this.followed = new FollowedKeys(engine, shard.group, heap);
+  }
+
+  /** Where this node leads: the key is in use from then on. */
+  asLeader(sought: Sought, waits: boolean): Found {
+    const known = this.keys.find(sought.identity);
+    if (known !== undefined) return known;
+    const record = this.read(sought, waits);
+    if (record === false) return null;
+    const committed = committedOf(this.engine, this.shard.group, sought, record);
+    if (committed.value === undefined) {
+      // Others are counted as they are taken into use.
+      this.heap.misses++;
+      return undefined;
+    }
+    const key = this.keyOf(sought);
+    key.become(committed);
+    this.keys.addAsked(key, committed.bytes);
+    return key;
+  }
+
+  /** Where another one does: a small value is made anew each time. */
+  asFollower(sought: Sought, waits: boolean): Found {
+    const { followed } = this;
+    if (followed.has(sought.identity)) return followed.lookUp(sought.identity, waits);
+    const record = this.read(sought, waits);
+    if (record === false) return null;
+    if (record !== null && record.length >= FOLLOWED_BYTES_MIN) {
+      followed.add(this.keyOf(sought));
+      return followed.lookUp(sought.identity, waits);
+    }
+    this.heap.misses++;
+    const committed = committedOf(this.engine, this.shard.group, sought, record);
+    if (committed.value === undefined) return undefined;
+    const key = this.keyOf(sought);
+    key.become(committed);
+    return key;
+  }
+
+  private read({ encoded }: Sought, waits: boolean): Uint8Array | null | false {
+    const { engine, shard } = this;
+    if (waits) return engine.findRecord(shard.group, encoded);
+    return engine.findRecordNow(shard.group, encoded, true);
+  }
+
+  private keyOf({ encoded, hash, fingerprint }: Sought): LiveKey {
+    // The caller's may change, or be a part of a long text.
+    const key = readKey(new Reader(encoded));
+    return new LiveKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
+  }
+}
