@@ -1,7 +1,8 @@
 /** A large Map costs what is touched of it, and a command that leaves what cannot be stored leaves nothing. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../ts/codec/decoder.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
+import { WatchedMap } from "../../ts/leader/watched-map.ts";
 import { openNode } from "../node/support/nodes.ts";
 
 const ENTRIES = 1_000;
@@ -97,4 +98,38 @@ it("keeps what came before an alarm was set, when a command behind that fails", 
   const outcomes = moves.map((move) => keyspace.command(0, move).catch(() => "failed"));
   expect(await Promise.all(outcomes)).toEqual([3, "failed", 4, "failed", 5]);
   expect(((await keyspace.query(0, "all")) as Board).fields.get(2)).toEqual({ moves: 3 });
+});
+
+it("does not put the Map in order again for each command that fails behind one that took an entry out", async () => {
+  const { kv } = await openNode();
+  const stock: ValuePerKey<Map<number, string>, number, number, null, null, number[]> = {
+    command(before, _size, _key, item) {
+      const items = before ?? new Map(Array.from({ length: ENTRIES }, (_, at) => [at, "a lamp"]));
+      if (!items.delete(item)) throw new Error("sold out");
+      return [null, 1, items, 1];
+    },
+    query: (items) => [[...items.keys()], 1],
+  };
+  const keyspace = await kv.openKeyspace("stock", stock, null, { maxShards: 1 });
+  await keyspace.command(0, 0);
+  using sort = vi.spyOn(WatchedMap, "sort");
+  const sales = Array.from({ length: 100 }, (_, at) => keyspace.command(0, 1 + (at >> 1)));
+  const sold = (await Promise.allSettled(sales)).map(({ status }) => status === "fulfilled");
+  expect(sold).toEqual(sales.map((_, at) => at % 2 === 0));
+  expect(await keyspace.query(0, null)).toEqual([...new Array(ENTRIES).keys()].slice(51));
+  expect(sort.mock.calls.length).toBeLessThan(2);
+});
+
+it("makes a large value without such a Map only once for each command", async () => {
+  const { kv } = await openNode();
+  const lists: ValuePerKey<object[], number, number, number, null, null> = {
+    command(list = Array.from({ length: ENTRIES }, (_, at) => ({ at })), _size, _key, at) {
+      return [list.push({ at }), 1, list, 1];
+    },
+    query: () => [null, 1],
+  };
+  const keyspace = await kv.openKeyspace("lists", lists, null, { maxShards: 1 });
+  const decoded = objectsDecoded();
+  for (let at = 0; at < 10; at++) await keyspace.command(0, at);
+  expect(objectsDecoded() - decoded).toBeLessThan(12 * ENTRIES);
 });

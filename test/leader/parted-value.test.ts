@@ -154,6 +154,35 @@ test("a small change of a large value is a small change of its pieces", () => {
   expect(parts.takeChanges()).toHaveLength(1);
 });
 
+test("a walk costs the entries that it has come to, and can go on behind a loop that was left", () => {
+  const parts = new Store(board()).read();
+  const { players } = parts.root as Board;
+  parts.watch(true);
+  const walk = players.values();
+  const [[first], [second], [entry]] = [walk, walk, players];
+  expect([first?.name, second?.name, entry]).toEqual(["name 0", "name 1", [0, first]]);
+  expect([...WatchedMap.notesOf(players as WatchedMap).touched.keys()]).toEqual([0, 1]);
+  expect([String(walk), [...walk].length]).toEqual([String(new Map().values()), players.size - 2]);
+});
+
+test("an object of the program does not stay in the value for being equal to what was there", () => {
+  const none: string[] = [];
+  const puts: ((value: Board) => unknown)[] = [
+    (value) => Object.assign(value, { best: none }),
+    ({ players }) => players.set(1, { name: "name 1", tags: none }),
+    ({ players }) => Object.assign(players.get(2)!, { tags: none }),
+  ];
+  for (const put of puts) {
+    const parts = new Store(board()).read();
+    parts.watch(true);
+    put(parts.root as Board);
+    parts.capture(parts.root, 1);
+    none.push("of another key");
+    expect([parts.root, parts.takeChanges()]).toEqual([board(), []]);
+    none.pop();
+  }
+});
+
 test("what is looked at before a value is stored is no change of it", () => {
   const parts = new Store(board()).read();
   const value = parts.root as Board;

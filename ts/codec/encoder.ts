@@ -3,7 +3,7 @@
  * is written no longer shares anything with the value.
  */
 
-import { VALUE_NESTING_MAX } from "../limits.ts";
+import { PARTED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
 import { kindOf, type ObjectKind, objectKind } from "./kind.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
@@ -292,12 +292,20 @@ function writeView(w: Writer, view: ArrayBufferView, e: Encoding): void {
   writeRaw(w, new Uint8Array(view.buffer, view.byteOffset, view.byteLength));
 }
 
+let largeMaps = 0;
+
+/** How many Maps were written so far that have enough entries to be kept in pieces. */
+export function largeMapsEncoded(): number {
+  return largeMaps;
+}
+
 // The entries are taken first: a getter of one of them may change the collection.
 function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: number): void {
   const size = mapSize.call(map) as number;
   writeByte(w, TAG.map);
   writeVarint(w, size);
   if (e.leaveOut?.(map, w.length, depth) === true) return;
+  if (size >= PARTED_MAP_ENTRIES_MIN) largeMaps++;
   const parts = new Array<unknown>(2 * size);
   let at = 0;
   Map.prototype.forEach.call(map, (value, key) => {

@@ -6,6 +6,8 @@
  * A key writes over its checkpoint: what is made for each command and lives until the next one grows old for
  * V8, and costs more to collect than the command did to run.
  */
+import { largeMapsEncoded } from "../codec/encoder.ts";
+import { TAG } from "../codec/tags.ts";
 import { decodeValue, writtenValue } from "../codec/value.ts";
 import { copyBytes, hasBytes } from "../codec/writer.ts";
 import type { Alarms } from "../shard/alarms.ts";
@@ -36,6 +38,8 @@ export class Checkpoint {
   alarmsAfter: Alarms | null = null;
   /** The value, encoded, until it is another. */
   encoded: Uint8Array = NO_BYTES;
+  /** Has it a large Map, and no object in two places? Only then is it worth a try to part it. */
+  mayBeParted = false;
   /** What that is the beginning of. */
   private room: Uint8Array = NO_BYTES;
   /** The size with which that very value is committed; below 0: it may be another. */
@@ -68,7 +72,9 @@ export class Checkpoint {
 
   /** Takes a value in. @throws when it cannot be stored, and has the former one then */
   keep(value: unknown): void {
+    const largeMaps = largeMapsEncoded();
     const written = writtenValue(value);
+    this.mayBeParted = largeMapsEncoded() > largeMaps && written.bytes[0] !== TAG.referencesFollow;
     if (this.sizeCommitted >= 0 && hasBytes(written, this.encoded)) return;
     const { bytes, length } = written;
     this.sizeCommitted = -1;

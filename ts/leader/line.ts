@@ -91,7 +91,7 @@ function writeObject(writer: EntryWriter, key: LiveKey): void {
     writeSimple(writer, key);
     return;
   }
-  const content = inPieces(encoded);
+  const content = inPieces(key, encoded);
   if (content instanceof Uint8Array) {
     writeWhole(writer, key, "set", content);
     return;
@@ -134,7 +134,7 @@ function writeShown(writer: EntryWriter, key: LiveKey): void {
     const { change = "keep", content = null, sizeAfter: size = 0, endsAfter = 0 } = shown ?? {};
     const isLast = call === line.at(-1);
     const isParted = isLast && content instanceof Uint8Array && key.alarmsAfter === null;
-    const written = isParted ? inPieces(content) : content;
+    const written = isParted ? inPieces(key, content) : content;
     const kind = change === "set" && !(written instanceof Uint8Array) ? "part" : change;
     const value = undefined;
     const left = { identity, version, load, value, size, endsAfter };
@@ -184,9 +184,9 @@ function writeRefused(writer: EntryWriter, key: LiveKey, result: Refusal): void 
   writer.addLine(key, "keep", toldOf(key.line));
 }
 
-/** A value as it is written: large ones in pieces, if they can be. */
-function inPieces(encoded: Uint8Array): Uint8Array | ChangedPieces {
+/** The value of a key's checkpoint as it is written: a large one in pieces, if it can be. */
+function inPieces({ checkpoint }: LiveKey, encoded: Uint8Array): Uint8Array | ChangedPieces {
   const isLarge = encoded.length >= PARTED_VALUE_BYTES_MIN;
-  const pieces = isLarge ? piecesOf(decodeValue(encoded)) : null;
+  const pieces = isLarge && checkpoint?.mayBeParted ? piecesOf(decodeValue(encoded)) : null;
   return pieces === null ? encoded : { isWhole: true, pieces };
 }

@@ -3,7 +3,7 @@
  * one, and so is what stands before, between and behind them. A command costs what it touches, and so
  * does taking back what a command did that failed.
  *
- * After `capture` nothing of the value is an object of the program any more, but for what it left alone.
+ * After `capture` nothing of the value is an object of the program any more, but for the Maps themselves.
  */
 import { type MapPlace, PartsEncoding, readEntry, readRest } from "../codec/parts.ts";
 import { toKeep } from "../codec/text.ts";
@@ -88,7 +88,7 @@ function numberOfEntry(map: number, entry: number): number {
 /** Asks the engine for pieces. Of a value that rests on disk it reads all for that, each time. */
 type StoredPieces = (numbers: number[]) => readonly (Uint8Array | null)[];
 
-/** Gives a piece as it was last captured. */
+/** Gives a piece as it was last captured. It is asked in the order in which entries were touched. */
 type Former = (number: number) => Uint8Array;
 
 /** See the head of this file. */
@@ -97,6 +97,8 @@ export class PartedValue {
   root: unknown;
   /** Its size, in the user's unit. */
   size: number;
+  /** Is each command to be captured? So it is once one has failed behind a removal: to take that back costs the whole Map. */
+  isCapturedAtOnce = false;
   private readonly maps: WatchedMap[] = [];
   /** What stands beside the entries of the Maps, and where these would begin in it. */
   private rest: Uint8Array;
@@ -224,10 +226,10 @@ export class PartedValue {
     const contents = places.map((place) => touchedIn(encoding, place));
     if (encoding.hasReferences || contents.includes(null)) return false;
     const former = this.former(isObject);
-    const isOther = this.captureRest(rest, places) || value !== this.root;
+    this.captureRest(rest, places);
     for (const [at, touched] of contents.entries())
       this.captureEntries(at, touched as Contents, former);
-    if (isOther) this.readRest();
+    this.readRest();
     this.size = size;
     return true;
   }
@@ -249,6 +251,7 @@ export class PartedValue {
       }
       touched.clear();
       if (!isSorted) WatchedMap.sort(map);
+      this.isCapturedAtOnce ||= !isSorted;
     }
     this.readRest();
     return this.root;
@@ -260,23 +263,19 @@ export class PartedValue {
     this.changed.clear();
   }
 
-  private captureRest(rest: Uint8Array, places: readonly MapPlace[]): boolean {
+  private captureRest(rest: Uint8Array, places: readonly MapPlace[]): void {
     const before = this.rest;
     const [from, to] = [
       [...this.places, before.length],
       [...places.map(({ at }) => at), rest.length],
     ];
-    let isOther = false;
     for (let at = 0; at < to.length; at++) {
       const was = before.subarray(from[at - 1] ?? 0, from[at]);
       const is = rest.subarray(to[at - 1] ?? 0, to[at]);
-      if (Buffer.compare(was, is) === 0) continue;
-      isOther = true;
-      this.change(numberOfRest(at), is);
+      if (Buffer.compare(was, is) !== 0) this.change(numberOfRest(at), is);
     }
     this.rest = rest;
     this.places = places.map(({ at }) => at);
-    return isOther;
   }
 
   private captureEntries(at: number, contents: Contents, former: Former): void {
@@ -294,9 +293,11 @@ export class PartedValue {
       const content = contents[next++] as Uint8Array;
       const place = numberOfEntry(at, number);
       if (isObject(value)) {
-        // Most objects that a command is given are only read.
-        if (before === number && Buffer.compare(content, former(place)) === 0) continue;
-        Map.prototype.set.call(map, key, this.readEntry(place, content)[1]);
+        // Most objects that a command is given are only read. Even so they may have parts of the program's by now.
+        const isSame = before === number && Buffer.compare(content, former(place)) === 0;
+        const [, own] = isSame ? readEntry(content) : this.readEntry(place, content);
+        Map.prototype.set.call(map, key, own);
+        if (isSame) continue;
       } else {
         if (typeof value === "string") Map.prototype.set.call(map, key, toKeep(value));
         this.weigh(place, content.length);
@@ -342,10 +343,12 @@ export class PartedValue {
         if (isWanted(Map.prototype.get.call(map, key))) numbers.push(numberOfEntry(at, before));
       }
     }
-    const pieces = numbers.length === 0 ? null : this.stored(numbers);
-    const stored = pieces && new Map(numbers.map((number, at) => [number, pieces[at]]));
+    const stored = numbers.length === 0 ? [] : this.stored(numbers);
+    let at = 0;
     return (number) => {
-      const found = changed.get(number) ?? stored?.get(number);
+      const captured = changed.get(number);
+      if (!captured) at = numbers.indexOf(number, at);
+      const found = captured ?? stored[at];
       if (!found) throw new Error(`the engine has no piece ${number} of a value`);
       return found;
     };

@@ -90,7 +90,7 @@ export class Running {
     }
     const nextSize = next === undefined ? 0 : runner.nextSize;
     const isSame = isPrimitive(next) && Object.is(next, value) && nextSize === size;
-    const isOther = next !== value && parts === null && !isPrimitive(next);
+    const isCaptured = !isPrimitive(next) && (parts?.isCapturedAtOnce ?? next !== value);
     call.result = result;
     key.brought += bytesOf(result);
     key.load += runner.load;
@@ -106,7 +106,7 @@ export class Running {
       key.checkpoint = null;
     }
     if (!isSame) key.set(next, nextSize);
-    if (!isShown && !isOther) return;
+    if (!isShown && !isCaptured) return;
     try {
       // What a command returned becomes the key's own.
       if (!isSame) key.capture();

@@ -29,6 +29,11 @@ export class MapNotes {
     return this.byNumbers;
   }
 
+  /** A function gets the value of an entry. */
+  given(key: unknown, value: unknown): void {
+    if (isObject(value) && this.isWatching) this.touch(key);
+  }
+
   touch(key: unknown): void {
     if (!this.touched.has(key)) this.touched.set(key, this.numbers.get(key));
   }
@@ -78,7 +83,7 @@ export class WatchedMap extends Map<unknown, unknown> {
 
   override get(key: unknown): unknown {
     const value = super.get(key);
-    if (isObject(value) && this.#notes.isWatching) this.#notes.touch(key);
+    this.#notes.given(key, value);
     return value;
   }
 
@@ -109,29 +114,26 @@ export class WatchedMap extends Map<unknown, unknown> {
     callback: (value: unknown, key: unknown, map: Map<unknown, unknown>) => void,
     self?: unknown,
   ): void {
-    this.#touchObjects();
+    if (this.#isWalkNoted) for (const entry of super.entries()) this.#notes.given(...entry);
     super.forEach(callback, self);
   }
 
   override entries(): MapIterator<[unknown, unknown]> {
-    this.#touchObjects();
-    return super.entries();
+    if (!this.#isWalkNoted) return super.entries();
+    return walk(super.entries(), this.#notes, (entry) => entry);
   }
 
   override values(): MapIterator<unknown> {
-    this.#touchObjects();
-    return super.values();
+    if (!this.#isWalkNoted) return super.values();
+    return walk(super.entries(), this.#notes, (entry) => entry[1]);
   }
 
   override [Symbol.iterator](): MapIterator<[unknown, unknown]> {
     return this.entries();
   }
 
-  /** All entries are given away. */
-  #touchObjects(): void {
-    const notes = this.#notes;
-    if (!notes.isWatching || !notes.hasObjects) return;
-    for (const [key, value] of super.entries()) if (isObject(value)) notes.touch(key);
+  get #isWalkNoted(): boolean {
+    return this.#notes.isWatching && this.#notes.hasObjects;
   }
 
   #note(key: unknown, value: unknown): void {
@@ -143,6 +145,23 @@ export class WatchedMap extends Map<unknown, unknown> {
 
 // Shown, and asked for its class, it is what it stands for.
 Object.defineProperty(WatchedMap.prototype, "constructor", { value: Map, writable: true });
+
+const MAP_ITERATOR: object = Object.getPrototypeOf(new Map().entries());
+
+/** Notes entries as it comes to them. It is no generator, for that would end with the first loop that is left. */
+function walk<Item>(
+  entries: MapIterator<[unknown, unknown]>,
+  notes: MapNotes,
+  itemOf: (entry: [unknown, unknown]) => Item,
+): MapIterator<Item> {
+  const next = (): IteratorResult<Item> => {
+    const step = entries.next();
+    if (step.done) return step;
+    notes.given(...step.value);
+    return { value: itemOf(step.value), done: false };
+  };
+  return Object.create(MAP_ITERATOR, { next: { value: next } });
+}
 
 /** Can it be changed without its Map? */
 export function isObject(value: unknown): value is object {
