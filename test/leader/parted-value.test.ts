@@ -74,6 +74,7 @@ const ACTS: readonly ((board: Board, at: number) => Board | undefined)[] = [
       if (id === at) player.tags.pop();
     });
   },
+  ({ players }) => void players.values().next().value?.tags.push("the first"),
   ({ players }, at) => void players.set(at, { name: "another", tags: ["x"] }),
   (before, at) => ({ ...before, best: [...before.best.slice(-3), `player ${at}`] }),
   (before, at) => void before.best.push(`player ${at}`),

@@ -8,7 +8,7 @@
 import { type MapPlace, PartsEncoding, readEntry, readRest } from "../codec/parts.ts";
 import { toKeep } from "../codec/text.ts";
 import { decodeValue } from "../codec/value.ts";
-import { Writer } from "../codec/writer.ts";
+import { hasBytes, Writer } from "../codec/writer.ts";
 import { PARTED_MAP_ENTRIES_MIN, PARTED_MAPS_MAX, PARTED_REST_BYTES_MAX } from "../limits.ts";
 import { isObject, WatchedMap } from "./watched-map.ts";
 import { decodedWeight } from "./weight.ts";
@@ -56,21 +56,43 @@ function isLarge(map: Map<unknown, unknown>): boolean {
   return true;
 }
 
-/** The entries of a Map that were touched and are there, encoded. */
-type Contents = readonly Uint8Array[];
+/** An entry of a Map that was touched. */
+interface Touched {
+  readonly key: unknown;
+  readonly value: unknown;
+  /** Its numbers, where it was there, and is. */
+  readonly before: number | undefined;
+  readonly number: number | undefined;
+  /** Key and value, encoded, where it is there. */
+  readonly content: Uint8Array | null;
+  /** Most objects that a command is given are only read. */
+  readonly isSame: boolean;
+}
 
-/** `null`: the Map cannot be kept in pieces any more. */
-function touchedIn(encoding: PartsEncoding, { map, depth }: MapPlace): Contents | null {
+/** `null`: the Map cannot be kept in pieces any more. `former` takes the numbers of its entries. */
+function touchedIn(
+  encoding: PartsEncoding,
+  { map, depth }: MapPlace,
+  former: Former,
+): Touched[] | null {
   const { touched, numbers, next, hasObjectKeys } = WatchedMap.notesOf(map as WatchedMap);
   if (hasObjectKeys || next >= NUMBERS) return null;
-  const contents: Uint8Array[] = [];
-  for (const key of touched.keys()) {
-    if (!numbers.has(key)) continue;
-    scratch.reset();
-    encoding.writeEntry(scratch, key, Map.prototype.get.call(map, key), depth);
-    contents.push(scratch.copy());
+  const entries: Touched[] = [];
+  for (const [key, before] of touched) {
+    const number = numbers.get(key);
+    const value = Map.prototype.get.call(map, key);
+    let content: Uint8Array | null = null;
+    let isSame = false;
+    if (number !== undefined) {
+      scratch.reset();
+      encoding.writeEntry(scratch, key, value, depth);
+      const was = before === number && isObject(value) ? former(number) : null;
+      isSame = was !== null && hasBytes(scratch, was);
+      content = isSame ? was : scratch.copy();
+    }
+    entries.push({ key, value, before, number, content, isSame });
   }
-  return contents;
+  return entries;
 }
 
 function inOrder(pieces: ReadonlyMap<number, Uint8Array | null>): Piece[] {
@@ -223,12 +245,13 @@ export class PartedValue {
     // By then it is worth it to part the others as well.
     if (hasOther && scratch.length > PARTED_REST_BYTES_MAX) return false;
     const rest = scratch.copy();
-    const contents = places.map((place) => touchedIn(encoding, place));
-    if (encoding.hasReferences || contents.includes(null)) return false;
     const former = this.former(isObject);
+    const touched = places.map((place, at) =>
+      touchedIn(encoding, place, (entry) => former(numberOfEntry(at, entry))),
+    );
+    if (encoding.hasReferences || touched.includes(null)) return false;
     this.captureRest(rest, places);
-    for (const [at, touched] of contents.entries())
-      this.captureEntries(at, touched as Contents, former);
+    for (const [at, entries] of touched.entries()) this.captureEntries(at, entries as Touched[]);
     this.readRest();
     this.size = size;
     return true;
@@ -249,7 +272,7 @@ export class PartedValue {
         isSorted &&= numbers.get(key) === number;
         WatchedMap.fill(map, number, key, readEntry(former(numberOfEntry(at, number)))[1]);
       }
-      touched.clear();
+      WatchedMap.notesOf(map).clear();
       if (!isSorted) WatchedMap.sort(map);
       this.isCapturedAtOnce ||= !isSorted;
     }
@@ -278,33 +301,26 @@ export class PartedValue {
     this.places = places.map(({ at }) => at);
   }
 
-  private captureEntries(at: number, contents: Contents, former: Former): void {
+  private captureEntries(at: number, touched: readonly Touched[]): void {
     const map = this.maps[at] as WatchedMap;
-    const { touched, numbers } = WatchedMap.notesOf(map);
-    let next = 0;
-    for (const [key, before] of touched) {
-      const number = numbers.get(key);
+    for (const { key, value, before, number, content, isSame } of touched) {
       if (before !== undefined && before !== number) {
         this.change(numberOfEntry(at, before), null);
         this.weigh(numberOfEntry(at, before), 0);
       }
-      if (number === undefined) continue;
-      const value = Map.prototype.get.call(map, key);
-      const content = contents[next++] as Uint8Array;
+      if (number === undefined || content === null) continue;
       const place = numberOfEntry(at, number);
       if (isObject(value)) {
-        // Most objects that a command is given are only read. Even so they may have parts of the program's by now.
-        const isSame = before === number && Buffer.compare(content, former(place)) === 0;
+        // One that is the same may have objects of the program by now.
         const [, own] = isSame ? readEntry(content) : this.readEntry(place, content);
         Map.prototype.set.call(map, key, own);
-        if (isSame) continue;
       } else {
         if (typeof value === "string") Map.prototype.set.call(map, key, toKeep(value));
         this.weigh(place, content.length);
       }
-      this.change(place, content);
+      if (!isSame) this.change(place, content);
     }
-    touched.clear();
+    WatchedMap.notesOf(map).clear();
   }
 
   private change(number: number, content: Uint8Array | null): void {

@@ -10,6 +10,8 @@ export class MapNotes {
   readonly numbers = new Map<unknown, number>();
   /** The entries that may be others than before, with the numbers that they had. */
   readonly touched = new Map<unknown, number | undefined>();
+  /** Are all with an object among them? Then a further walk has nothing to note. */
+  isWalked = false;
   /** Does a command run? Queries are given objects as well, and change none. */
   isWatching = false;
   /** May an entry have an object as its value? */
@@ -32,6 +34,18 @@ export class MapNotes {
   /** A function gets the value of an entry. */
   given(key: unknown, value: unknown): void {
     if (isObject(value) && this.isWatching) this.touch(key);
+  }
+
+  /** It gets those of all. */
+  givenAll(entries: Iterable<[unknown, unknown]>): void {
+    for (const [key, value] of entries) this.given(key, value);
+    this.isWalked = this.isWatching;
+  }
+
+  /** Begins anew with what is touched. */
+  clear(): void {
+    this.touched.clear();
+    this.isWalked = false;
   }
 
   touch(key: unknown): void {
@@ -114,18 +128,18 @@ export class WatchedMap extends Map<unknown, unknown> {
     callback: (value: unknown, key: unknown, map: Map<unknown, unknown>) => void,
     self?: unknown,
   ): void {
-    if (this.#isWalkNoted) for (const entry of super.entries()) this.#notes.given(...entry);
+    if (this.#isWalkNoted) this.#notes.givenAll(super.entries());
     super.forEach(callback, self);
   }
 
   override entries(): MapIterator<[unknown, unknown]> {
     if (!this.#isWalkNoted) return super.entries();
-    return walk(super.entries(), this.#notes, (entry) => entry);
+    return walk(this, (entry) => entry);
   }
 
   override values(): MapIterator<unknown> {
     if (!this.#isWalkNoted) return super.values();
-    return walk(super.entries(), this.#notes, (entry) => entry[1]);
+    return walk(this, (entry) => entry[1]);
   }
 
   override [Symbol.iterator](): MapIterator<[unknown, unknown]> {
@@ -133,7 +147,8 @@ export class WatchedMap extends Map<unknown, unknown> {
   }
 
   get #isWalkNoted(): boolean {
-    return this.#notes.isWatching && this.#notes.hasObjects;
+    const { isWatching, hasObjects, isWalked } = this.#notes;
+    return isWatching && hasObjects && !isWalked;
   }
 
   #note(key: unknown, value: unknown): void {
@@ -150,14 +165,18 @@ const MAP_ITERATOR: object = Object.getPrototypeOf(new Map().entries());
 
 /** Notes entries as it comes to them. It is no generator, for that would end with the first loop that is left. */
 function walk<Item>(
-  entries: MapIterator<[unknown, unknown]>,
-  notes: MapNotes,
+  map: WatchedMap,
   itemOf: (entry: [unknown, unknown]) => Item,
 ): MapIterator<Item> {
+  const [entries, notes] = [Map.prototype.entries.call(map), WatchedMap.notesOf(map)];
   const next = (): IteratorResult<Item> => {
     const step = entries.next();
-    if (step.done) return step;
-    notes.given(...step.value);
+    if (step.done) {
+      // A program may have kept the walk from an earlier command.
+      notes.givenAll(Map.prototype.entries.call(map));
+      return step;
+    }
+    notes.given(step.value[0], step.value[1]);
     return { value: itemOf(step.value), done: false };
   };
   return Object.create(MAP_ITERATOR, { next: { value: next } });
