@@ -8,6 +8,7 @@ import { filling } from "./workloads/filling.ts";
 import { growing } from "./workloads/growing.ts";
 import { idle } from "./workloads/idle.ts";
 import { large } from "./workloads/large.ts";
+import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { queue } from "./workloads/queue.ts";
@@ -22,7 +23,7 @@ import { structured } from "./workloads/structured.ts";
 import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
-  ...[sets, gets, mixed, updates, documents, structured, expiry, alarms, watching],
+  ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[sessions, limits, queue, cluster, failover, idle],
 ];

@@ -1,0 +1,71 @@
+/** Calls on one large value of three nodes, in the forms that programs give it, beside those on a number. */
+import type { ValuePerKey } from "raft-kv";
+import { createTestCluster } from "raft-kv/testing";
+import type { Operation } from "../loop.ts";
+import { type Case, runCase, type Workload } from "../suite.ts";
+
+const ROWS = 10_000;
+const CLIENTS = 16;
+const STALE = { consistency: "stale" } as const;
+
+interface Row {
+  count: number;
+}
+
+const rowsOf = (): Row[] => Array.from({ length: ROWS }, () => ({ count: 0 }));
+
+/** Counts in a row that is chosen of a Map. */
+function inMap(choose: (rows: Map<number, Row>, turn: number) => Row | undefined) {
+  return (rows = new Map(rowsOf().entries()), turn: number): unknown => {
+    (choose(rows, turn % ROWS) as Row).count++;
+    return rows;
+  };
+}
+
+/** What a command makes of the value under each key. */
+const CHANGES = {
+  "a number": (_before: unknown, turn: number) => turn,
+  "an entry of a Map": inMap((rows, at) => rows.get(at)),
+  "its first one": inMap((rows) => rows.values().next().value),
+  "a walk over all": inMap((rows, at) => [...rows.values()][at]),
+  "an item of an array": (rows = rowsOf(), turn: number) => {
+    (rows[turn % ROWS] as Row).count++;
+    return rows;
+  },
+};
+
+type Form = keyof typeof CHANGES;
+
+const forms: ValuePerKey<unknown, Form, number, null, null, string> = {
+  command: (before, _size, form, turn) => [null, 1, CHANGES[form](before as never, turn), 1],
+  query: (value) => [typeof value, 1],
+};
+
+export const largeValues: Workload = {
+  name: "large-values",
+  title: "one value with 10,000 objects on three nodes in one process (compared with a number)",
+  run: async (context) => {
+    await using cluster = await createTestCluster({
+      start: ({ kv }) => kv.openKeyspace("forms", forms, null, { maxShards: 1 }),
+    });
+    await cluster.settled();
+    const [shard] = (await cluster.nodes[0]?.kv.shards("forms")) ?? [];
+    const follower = cluster.nodes.find(({ name }) => name !== shard?.leader);
+    if (follower === undefined) throw new Error("the shard has no follower");
+    const { kv } = follower;
+    const calls: Record<string, (form: string) => Operation> = {
+      command: (form) => (turn) => kv.command("forms", form, turn),
+      "stale query": (form) => () => kv.query("forms", form, null, STALE),
+      "both in turn": (form) => (turn) =>
+        kv.command("forms", form, turn).then(() => kv.query("forms", form, null, STALE)),
+    };
+    const cases: Case[] = [];
+    for (const [what, operationOf] of Object.entries(calls)) {
+      const runners = Object.keys(CHANGES).map((name) => {
+        return { name, role: "raft-kv" as const, operation: operationOf(name) };
+      });
+      cases.push(await runCase(context, { what, clients: CLIENTS, bytes: 10 * ROWS }, runners));
+    }
+    return { cases, measures: [] };
+  },
+};
