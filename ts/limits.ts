@@ -186,6 +186,8 @@ export const LUGGAGE_BYTES_MAX: number = 32 * 1024 * 1024;
 export const COPIED_BYTES_MAX: number = LINE_BYTES_MAX + 1024 * 1024;
 /** Milliseconds after a node's last command on a shard from which on its results keep no range from moving. */
 export const UNSETTLED_RESULTS_MS: number = 10 * 60_000;
+/** Pieces of values that are made for queries in one turn of the event loop, behind which further values wait. */
+export const MADE_PIECES_MAX = 10_000;
 /** Bytes from which on a value stays a live object where a follower has answered a query from it. */
 export const FOLLOWED_BYTES_MIN: number = 4 * 1024;
 /** Bytes from which on a value may be kept in pieces. */

@@ -133,3 +133,23 @@ it("makes a large value without such a Map only once for each command", async ()
   for (let at = 0; at < 10; at++) await keyspace.command(0, at);
   expect(objectsDecoded() - decoded).toBeLessThan(12 * ENTRIES);
 });
+
+it("makes Maps for which there is no room once for all who ask, and each in a turn of its own", async () => {
+  const [keys, rows] = [5, 20 * ENTRIES];
+  const { kv } = await openNode({ memory: "16 MiB" });
+  const tables: ValuePerKey<Map<number, object>, number, null, null, number, unknown> = {
+    command: (_before, _size, key) => {
+      return [null, 1, new Map(Array.from({ length: rows }, (_, at) => [at, { key, at }])), 1];
+    },
+    query: (table, _size, _key, at) => [table.get(at), 1],
+  };
+  const keyspace = await kv.openKeyspace("tables", tables, null, { maxShards: 1 });
+  for (let key = 0; key < keys; key++) await keyspace.command(key, null);
+  for (let key = 0; key < keys; key++) await keyspace.query(key, 0);
+  const decoded = objectsDecoded();
+  const sought = Array.from({ length: 10 * keys }, (_, at) => ({ key: at % keys, at }));
+  const answers = sought.map(({ key, at }) => keyspace.query(key, at));
+  expect(objectsDecoded() - decoded).toBeLessThan(2 * rows);
+  expect(await Promise.all(answers)).toEqual(sought);
+  expect(objectsDecoded() - decoded).toBeLessThan((keys + 1) * rows);
+});

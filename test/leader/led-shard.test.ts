@@ -6,6 +6,7 @@ import type { ValuePerKey } from "../../ts/index.ts";
 import { Crowd } from "../../ts/leader/crowd.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveHeap } from "../../ts/leader/live-heap.ts";
+import { Making } from "../../ts/leader/making.ts";
 import { NO_STANDING } from "../../ts/leader/standing.ts";
 import { drained } from "../../ts/native/drained.ts";
 import type { NativeEngine } from "../../ts/native/engine-types.ts";
@@ -78,6 +79,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     callers,
     heap: new LiveHeap(2 ** 30),
     crowd: new Crowd(),
+    making: new Making(),
     failed: (error: unknown) => void failures.push(error),
     whyEndless: () => null,
     whyAlarmless: () => null,

@@ -90,6 +90,11 @@ export function itemsIn(found: Buffer): (Uint8Array | null)[] {
   return items;
 }
 
+/** How many pieces the value of a record is in; 0 for one in one piece. */
+export function countOfPieces(record: Uint8Array): number {
+  return headOf(record).count;
+}
+
 function headOf({ buffer, byteOffset, byteLength }: Uint8Array) {
   const view = new DataView(buffer, byteOffset, byteLength);
   const [version, size] = [view.getFloat64(0, true), view.getFloat64(8, true)];

@@ -1,16 +1,18 @@
 /** Finds the key that a query is about, and keeps it where the next one can rely on it. */
 import { keyIdentity, Reader, readKey } from "../codec/index.ts";
-import { FOLLOWED_BYTES_MIN } from "../limits.ts";
+import { FOLLOWED_BYTES_MIN, PARTED_VALUE_BYTES_MIN } from "../limits.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { Shard } from "../shard/entry.ts";
 import type { SoughtKey } from "../shard/hosted.ts";
-import { committedOf } from "./committed.ts";
+import { committedOf, countOfPieces } from "./committed.ts";
 import { FollowedKeys } from "./followed-keys.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
 import type { LiveKeys } from "./live-keys.ts";
+import type { Making, Turns } from "./making.ts";
+import type { LeaderPlace } from "./place.ts";
 
-/** `undefined`: the key does not exist; `null`: the engine would have to be waited for, and was not to be. */
+/** `undefined`: the key does not exist; `null`: the engine or its turn would have to be waited for. */
 type Found = LiveKey | undefined | null;
 
 type Sought = Omit<SoughtKey, "key">;
@@ -18,12 +20,15 @@ type Sought = Omit<SoughtKey, "key">;
 /** See the head of this file. */
 export class Finding {
   readonly followed: FollowedKeys;
+  readonly turns: Turns = new Map();
+  private readonly making: Making;
   private readonly shard: Shard;
   private readonly keys: LiveKeys;
   private readonly engine: NativeEngine;
   private readonly heap: LiveHeap;
 
-  constructor(shard: Shard, keys: LiveKeys, engine: NativeEngine, heap: LiveHeap) {
+  constructor(shard: Shard, keys: LiveKeys, { engine, heap, making }: LeaderPlace) {
+    this.making = making;
     this.shard = shard;
     this.keys = keys;
     this.engine = engine;
@@ -67,10 +72,13 @@ export class Finding {
     return key;
   }
 
-  private read({ encoded }: Sought, waits: boolean): Uint8Array | null | false {
-    const { engine, shard } = this;
+  private read({ encoded, identity }: Sought, waits: boolean): Uint8Array | null | false {
+    const { engine, shard, making, turns } = this;
     if (waits) return engine.findRecord(shard.group, encoded);
-    return engine.findRecordNow(shard.group, encoded, true);
+    if (turns.has(identity)) return false;
+    const record = engine.findRecordNow(shard.group, encoded, true);
+    if (!record || record.length < PARTED_VALUE_BYTES_MIN) return record;
+    return making.admits(countOfPieces(record), identity, turns) && record;
   }
 
   private keyOf({ encoded, hash, fingerprint }: Sought): LiveKey {

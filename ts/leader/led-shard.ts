@@ -62,6 +62,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   readonly keyspace: string;
   readonly group: number;
   readonly copying: Copying;
+  readonly finding: Finding;
   /** The load counted on this node since it was last taken. */
   load = 0;
   loadPerQueryToMissingKey = 0;
@@ -76,7 +77,6 @@ export class LedShard extends KeptMachine implements HostedShard {
   private readonly ringer: CommandRunner;
   private readonly heap: LiveHeap;
   private readonly keys: LiveKeys;
-  private readonly finding: Finding;
   private readonly leadership: Leadership;
   /** How the shard stood when that last changed; only while this node leads. */
   private known: KeptShardStanding | null = null;
@@ -113,7 +113,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       runner.whyAlarmless = place.whyAlarmless;
     }
     this.keys = new LiveKeys(this, index, callers, heap);
-    this.finding = new Finding(this, this.keys, engine, heap);
+    this.finding = new Finding(this, this.keys, place);
     this.copying = new Copying(engine, group);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({

@@ -41,6 +41,7 @@ export class LiveHeap {
   private readonly newKeys = new Array<LiveKey | null>(NEW_PLACES).fill(null);
   private firstNew = 0;
   private newCount = 0;
+  /** It stays, and takes no room from the others: more queries may have waited for it. */
   private lastAsked: LiveKey | null = null;
   /** The fingerprints of keys that were forgotten without another use. */
   private readonly left = new Int32Array(LEFT_KEYS);
@@ -109,7 +110,7 @@ export class LiveHeap {
     while (this.isFull && this.newCount * NEW_SHARE_DIVISOR > keys.length) this.judgeNew();
     for (let left = 2 * keys.length; left > 0 && this.isFull; left--) {
       const key = this.next();
-      if (key.isIdle && !key.isInUse) key.holder?.drop(key);
+      if (key.isIdle && !key.isInUse && key !== this.lastAsked) key.holder?.drop(key);
       else key.isInUse = false;
     }
     while (this.isFull && this.newCount > 0) this.judgeNew();
@@ -155,7 +156,9 @@ export class LiveHeap {
   }
 
   private get valuesTake(): number {
-    return (this.valueBytes - (this.heaviest?.bytes ?? 0)) * VALUE_FACTOR;
+    const { valueBytes, heaviest, lastAsked } = this;
+    const spared = (heaviest?.bytes ?? 0) + (lastAsked === heaviest ? 0 : (lastAsked?.bytes ?? 0));
+    return (valueBytes - spared) * VALUE_FACTOR;
   }
 
   private next(): LiveKey {

@@ -3,6 +3,7 @@ import type { NativeEngine } from "../native/engine-types.ts";
 import type { WhyAlarmless, WhyEndless } from "../shard/command.ts";
 import type { Crowd } from "./crowd.ts";
 import type { LiveHeap } from "./live-heap.ts";
+import type { Making } from "./making.ts";
 import type { SendResults } from "./ticket-results.ts";
 import type { Callers } from "./tickets.ts";
 
@@ -16,6 +17,7 @@ export interface LeaderPlace {
   readonly sendResults: SendResults;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
+  readonly making: Making;
   /** Something failed that should not have. */
   readonly failed: (error: unknown) => void;
   readonly whyEndless: WhyEndless;

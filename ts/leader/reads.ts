@@ -16,6 +16,7 @@ import type {
 } from "../shard/requests.ts";
 import type { CommittedKey } from "./committed.ts";
 import type { Copying } from "./copying.ts";
+import type { Finding } from "./finding.ts";
 import { statusImageOf } from "./standing.ts";
 
 const writer = new Writer(256);
@@ -24,6 +25,7 @@ const writer = new Writer(256);
 export interface ReadShard extends HostedShard {
   readonly standing: KeptShardStanding;
   readonly copying: Copying;
+  readonly finding: Finding;
   /** Has the engine closed the group? Then no key is found, and the host has yet to hear of it. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -39,7 +41,7 @@ export interface ReadShard extends HostedShard {
 
 /**
  * Answers a read; what comes back is a refusal, a reply, or the result of a query on one key. Unless it `waits`, it may
- * be the promise of a key that is fetched from the disk.
+ * be the promise of a key that is fetched from the disk, or waits for its turn.
  */
 export function answerRead(
   shard: ReadShard,
@@ -95,7 +97,9 @@ function readOne(
   const identity = keyIdentity(key as Key);
   const encoded = writer.bytes.subarray(0, writer.length);
   const entry = shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded }, waits);
-  if (entry === null) return engine.fetchRecord(shard.group, writer.copy());
+  if (entry === null) {
+    return shard.finding.turns.get(identity) ?? engine.fetchRecord(shard.group, writer.copy());
+  }
   // Where another node leads, the key may have moved away since the shard was asked for its range.
   if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.living(entry));

@@ -9,6 +9,7 @@ import {
 } from "../fleet/state.ts";
 import { Crowd } from "../leader/crowd.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
+import { Making } from "../leader/making.ts";
 import type { LeaderPlace } from "../leader/place.ts";
 import { sendResults } from "./large-calls.ts";
 
@@ -23,6 +24,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
     crowd: crowdOf(core),
+    making: makingOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     whyEndless: faultOfOlder(core, nodesWithoutEnds, ENDLESS),
     whyAlarmless: faultOfOlder(core, nodesWithoutAlarms, ALARMLESS),
@@ -44,6 +46,7 @@ export const heapOf: (core: Core) => LiveHeap = perNode(
   ({ settings }) => new LiveHeap(settings.memory),
 );
 const crowdOf = perNode(() => new Crowd());
+const makingOf = perNode(() => new Making());
 
 const ENDLESS = "no value can get an end yet (context.endsAt, or the option expiry)";
 const ALARMLESS = "no key can get an alarm yet (context.alarms)";
