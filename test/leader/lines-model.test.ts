@@ -107,6 +107,21 @@ const move = fc.array(fc.tuple(act, fc.nat(9)), { minLength: 1, maxLength: 3 });
 const call = fc.record({ move, hasId: fc.constantFrom(false, false, false, true) });
 const bursts = fc.array(fc.array(call, { minLength: 1, maxLength: 8 }), { maxLength: 6 });
 
+const callOf = (...acts: string[]) => ({
+  move: acts.map((name): [string, number] => [name, 1]),
+  hasId: false,
+});
+/** The last one fails only on what the one before it must not leave. */
+const FAILS_BEHIND_SPOILED = [
+  [callOf("set")],
+  [callOf("remove", "spoilField"), callOf("gone", "fail")],
+];
+/** The last one has the value leave its pieces, and fails then. */
+const SPOILS_WITH_ALARM = [
+  [callOf("set")],
+  [callOf("end"), callOf("fail"), callOf("alarm", "spoilField")],
+];
+
 it.each(["no hook", "a hook", "a hook that is called until it succeeds"])(
   "with %s",
   async (how) => {
@@ -163,6 +178,9 @@ it.each(["no hook", "a hook", "a hook that is called until it succeeds"])(
         break;
       }
     });
-    await fc.assert(property, { numRuns: 80 });
+    await fc.assert(property, {
+      numRuns: 80,
+      examples: [[FAILS_BEHIND_SPOILED], [SPOILS_WITH_ALARM]],
+    });
   },
 );

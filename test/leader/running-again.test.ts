@@ -90,3 +90,23 @@ it("and nothing stays of those that wait for it", () => {
   expect([key.count, key.waiting.length, key.endsAfter]).toEqual([1, 2, END]);
   expect([refresh().value, key.size]).toEqual([[0], 1]);
 });
+
+it("tells no failure on what an earlier command left, if that leaves something else when it runs again", async () => {
+  const { kv } = await openNode();
+  let lots = 0;
+  const draws: ValuePerKey<{ lot: number }, number, "draw" | "fail", number, null, number> = {
+    command(drawn = { lot: 0 }, _size, _key, what) {
+      if (what === "fail") throw new Error(`lot ${drawn.lot} was drawn`);
+      drawn.lot = ++lots;
+      return [drawn.lot, 1, drawn, 1];
+    },
+    query: ({ lot }) => [lot, 1],
+  };
+  const keyspace = await kv.openKeyspace("draws", draws, null, { maxShards: 1 });
+  await keyspace.command(0, "draw");
+  const [lot, failure] = await Promise.all([
+    keyspace.command(0, "draw"),
+    keyspace.command(0, "fail").catch(({ message }) => message),
+  ]);
+  expect(failure).toContain(`lot ${lot} was drawn`);
+});

@@ -24,6 +24,9 @@ const NUMBERS = 2 ** 32;
 /** What each entry counts for; its piece is not worth noting beside that unless it counts for more. */
 const ENTRY_BYTES = 64;
 
+/** So many cost about what it does to throw once more. */
+const CAPTURES_BEHIND_FAILURE = 8;
+
 const scratch = new Writer(16 * 1024);
 
 /** The pieces of a value that is written as a whole; `null` for one that is better kept in one piece. */
@@ -119,8 +122,7 @@ export class PartedValue {
   root: unknown;
   /** Its size, in the user's unit. */
   size: number;
-  /** Is each command to be captured? So it is once one has failed behind a removal: to take that back costs the whole Map. */
-  isCapturedAtOnce = false;
+  private capturesDue = 0;
   private readonly maps: WatchedMap[] = [];
   /** What stands beside the entries of the Maps, and where these would begin in it. */
   private rest: Uint8Array;
@@ -164,6 +166,11 @@ export class PartedValue {
   /** What the value counts for as it was last captured, see `weight.ts`. */
   get bytes(): number {
     return this.maps.reduce((sum, map) => sum + ENTRY_BYTES * map.size, this.weight);
+  }
+
+  /** Is each command to be captured? So it is for a while behind a failure: the next one then takes no others back. */
+  get isCapturedAtOnce(): boolean {
+    return this.capturesDue > 0;
   }
 
   /** How many bytes `takeChanges` would give. */
@@ -254,6 +261,7 @@ export class PartedValue {
     for (const [at, entries] of touched.entries()) this.captureEntries(at, entries as Touched[]);
     this.readRest();
     this.size = size;
+    if (this.capturesDue > 0) this.capturesDue--;
     return true;
   }
 
@@ -274,7 +282,8 @@ export class PartedValue {
       }
       WatchedMap.notesOf(map).clear();
       if (!isSorted) WatchedMap.sort(map);
-      this.isCapturedAtOnce ||= !isSorted;
+      // To take a removal back costs the whole Map.
+      this.capturesDue = Math.max(this.capturesDue, isSorted ? CAPTURES_BEHIND_FAILURE : map.size);
     }
     this.readRest();
     return this.root;

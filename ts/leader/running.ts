@@ -100,7 +100,9 @@ export class Running {
       key.alarmsAfter = alarms;
       key.isChanged = true;
     }
-    if (alarms !== null && parts !== null) {
+    const wayBack =
+      alarms !== null && parts !== null ? { parts, checkpoint: key.checkpoint } : null;
+    if (wayBack !== null) {
       // It is written as a whole. The way back to the checkpoint was in its pieces.
       key.parts = null;
       key.checkpoint = null;
@@ -118,6 +120,7 @@ export class Running {
       call.result = unstorable(thrown);
       // Where nothing has to run again, nothing else takes these back.
       key.set(value, size);
+      Object.assign(key, wayBack);
       this.goBack(key);
     }
   }
@@ -166,24 +169,37 @@ export class Running {
 
   /**
    * What failed may have changed the value in place. It is made anew as it was at the checkpoint, the
-   * commands since then that did not fail run again, and the next checkpoint is here. Where that takes
+   * commands since then run again, and the next checkpoint is here. Where that takes
    * long, what comes later waits. So do those of them before which the end of the life or an alarm is due by now.
    */
   private goBack(key: LiveKey): void {
     const { time, refresh } = this.context;
     const begun = performance.now();
+    let hasRun = false;
     for (const call of key.goBack()) {
-      if (!call.isSwept && key.isDue(time.now)) refresh(key).wait(call);
-      else if (call.result instanceof Refusal) key.add(call);
-      else this.run(refresh(key), call);
+      if (!call.isSwept && key.isDue(time.now)) {
+        refresh(key).wait(call);
+      } else if (!(call.result instanceof Refusal) || (hasRun && check(key))) {
+        // Functions need not be pure: a failure stands only on what the others have left this time.
+        this.run(refresh(key), call);
+        hasRun = true;
+      } else {
+        key.add(call);
+      }
     }
-    try {
-      if (key.isFresh) key.capture();
-      else key.check();
-    } catch {
-      // One of the others has left what cannot be stored: it is sought when the line is written.
+    if (!check(key) || key.waiting.length > 0 || performance.now() - begun > REVERT_MS_MAX) {
       key.isClosed = true;
     }
-    if (key.waiting.length > 0 || performance.now() - begun > REVERT_MS_MAX) key.isClosed = true;
+  }
+}
+
+/** Makes a checkpoint. `false`: a command has left what cannot be stored, and is sought when the line is written. */
+function check(key: LiveKey): boolean {
+  try {
+    if (key.isFresh) key.capture();
+    else key.check();
+    return true;
+  } catch {
+    return false;
   }
 }
