@@ -167,7 +167,8 @@ const KEPT_BUGS: readonly KnownBug[] = [
   {
     name: "a line is run on a value that is not committed",
     put: () => patch(Lines.prototype, "take", atOnce),
-    breach: /missed|lacks|took effect|overtook|takes no commands|lost|malformed|and then|was told/,
+    breach:
+      /missed|lacks|took effect|overtook|takes no commands|lost|malformed|and then|was told|not what this ran on/,
     seed: 1,
   },
   {
