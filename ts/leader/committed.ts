@@ -95,7 +95,14 @@ export function countOfPieces(record: Uint8Array): number {
   return headOf(record).count;
 }
 
-function headOf({ buffer, byteOffset, byteLength }: Uint8Array) {
+/** What a record begins with, and a view of all of it. */
+interface Head extends Pick<Committed, "version" | "size"> {
+  readonly view: DataView;
+  readonly due: number;
+  readonly count: number;
+}
+
+function headOf({ buffer, byteOffset, byteLength }: Uint8Array): Head {
   const view = new DataView(buffer, byteOffset, byteLength);
   const [version, size] = [view.getFloat64(0, true), view.getFloat64(8, true)];
   return { view, version, size, due: view.getFloat64(16, true), count: view.getUint32(24, true) };

@@ -4,7 +4,7 @@ import { FOLLOWED_BYTES_MIN, PARTED_VALUE_BYTES_MIN } from "../limits.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { Shard } from "../shard/entry.ts";
 import type { SoughtKey } from "../shard/hosted.ts";
-import { committedOf, countOfPieces } from "./committed.ts";
+import { type Committed, committedOf, countOfPieces } from "./committed.ts";
 import { FollowedKeys } from "./followed-keys.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
@@ -48,8 +48,7 @@ export class Finding {
       this.heap.misses++;
       return undefined;
     }
-    const key = this.keyOf(sought);
-    key.become(committed);
+    const key = this.keyOf(sought, committed);
     this.keys.addAsked(key, committed.bytes);
     return key;
   }
@@ -66,10 +65,7 @@ export class Finding {
     }
     this.heap.misses++;
     const committed = committedOf(this.engine, this.shard.group, sought, record);
-    if (committed.value === undefined) return undefined;
-    const key = this.keyOf(sought);
-    key.become(committed);
-    return key;
+    return committed.value === undefined ? undefined : this.keyOf(sought, committed);
   }
 
   private read({ encoded, identity }: Sought, waits: boolean): Uint8Array | null | false {
@@ -81,9 +77,11 @@ export class Finding {
     return making.admits(countOfPieces(record), identity, turns) && record;
   }
 
-  private keyOf({ encoded, hash, fingerprint }: Sought): LiveKey {
+  private keyOf({ encoded, hash, fingerprint }: Sought, committed?: Committed): LiveKey {
     // The caller's may change, or be a part of a long text.
     const key = readKey(new Reader(encoded));
-    return new LiveKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
+    const found = new LiveKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
+    if (committed !== undefined) found.become(committed);
+    return found;
   }
 }
