@@ -51,6 +51,7 @@ export type { Logger, LogLevel } from "./options/logger.ts";
 export type { NodeOptions, NodeSettings } from "./options/node-options.ts";
 export type { GroupConfig, GroupOptions, RaftOptions } from "./options/raft-options.ts";
 export type { TlsOptions, TlsSettings } from "./options/tls.ts";
+export type { WaitOptions } from "./options/wait-options.ts";
 export type { WatchOptions } from "./options/watch-options.ts";
 export {
   SplitMergePolicy,

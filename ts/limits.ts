@@ -58,6 +58,16 @@ export const ANSWERS_AT_ONCE_MS_MAX = 10;
 export const THROWS_IN_A_TURN_MAX = 1_000;
 /** Times that one attempt of a call follows its key from shard to shard. */
 export const MOVES_MAX = 8;
+/** Milliseconds after which `waitFor` asks again without word of a change, by default. */
+export const WAIT_INTERVAL_MS = 1_000;
+/** And at most: so long a leader remembers who waits. */
+export const WAIT_INTERVAL_MS_MAX = 10_000;
+/** Changes in a row that do not end a wait, after which its key counts as busy. */
+export const WAIT_BUSY_CHANGES = 16;
+/** Milliseconds between two queries of a wait on a busy key, at least. */
+export const WAIT_BUSY_MS = 5;
+/** Keys of a shard of whose changes waiting nodes get word. */
+export const WAITED_KEYS_MAX = 100_000;
 
 // Hosting
 

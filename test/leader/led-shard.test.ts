@@ -83,6 +83,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     failed: (error: unknown) => void failures.push(error),
     whyEndless: () => null,
     whyAlarmless: () => null,
+    tellChanged: () => undefined,
     sendResults: () => Promise.reject(),
   };
   const shard = new LedShard({

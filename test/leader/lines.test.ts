@@ -38,7 +38,7 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
     settled: ({ request }, result) =>
       void told.push(`${request}: ${result instanceof Refusal ? result.code : result}`),
     take: (call) => lines.take(key, call),
-    ...{ observer: () => null, loaded: ignore, rested: ignore },
+    ...{ observer: () => null, took: ignore, rested: ignore },
     ...{
       alarmFailed: ignore,
       weighed: ignore,

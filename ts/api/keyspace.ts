@@ -2,7 +2,8 @@
 import type { ShardInformation } from "../admin/types.ts";
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { mayThrow, refuse } from "../client/event-loop.ts";
-import type { Key } from "../codec/key.ts";
+import { type WaitRound, waitFor } from "../client/wait-for.ts";
+import { copyKey, type Key } from "../codec/key.ts";
 import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
@@ -17,6 +18,7 @@ import {
   resolveCommandOptions,
 } from "../options/call-options.ts";
 import { checkKeyspaceName } from "../options/checks.ts";
+import { checkWait, type WaitOptions } from "../options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../options/watch-options.ts";
 
 /** A keyspace of this node. */
@@ -53,6 +55,39 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     } catch (error) {
       return refuse(error);
     }
+  }
+
+  /**
+   * Asks the value of one key until `condition` holds for the answer, and gives that one. It asks again as soon as the key
+   * has changed, on any node; what held only for a moment may be missed. `undefined` is the answer of a key that does not exist.
+   *
+   * @throws `INVALID_OPTION`, `INVALID_ARGUMENT`, `ABORTED`, what `condition` throws, and as `query` does
+   */
+  waitFor(
+    key: K,
+    arg: Query,
+    condition: (answer: QueryRet | undefined) => unknown,
+    options: WaitOptions<QueryRet | undefined> = {},
+  ): Promise<QueryRet | undefined> {
+    try {
+      const plan = checkWait(condition, options);
+      this.find().checks?.queries.check(arg);
+      const [ownKey, argument] = [copyKey(key), copyValue(arg)];
+      return waitFor((round) => this.askIn(round, ownKey, argument, plan.call), plan);
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  private askIn(
+    round: WaitRound,
+    key: Key,
+    arg: unknown,
+    call: CallSettings,
+  ): Promise<QueryRet | undefined> {
+    const ask = (it: CallSettings) =>
+      this.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
+    return QUERY_TRACES.heard ? QUERY_TRACES.run(this.trace(key, arg), call, ask) : ask(call);
   }
 
   private send(key: K, arg: Command, call: CallSettings): Promise<Ret> {

@@ -32,6 +32,7 @@ import { commandError, queryError } from "./failure.ts";
 import { pause } from "./pause.ts";
 import { isServing } from "./read-calls.ts";
 import { LateAnswers, type Miss, type Reads } from "./reads.ts";
+import type { WaitRound } from "./wait-for.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
 const TRANSFER_POLL_MS = 1;
@@ -119,15 +120,37 @@ export class Queries {
     }
   }
 
+  /** Answers a query at the key's leader, which is to wake a round with the next change. */
+  awaiting(
+    key: unknown,
+    argument: unknown,
+    call: CallSettings,
+    round: WaitRound,
+  ): Promise<unknown> {
+    const found = this.hashOf(key);
+    if (found === null) return this.query(key, argument, call).finally(round.wake);
+    const { group, hash, fingerprint } = found;
+    const { waits } = this.reads;
+    const read = { waiting: waits.node, ...shardRead.answer(key, hash, fingerprint, argument) };
+    this.asked++;
+    round.unlisten = waits.listen(this.keyspace.name, hash, round.wake);
+    return this.seek(hash, encodeBriefly(read), call, group);
+  }
+
+  /** Leaves the encoded key in the writer. `null`: the keyspace has no routes. */
+  private hashOf(key: unknown): KeyHash | null {
+    const { writer } = this;
+    writer.reset();
+    writeKey(writer, key);
+    return this.engine.hashKey(this.keyspace.number, writer.bytes.subarray(0, writer.length));
+  }
+
   /** What the key's shard stores under it, without the module's code: a `ValueReply`. */
   async stored(
     key: unknown,
     call: CallSettings = DEFAULT_CALL,
   ): Promise<{ readonly hash: number; readonly reply: unknown }> {
-    const { number } = this.keyspace;
-    const writer = new Writer();
-    writeKey(writer, key);
-    const found = this.engine.hashKey(number, writer.bytes.subarray(0, writer.length));
+    const found = this.hashOf(key);
     if (found === null) {
       // A keyspace that is there and has no routes is about to get its first shard.
       throw this.keyspace.absence() ?? callError("NO_LEADER", "not applied", this.target);
@@ -161,12 +184,7 @@ export class Queries {
   /** Looks for the key's shard by hash, here first. What is sent is taken before the first wait. */
   private find(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     const { writer } = this;
-    writer.reset();
-    writeKey(writer, key);
-    const found = this.engine.hashKey(
-      this.keyspace.number,
-      writer.bytes.subarray(0, writer.length),
-    );
+    const found = this.hashOf(key);
     if (found === null) return this.findOnceRouted(key, argument, call);
     const { group, hash, fingerprint } = found;
     const shard = this.shardHere(group, hash, call);

@@ -25,6 +25,7 @@ import {
   ReadCalls,
   type ReadKind,
 } from "./read-calls.ts";
+import { Waits } from "./waits.ts";
 import { ENDED, within } from "./within.ts";
 
 /** How long to wait before members are asked again for a leader, in milliseconds. */
@@ -77,6 +78,7 @@ function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
 
 /** See the head of this file. */
 export class Reads {
+  readonly waits: Waits;
   private readonly host: Host;
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
@@ -90,6 +92,7 @@ export class Reads {
     this.host = host;
     this.context = context;
     this.calls = new ReadCalls(calls);
+    this.waits = new Waits(calls, context.node);
     calls.handle(READ_CALL, (message) => answerReads(host, message));
   }
 

@@ -8,7 +8,7 @@ import { RaftKVError } from "../errors.ts";
 import { KEY_BYTES_MAX, KEY_NESTING_MAX } from "../limits.ts";
 import { kindOf } from "./kind.ts";
 import { isNumberTag, readBigint, readNumber, writeBigint, writeNumber } from "./number.ts";
-import { corrupted, type Reader, readByte, readLength, take } from "./reader.ts";
+import { corrupted, Reader, readByte, readLength, take } from "./reader.ts";
 import { SHORT_TEXT, SHORT_TEXT_MAX, TAG } from "./tags.ts";
 import { isTextTag, readText, writeText } from "./text.ts";
 import { Writer, writeByte, writeBytes, writeVarint } from "./writer.ts";
@@ -49,6 +49,13 @@ export function writeKey(w: Writer, key: unknown): void {
 export function readKey(r: Reader): Key {
   const tag = readByte(r);
   return tag >= 0x80 ? readText(r, tag) : readPart(r, tag, 0);
+}
+
+/** The same key, which nobody else has. @throws `INVALID_KEY` */
+export function copyKey(key: unknown): Key {
+  const writer = new Writer(64);
+  writeKey(writer, key);
+  return readKey(new Reader(writer.bytes));
 }
 
 /**

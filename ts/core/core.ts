@@ -341,6 +341,7 @@ export class Core implements CoreView, HostListener {
     this.calls.close(closed);
     this.cluster.close(closed);
     this.client.refuseNew(closed);
+    this.reads.waits.wakeAll();
     await this.host.finish();
     try {
       // What is in flight is answered while the engine closes.

@@ -21,6 +21,7 @@ import { unreadable } from "../shard/unreadable.ts";
 import type { CommittedKey } from "./committed.ts";
 import type { Crowd } from "./crowd.ts";
 import { Endings } from "./endings.ts";
+import type { Interests } from "./interests.ts";
 import { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
@@ -59,6 +60,7 @@ export interface LeadershipContext {
   readonly keys: LiveKeys;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
+  readonly interests: Interests;
   /** That of commands without a key, if these are no commands to the shard. */
   readonly onlyKey: LiveKey | null;
   readonly runner: CommandRunner;
@@ -102,8 +104,9 @@ export class Leadership {
       ...{ engine, group, node, runner, ringer, time, crowd: context.crowd, heap: context.heap },
       expiry: context.expiry,
       endComes: (due, isAlarm) => this.endings.expect(due, isAlarm),
-      loaded: (load) => {
+      took: ({ load, hash }, isChanged) => {
         shard.load += load;
+        if (isChanged) context.interests.changed(hash);
       },
       settled: (call, result) => this.settled(call, result),
       take: (call) => this.take(call),
@@ -296,6 +299,7 @@ export class Leadership {
     if (!this.lines.written.has(number)) {
       // It was given up, and may have changed keys that were read since, or what the shard owns.
       this.context.keys.forgetValues();
+      this.context.interests.tellAll();
       this.context.moved();
       this.context.missed();
     }
@@ -374,8 +378,9 @@ export class Leadership {
    * in the middle of their work the lines do not know which keys are `busy`.
    */
   giveUp(busy: readonly LiveKey[] = this.context.keys.all()): void {
-    const { callers, keys } = this.context;
+    const { callers, keys, interests } = this.context;
     const here = keys.clear(busy);
+    interests.tellAll();
     this.parked.clear();
     this.lines.clear();
     this.sweeps.clear();

@@ -34,6 +34,7 @@ import type { HashRange } from "../shard/status.ts";
 import type { CommittedKey } from "./committed.ts";
 import { Copying } from "./copying.ts";
 import { Finding } from "./finding.ts";
+import { Interests } from "./interests.ts";
 import { Leadership } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
@@ -63,6 +64,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   readonly group: number;
   readonly copying: Copying;
   readonly finding: Finding;
+  readonly interests: Interests;
   /** The load counted on this node since it was last taken. */
   load = 0;
   loadPerQueryToMissingKey = 0;
@@ -114,10 +116,12 @@ export class LedShard extends KeptMachine implements HostedShard {
     }
     this.keys = new LiveKeys(this, index, callers, heap);
     this.finding = new Finding(this, this.keys, place);
+    this.interests = new Interests((to, hashes) => place.tellChanged(to, keyspace, hashes));
     this.copying = new Copying(engine, group);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
       onlyKey: this.onlyKey,
+      interests: this.interests,
       ...{ engine, group, node, incarnation, callers, heap, crowd, shard: this, keys: this.keys },
       ...{ runner: this.runner, ringer: this.ringer, time: new ReplicaContext(() => undefined) },
       expiry: () => this.expiry,
@@ -324,6 +328,7 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   end(): void {
     this.finding.followed.clear();
+    this.interests.tellAll();
     this.leadership.close();
   }
 
@@ -436,8 +441,11 @@ export class LedShard extends KeptMachine implements HostedShard {
     const known = this.engine.shardStanding(this.group) ?? NO_STANDING;
     if (known.end > this.ownedTo) this.keys.dropMoved();
     else if (known.status !== this.known?.status || known.end < this.ownedTo) this.keys.moved();
-    // Commands at the keys' new shard must not overtake those that are noted here.
-    if (known.end < this.ownedTo) this.callers.forgot();
+    if (known.end < this.ownedTo) {
+      // Commands at the keys' new shard must not overtake those that are noted here.
+      this.callers.forgot();
+      this.interests.tellAll();
+    }
     [this.known, this.ownedFrom, this.ownedTo] = [known, known.start, known.end];
   }
 

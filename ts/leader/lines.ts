@@ -45,8 +45,8 @@ export interface LinesContext
   readonly node: number;
   /** A value is committed whose life ends then, or that has an alarm. */
   endComes(due: number, isAlarm: boolean): void;
-  /** Commands counted for so much load. */
-  loaded(load: number): void;
+  /** A key's line is committed. */
+  took(key: LiveKey, isChanged: boolean): void;
   /** A command has its outcome. */
   settled(call: Call, result: Result): void;
   /** A command is to run now, wherever its key is by now. */
@@ -385,7 +385,7 @@ export class Lines {
       const next = nextOf(endsAfter, key.alarmsAfter);
       if (next !== 0) this.context.endComes(next, key.alarmsAfter !== null);
     }
-    this.context.loaded(key.load);
+    this.context.took(key, change !== "keep");
     if (observer?.effect !== undefined) this.effects.come(key.count || 1);
     else if (isShown) this.mark.toldHook(index);
     if (key.count === 1) this.told(key, key.first as Call, observer);

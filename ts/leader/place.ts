@@ -15,6 +15,8 @@ export interface LeaderPlace {
   readonly incarnation: number;
   readonly callers: Callers;
   readonly sendResults: SendResults;
+  /** Tells a node that waits for them that keys of these hashes may have changed. */
+  readonly tellChanged: (node: number, keyspace: string, hashes: readonly number[]) => void;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
   readonly making: Making;

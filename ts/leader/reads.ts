@@ -17,6 +17,7 @@ import type {
 import type { CommittedKey } from "./committed.ts";
 import type { Copying } from "./copying.ts";
 import type { Finding } from "./finding.ts";
+import type { Interests } from "./interests.ts";
 import { statusImageOf } from "./standing.ts";
 
 const writer = new Writer(256);
@@ -26,6 +27,7 @@ export interface ReadShard extends HostedShard {
   readonly standing: KeptShardStanding;
   readonly copying: Copying;
   readonly finding: Finding;
+  readonly interests: Interests;
   /** Has the engine closed the group? Then no key is found, and the host has yet to hear of it. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -103,6 +105,7 @@ function readOne(
   // Where another node leads, the key may have moved away since the shard was asked for its range.
   if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.living(entry));
+  if (read.waiting !== undefined) shard.interests.note(hash, read.waiting);
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
 }
 

@@ -26,6 +26,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
     crowd: crowdOf(core),
     making: makingOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
+    tellChanged: (to, keyspace, hashes) => core.reads.waits.tell(to, keyspace, hashes),
     whyEndless: faultOfOlder(core, nodesWithoutEnds, ENDLESS),
     whyAlarmless: faultOfOlder(core, nodesWithoutAlarms, ALARMLESS),
   };

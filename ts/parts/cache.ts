@@ -51,8 +51,8 @@ const RENEWALS = 3;
 const LEASES_MAX = 10;
 /** Tags live longer than what remembers them, by this or half of it: so few entries have to renew one. */
 const TAG_MS = 86_400_000;
-/** How long to wait before another look whether an entry was computed, at first and at most. */
-const LOOK_MS = { first: 5, last: 200 };
+/** How often to look whether another process's lease has run out. */
+const LOOK_MS = 200;
 /** What is wrong with a value that no cache can keep. */
 const UNFIT: ReadonlySet<string> = new Set(["DATA_CLONE", "INVALID_ARGUMENT"]);
 
@@ -237,11 +237,8 @@ export class Cache {
 
   /** Waits while another process has the lease. */
   private async wait(key: string): Promise<void> {
-    let pause = LOOK_MS.first;
-    while ((await this.keyspace.query(key, null))?.kept.type === "lease") {
-      await new Promise((resolve) => setTimeout(resolve, pause));
-      pause = Math.min(pause * 1.5, LOOK_MS.last);
-    }
+    const isOver = (found?: Found) => found?.kept.type !== "lease";
+    await this.keyspace.waitFor(key, null, isOver, { interval: LOOK_MS });
   }
 
   /** The versions of tags, which are there for as long as an entry is to live. */

@@ -77,20 +77,19 @@ export class Waiter {
     else this.goOn();
   }
 
-  /** Resolves after so many milliseconds, or once woken: whether it was. */
-  pause(milliseconds?: number): Promise<boolean> {
-    return new Promise((resolve) => {
-      const goOn = (wasWoken: boolean) => {
-        clearTimeout(timer);
-        this.goOn = undefined;
-        this.isWoken = false;
-        resolve(wasWoken);
-      };
-      const isEndless = milliseconds === undefined;
-      const timer = isEndless ? undefined : setTimeout(goOn, milliseconds, false);
-      if (this.isWoken) goOn(true);
-      else this.goOn = () => goOn(true);
-    });
+  /** Resolves once woken; or settles as something else does, whose signal is aborted if it is woken before. */
+  async pause(until?: (signal: AbortSignal) => Promise<unknown>): Promise<void> {
+    try {
+      if (this.isWoken) return;
+      await new Promise((resolve, reject) => {
+        const other = until && new AbortController();
+        this.goOn = () => resolve(other?.abort("woken"));
+        if (other !== undefined) until?.(other.signal).then(resolve, reject);
+      });
+    } finally {
+      this.goOn = undefined;
+      this.isWoken = false;
+    }
   }
 
   private end(): void {

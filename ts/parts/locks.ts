@@ -1,5 +1,6 @@
 /** Locks that one process of the cluster has at a time. */
 import { randomUUID } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Keyspace } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
 import { isPassing, Lock } from "./lock.ts";
@@ -117,15 +118,22 @@ export class Locks {
   /** Asks again once it may be a waiter's turn; gives up when the cluster is out of reach for a lease. */
   private async askInTurn(key: string, waiter: Waiter, wait: number): Promise<Lock | number> {
     const line = this.lines.get(key) ?? [];
-    let next = wait;
+    const { keyspace, process } = this;
     let failingSince: number | undefined;
+    const isTurn = (answer?: number) => {
+      failingSince = undefined;
+      return !answer;
+    };
+    const turn = async (signal: AbortSignal) => {
+      if (failingSince !== undefined) await sleep(RETRY_MS, null, { signal });
+      await keyspace.waitFor(key, { process }, isTurn, { signal, interval: Number });
+    };
     while (!waiter.isOver) {
       try {
         // Of all that wait here only the first looks; it is woken when others have gone.
-        if (line[0] !== waiter) next = (await waiter.pause()) ? 0 : next;
-        else if (next > 0) next = (await waiter.pause(next)) ? 0 : await this.look(key);
-        if (next === 0 && !waiter.isOver) return await this.ask(key, waiter.id, "next");
-        failingSince = undefined;
+        if (line[0] !== waiter) await waiter.pause();
+        else if (wait > 0 || failingSince !== undefined) await waiter.pause(turn);
+        if (!waiter.isOver) return await this.ask(key, waiter.id, "next");
       } catch (error) {
         failingSince ??= performance.now();
         if (!isPassing(error) || performance.now() - failingSince > this.lease) {
@@ -133,15 +141,9 @@ export class Locks {
           for (const each of [...line]) each.fail(error);
           throw error;
         }
-        next = RETRY_MS;
       }
     }
     return 0;
-  }
-
-  /** After how many milliseconds to look again; 0: it may be this process's turn. */
-  private async look(key: string): Promise<number> {
-    return (await this.keyspace.query(key, { process: this.process })) ?? 0;
   }
 
   /** Gives the lock, or after how many milliseconds to look for it. */

@@ -41,6 +41,12 @@ export class QueueStore {
     return this.keyspace.query(KEY, query) as Promise<Answer | undefined>;
   }
 
+  /** Resolves once there may be work, or the queue is not there. The process may end meanwhile. */
+  async untilWork(signal: AbortSignal): Promise<void> {
+    const options = { signal, interval: Number, ref: false };
+    await this.keyspace.waitFor(KEY, "wait", (wait) => !wait, options);
+  }
+
   /** Adds jobs, and returns the number of each; see `add`. @throws `OVERLOADED`, and as `command` */
   async add(jobs: readonly NewJob[]): Promise<readonly number[]> {
     const numbers = this.line === undefined ? await this.put(jobs, false) : null;

@@ -20,8 +20,8 @@ export interface WorkerPorts {
   /** For how long others leave its jobs alone without word of it, in milliseconds. */
   readonly lease: number;
   command<Answer>(command: QueueCommand): Promise<Answer>;
-  /** After how many milliseconds there may be work; 0: there is. */
-  wait(): Promise<number>;
+  /** Resolves once there may be work. */
+  untilWork(signal: AbortSignal): Promise<void>;
   /** Brings jobs nearer that wait behind many others. */
   bring(page: string): Promise<void>;
   /** Makes room for these. */
@@ -40,6 +40,8 @@ const BACK_MS = 100;
 /** How many commands are under way at a time: with more of them each would say less. */
 const FLIGHTS_MAX = 2;
 const RETRY_MS = 250;
+/** For so long it looks for no jobs after it has asked in vain. */
+const IN_VAIN_MS = 5;
 /** After these the node takes no commands any more. */
 const OVER: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYSPACE"]);
 
@@ -62,7 +64,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private isHungry = true;
   private wakes = 0;
   private isScheduled = false;
-  private resting: NodeJS.Timeout | undefined;
+  private isResting = false;
+  /** Aborted once it takes no more jobs. */
+  private readonly taking = new AbortController();
   private leaving: NodeJS.Timeout | undefined;
   /** Since when no command has arrived. */
   private failingSince: number | undefined;
@@ -84,7 +88,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.closing ??= new Promise((resolve) => {
       this.hasClosed = resolve;
       this.ports.closed(this);
-      clearTimeout(this.resting);
+      this.taking.abort();
       this.giveBack();
       this.schedule();
       this.settle();
@@ -153,7 +157,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
       if (answer.noRoom === "warn") this.ports.warn();
       if (want > 0 && answer.jobs.length < want && answer.wait > 0 && wakes === this.wakes) {
         this.isHungry = false;
-        this.rest(answer.wait);
+        // Word of a job reaches all workers: those that came too late do not race for the next ones.
+        if (answer.jobs.length > 0 || !ends.isEmpty) void this.rest();
+        else setTimeout(() => void this.rest(), IN_VAIN_MS).unref();
       }
       this.schedule();
     }
@@ -260,18 +266,18 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     }
   }
 
-  /** Looks after so many milliseconds whether there are jobs. */
-  private rest(wait: number): void {
-    if (this.resting !== undefined || this.closing !== undefined) return;
-    this.resting = setTimeout(async () => {
-      // Without room it stops looking, and asks once it has some: also if it has nothing to say then.
-      if (this.room === 0) this.isHungry = true;
-      let next = -1;
-      if (!this.isHungry) next = await this.ports.wait().catch((error) => this.afterError(error));
-      this.resting = undefined;
-      if (next === 0) this.wake();
-      else if (next > 0) this.rest(next);
-    }, wait).unref();
+  /** Wakes it once there may be jobs. */
+  private async rest(): Promise<void> {
+    const { signal } = this.taking;
+    if (this.isResting || signal.aborted) return;
+    this.isResting = true;
+    try {
+      await this.ports.untilWork(signal);
+      this.wake();
+    } catch (error) {
+      if (!signal.aborted) this.afterError(error, () => void this.rest());
+    }
+    this.isResting = false;
   }
 
   /** What it had to say was not heard, or nobody knows. */
@@ -279,19 +285,19 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.failingSince ??= performance.now();
     // Applied all the same, it does nothing the second time. After a lease the jobs are nobody's any more.
     if (performance.now() - this.failingSince < this.ports.lease) this.ends.add(ends);
-    if (this.afterError(error) > 0) setTimeout(() => this.schedule(), RETRY_MS).unref();
+    this.afterError(error, () => this.schedule());
   }
 
-  /** When to try again, in milliseconds; below 0: never. */
-  private afterError(error: unknown): number {
-    if (!(error instanceof RaftKVError && OVER.has(error.code))) return RETRY_MS;
-    this.end();
-    return -1;
+  /** Has something done again after a while, unless nothing will succeed any more. */
+  private afterError(error: unknown, again?: () => void): void {
+    if (error instanceof RaftKVError && OVER.has(error.code)) this.end();
+    else if (again !== undefined) setTimeout(again, RETRY_MS).unref();
   }
 
   /** The node takes no commands any more: others will get the jobs. */
   private end(): void {
     this.isOver = true;
+    this.taking.abort();
     this.line = [];
     this.holdings.lose();
     this.settle();

@@ -167,7 +167,7 @@ export class Queue<Data = unknown> {
     const ports = {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
-      wait: async () => (await store.query<number>("wait")) ?? EMPTY_WAIT_MS,
+      untilWork: (signal: AbortSignal) => store.untilWork(signal),
       bring: (page: string) => store.bring(page),
       makeRoom: () => store.makeRoom(),
       warn: () => store.warn(),
@@ -245,9 +245,6 @@ export class Queue<Data = unknown> {
     for (const worker of this.workers) worker.wake();
   }
 }
-
-/** How often workers look at a queue to which nothing was ever added. */
-const EMPTY_WAIT_MS = 200;
 
 /** Opens a queue; it is kept in a keyspace of this name. @throws `INVALID_OPTION`, and as `openKeyspace` */
 export async function openQueue<Data = unknown>(

@@ -196,6 +196,8 @@ export interface AnswerRead {
   readonly hash: number;
   readonly fingerprint: number;
   readonly argument: unknown;
+  /** A node that is to hear of the key's next change. Earlier releases do not tell it. */
+  readonly waiting?: number;
 }
 
 /** What is stored under a key, without the user's code. */

@@ -1,0 +1,43 @@
+/** Which nodes hear of a change, and for how long a leader remembers them. */
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { Interests } from "../../ts/leader/interests.ts";
+import { WAIT_INTERVAL_MS_MAX, WAITED_KEYS_MAX } from "../../ts/limits.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+function start() {
+  const told: [node: number, hashes: readonly number[]][] = [];
+  return { told, interests: new Interests((node, hashes) => told.push([node, hashes])) };
+}
+
+it("tells each node once of its keys, with one message for a tick", async () => {
+  const { told, interests } = start();
+  for (const hash of [10, 10, 11, 12]) interests.note(hash, 1);
+  interests.note(11, 2);
+  for (const hash of [10, 11, 11, 13]) interests.changed(hash);
+  await vi.advanceTimersByTimeAsync(0);
+  expect(told).toEqual([
+    [1, [10, 11]],
+    [2, [11]],
+  ]);
+});
+
+it("remembers a node for the longest interval, and in the end nothing", async () => {
+  const { told, interests } = start();
+  for (const hash of [10, 11, 12]) interests.note(hash, 1);
+  await vi.advanceTimersByTimeAsync(2 * WAIT_INTERVAL_MS_MAX - 1);
+  for (const hash of [11, 12]) interests.note(hash, 1);
+  await vi.advanceTimersByTimeAsync(WAIT_INTERVAL_MS_MAX);
+  for (const hash of [10, 11]) interests.changed(hash);
+  await vi.advanceTimersByTimeAsync(1);
+  expect([told, vi.getTimerCount()]).toEqual([[[1, [11]]], 0]);
+});
+
+it("remembers a bounded number of keys", async () => {
+  const { told, interests } = start();
+  for (let hash = 0; hash <= WAITED_KEYS_MAX; hash++) interests.note(hash, 1);
+  interests.tellAll();
+  await vi.advanceTimersByTimeAsync(0);
+  expect([told[0]?.[1].length, vi.getTimerCount()]).toEqual([WAITED_KEYS_MAX, 0]);
+});

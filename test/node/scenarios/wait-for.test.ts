@@ -1,0 +1,222 @@
+/** Who waits for an answer has it as soon as the key has changed, wherever the key is by then. */
+import { getEventListeners } from "node:events";
+import { expect, it, onTestFinished, vi } from "vitest";
+import { WaitRound } from "../../../ts/client/wait-for.ts";
+import type { Keyspace, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { openCache, openLocks, openQueue } from "../../../ts/parts/index.ts";
+import { createTestCluster } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { makeEarlierShards } from "../support/earlier-shards.ts";
+import { expectCode } from "../support/errors.ts";
+import { openNode } from "../support/nodes.ts";
+import { nothingUnhandled } from "../support/unhandled.ts";
+import { eventually } from "../support/waiting.ts";
+
+nothingUnhandled();
+
+type Change = { set?: number; alarm?: number; life?: number };
+type Numbers = Keyspace<unknown, Change, null, { plus: number }, number>;
+
+const numbers: ValuePerKey<number, unknown, Change, null, { plus: number }, number> = {
+  command: (_before, _size, _key, { set, alarm, life }, context) => {
+    if (alarm !== undefined) context.alarms = { next: context.now + alarm };
+    if (life !== undefined) context.endsAt = context.now + life;
+    return [null, 1, set, 1];
+  },
+  alarm: (value) => [null, 1, value + 1, 1],
+  query: (value, _size, _key, { plus }) => [value + plus, 1],
+};
+const GET = { plus: 0 };
+const never = (): boolean => false;
+
+function open({ kv }: Pick<RaftKVNode, "kv">): Promise<Numbers> {
+  return kv.openKeyspace("numbers", numbers, null, { maxShards: 4 });
+}
+
+/** Has waits ask again at word of a change alone; what it returns counts how often they have begun to rest. */
+function withoutIntervals(): () => number {
+  const { rest } = WaitRound.prototype;
+  const spy = vi.spyOn(WaitRound.prototype, "rest");
+  spy.mockImplementation(function (this: WaitRound) {
+    return rest.call(this, 3_600_000, true);
+  });
+  onTestFinished(() => spy.mockRestore());
+  return () => spy.mock.calls.length;
+}
+
+/** Has each keyspace wait for an answer of each key, and then does what is to bring it. */
+async function waitThrough(
+  all: readonly Numbers[],
+  keys: readonly unknown[],
+  awaited: number | undefined,
+  act: () => Promise<unknown>,
+): Promise<void> {
+  const asked = new Set<unknown>();
+  const waits = all.flatMap((keyspace, at) =>
+    keys.map((key) =>
+      keyspace.waitFor(key, GET, (it) => asked.add(`${at} ${key}`) && it === awaited),
+    ),
+  );
+  await eventually("all have asked", () => asked.size === waits.length);
+  await act();
+  expect(await Promise.all(waits)).toEqual(waits.map(() => awaited));
+}
+
+it("hears of commands, alarms and removals, also on a node without a replica", async () => {
+  withoutIntervals();
+  await using cluster = await createTestCluster({ nodes: 4, start: open });
+  await cluster.settled();
+  const all = await Promise.all(cluster.nodes.map(open));
+  const first = all[0] as Numbers;
+  await waitThrough(all, ["a"], 1, () => first.command("a", { set: 1 }));
+  await waitThrough(all, ["a"], 2, () => first.command("a", { set: 1, alarm: 50 }));
+  await waitThrough(all, ["a"], 3, () => first.commandOnAllKeys({ set: 3 }));
+  await waitThrough(all, ["a"], undefined, () => first.command("a", {}));
+  // Each change races with the query that is to hear of it.
+  const takeTurns = async (keyspace: Numbers, at: number) => {
+    for (let turn = at; turn < 200; turn += all.length) {
+      await keyspace.waitFor("a", GET, (it = 0) => it === turn);
+      await keyspace.command("a", { set: turn + 1 });
+    }
+  };
+  await Promise.all(all.map(takeTurns));
+  expect(await first.query("a", GET)).toBe(200);
+});
+
+it("follows its key through a split, a merge and a change of leaders", async () => {
+  withoutIntervals();
+  await using cluster = await createTestCluster({ start: open });
+  await cluster.settled();
+  const all = await Promise.all(cluster.nodes.map(open));
+  const first = all[0] as Numbers;
+  const keys = [..."abcdefgh"];
+  const handOver = async () => {
+    const [shard] = await first.shards();
+    const leader = await cluster.leaderOf(shard?.name ?? "");
+    const next = cluster.nodes.find((node) => node !== leader);
+    await leader.fleet.admin.transferLeader(shard?.name ?? "", next?.name ?? "");
+  };
+  const moves = [() => cluster.split("numbers"), () => cluster.merge("numbers"), handOver];
+  for (const [set, move] of moves.entries()) {
+    await waitThrough(all, keys, set, async () => {
+      await move();
+      for (const key of keys) await first.command(key, { set });
+    });
+  }
+});
+
+it("asks again by itself where the leader has died", async () => {
+  await using cluster = await createTestCluster({ start: open });
+  await cluster.settled();
+  const [shard] = (await cluster.nodes[0]?.kv.shards("numbers")) ?? [];
+  const leader = await cluster.leaderOf(shard?.name ?? "");
+  const others = await Promise.all(cluster.nodes.filter((node) => node !== leader).map(open));
+  await waitThrough(others, ["a"], 1, async () => {
+    await cluster.kill(leader);
+    await others[0]?.command("a", { set: 1 }, { retry: 20 });
+  });
+});
+
+it("does so where a life ends", async () => {
+  const keyspace = await open(await openNode());
+  await keyspace.command("a", { set: 1 });
+  await waitThrough([keyspace], ["a"], undefined, () =>
+    keyspace.command("a", { set: 1, life: 50 }),
+  );
+});
+
+it("does so on a shard of an earlier release, which sends no word", async () => {
+  makeEarlierShards(true);
+  onTestFinished(() => makeEarlierShards(false));
+  const keyspace = await open(await openNode());
+  await waitThrough([keyspace], ["a"], 1, () => keyspace.command("a", { set: 1 }));
+});
+
+it("is not woken by other keys, and asks with key and argument as they were", async () => {
+  const rests = withoutIntervals();
+  const keyspace = await open(await openNode());
+  const [key, argument] = [["a"], { plus: 10 }];
+  const waiting = keyspace.waitFor(key, argument, Boolean);
+  [key[0], argument.plus] = ["b", 20];
+  await keyspace.command(["b"], { set: 2 });
+  await keyspace.command(["a"], { set: 1 });
+  expect([await waiting, rests()]).toEqual([11, 1]);
+});
+
+it("ends with its signal, its condition's error, its keyspace and its node", async () => {
+  const rests = withoutIntervals();
+  const node = await openNode();
+  const keyspace = await open(node);
+  const { signal } = new AbortController();
+  const fails = () => JSON.parse("{");
+  await expect(keyspace.waitFor("a", GET, fails, { signal })).rejects.toThrow(SyntaxError);
+  expect(getEventListeners(signal, "abort")).toEqual([]);
+  await expectCode(
+    () => keyspace.waitFor("a", GET, () => true, { signal: AbortSignal.abort() }),
+    "ABORTED",
+  );
+  await expectCode(
+    () => keyspace.waitFor("a", GET, never, { signal: AbortSignal.timeout(20) }),
+    "ABORTED",
+  );
+  expect(coreOf(node).reads.waits).toHaveProperty("waiting.size", 0);
+
+  const endedBy = async (end: () => Promise<unknown>) => {
+    const before = rests();
+    const waiting = (await open(node)).waitFor("a", GET, never).catch(({ code }) => code);
+    await eventually("it rests", () => rests() > before);
+    await end();
+    return waiting;
+  };
+  expect(await endedBy(() => node.kv.deregisterKeyspace("numbers"))).toBe("NO_SUCH_KEYSPACE");
+  expect(await endedBy(() => node.close())).toBe("CLOSED");
+});
+
+it.each([
+  ["INVALID_KEY", {}, GET, never, {}],
+  ["DATA_CLONE", "a", { plus: never }, never, {}],
+  ["INVALID_ARGUMENT", "a", GET, undefined, {}],
+  ["INVALID_ARGUMENT", "a", GET, async (): Promise<boolean> => false, {}],
+  ["INVALID_OPTION", "a", GET, never, null],
+  ["INVALID_OPTION", "a", GET, never, { timeout: 5 }],
+  ["INVALID_OPTION", "a", GET, never, { signal: 5 }],
+  ["INVALID_OPTION", "a", GET, never, { ref: 0 }],
+  ["INVALID_OPTION", "a", GET, never, { interval: -1 }],
+  ["INVALID_OPTION", "a", GET, never, { interval: () => Number.NaN }],
+] as const)("rejects with %s, case %#", async (code, ...given) => {
+  const keyspace = await open(await openNode());
+  await expect(Reflect.apply(keyspace.waitFor, keyspace, given)).rejects.toMatchObject({ code });
+});
+
+it("wakes who waits on another node for a lock, an entry of a cache or a job", async () => {
+  const rests = withoutIntervals();
+  const start = async ({ kv }: Pick<RaftKVNode, "kv">) => ({
+    locks: await openLocks("locks", { kv }),
+    cache: await openCache("cache", { kv, lifetime: 60_000 }),
+    queue: await openQueue("queue", { kv }),
+  });
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const [one, other] = await Promise.all(cluster.nodes.map(start));
+  const resting = (before = rests()) => eventually("it rests", () => rests() > before);
+
+  const lock = await one?.locks.acquire("till");
+  const running = other?.locks.run("till", () => "had");
+  await resting();
+  await lock?.release();
+  expect(await running).toBe("had");
+
+  let wrapping: Promise<string> | undefined;
+  await one?.cache.wrap("price", async () => {
+    wrapping = other?.cache.wrap("price", () => "its own");
+    await resting();
+    return "computed";
+  });
+  expect(await wrapping).toBe("computed");
+
+  const done: unknown[] = [];
+  await using _ = other?.queue.work(({ data }) => done.push(data));
+  await resting();
+  await one?.queue.add("job");
+  await eventually("it is done", () => done.includes("job"));
+});
