@@ -13,6 +13,7 @@ import { assertValuePerKey, createTestCluster } from "../../ts/testing/index.ts"
 import { startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode } from "../node/support/nodes.ts";
+import { inPlace } from "../node/support/placement.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
 type Data = { name?: string; cursor?: number };
@@ -52,6 +53,11 @@ it("tells every process who comes, changes, leaves, and whose process was closed
   }
   const [first, second, third] = all as [Presence<Data>, Presence<Data>, Presence<Data>];
   const ada = await first.join("doc", "ada", { name: "Ada" });
+  // A watch begins with what its node's replica has.
+  await inPlace(nodes);
+  await eventually("it has her", () =>
+    nodes[1]?.kv.query("rooms", "doc", null, { consistency: "stale" }),
+  );
   const room = follow(second, "doc");
   await room.has(1);
   await third.join("doc", "bob", { name: "Bob" });
