@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (ebf49876babd3951) by `npm run build`. Private.
+// Generated from crates/addon/src (3d7a4519c720c6f8) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -69,9 +69,10 @@ export declare class NativeEngine {
    * before and after: a byte, 1 = it is there, and then its size, a double, and its bytes behind their
    * length. 1, 2: the shard gave a range away, or took one: number of the transfer, a double, and the
    * other group. All numbers are little-endian, and lengths and groups have 4 bytes. `known`: the last change that the
-   * reader has of an entry that had more, or 0; below 0 it gets whole entries.
+   * reader has of an entry that had more, or 0; below 0 it gets whole entries. Changes of values in pieces
+   * whose keys have `unwanted` hashes come without their values.
    */
-  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null
+  changes(group: number, after: number, known: number, maxBytes: number, unwanted?: Uint32Array | undefined | null): Buffer | null
   /**
    * The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
    * entry; null if the shard does not own that hash. First stand the index of the entry, a double, and the
@@ -300,7 +301,7 @@ export declare class NativeKeptShard {
   /** What the program's hook is to be told of commands that entries behind an index brought. */
   untold(after: number, from: number, maxBytes: number, hasViews: boolean): Buffer
   /** The latest changes behind an entry. */
-  changes(after: number, known: number, maxBytes: number): Buffer
+  changes(after: number, known: number, maxBytes: number, unwanted?: Uint32Array | undefined | null): Buffer
   /** The keys that live at a time, from a hash on; null if the shard does not own that. */
   presentKeys(from: number, now: number, maxBytes: number): Buffer | null
   /** The state as it is now, in pieces. */

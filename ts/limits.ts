@@ -1,6 +1,7 @@
 /** Every limit of the TypeScript layers, by name and with its unit. */
 
 export * from "./admin-limits.ts";
+export * from "./change-limits.ts";
 
 // Keys and values
 
@@ -58,16 +59,6 @@ export const ANSWERS_AT_ONCE_MS_MAX = 10;
 export const THROWS_IN_A_TURN_MAX = 1_000;
 /** Times that one attempt of a call follows its key from shard to shard. */
 export const MOVES_MAX = 8;
-/** Milliseconds after which `waitFor` asks again without word of a change, by default. */
-export const WAIT_INTERVAL_MS = 1_000;
-/** And at most: so long a leader remembers who waits. */
-export const WAIT_INTERVAL_MS_MAX = 10_000;
-/** Changes in a row that do not end a wait, after which its key counts as busy. */
-export const WAIT_BUSY_CHANGES = 16;
-/** Milliseconds between two queries of a wait on a busy key, at least. */
-export const WAIT_BUSY_MS = 5;
-/** Keys of a shard of whose changes waiting nodes get word. */
-export const WAITED_KEYS_MAX = 100_000;
 
 // Hosting
 
@@ -83,14 +74,6 @@ export const DRAIN_SLICE_MS_MAX = 4;
 export const SNAPSHOT_SLICE_MS_MAX = 2;
 /** Milliseconds of the event loop that tidying machines takes at a time. */
 export const TIDY_SLICE_MS_MAX = 1;
-/** Bytes of changes, or of keys, that are read together for those who follow a keyspace. */
-export const FEED_BATCH_BYTES = 128 * 1024;
-/** Bytes of the changes that a node has read last, and keeps for watches whose readers were busy. */
-export const FEED_RECENT_BYTES_MAX = 8 * 1024 * 1024;
-/** Bytes of a shard's new changes that are read before the event loop has a turn, roughly. */
-export const FEED_TURN_BYTES: number = 8 * FEED_BATCH_BYTES;
-/** Reads of a shard's older changes that a node has under way for all watches that are behind. */
-export const FEED_LATE_READS_MAX = 8;
 /** Bytes of one piece of a snapshot that the host asks a machine for. */
 export const SNAPSHOT_PIECE_BYTES_MAX = 64 * 1024;
 

@@ -7,7 +7,7 @@ import { Writer } from "../../ts/codec/writer.ts";
 import { FeedBatch } from "../../ts/feeds/items.ts";
 import { Tails } from "../../ts/feeds/tails.ts";
 import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
-import { FEED_LATE_READS_MAX } from "../../ts/limits.ts";
+import { FEED_HEAVY_BYTES_MIN, FEED_LATE_READS_MAX } from "../../ts/limits.ts";
 import { checkWatchOptions, type WatchOptions } from "../../ts/options/watch-options.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -31,21 +31,24 @@ function hashOf(key: Uint8Array): number {
   return key.reduce((hash, byte) => (hash * 31 + byte) % 1_009, 0);
 }
 
-function encoded({ index, version, key }: Item, hasValue: boolean): Buffer {
-  const [bytes, value] = [encodedKey(key), encodeValue(version)];
+function encodedValue(value: unknown): Buffer {
+  const [head, bytes] = [Buffer.alloc(13, 1), encodeValue(value)];
+  head.writeUInt32LE(bytes.length, 9);
+  return Buffer.concat([head, bytes]);
+}
+
+const NONE = Buffer.of(0);
+const HEAVY = encodedValue("x".repeat(FEED_HEAVY_BYTES_MIN));
+
+function encoded({ index, version, key }: Item, hasValue: boolean, isHeavy: boolean): Buffer {
+  const bytes = encodedKey(key);
   const head = Buffer.alloc(25);
   head.writeDoubleLE(index, 1);
   head.writeDoubleLE(version, 9);
   head.writeUInt32LE(hashOf(bytes), 17);
   head.writeUInt32LE(bytes.length, 21);
-  const after = Buffer.alloc(13, 1);
-  after.writeUInt32LE(value.length, 9);
-  return Buffer.concat([
-    head,
-    bytes,
-    Buffer.of(0),
-    ...(hasValue ? [after, value] : [Buffer.of(0)]),
-  ]);
+  const before = hasValue && isHeavy ? HEAVY : NONE;
+  return Buffer.concat([head, bytes, before, hasValue ? encodedValue(version) : NONE]);
 }
 
 /** The changes of a shard, which are read as `feed.rs` has them, all values being large. */
@@ -62,6 +65,7 @@ class Shard {
   /** How many changes a batch has, and by how many entries the member that is asked is behind. */
   size = (): number => 10;
   lag = (): number => 0;
+  isHeavy = (_key: number): boolean => false;
 
   apply(...keys: number[]): void {
     const index = ++this.upto;
@@ -73,12 +77,12 @@ class Shard {
     const head = async () => (this.isSilent ? null : this.batch(0, this.upto, []));
     const tails = new Tails({
       head,
-      changes: async (_group, after, known) => {
+      changes: async (_group, after, known, unwanted) => {
         this.reads++;
         this.mostUnderWay = Math.max(this.mostUnderWay, ++this.underWay);
         await pause(1);
         this.underWay--;
-        return this.isSilent ? null : this.read(after, known);
+        return this.isSilent ? null : this.read(after, known, unwanted);
       },
       more: () => pause(5),
       isForgotten: () => false,
@@ -95,12 +99,15 @@ class Shard {
     };
   }
 
-  private read(after: number, known: number): FeedBatch {
+  private read(after: number, known: number, unwanted?: Uint32Array): FeedBatch {
     if (after < this.since) return this.batch(1, this.upto, []);
     const upto = Math.max(after, this.upto - this.lag());
     const behind = this.items.filter(({ index }) => index > after && index <= upto);
     const end = behind.filter(({ version }) => version <= known).length + this.size();
-    const items = behind.slice(0, end).map((item) => encoded(item, item.version > known));
+    const items = behind.slice(0, end).map((item) => {
+      const hasValue = item.version > known && !unwanted?.includes(hashOf(encodedKey(item.key)));
+      return encoded(item, hasValue, this.isHeavy(item.key));
+    });
     const [last, next] = [behind[end - 1], behind[end]];
     if (last === undefined || next === undefined) return this.batch(0, upto, items);
     const isCut = next.index === last.index;
@@ -147,6 +154,7 @@ it.each(Array.from({ length: 10 }, (_, seed) => seed + 1))(
     const shard = new Shard();
     shard.size = () => 1 + below(8);
     shard.lag = () => (below(4) === 0 ? below(6) : 0);
+    shard.isHeavy = (key) => key % 2 === 0;
     const nodes = [shard.node(), shard.node()];
     let isOver = false;
     const readers = Array.from({ length: 12 }, (_, at) => {
@@ -273,4 +281,19 @@ it("reads nothing more for a watch whose signal is aborted while its reader does
   ending.abort();
   await vi.advanceTimersByTimeAsync(20);
   expect(vi.getTimerCount()).toBe(0);
+});
+
+it("gives a watch the heavy values that a read under way was to do without", async () => {
+  const shard = new Shard();
+  shard.isHeavy = () => true;
+  const ports = shard.node();
+  collect(watch(ports, { keys: [1] }));
+  await vi.advanceTimersByTimeAsync(20);
+  shard.apply(2);
+  await vi.advanceTimersByTimeAsync(20);
+  while (shard.underWay === 0) await vi.advanceTimersByTimeAsync(1);
+  const got = collect(watch(ports, { keys: [2], from: tokenAt(1) }));
+  shard.apply(2);
+  await vi.advanceTimersByTimeAsync(50);
+  expect(got.values).toEqual([2]);
 });

@@ -206,9 +206,15 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.untold(after, from, maxBytes, hasViews) ?? null;
   }
 
-  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {
+  changes(
+    group: number,
+    after: number,
+    known: number,
+    maxBytes: number,
+    unwanted?: Uint32Array,
+  ): Buffer | null {
     this.checkOpen();
-    return this.shard(group)?.changes(after, known, maxBytes) ?? null;
+    return this.shard(group)?.changes(after, known, maxBytes, unwanted) ?? null;
   }
 
   async changesCome(group: number, after: number, wait: number): Promise<boolean> {

@@ -93,6 +93,16 @@ export class FeedBatch {
     return this.view.getUint32((this.starts[place] as number) + HEAD_BYTES, true);
   }
 
+  /** How many bytes the values take of the item at a place; 0: it has none, or they were left out. */
+  valueBytesAt(place: number): number {
+    const start = this.starts[place] as number;
+    if (this.bytes[start] !== CHANGED) return 0;
+    const key = start + HEAD_BYTES + 4;
+    const values = key + 4 + this.view.getUint32(key, true);
+    // Each is announced by a byte.
+    return (this.starts[place + 1] ?? this.bytes.length) - values - 2;
+  }
+
   /** Which of the shard's changes the last item is, where the batch is cut behind it. */
   get lastChange(): number {
     return this.view.getFloat64((this.starts.at(-1) as number) + 9, true);

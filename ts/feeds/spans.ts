@@ -22,6 +22,8 @@ export interface Span {
   readonly from: Mark;
   readonly to: Reached;
   readonly batch: FeedBatch;
+  /** Hashes of keys whose values it lacks, since nobody wanted them when it was read. */
+  readonly lacking: readonly number[];
 }
 
 /** Does one mark come before another? */
@@ -35,13 +37,18 @@ export function covers({ from, to }: Span, mark: Mark): boolean {
 }
 
 /** The span of a batch that was read from a mark on. */
-export function spanOf(group: number, from: Reached, batch: FeedBatch): Span {
+export function spanOf(
+  group: number,
+  from: Reached,
+  batch: FeedBatch,
+  lacking: readonly number[],
+): Span {
   const whole = batch.firstBehind(batch.next);
   const filled = whole === 0 ? from.filled : batch.indexAt(whole - 1);
   // A member that is behind has nothing to add to the parts that were read.
   const same = batch.next === from.after ? from.known : 0;
   const known = batch.isCut ? batch.lastChange : same;
-  return { group, from, to: { after: batch.next, known, filled }, batch };
+  return { group, from, to: { after: batch.next, known, filled }, batch, lacking };
 }
 
 /** What a span takes beside the bytes of its batch. */

@@ -8,6 +8,7 @@
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
 import { FEED_BATCH_BYTES, FEED_LATE_READS_MAX, FEED_TURN_BYTES } from "../limits.ts";
+import { HeavyKeys, lackingIn } from "./heavy-keys.ts";
 import type { FeedBatch } from "./items.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
 
@@ -17,9 +18,14 @@ export interface GroupPorts {
   head(group: number): Promise<FeedBatch | null>;
   /**
    * What a group has brought behind an entry; `null`: nobody says. `known`: the last change of the batch before if
-   * that was cut, else 0. Up to there items may lack their values.
+   * that was cut, else 0. Up to there items may lack their values; so may those with `unwanted` hashes.
    */
-  changes(group: number, after: number, known: number): Promise<FeedBatch | null>;
+  changes(
+    group: number,
+    after: number,
+    known: number,
+    unwanted?: Uint32Array,
+  ): Promise<FeedBatch | null>;
   /** Resolves when there may be something behind an entry, or after a while. */
   more(group: number, after: number): Promise<unknown>;
   /** Was a group removed, and with it what nobody has read? */
@@ -91,6 +97,7 @@ export class Tail {
   private readonly late = new Map<Follower, Cursor>();
   /** The entries behind which is being read for them. */
   private readonly lateReads = new Set<number>();
+  private readonly heavy = new HeavyKeys();
   /** `null`: it is being sought. */
   private front: Reached | null = null;
   private isReading = false;
@@ -115,9 +122,8 @@ export class Tail {
     cursor.reads = this.reads;
     while (this.front !== null && isBefore(cursor, this.front)) {
       const span = this.common.recent.find(this.group, cursor);
-      if (span === undefined) {
-        this.late.set(follower, cursor);
-        this.catchUp(cursor);
+      if (span === undefined || !serves(span, follower)) {
+        this.fallBehind(follower, cursor);
         return;
       }
       if (concerns(span, follower, cursor)) {
@@ -178,20 +184,32 @@ export class Tail {
   private async readFront(front: Reached): Promise<void> {
     const { ports, recent } = this.common;
     const readAt = performance.now();
-    const batch = await this.patiently(() => ports.changes(this.group, front.after, front.known));
+    const span = await this.readSpan(front);
+    const { batch } = span;
     if (this.isOver) return;
     if (batch.isGone) {
       // Each finds out for itself what it has missed: some are further than the front.
       for (const cursor of this.cursors.values()) this.settle(cursor);
       this.front = null;
       recent.forget(this.group);
-    } else this.advance(spanOf(this.group, front, batch));
+    } else this.advance(span);
     // There is more behind a full batch, and a busy shard brings several in one turn of the event loop.
     this.bytes += batch.byteLength;
     if (batch.byteLength >= FEED_BATCH_BYTES && this.bytes < FEED_TURN_BYTES) return;
     this.bytes = 0;
     if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
     else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));
+  }
+
+  private async readSpan(from: Reached): Promise<Span> {
+    const { group, heavy } = this;
+    const { ports, byHash } = this.common;
+    const unwanted = this.ofAll.size === 0 ? heavy.beside(byHash) : undefined;
+    const batch = await this.patiently(() =>
+      ports.changes(group, from.after, from.known, unwanted),
+    );
+    heavy.learn(batch);
+    return spanOf(group, from, batch, lackingIn(batch, unwanted));
   }
 
   private advance(span: Span): void {
@@ -202,7 +220,8 @@ export class Tail {
       this.settle(cursor);
       if (!covers(span, cursor) || !concerns(span, follower, cursor)) continue;
       cursor.isParked = false;
-      follower.take(cursor, span.batch);
+      if (serves(span, follower)) follower.take(cursor, span.batch);
+      else this.fallBehind(follower, cursor);
     }
     this.common.recent.add(span);
     this.front = span.to;
@@ -222,6 +241,11 @@ export class Tail {
     return found;
   }
 
+  private fallBehind(follower: Follower, cursor: Cursor): void {
+    this.late.set(follower, cursor);
+    this.catchUp(cursor);
+  }
+
   private catchUp({ after, known }: Cursor): void {
     if (this.lateReads.size >= FEED_LATE_READS_MAX || this.lateReads.has(after)) return;
     this.lateReads.add(after);
@@ -229,15 +253,14 @@ export class Tail {
   }
 
   private async readLate(from: Reached): Promise<void> {
-    const { ports } = this.common;
     const read = ++this.reads;
     try {
-      const batch = await this.patiently(() => ports.changes(this.group, from.after, from.known));
-      if (batch.isGone) throw historyGone();
-      const span = spanOf(this.group, from, batch);
+      const span = await this.readSpan(from);
+      if (span.batch.isGone) throw historyGone();
       for (const [follower, cursor] of [...this.late].filter(([, it]) => covers(span, it))) {
+        if (!serves(span, follower)) continue;
         this.late.delete(follower);
-        if (concerns(span, follower, cursor)) follower.take(cursor, batch);
+        if (concerns(span, follower, cursor)) follower.take(cursor, span.batch);
         else {
           cursor.pass(span.to);
           this.follow(follower, cursor);
@@ -280,6 +303,11 @@ export class Tail {
 
 function concerns({ batch }: Span, { hashes }: Follower, { after }: Cursor): boolean {
   return batch.hasFrom(batch.firstBehind(after), hashes);
+}
+
+/** Has it the values that a follower wants, who may have come since it was asked for? */
+function serves({ lacking }: Span, { hashes }: Follower): boolean {
+  return !lacking.some((hash) => hashes === null || hashes.has(hash));
 }
 
 /** The error of a watch that has to begin anew. */

@@ -63,7 +63,9 @@ export function answerRead(
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
     case "feed":
       // Earlier releases take no parts of entries.
-      return feed(engine.changes(shard.group, read.after, read.known ?? -1, FEED_BATCH_BYTES));
+      return feed(
+        engine.changes(shard.group, read.after, read.known ?? -1, FEED_BATCH_BYTES, read.unwanted),
+      );
     case "present":
       return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
     case "chunk":

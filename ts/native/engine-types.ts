@@ -354,9 +354,15 @@ export interface NativeShards {
   /**
    * The latest changes of a shard's keys behind an entry, about so many bytes (`ts/feeds/items.ts`); `after`
    * below 0: only where to go on from. `known`: the last change that the reader has of an entry that had more, or 0;
-   * below 0 it gets whole entries. Null where the group is not here.
+   * below 0 it gets whole entries. Values in pieces are left out of `unwanted` hashes. Null where the group is not here.
    */
-  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null;
+  changes(
+    group: number,
+    after: number,
+    known: number,
+    maxBytes: number,
+    unwanted?: Uint32Array,
+  ): Buffer | null;
   /** Waits until an entry behind this one was applied; false when none was for so many milliseconds. */
   changesCome(group: number, after: number, wait: number): Promise<boolean>;
   /**

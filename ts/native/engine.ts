@@ -195,8 +195,14 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.endedKeys(group, now, isTold));
   }
 
-  changes(group: number, after: number, known: number, maxBytes: number): Buffer | null {
-    return typed(() => this.#native.changes(group, after, known, maxBytes));
+  changes(
+    group: number,
+    after: number,
+    known: number,
+    maxBytes: number,
+    unwanted?: Uint32Array,
+  ): Buffer | null {
+    return typed(() => this.#native.changes(group, after, known, maxBytes, unwanted));
   }
 
   changesCome(group: number, after: number, wait: number): Promise<boolean> {

@@ -62,7 +62,7 @@ class NodeFeeds {
     this.keyspaces = keyspaces;
     this.tails = new Tails({
       head: (group) => this.head(group),
-      changes: (group, after, known) => this.changes(group, after, known),
+      changes: (group, after, known, unwanted) => this.changes(group, after, known, unwanted),
       more: (group, after) =>
         core.engine.changes(group, -1, 0, 0) === null
           ? pause(REMOTE_LOOK_MS)
@@ -117,12 +117,17 @@ class NodeFeeds {
     return asked;
   }
 
-  private async changes(group: number, after: number, known: number): Promise<FeedBatch | null> {
-    const bytes = this.core.engine.changes(group, after, known, FEED_BATCH_BYTES);
+  private async changes(
+    group: number,
+    after: number,
+    known: number,
+    unwanted?: Uint32Array,
+  ): Promise<FeedBatch | null> {
+    const bytes = this.core.engine.changes(group, after, known, FEED_BATCH_BYTES, unwanted);
     const here = bytes === null ? null : readBatch(bytes);
     if (here !== null && !here.isGone) return here;
     // Another member may have been there for longer.
-    return (await this.ask(group, shardRead.feed(after, known), readBatch)) ?? here;
+    return (await this.ask(group, shardRead.feed(after, known, unwanted), readBatch)) ?? here;
   }
 
   /** Asks whoever leads a group; `null`: nobody does, or it has nothing to say. */

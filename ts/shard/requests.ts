@@ -156,7 +156,7 @@ export type ShardRead =
   | { readonly type: "status" }
   | { readonly type: "statistics" }
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
-  | { readonly type: "feed"; readonly after: number; readonly known?: number }
+  | FeedRead
   | { readonly type: "present"; readonly from: number; readonly maxBytes: number }
   | ChunkRead
   | ChangesRead
@@ -187,6 +187,14 @@ export interface ChangesRead extends WithTrail {
 /** Nodes and shards of earlier releases know nothing of trails. */
 interface WithTrail {
   readonly trail?: Trail | undefined;
+}
+
+/** See `changes` of the engine. Earlier releases give what is `unwanted` too. */
+export interface FeedRead {
+  readonly type: "feed";
+  readonly after: number;
+  readonly known?: number;
+  readonly unwanted?: Uint32Array | undefined;
 }
 
 /** A query on one key that another node passes on. */
@@ -282,7 +290,12 @@ export type ShardReadReply =
 /** Builders of reads; the caller encodes what they return with `writeValue`. */
 export const shardRead = {
   /** What keys changed behind an entry, for who follows them: see `changes` of the engine. */
-  feed: (after: number, known = 0): ShardRead => ({ type: "feed", after, known }),
+  feed: (after: number, known = 0, unwanted?: Uint32Array): ShardRead => ({
+    type: "feed",
+    after,
+    known,
+    unwanted,
+  }),
   /** Keys from a hash on, for the same: see `presentKeys` of the engine. */
   present: (from: number, maxBytes: number): ShardRead => ({ type: "present", from, maxBytes }),
   /** Status, owned range and statistics. */

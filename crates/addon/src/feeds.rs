@@ -24,7 +24,8 @@ impl NativeEngine {
     /// before and after: a byte, 1 = it is there, and then its size, a double, and its bytes behind their
     /// length. 1, 2: the shard gave a range away, or took one: number of the transfer, a double, and the
     /// other group. All numbers are little-endian, and lengths and groups have 4 bytes. `known`: the last change that the
-    /// reader has of an entry that had more, or 0; below 0 it gets whole entries.
+    /// reader has of an entry that had more, or 0; below 0 it gets whole entries. Changes of values in pieces
+    /// whose keys have `unwanted` hashes come without their values.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn changes(
         &self,
@@ -32,10 +33,12 @@ impl NativeEngine {
         after: f64,
         known: f64,
         max_bytes: f64,
+        unwanted: Option<&[u32]>,
     ) -> Result<Option<Buffer>> {
-        let (group, wanted) = (id("group", group)?, wanted(after, known, max_bytes)?);
+        let group = id("group", group)?;
+        let wanted = wanted(after, known, max_bytes, unwanted)?;
         self.delivery
-            .with_engine(|engine| Ok(engine.changes(group, wanted).map(Into::into)))
+            .with_engine(|engine| Ok(engine.changes(group, &wanted).map(Into::into)))
     }
 
     /// The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
@@ -78,12 +81,13 @@ impl NativeEngine {
 }
 
 /// What the arguments of `changes` ask for.
-pub fn wanted(after: f64, known: f64, max_bytes: f64) -> Result<Wanted> {
+pub fn wanted(after: f64, known: f64, max_bytes: f64, unwanted: Option<&[u32]>) -> Result<Wanted> {
     let unless_negative =
         |name, given: f64| (given >= 0.0).then(|| number(name, given)).transpose();
     Ok(Wanted {
         after: unless_negative("after", after)?,
         known: unless_negative("known", known)?,
         bytes: integer("maxBytes", max_bytes, ID_MAX)? as usize,
+        unwanted: unwanted.into_iter().flatten().copied().collect(),
     })
 }

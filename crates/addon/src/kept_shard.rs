@@ -183,8 +183,15 @@ impl NativeKeptShard {
 
     /// The latest changes behind an entry.
     #[napi(catch_unwind)]
-    pub fn changes(&self, after: f64, known: f64, max_bytes: f64) -> Result<Buffer> {
-        Ok(self.feed.read(wanted(after, known, max_bytes)?).into())
+    pub fn changes(
+        &self,
+        after: f64,
+        known: f64,
+        max_bytes: f64,
+        unwanted: Option<&[u32]>,
+    ) -> Result<Buffer> {
+        let wanted = wanted(after, known, max_bytes, unwanted)?;
+        Ok(self.feed.read(&wanted).into())
     }
 
     /// The keys that live at a time, from a hash on; null if the shard does not own that.

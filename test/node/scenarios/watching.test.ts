@@ -281,3 +281,39 @@ it.each([
   }
   expect(seen).toEqual([[undefined, 1], ...later]);
 });
+
+it("read no large Map that nobody watches, and get all of it once somebody does", async () => {
+  const rows: ValuePerKey<Map<number, number>, string, number, null, null, null> = {
+    command: (before, _size, key, count) => {
+      const map = before ?? new Map(new Array(key === "large" ? 10_000 : 0).fill(0).entries());
+      return [null, 1, map.set(0, count), 1];
+    },
+    query: () => [null, 1],
+  };
+  const node = await openNode();
+  const keyspace = await node.kv.openKeyspace("kv", rows, null, { maxShards: 1 });
+  await keyspace.command("small", 0);
+  const watch = keyspace.watch({ keys: ["small"], present: true });
+  const small = watch[Symbol.asyncIterator]();
+  const change = async (count: number) => {
+    await keyspace.command("large", count);
+    await keyspace.command("small", count);
+    await small.next();
+  };
+  await small.next();
+  await change(1);
+  const from = watch.token;
+  const changes = vi.spyOn(coreOf(node).engine, "changes");
+  for (const count of [2, 3, 4]) await change(count);
+  expect(Math.max(...changes.mock.results.map(({ value }) => value.length))).toBeLessThan(1_000);
+
+  const seen: unknown[] = [];
+  for await (const { before, after } of keyspace.watch<Map<number, number>>({
+    keys: ["large"],
+    from,
+  })) {
+    if (seen.push([before?.get(0), after?.get(0), after?.size].join()) === 3) break;
+  }
+  expect(seen).toEqual(["1,2,10000", "2,3,10000", "3,4,10000"]);
+  await small.return();
+});

@@ -197,7 +197,7 @@ impl Engine {
 
     /// The latest changes of a shard's keys, for those who follow them. `crates/engine/src/shards/feed.rs` has the layout.
     #[must_use]
-    pub fn changes(&self, group: u32, wanted: Wanted) -> Option<Vec<u8>> {
+    pub fn changes(&self, group: u32, wanted: &Wanted) -> Option<Vec<u8>> {
         self.shard(group, |shard| shard.changes(wanted))
     }
 

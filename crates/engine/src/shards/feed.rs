@@ -23,6 +23,10 @@ const WHOLE: u8 = 0;
 const GONE: u8 = 1;
 const CUT: u8 = 2;
 
+/// What a reader gets with each change beside key and values, and with each value.
+const CHANGE_HEAD_BYTES: usize = 27;
+const VALUE_HEAD_BYTES: usize = 12;
+
 /// With so many bytes a reader that takes parts of entries gets no further large value. A short entry can change
 /// very many of these, in pieces.
 const PART_BYTES: usize = 4 * 1024 * 1024;
@@ -42,7 +46,7 @@ const ENCODED_FACTOR: usize = 2;
 const ENCODED_BYTES_AT_FIRST: usize = 32 * 1024;
 
 /// What a reader asks for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Wanted {
     /// What came behind this entry; `None`: nothing, but where to go on from.
     pub after: Option<u64>,
@@ -50,6 +54,8 @@ pub struct Wanted {
     pub known: Option<u64>,
     /// About so many bytes.
     pub bytes: usize,
+    /// Hashes of keys whose values in pieces it has no use for.
+    pub unwanted: BTreeSet<u32>,
 }
 
 /// See the module.
@@ -79,6 +85,7 @@ enum Item {
     Large(Large),
 }
 
+#[derive(Clone)]
 struct Large {
     version: u64,
     before: Option<Record>,
@@ -99,6 +106,26 @@ impl Large {
         }
     }
 
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.before.iter().chain(&self.after)
+    }
+
+    /// Of what a reader gets of it.
+    fn length(&self) -> usize {
+        let key = self.records().next().map_or(0, |it| it.key.len());
+        let values = self
+            .records()
+            .map(|it| VALUE_HEAD_BYTES + it.value.length());
+        CHANGE_HEAD_BYTES + key + values.sum::<usize>()
+    }
+
+    /// Does a reader get its values? If not, it only keeps its place.
+    fn is_for(&self, wanted: &Wanted) -> bool {
+        let is_unwanted =
+            |it: &Record| it.value.whole().is_none() && wanted.unwanted.contains(&it.hash.hash);
+        self.version > wanted.known.unwrap_or(0) && !self.records().any(is_unwanted)
+    }
+
     fn changed(&self) -> Changed<'_> {
         Changed {
             version: self.version,
@@ -110,7 +137,7 @@ impl Large {
 
 impl Item {
     fn bytes(&self) -> u64 {
-        let Large { before, after, .. } = match self {
+        let large = match self {
             Self::Encoded(bytes) => return bytes.capacity() as u64,
             Self::Large(large) => large,
         };
@@ -118,7 +145,7 @@ impl Item {
             let value = record.value.whole().map(|whole| whole.len() as u64);
             record.key.len() as u64 + value.unwrap_or(PARTED_BYTES)
         };
-        ITEM_BYTES + before.iter().chain(after).map(of).sum::<u64>()
+        ITEM_BYTES + large.records().map(of).sum::<u64>()
     }
 
     fn pieces_bytes(&self) -> u64 {
@@ -127,26 +154,48 @@ impl Item {
             Self::Large(large) => large.pieces_bytes,
         }
     }
+}
 
-    /// Of a change up to the version `known` a large value is left out: it only keeps its place.
-    fn put(&self, index: u64, known: u64, out: &mut Vec<u8>) {
-        match self {
-            Self::Encoded(bytes) => out.extend_from_slice(bytes),
-            Self::Large(large) if large.version > known => {
-                put_changed(out, index, &large.changed())
+/// What a reader gets. Large values are copied last, without the lock: no entry waits for that.
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    /// Where in the bytes each belongs, and the index of its entry.
+    large: Vec<(usize, u64, Large)>,
+    large_bytes: usize,
+}
+
+impl Batch {
+    fn length(&self) -> usize {
+        self.bytes.len() + self.large_bytes
+    }
+
+    fn add(&mut self, index: u64, item: &Item, wanted: &Wanted) {
+        let out = &mut self.bytes;
+        match item {
+            Item::Encoded(bytes) => out.extend_from_slice(bytes),
+            Item::Large(large) if large.is_for(wanted) => {
+                self.large_bytes += large.length();
+                self.large.push((out.len(), index, large.clone()));
             }
-            Self::Large(Large {
-                version,
-                before,
-                after,
-                ..
-            }) => {
-                put_head(out, CHANGED, index, *version);
-                put_key(out, before.as_ref().or(after.as_ref()));
+            Item::Large(large) => {
+                put_head(out, CHANGED, index, large.version);
+                put_key(out, large.records().next());
                 put_record(out, None);
                 put_record(out, None);
             }
         }
+    }
+
+    fn append_to(&self, out: &mut Vec<u8>) {
+        out.reserve(self.length());
+        let mut from = 0;
+        for (at, index, large) in &self.large {
+            out.extend_from_slice(&self.bytes[from..*at]);
+            put_changed(out, *index, &large.changed());
+            from = *at;
+        }
+        out.extend_from_slice(&self.bytes[from..]);
     }
 }
 
@@ -211,42 +260,36 @@ impl Feed {
     /// What is wanted. Before it stand a byte, which says whether some of that is gone, or the last entry has more; the
     /// entry to go on behind, a double; and first and end of the range that is owned behind it, as far as that is known:
     /// while more is to come, all hashes.
-    pub fn read(
-        &self,
-        Wanted {
-            after,
-            known,
-            bytes,
-        }: Wanted,
-    ) -> Vec<u8> {
+    pub fn read(&self, wanted: &Wanted) -> Vec<u8> {
         let kept = self.kept.lock();
-        let after = after.unwrap_or(kept.upto);
+        let after = wanted.after.unwrap_or(kept.upto);
         let is_gone = after < kept.since;
         let mut extent = if is_gone { GONE } else { WHOLE };
-        let mut items = Vec::new();
+        let mut batch = Batch::default();
         let (mut next, mut last) = (kept.upto.max(after), after);
         let (mut range, mut has_new) = (kept.range, false);
         let first = kept.items.partition_point(|(index, _)| *index <= after);
         for (index, item) in kept.items.range(first..).filter(|_| !is_gone) {
-            if items.len() >= bytes && *index != last {
+            if batch.length() >= wanted.bytes && *index != last {
                 (next, range) = (last, Some(HashRange::FULL));
                 break;
             }
             let is_new =
-                matches!((item, known), (Item::Large(it), Some(known)) if it.version > known);
-            if is_new && has_new && *index == last && items.len() >= PART_BYTES {
+                wanted.known.is_some() && matches!(item, Item::Large(it) if it.is_for(wanted));
+            if is_new && has_new && *index == last && batch.length() >= PART_BYTES {
                 (next, range, extent) = (last - 1, Some(HashRange::FULL), CUT);
                 break;
             }
             (last, has_new) = (*index, has_new || is_new);
-            item.put(*index, known.unwrap_or(0), &mut items);
+            batch.add(*index, item, wanted);
         }
+        drop(kept);
         let (start, end) = range.map_or((0, 0), |own| (own.start(), own.end()));
         let mut out = vec![extent];
         out.extend((next as f64).to_le_bytes());
         out.extend(start.to_le_bytes());
         out.extend(end.to_le_bytes());
-        out.append(&mut items);
+        batch.append_to(&mut out);
         out
     }
 

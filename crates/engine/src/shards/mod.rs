@@ -363,7 +363,7 @@ impl KeptShard {
     }
 
     /// The latest changes of keys behind an entry; see [`Feed::read`].
-    pub(crate) fn changes(&self, wanted: Wanted) -> Vec<u8> {
+    pub(crate) fn changes(&self, wanted: &Wanted) -> Vec<u8> {
         self.feed.read(wanted)
     }
 

@@ -188,7 +188,8 @@ fn who_follows_changes_hears_of_a_range_that_was_given_away_once_all_before_is_r
     let mut after = 0;
     while after < 7 {
         // One entry at a time.
-        let read = shard.changes(super::Wanted {
+        let read = shard.changes(&super::Wanted {
+            unwanted: [].into(),
             after: Some(after),
             known: None,
             bytes: 1,
