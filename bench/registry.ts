@@ -20,12 +20,13 @@ import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
 import { splits } from "./workloads/splits.ts";
 import { structured } from "./workloads/structured.ts";
+import { waiting } from "./workloads/waiting.ts";
 import { watching } from "./workloads/watching.ts";
 
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, cluster, failover, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

@@ -1,10 +1,11 @@
 /** What watchers of a busy keyspace take of its rate, and how soon a change reaches another node. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { RaftKVFunctions, ValuePerKey } from "raft-kv";
 import { startCluster } from "../contenders/cluster.ts";
 import { fill, KEYS, keyOf, valuesOf } from "../contenders/contender.ts";
 import { openStore, operationsOf, type Registers } from "../contenders/raft-kv.ts";
-import { runClients } from "../loop.ts";
+import { type Operation, runClients } from "../loop.ts";
 import { quantile } from "../statistics.ts";
 import type { Context, Measure, Workload } from "../suite.ts";
 
@@ -13,10 +14,20 @@ const WATCHERS = 100;
 const TURNS = 3;
 const CHANGES = 200;
 const PAUSE_MS = 10;
+const ROWS = 100_000;
+
+const largeMaps: ValuePerKey<Map<number, number>, string, number, null, null, null> = {
+  command: (rows = new Map(new Array(ROWS).fill(0).entries()), _size, _key, turn) => {
+    return [null, 1, rows.set(turn % ROWS, Math.random()), 1];
+  },
+  query: () => [null, 1],
+};
+
+type Watched = Pick<Registers, "watch">;
 
 /** Begins to watch keys, each by itself; resolves with what ends that. */
 async function watchKeys(
-  keyspace: Registers,
+  keyspace: Watched,
   keys: readonly string[],
   changed: () => void,
 ): Promise<() => Promise<unknown>> {
@@ -32,11 +43,14 @@ async function watchKeys(
   };
 }
 
-/** By pairs of turns that follow one another. */
-async function costs(keyspace: Registers, { extent }: Context, clients: number): Promise<Measure> {
-  const value = valuesOf(5);
-  const set = (turn: number) => keyspace.command(keyOf(turn), { set: value() });
-  const rate = async () => (await runClients(clients, extent.seconds, set)).perSecond;
+/** What watchers take of a rate, in per cent: by pairs of turns that follow one another. */
+async function taken(
+  keyspace: Watched,
+  { extent }: Context,
+  clients: number,
+  operation: Operation,
+): Promise<number[]> {
+  const rate = async () => (await runClients(clients, extent.seconds, operation)).perSecond;
   const keys = Array.from({ length: WATCHERS }, (_, at) => keyOf(at * Math.floor(KEYS / WATCHERS)));
   const values: number[] = [];
   for (let pair = 0; pair < extent.rounds * TURNS; pair++) {
@@ -46,8 +60,23 @@ async function costs(keyspace: Registers, { extent }: Context, clients: number):
     await end();
     values.push(100 * (1 - (2 * beside) / (before + (await rate()))));
   }
+  return values;
+}
+
+async function costs(keyspace: Registers, context: Context, clients: number): Promise<Measure> {
+  const value = valuesOf(5);
+  const set = (turn: number) => keyspace.command(keyOf(turn), { set: value() });
+  const values = await taken(keyspace, context, clients, set);
   const what = `what ${WATCHERS} watchers of a key each take of the sets, ${clients} clients`;
   return { what, unit: "%", values, goal: 20 };
+}
+
+async function costsBesideMap(kv: RaftKVFunctions, context: Context): Promise<Measure> {
+  const maps = await kv.openKeyspace("maps", largeMaps, null, { maxShards: 1 });
+  const change = (turn: number) => maps.command("rows", turn);
+  await change(0);
+  const what = `what they take of one client's changes of a Map with ${ROWS} entries under another key`;
+  return { what, unit: "%", values: await taken(maps, context, 1, change) };
 }
 
 /** From a call on a key that another process leads until a watcher in this one has the change. */
@@ -96,6 +125,7 @@ export const watching: Workload = {
       for (const clients of context.extent.clients.filter((count) => count > 1)) {
         measures.push(await costs(keyspace, context, clients));
       }
+      measures.push(await costsBesideMap(node.kv, context));
     } finally {
       await node.close();
     }
