@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (3d7a4519c720c6f8) by `npm run build`. Private.
+// Generated from crates/addon/src (5606e60a645a43ab) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -79,6 +79,8 @@ export declare class NativeEngine {
    * hash to go on from, 4 bytes; then the keys, as `changes` gives such that were created.
    */
   presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null
+  /** Whether this node's member of a group has come level with a leader since it was opened. */
+  hasCaughtUp(group: number): boolean
   /** Waits until a shard has applied an entry behind this one; false when none came for so many milliseconds. */
   changesCome(group: number, after: number, wait: number): Promise<boolean>
   /** The groups that the journal holds. */

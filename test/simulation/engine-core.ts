@@ -38,6 +38,8 @@ export interface Open {
   readonly time: GroupTime;
   /** Up to which entry the log was given or applied. */
   given: number;
+  /** How far the log was when this was opened. */
+  readonly openedAt: number;
   pumping: boolean;
   leader: number;
   /** The term in which that was said. */
@@ -375,6 +377,7 @@ export abstract class EngineCore {
       ...{ slot: known?.slot ?? this.nextSlot++, bound, given: 0, pumping: false },
       ...{ leader: known?.leader ?? 0, term: 0, ready: 0, readyAt: 0, behind: [], writing: null },
       wanted: new Map(),
+      openedAt: this.world.groups.get(group)?.log.length ?? 0,
     };
     this.open.set(group, open);
     return open;

@@ -217,6 +217,11 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.changes(after, known, maxBytes, unwanted) ?? null;
   }
 
+  hasCaughtUp(group: number): boolean {
+    const open = this.open.get(group);
+    return open !== undefined && open.given >= open.openedAt;
+  }
+
   async changesCome(group: number, after: number, wait: number): Promise<boolean> {
     const { time } = this.world;
     for (const end = time.now + wait; time.now < end && this.open.has(group); ) {

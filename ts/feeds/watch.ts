@@ -33,8 +33,8 @@ export interface FeedPorts {
   groups(hash?: number): readonly number[];
   /** Where a group's changes stand now; `null`: nobody says. */
   head(group: number): Promise<FeedBatch | null>;
-  /** Keys of a group from a hash on, of about so many bytes; `null`: it does not own that, or nobody says. */
-  present(group: number, from: number, maxBytes: number): Promise<FeedPage | null>;
+  /** Keys of a group from a hash on, of about so many bytes, behind an entry if that can be; `null`: it does not own that, or nobody says. */
+  present(group: number, from: number, maxBytes: number, after: number): Promise<FeedPage | null>;
   /** The hash of an encoded key. @throws once the keyspace is gone */
   hashOf(key: Uint8Array): number;
 }
@@ -272,6 +272,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const hashes = this.hashes();
     const sought =
       hashes !== null && hashes.size <= KEYS_SOUGHT_MAX ? [...hashes].sort((a, b) => a - b) : null;
+    const pageBytes = sought === null ? FEED_BATCH_BYTES : 1;
     let missedAt: number | undefined;
     while (this.presentFrom < HASHES) {
       if (this.failure !== undefined) throw this.failure;
@@ -280,9 +281,10 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       if (start === undefined) break;
       let found: { group: number; page: FeedPage } | undefined;
       for (const group of this.groups(start)) {
-        const page = await this.ports.present(group, start, sought === null ? FEED_BATCH_BYTES : 1);
+        const after = this.cursors.get(group)?.after ?? 0;
+        const page = await this.ports.present(group, start, pageBytes, after);
         // A member that is behind what will be read next lacks what comes between.
-        if (page === null || page.index < (this.cursors.get(group)?.after ?? 0)) continue;
+        if (page === null || page.index < after) continue;
         found = { group, page };
         break;
       }

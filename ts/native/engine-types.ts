@@ -363,6 +363,8 @@ export interface NativeShards {
     maxBytes: number,
     unwanted?: Uint32Array,
   ): Buffer | null;
+  /** Has this node's member of a group come level with a leader since it was opened? */
+  hasCaughtUp(group: number): boolean;
   /** Waits until an entry behind this one was applied; false when none was for so many milliseconds. */
   changesCome(group: number, after: number, wait: number): Promise<boolean>;
   /**

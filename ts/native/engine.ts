@@ -205,6 +205,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.changes(group, after, known, maxBytes, unwanted));
   }
 
+  hasCaughtUp(group: number): boolean {
+    return typed(() => this.#native.hasCaughtUp(group));
+  }
+
   changesCome(group: number, after: number, wait: number): Promise<boolean> {
     return typedAsync(() => this.#native.changesCome(group, after, wait));
   }

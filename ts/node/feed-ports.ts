@@ -1,6 +1,7 @@
 /**
  * How a node reads the changes of shards for those who follow them: from its own replicas, and what it has none
- * of from the nodes that lead.
+ * of from the nodes that lead. So it does while a replica has yet to catch up, as after the node's start: that would
+ * give old values as present and old changes as new, and then lose its readers with a snapshot.
  */
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
@@ -54,8 +55,8 @@ class NodeFeeds {
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private readonly tails: Tails;
-  /** Where groups without a replica here stand, as was asked for in the code that runs now. */
-  private readonly heads = new Map<number, Promise<FeedBatch | null>>();
+  /** Where leaders say that their groups stand, as was asked for in the code that runs now. */
+  private readonly heads = new Map<number, Promise<Uint8Array | null>>();
 
   constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
@@ -64,9 +65,9 @@ class NodeFeeds {
       head: (group) => this.head(group),
       changes: (group, after, known, unwanted) => this.changes(group, after, known, unwanted),
       more: (group, after) =>
-        core.engine.changes(group, -1, 0, 0) === null
-          ? pause(REMOTE_LOOK_MS)
-          : core.engine.changesCome(group, after, WAIT_MS),
+        this.isLevel(group)
+          ? core.engine.changesCome(group, after, WAIT_MS)
+          : pause(REMOTE_LOOK_MS),
       isForgotten: (group) => isForgotten(core.fleet, group),
       exists: (group) => groupById(core.fleet, group)?.state === "active",
     });
@@ -81,15 +82,15 @@ class NodeFeeds {
       groups: (hash) => this.groups(keyspace, hash),
       head: (group) => this.head(group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,
-      present: async (group, from, maxBytes) => {
-        await turnDue();
-        const { engine } = this.core;
-        const bytes = engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
-        if (bytes !== null) return readPage(bytes);
-        const isHere = engine.shardStanding(group) !== null;
-        return isHere ? null : this.ask(group, shardRead.present(from, maxBytes), readPage);
-      },
+      present: (group, from, maxBytes, after) => this.present(group, from, maxBytes, after),
     };
+  }
+
+  /** Is a replica here that has caught up? */
+  private isLevel(group: number): boolean {
+    const { engine, host } = this.core;
+    if (engine.shardReach(group) === null) return false;
+    return engine.hasCaughtUp(group) || host.replica(group)?.leading === true;
   }
 
   private groups(keyspace: string, hash = 0): readonly number[] {
@@ -108,13 +109,30 @@ class NodeFeeds {
   }
 
   private async head(group: number): Promise<FeedBatch | null> {
-    const bytes = this.core.engine.changes(group, -1, 0, 0);
-    if (bytes !== null) return readBatch(bytes);
+    const isLevel = this.isLevel(group);
+    const here = readBatch(this.core.engine.changes(group, -1, 0, 0));
+    if (here !== null && isLevel) return here;
     // Watches that begin together share the question. One that begins later must not get an older answer.
     if (this.heads.size === 0) queueMicrotask(() => this.heads.clear());
-    const asked = this.heads.get(group) ?? this.ask(group, shardRead.feed(-1), readBatch);
+    const asked = this.heads.get(group) ?? this.ask(group, shardRead.feed(-1), here === null);
     this.heads.set(group, asked);
-    return asked;
+    return readBatch(await asked) ?? here;
+  }
+
+  private async present(
+    group: number,
+    from: number,
+    maxBytes: number,
+    after: number,
+  ): Promise<FeedPage | null> {
+    await turnDue();
+    const { engine } = this.core;
+    const bytes = engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
+    const here = bytes && readPage(bytes);
+    if (here === null ? this.isLevel(group) : here.index >= after) return here;
+    const isElsewhere = engine.shardStanding(group) === null;
+    const there = await this.ask(group, shardRead.present(from, maxBytes), isElsewhere);
+    return there && readPage(there);
   }
 
   private async changes(
@@ -123,23 +141,31 @@ class NodeFeeds {
     known: number,
     unwanted?: Uint32Array,
   ): Promise<FeedBatch | null> {
-    const bytes = this.core.engine.changes(group, after, known, FEED_BATCH_BYTES, unwanted);
-    const here = bytes === null ? null : readBatch(bytes);
-    if (here !== null && !here.isGone) return here;
-    // Another member may have been there for longer.
-    return (await this.ask(group, shardRead.feed(after, known, unwanted), readBatch)) ?? here;
+    const here = readBatch(
+      this.core.engine.changes(group, after, known, FEED_BATCH_BYTES, unwanted),
+    );
+    const isOfUse = here !== null && !here.isGone;
+    if (isOfUse && (here.length > 0 || this.isLevel(group))) return here;
+    // Another member may be further, or have been there for longer.
+    const there = readBatch(
+      await this.ask(group, shardRead.feed(after, known, unwanted), !isOfUse),
+    );
+    return there === null || (there.isGone && isOfUse) ? here : there;
   }
 
-  /** Asks whoever leads a group; `null`: nobody does, or it has nothing to say. */
-  private async ask<T extends FeedBatch | FeedPage>(
-    group: number,
-    read: ShardRead,
-    decode: (bytes: Uint8Array) => T,
-  ): Promise<T | null> {
+  /** Asks whoever leads a group, and `waits` for an election; `null`: nobody does, or it has nothing to say. */
+  private async ask(group: number, read: ShardRead, waits: boolean): Promise<Uint8Array | null> {
     const { fleet, reads } = this.core;
     if (isForgotten(fleet, group)) return null;
-    const found = reads.read(group, encodeValue(read), READ_CALL, {}).catch(() => null);
-    const result = await found;
+    const request = encodeValue(read);
+    const once = async () => {
+      const until = performance.now() + READ_CALL.timeout;
+      const attempt = await reads.attempt(group, request, DEFAULT_CALL, until, {});
+      return typeof attempt === "string" ? null : attempt.result;
+    };
+    const result = await (waits ? reads.read(group, request, READ_CALL, {}) : once()).catch(
+      () => null,
+    );
     if (result instanceof Refusal && result.code === "REJECTED") {
       const message =
         "the changes of this keyspace cannot be followed yet: it has to change over, which happens by itself " +
@@ -147,11 +173,10 @@ class NodeFeeds {
       throw new RaftKVError("SHARD_BUSY", message);
     }
     if (!(result instanceof EncodedResult)) return null;
-    const { bytes } = decodeValue(result.bytes) as FeedReply;
-    return bytes === null ? null : decode(bytes);
+    return (decodeValue(result.bytes) as FeedReply).bytes;
   }
 }
 
-function readBatch(bytes: Uint8Array): FeedBatch {
-  return new FeedBatch(bytes);
+function readBatch(bytes: Uint8Array | null): FeedBatch | null {
+  return bytes && new FeedBatch(bytes);
 }

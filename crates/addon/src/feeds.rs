@@ -61,6 +61,14 @@ impl NativeEngine {
         })
     }
 
+    /// Whether this node's member of a group has come level with a leader since it was opened.
+    #[napi(catch_unwind)]
+    pub fn has_caught_up(&self, group: f64) -> Result<bool> {
+        let group = id("group", group)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.has_caught_up(group)))
+    }
+
     /// Waits until a shard has applied an entry behind this one; false when none came for so many milliseconds.
     #[napi(catch_unwind, ts_return_type = "Promise<boolean>")]
     pub fn changes_come<'env>(

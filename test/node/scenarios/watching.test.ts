@@ -3,6 +3,7 @@ import { expect, it, vi } from "vitest";
 import { createNode, type ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
+import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
@@ -316,4 +317,32 @@ it("read no large Map that nobody watches, and get all of it once somebody does"
   }
   expect(seen).toEqual(["1,2,10000", "2,3,10000", "3,4,10000"]);
   await small.return();
+});
+
+it("begin with what the leader has, on a node whose replica has yet to catch up", async () => {
+  const texts = ({ kv }: TestNode) => kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
+  const seen: unknown[] = [];
+  let isBack = false;
+  const start = async (node: TestNode) => {
+    const keyspace = await texts(node);
+    if (!isBack) return;
+    for await (const { after } of keyspace.watch({ keys: ["a"], present: true })) {
+      if (seen.push(after) === 2) break;
+      await keyspace.command("a", { set: "next" }, PATIENT);
+    }
+  };
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("kv_0");
+  const away = cluster.nodes.find((node) => node !== leader) as TestNode;
+  const keyspace = await texts(leader);
+  await keyspace.command("a", { set: "old" });
+  await away.close();
+  await keyspace.command("a", { set: "missed" });
+  const set = "x".repeat(2 ** 20);
+  for (let key = 0; key < 60; key++) await keyspace.command(key, { set }, PATIENT);
+  await keyspace.command("a", { set: "present" }, PATIENT);
+  isBack = true;
+  await cluster.restart(away);
+  expect(seen).toEqual(["present", "next"]);
 });

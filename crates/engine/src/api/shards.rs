@@ -1,5 +1,6 @@
 //! Shards whose state the engine keeps: what their leader's host does with commands.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -206,6 +207,15 @@ impl Engine {
     #[must_use]
     pub fn present(&self, group: u32, from: u32, now_ms: u64, bytes_max: usize) -> Option<Vec<u8>> {
         self.shard(group, |shard| shard.page(from, now_ms, bytes_max))?
+    }
+
+    /// Whether this node's member of a group has come level with a leader since it was opened.
+    #[must_use]
+    pub fn has_caught_up(&self, group: u32) -> bool {
+        self.0.find(group).is_some_and(|group| {
+            let applied = group.replica.given.load(Ordering::SeqCst);
+            group.replica.catching_up.is_over(applied)
+        })
     }
 
     /// Waits until a shard has applied an entry behind this one; `false`: none came for so long, or the group is

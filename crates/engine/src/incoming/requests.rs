@@ -65,6 +65,10 @@ fn left_out(membership: LogId) -> Response {
 
 async fn append(replica: &Replica, raft: &Raft, mut request: AppendRequest) -> Response {
     replica.heard_from(request.vote);
+    if let Some(commit) = request.commit {
+        let applied = replica.given.load(Ordering::SeqCst);
+        replica.catching_up.heard(commit.index, applied);
+    }
     if !replica.applies() {
         request.commit = None;
     }

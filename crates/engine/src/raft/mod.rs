@@ -1,6 +1,7 @@
 //! One member of a group, and the adapters by which openraft drives it.
 
 mod building;
+mod catching_up;
 pub(crate) mod codec;
 mod commits;
 pub(crate) mod doubts;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
 use crate::network::{self, Invitation, Member};
+use crate::raft::catching_up::CatchingUp;
 use crate::raft::doubts::may_lack;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
@@ -40,6 +41,7 @@ pub(crate) struct Replica {
     pub(crate) counters: Arc<Counters>,
     pub(crate) leadership: Leadership,
     pub(crate) hearing: Hearing,
+    pub(crate) catching_up: CatchingUp,
     /// Who the group's members are.
     pub(crate) members: Mutex<MemberLog>,
     /// Whether the group sleeps, or watches the node that it sleeps under.
@@ -110,6 +112,7 @@ impl Replica {
             counters: parts.counters,
             leadership: Leadership::new(parts.node, term),
             hearing: Hearing::new(parts.guarded_until, parts.election_timeout),
+            catching_up: CatchingUp::default(),
             members: Mutex::default(),
             sleep: SleepState::new(parts.sleep_version),
             snapshots: Snapshots::new(parts.snapshot_log_bytes_min),
