@@ -51,7 +51,7 @@ function encoded({ index, version, key }: Item, hasValue: boolean, isHeavy: bool
   return Buffer.concat([head, bytes, before, hasValue ? encodedValue(version) : NONE]);
 }
 
-/** The changes of a shard, which are read as `feed.rs` has them, all values being large. */
+/** The changes of a shard, which are read as the engine has them, all values being large. */
 class Shard {
   readonly items: Item[] = [];
   upto = 0;

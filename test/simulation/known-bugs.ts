@@ -136,7 +136,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     name: "commands run on values whose life has ended",
     put: () => patch(LiveKey.prototype, "hasEnded", neverEnded),
     breach: /command .* saw a value \d+ ms after the end of its life|was not what this ran on/,
-    seed: 1,
+    seed: 2,
   },
   {
     name: "commands come before alarms that are due",
@@ -231,7 +231,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 15,
+    seed: 4,
   },
   {
     name: "shards keep the options that they were made with",

@@ -1,4 +1,4 @@
-/** What the engine gives of a shard's latest changes: `crates/engine/src/shards/feed.rs` has the layout. */
+/** What the engine gives of a shard's latest changes: `crates/engine/src/shards/feed` has the layout. */
 import { readKey } from "../codec/key.ts";
 import { Reader } from "../codec/reader.ts";
 

@@ -105,6 +105,7 @@ pub const SLOWED_STEP: Duration = Duration::from_millis(10);
 pub const ENTRIES_KEPT_BELOW_SNAPSHOT: u64 = 16;
 
 /// Bytes of the latest changes of keys that a node keeps for those who follow them, and of one shard at least.
+/// Shards that are followed can borrow as much again.
 pub const FEED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 pub const FEED_BYTES_MIN: u64 = 256 * 1024;
 

@@ -5,7 +5,7 @@ import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { eventually } from "../support/waiting.ts";
+import { eventually, shardsServing } from "../support/waiting.ts";
 
 const counter: ValuePerKey<number, string, "add" | "remove", number, null, number> = {
   command: (before = 0, _size, _key, arg) =>
@@ -345,4 +345,20 @@ it("begin with what the leader has, on a node whose replica has yet to catch up"
   isBack = true;
   await cluster.restart(away);
   expect(seen).toEqual(["present", "next"]);
+});
+
+it("get changes that are more than their shard's part of what a node keeps", async () => {
+  const { kv } = await openNode();
+  const policy = { minShards: 32, maxShards: 32 };
+  const keyspace = await kv.openKeyspace("kv", mapModule, null, policy);
+  await shardsServing({ kv }, "kv", 32);
+  await keyspace.command(0, { set: "" });
+  const lengths: unknown[] = [];
+  const sent = Array.from({ length: 30 }, (_, at) => 2 ** 21 + at);
+  for await (const { after } of keyspace.watch<string>({ present: true })) {
+    const next = sent[lengths.push(after?.length) - 1];
+    if (next === undefined) break;
+    await keyspace.command(lengths.length % 2 === 0 ? 0 : next, { set: "x".repeat(next) }, PATIENT);
+  }
+  expect(lengths).toEqual([0, ...sent]);
 });

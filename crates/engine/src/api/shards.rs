@@ -196,7 +196,7 @@ impl Engine {
         self.shard(group, |shard| shard.untold(wanted))
     }
 
-    /// The latest changes of a shard's keys, for those who follow them. `crates/engine/src/shards/feed.rs` has the layout.
+    /// The latest changes of a shard's keys, for those who follow them. `crates/engine/src/shards/feed` has the layout.
     #[must_use]
     pub fn changes(&self, group: u32, wanted: &Wanted) -> Option<Vec<u8>> {
         self.shard(group, |shard| shard.changes(wanted))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX};
+use crate::shards::loans::Loans;
 use crate::shards::slowing::{Slowing, pace};
 
 /// See the module.
@@ -13,6 +14,8 @@ pub(crate) struct Memory {
     used: AtomicU64,
     shards: AtomicU64,
     slowing: Slowing,
+    /// For the latest changes of shards that are followed.
+    pub(super) feed_loans: Arc<Loans>,
     /// One shard at a time takes some for keys that rest.
     pub(crate) waking: tokio::sync::Mutex<()>,
     /// So many at a time bring a key from the disk into the system's.
@@ -37,6 +40,7 @@ impl Memory {
             used: AtomicU64::new(0),
             shards: AtomicU64::new(0),
             slowing: Slowing::default(),
+            feed_loans: Arc::new(Loans::new(FEED_BYTES_MAX)),
             waking: tokio::sync::Mutex::default(),
             fetching: tokio::sync::Semaphore::new(FETCHES_AT_ONCE_MAX),
         }

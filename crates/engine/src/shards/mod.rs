@@ -7,6 +7,7 @@ mod checks;
 pub(crate) mod descriptor;
 mod feed;
 mod finding;
+mod loans;
 mod memory;
 mod rebuilding;
 mod shrinking;
@@ -129,7 +130,7 @@ impl KeptShard {
         };
         memory.opened();
         Some(Self {
-            feed: Feed::new(state.shard.range()),
+            feed: Feed::new(state.shard.range()).borrowing(memory.feed_loans.clone()),
             memory: memory.clone(),
             bytes: AtomicU64::new(0),
             shrinking: Shrinking::default(),

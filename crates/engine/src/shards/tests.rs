@@ -10,7 +10,8 @@ use raft_kv_state::{
 };
 
 use super::descriptor::MARK;
-use super::{KeptShard, Memory};
+use super::loans::Loans;
+use super::{Feed, KeptShard, Memory, Wanted};
 
 fn memory() -> Arc<Memory> {
     Arc::new(Memory::new(u64::MAX))
@@ -171,6 +172,35 @@ fn a_state_that_is_ahead_of_its_log_is_not_written_as_what_the_log_has() {
     assert!(pieces(written) == state(&leader));
 }
 
+fn next_entry(after: u64) -> Wanted {
+    Wanted {
+        after: Some(after),
+        known: None,
+        bytes: 1,
+        unwanted: [].into(),
+    }
+}
+
+#[test]
+fn shards_that_are_followed_keep_more_than_their_share_until_others_need_the_room() {
+    let loans = Arc::new(Loans::new(10_000));
+    let range = Some(HashRange::FULL);
+    let [first, second, unread] = [(); 3].map(|()| Feed::new(range).borrowing(loans.clone()));
+    let has_all = |feed: &Feed| feed.read(&next_entry(0))[0] == 0;
+    let fill = |feed: &Feed, entries: u64| {
+        let mut shard = Shard::new("kv", range);
+        for index in 1..=entries {
+            feed.apply(&mut shard, index, &entry(index), 0).unwrap();
+        }
+    };
+    assert!(has_all(&first) && has_all(&second));
+    fill(&first, 5);
+    fill(&unread, 20);
+    assert!(has_all(&first) && !has_all(&unread));
+    fill(&second, 20);
+    assert!(has_all(&second) && !has_all(&first));
+}
+
 #[test]
 fn who_follows_changes_hears_of_a_range_that_was_given_away_once_all_before_is_read() {
     let shard = shard();
@@ -187,13 +217,7 @@ fn who_follows_changes_hears_of_a_range_that_was_given_away_once_all_before_is_r
     }
     let mut after = 0;
     while after < 7 {
-        // One entry at a time.
-        let read = shard.changes(&super::Wanted {
-            unwanted: [].into(),
-            after: Some(after),
-            known: None,
-            bytes: 1,
-        });
+        let read = shard.changes(&next_entry(after));
         let next = f64::from_le_bytes(read[1..9].try_into().unwrap()) as u64;
         let owns_any = read[9..13] != read[13..17];
         assert!(next > after && owns_any == (next < 7), "{after} to {next}");
