@@ -4,6 +4,10 @@
 
 /** Bytes of changes, or of keys, that are read together for those who follow a keyspace. */
 export const FEED_BATCH_BYTES = 128 * 1024;
+/** What they grow to while a shard changes faster than that is read. */
+export const FEED_BATCH_BYTES_MAX = 4 * 1024 * 1024;
+/** Milliseconds that a read may take for the next one to be larger. */
+export const FEED_GROWTH_MS_MAX = 250;
 /** Bytes of the changes that a node has read last, and keeps for watches whose readers were busy. */
 export const FEED_RECENT_BYTES_MAX = 8 * 1024 * 1024;
 /** Bytes of a shard's new changes that are read before the event loop has a turn, roughly. */
@@ -21,6 +25,8 @@ export const FEED_HEAVY_KEYS_MAX = 1024;
 export const WAIT_INTERVAL_MS = 1_000;
 /** And at most: so long a leader remembers who waits. */
 export const WAIT_INTERVAL_MS_MAX = 10_000;
+/** Waits of a process beyond which the default grows with their number: they would do nothing but ask. */
+export const WAITS_AT_INTERVAL_MAX = 5_000;
 /** Changes in a row that do not end a wait, after which its key counts as busy. */
 export const WAIT_BUSY_CHANGES = 16;
 /** Milliseconds between two queries of a wait on a busy key, at least. */

@@ -1,7 +1,7 @@
 /** When a wait asks again. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { type WaitRound, waitFor } from "../../ts/client/wait-for.ts";
-import { WAIT_BUSY_CHANGES, WAIT_BUSY_MS } from "../../ts/limits.ts";
+import { WAIT_BUSY_CHANGES, WAIT_BUSY_MS, WAITS_AT_INTERVAL_MAX } from "../../ts/limits.ts";
 import { checkWait, type WaitOptions } from "../../ts/options/wait-options.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -36,4 +36,31 @@ it("asks after its interval, and at the latest while the leader still remembers 
 it("asks at once where word came before the answer, but not on and on", async () => {
   const times = await asked(WAIT_BUSY_CHANGES + 3, {}, true);
   expect(times.slice(-3)).toEqual([0, WAIT_BUSY_MS, 2 * WAIT_BUSY_MS]);
+});
+
+it("asks less often by default while very many wait", async () => {
+  let answer = (): void => undefined;
+  const coming = new Promise<void>((resolve) => {
+    answer = resolve;
+  });
+  const others = Array.from({ length: WAITS_AT_INTERVAL_MAX }, () =>
+    waitFor(
+      () => coming,
+      checkWait(() => true, {}),
+    ),
+  );
+  expect([await asked(2, {}), await asked(2, { interval: 7 })]).toEqual([
+    [0, 2_000],
+    [0, 7],
+  ]);
+  answer();
+  await Promise.all(others);
+  expect(await asked(2, {})).toEqual([0, 1_000]);
+});
+
+it.each([undefined, false])("keeps the process alive unless told not to: ref %s", async (ref) => {
+  const timers = vi.spyOn(globalThis, "setTimeout");
+  await asked(2, { ref });
+  expect(timers.mock.results.map(({ value }) => value.hasRef())).toEqual([ref ?? true]);
+  timers.mockRestore();
 });

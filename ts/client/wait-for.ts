@@ -4,7 +4,12 @@
  *
  * Promises: word that comes before the answer is not missed. Nothing is left of a wait that is over.
  */
-import { WAIT_BUSY_CHANGES, WAIT_BUSY_MS } from "../limits.ts";
+import {
+  WAIT_BUSY_CHANGES,
+  WAIT_BUSY_MS,
+  WAIT_INTERVAL_MS,
+  WAITS_AT_INTERVAL_MAX,
+} from "../limits.ts";
 import { forgetAborted, onceAborted } from "./abort-signals.ts";
 import type { CallSettings } from "./call.ts";
 import { inTurn } from "./event-loop.ts";
@@ -18,6 +23,14 @@ export interface WaitPlan<Answer> {
   interval(answer: Answer): number;
   /** May the process end meanwhile? */
   readonly isIdle: boolean;
+}
+
+/** How many waits this process has. */
+let waits = 0;
+
+/** After how many milliseconds those ask again whose programs have not said so. */
+export function usualInterval(): number {
+  return WAIT_INTERVAL_MS * Math.ceil(waits / WAITS_AT_INTERVAL_MAX);
 }
 
 /** The time from one query to the next. */
@@ -58,11 +71,13 @@ export async function waitFor<Answer>(
     const round = new WaitRound();
     const askedAt = performance.now();
     if (signal !== undefined) onceAborted(signal, round.wake);
+    waits++;
     try {
       const answer = await inTurn(() => ask(round));
       if (isAwaited(answer)) return answer;
       await round.rest(interval(answer), isIdle);
     } finally {
+      waits--;
       round.end();
       if (signal !== undefined) forgetAborted(signal, round.wake);
     }

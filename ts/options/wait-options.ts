@@ -1,7 +1,7 @@
 /** What a program says that waits for an answer of a query. */
-import type { WaitPlan } from "../client/wait-for.ts";
+import { usualInterval, type WaitPlan } from "../client/wait-for.ts";
 import { RaftKVError } from "../errors.ts";
-import { WAIT_INTERVAL_MS, WAIT_INTERVAL_MS_MAX } from "../limits.ts";
+import { WAIT_INTERVAL_MS_MAX } from "../limits.ts";
 import { checkOptions, invalidOption, judged, shown } from "../option-values.ts";
 import { resolveCallOptions } from "./call-options.ts";
 
@@ -11,7 +11,7 @@ export interface WaitOptions<Answer = unknown> {
   readonly signal?: AbortSignal | undefined;
   /**
    * After how many milliseconds to ask again although the key has not changed, or what says so for each answer.
-   * Default 1,000; more than 10,000 count as that.
+   * Default: 1,000 for every 5,000 waits of the process. More than 10,000 count as that.
    */
   readonly interval?: number | ((answer: Answer) => number) | undefined;
   /** `false`: the wait does not keep the process alive. */
@@ -33,7 +33,7 @@ export function checkWait<Answer>(
   };
   return judged("INVALID_OPTION", "The options of a wait", () => {
     checkOptions("option of a wait", options, ["signal", "interval", "ref"]);
-    const { signal, interval = WAIT_INTERVAL_MS, ref = true } = options;
+    const { signal, interval = usualInterval, ref = true } = options;
     if (typeof ref !== "boolean") throw invalidOption("ref", ref, "true or false");
     const call = resolveCallOptions({ signal });
     return { call, isAwaited, interval: intervalOf(interval), isIdle: !ref };
