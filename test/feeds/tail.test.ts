@@ -7,7 +7,12 @@ import { Writer } from "../../ts/codec/writer.ts";
 import { FeedBatch } from "../../ts/feeds/items.ts";
 import { Tails } from "../../ts/feeds/tails.ts";
 import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
-import { FEED_HEAVY_BYTES_MIN, FEED_LATE_READS_MAX } from "../../ts/limits.ts";
+import {
+  FEED_BATCH_BYTES,
+  FEED_BATCH_BYTES_MAX,
+  FEED_HEAVY_BYTES_MIN,
+  FEED_LATE_READS_MAX,
+} from "../../ts/limits.ts";
 import { checkWatchOptions, type WatchOptions } from "../../ts/options/watch-options.ts";
 
 beforeEach(() => void vi.useFakeTimers());
@@ -60,6 +65,8 @@ class Shard {
   isSilent = false;
   exists = true;
   reads = 0;
+  /** What each has asked for. */
+  readonly bytes: number[] = [];
   underWay = 0;
   mostUnderWay = 0;
   /** How many changes a batch has, and by how many entries the member that is asked is behind. */
@@ -77,7 +84,8 @@ class Shard {
     const head = async () => (this.isSilent ? null : this.batch(0, this.upto, []));
     const tails = new Tails({
       head,
-      changes: async (_group, after, known, unwanted) => {
+      changes: async (_group, { after, known, bytes, unwanted }) => {
+        this.bytes.push(bytes);
         this.reads++;
         this.mostUnderWay = Math.max(this.mostUnderWay, ++this.underWay);
         await pause(1);
@@ -296,4 +304,19 @@ it("gives a watch the heavy values that a read under way was to do without", asy
   shard.apply(2);
   await vi.advanceTimersByTimeAsync(50);
   expect(got.values).toEqual([2]);
+});
+
+it("reads more at a time while it is behind, and less again", async () => {
+  const shard = new Shard();
+  shard.isHeavy = () => true;
+  shard.size = () => Math.ceil((shard.bytes.at(-1) ?? 0) / HEAVY.length);
+  const got = collect(watch(shard.node(), {}));
+  await vi.advanceTimersByTimeAsync(20);
+  for (let key = 0; key < 1_000; key++) shard.apply(key);
+  await vi.advanceTimersByTimeAsync(60);
+  expect(got.values).toHaveLength(1_000);
+  expect([Math.max(...shard.bytes), shard.bytes.at(-1)]).toEqual([
+    FEED_BATCH_BYTES_MAX,
+    FEED_BATCH_BYTES,
+  ]);
 });

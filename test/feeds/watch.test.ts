@@ -107,7 +107,7 @@ it("has each change once, also of a key that had moved and was back when its val
   const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
-    changes: async (group, after) => {
+    changes: async (group, { after }) => {
       const read = batch(shards.get(group) ?? [], after);
       return read.length > 0 ? read : new Promise(() => undefined);
     },
@@ -135,7 +135,7 @@ it("takes no values from a member that is behind the changes that come next", as
   const ports = portsOf({
     groups: () => [3],
     head: async () => batch(items.slice(0, 1), 0),
-    changes: async (_group, after) => batch(items, after),
+    changes: async (_group, { after }) => batch(items, after),
     isForgotten: () => false,
     present: async () => pages.shift() ?? null,
   });
@@ -221,7 +221,7 @@ it("gives no change that leaves the same value, and is read once", async () => {
   const ports = portsOf({
     groups: () => [3],
     head: async () => batch([], 0),
-    changes: async (_group, after) =>
+    changes: async (_group, { after }) =>
       after < 2 ? batch(items, after) : new Promise(() => undefined),
     isForgotten: () => false,
     present: async () => null,

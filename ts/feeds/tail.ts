@@ -7,7 +7,14 @@
  */
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
-import { FEED_BATCH_BYTES, FEED_LATE_READS_MAX, FEED_TURN_BYTES } from "../limits.ts";
+import {
+  FEED_BATCH_BYTES,
+  FEED_BATCH_BYTES_MAX,
+  FEED_GROWTH_MS_MAX,
+  FEED_LATE_READS_MAX,
+  FEED_TURN_BYTES,
+} from "../limits.ts";
+import type { WantedChanges } from "../shard/requests.ts";
 import { HeavyKeys, lackingIn } from "./heavy-keys.ts";
 import type { FeedBatch } from "./items.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
@@ -16,16 +23,8 @@ import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } f
 export interface GroupPorts {
   /** Where a group's changes stand now; `null`: nobody says. */
   head(group: number): Promise<FeedBatch | null>;
-  /**
-   * What a group has brought behind an entry; `null`: nobody says. `known`: the last change of the batch before if
-   * that was cut, else 0. Up to there items may lack their values; so may those with `unwanted` hashes.
-   */
-  changes(
-    group: number,
-    after: number,
-    known: number,
-    unwanted?: Uint32Array,
-  ): Promise<FeedBatch | null>;
+  /** What a group has brought behind an entry; `null`: nobody says. */
+  changes(group: number, wanted: WantedChanges): Promise<FeedBatch | null>;
   /** Resolves when there may be something behind an entry, or after a while. */
   more(group: number, after: number): Promise<unknown>;
   /** Was a group removed, and with it what nobody has read? */
@@ -104,6 +103,8 @@ export class Tail {
   private reads = 0;
   /** What was read at the front since it last paused. */
   private bytes = 0;
+  /** How much a read asks for. Another node is asked once in a turn at most, however much that has brought. */
+  private batchBytes: number = FEED_BATCH_BYTES;
 
   constructor(group: number, common: Common) {
     this.group = group;
@@ -193,9 +194,13 @@ export class Tail {
       this.front = null;
       recent.forget(this.group);
     } else this.advance(span);
+    const isFull = batch.byteLength >= this.batchBytes;
+    const isQuick = performance.now() - readAt < FEED_GROWTH_MS_MAX;
+    const next = batch.byteLength * (isQuick ? 2 : 0.5);
+    this.batchBytes = Math.min(Math.max(Math.floor(next), FEED_BATCH_BYTES), FEED_BATCH_BYTES_MAX);
     // There is more behind a full batch, and a busy shard brings several in one turn of the event loop.
     this.bytes += batch.byteLength;
-    if (batch.byteLength >= FEED_BATCH_BYTES && this.bytes < FEED_TURN_BYTES) return;
+    if (isFull && this.bytes < FEED_TURN_BYTES) return;
     this.bytes = 0;
     if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
     else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));
@@ -205,9 +210,8 @@ export class Tail {
     const { group, heavy } = this;
     const { ports, byHash } = this.common;
     const unwanted = this.ofAll.size === 0 ? heavy.beside(byHash) : undefined;
-    const batch = await this.patiently(() =>
-      ports.changes(group, from.after, from.known, unwanted),
-    );
+    const wanted = { after: from.after, known: from.known, bytes: this.batchBytes, unwanted };
+    const batch = await this.patiently(() => ports.changes(group, wanted));
     heavy.learn(batch);
     return spanOf(group, from, batch, lackingIn(batch, unwanted));
   }

@@ -61,11 +61,11 @@ export function answerRead(
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
-    case "feed":
+    case "feed": {
       // Earlier releases take no parts of entries.
-      return feed(
-        engine.changes(shard.group, read.after, read.known ?? -1, FEED_BATCH_BYTES, read.unwanted),
-      );
+      const { after, known = -1, bytes = FEED_BATCH_BYTES, unwanted } = read;
+      return feed(engine.changes(shard.group, after, known, bytes, unwanted));
+    }
     case "present":
       return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
     case "chunk":

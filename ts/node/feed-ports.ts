@@ -14,16 +14,22 @@ import { FeedBatch, type FeedPage, readPage } from "../feeds/items.ts";
 import { Tails } from "../feeds/tails.ts";
 import type { FeedPorts } from "../feeds/watch.ts";
 import { groupById, isForgotten } from "../fleet/state.ts";
-import { FEED_BATCH_BYTES } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { BY_THE_LOG } from "../native/engine-types.ts";
-import { type FeedReply, type ShardRead, shardRead } from "../shard/requests.ts";
+import {
+  type FeedReply,
+  type ShardRead,
+  shardRead,
+  type WantedChanges,
+} from "../shard/requests.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
 /** How long one look waits for changes, and how often a node without a replica looks, in milliseconds. */
 const WAIT_MS = 1_000;
 const REMOTE_LOOK_MS = 20;
 const READ_CALL: CallSettings = { ...DEFAULT_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };
+/** Asks only where a group stands. */
+const HEAD: ShardRead = shardRead.feed({ after: -1, known: 0, bytes: 0 });
 
 /** Those of each node. */
 const feeds = new WeakMap<Core, NodeFeeds>();
@@ -63,7 +69,7 @@ class NodeFeeds {
     this.keyspaces = keyspaces;
     this.tails = new Tails({
       head: (group) => this.head(group),
-      changes: (group, after, known, unwanted) => this.changes(group, after, known, unwanted),
+      changes: (group, wanted) => this.changes(group, wanted),
       more: (group, after) =>
         this.isLevel(group)
           ? core.engine.changesCome(group, after, WAIT_MS)
@@ -114,7 +120,7 @@ class NodeFeeds {
     if (here !== null && isLevel) return here;
     // Watches that begin together share the question. One that begins later must not get an older answer.
     if (this.heads.size === 0) queueMicrotask(() => this.heads.clear());
-    const asked = this.heads.get(group) ?? this.ask(group, shardRead.feed(-1), here === null);
+    const asked = this.heads.get(group) ?? this.ask(group, HEAD, here === null);
     this.heads.set(group, asked);
     return readBatch(await asked) ?? here;
   }
@@ -135,21 +141,13 @@ class NodeFeeds {
     return there && readPage(there);
   }
 
-  private async changes(
-    group: number,
-    after: number,
-    known: number,
-    unwanted?: Uint32Array,
-  ): Promise<FeedBatch | null> {
-    const here = readBatch(
-      this.core.engine.changes(group, after, known, FEED_BATCH_BYTES, unwanted),
-    );
+  private async changes(group: number, wanted: WantedChanges): Promise<FeedBatch | null> {
+    const { after, known, bytes, unwanted } = wanted;
+    const here = readBatch(this.core.engine.changes(group, after, known, bytes, unwanted));
     const isOfUse = here !== null && !here.isGone;
     if (isOfUse && (here.length > 0 || this.isLevel(group))) return here;
     // Another member may be further, or have been there for longer.
-    const there = readBatch(
-      await this.ask(group, shardRead.feed(after, known, unwanted), !isOfUse),
-    );
+    const there = readBatch(await this.ask(group, shardRead.feed(wanted), !isOfUse));
     return there === null || (there.isGone && isOfUse) ? here : there;
   }
 

@@ -189,12 +189,20 @@ interface WithTrail {
   readonly trail?: Trail | undefined;
 }
 
-/** See `changes` of the engine. Earlier releases give what is `unwanted` too. */
-export interface FeedRead {
+/** Which of a shard's latest changes a reader wants; see `changes` of the engine. */
+export interface WantedChanges {
+  readonly after: number;
+  /** The last change of the batch before if that was cut, else 0. Up to there items may lack their values. */
+  readonly known: number;
+  readonly bytes: number;
+  /** Items with these hashes may lack them too. */
+  readonly unwanted?: Uint32Array | undefined;
+}
+
+/** Earlier releases say and heed only some of that. */
+export interface FeedRead extends Partial<WantedChanges> {
   readonly type: "feed";
   readonly after: number;
-  readonly known?: number;
-  readonly unwanted?: Uint32Array | undefined;
 }
 
 /** A query on one key that another node passes on. */
@@ -290,12 +298,7 @@ export type ShardReadReply =
 /** Builders of reads; the caller encodes what they return with `writeValue`. */
 export const shardRead = {
   /** What keys changed behind an entry, for who follows them: see `changes` of the engine. */
-  feed: (after: number, known = 0, unwanted?: Uint32Array): ShardRead => ({
-    type: "feed",
-    after,
-    known,
-    unwanted,
-  }),
+  feed: (wanted: WantedChanges): ShardRead => ({ type: "feed", ...wanted }),
   /** Keys from a hash on, for the same: see `presentKeys` of the engine. */
   present: (from: number, maxBytes: number): ShardRead => ({ type: "present", from, maxBytes }),
   /** Status, owned range and statistics. */
