@@ -20,8 +20,8 @@ export interface WorkerPorts {
   /** For how long others leave its jobs alone without word of it, in milliseconds. */
   readonly lease: number;
   command<Answer>(command: QueueCommand): Promise<Answer>;
-  /** Resolves once there may be work. */
-  untilWork(signal: AbortSignal): Promise<void>;
+  /** Resolves once there may be work, or soon after that `isNeedless` to know. */
+  untilWork(signal: AbortSignal, isNeedless: () => boolean): Promise<void>;
   /** Brings jobs nearer that wait behind many others. */
   bring(page: string): Promise<void>;
   /** Makes room for these. */
@@ -40,8 +40,8 @@ const BACK_MS = 100;
 /** How many commands are under way at a time: with more of them each would say less. */
 const FLIGHTS_MAX = 2;
 const RETRY_MS = 250;
-/** For so long it looks for no jobs after it has asked in vain. */
-const IN_VAIN_MS = 5;
+/** For so long it wants no word of jobs after it has asked: in a busy queue all workers would race for each. */
+const BUSY_MS = 5;
 /** After these the node takes no commands any more. */
 const OVER: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYSPACE"]);
 
@@ -157,9 +157,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
       if (answer.noRoom === "warn") this.ports.warn();
       if (want > 0 && answer.jobs.length < want && answer.wait > 0 && wakes === this.wakes) {
         this.isHungry = false;
-        // Word of a job reaches all workers: those that came too late do not race for the next ones.
-        if (answer.jobs.length > 0 || !ends.isEmpty) void this.rest();
-        else setTimeout(() => void this.rest(), IN_VAIN_MS).unref();
+        this.rest(BUSY_MS);
       }
       this.schedule();
     }
@@ -266,18 +264,24 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     }
   }
 
-  /** Wakes it once there may be jobs. */
-  private async rest(): Promise<void> {
+  /** Wakes it once there may be jobs, after so many milliseconds at the earliest, unless its own process does. */
+  private rest(pause: number): void {
+    const { wakes } = this;
     const { signal } = this.taking;
     if (this.isResting || signal.aborted) return;
+    const isWoken = () => this.wakes !== wakes;
     this.isResting = true;
-    try {
-      await this.ports.untilWork(signal);
-      this.wake();
-    } catch (error) {
-      if (!signal.aborted) this.afterError(error, () => void this.rest());
-    }
-    this.isResting = false;
+    setTimeout(async () => {
+      let next = BUSY_MS;
+      try {
+        if (!isWoken()) await this.ports.untilWork(signal, isWoken);
+        if (!isWoken()) this.wake();
+      } catch (error) {
+        if (!signal.aborted) next = this.afterError(error);
+      }
+      this.isResting = false;
+      if (!this.isHungry) this.rest(next);
+    }, pause).unref();
   }
 
   /** What it had to say was not heard, or nobody knows. */
@@ -285,13 +289,14 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.failingSince ??= performance.now();
     // Applied all the same, it does nothing the second time. After a lease the jobs are nobody's any more.
     if (performance.now() - this.failingSince < this.ports.lease) this.ends.add(ends);
-    this.afterError(error, () => this.schedule());
+    if (this.afterError(error) > 0) setTimeout(() => this.schedule(), RETRY_MS).unref();
   }
 
-  /** Has something done again after a while, unless nothing will succeed any more. */
-  private afterError(error: unknown, again?: () => void): void {
-    if (error instanceof RaftKVError && OVER.has(error.code)) this.end();
-    else if (again !== undefined) setTimeout(again, RETRY_MS).unref();
+  /** When to try again, in milliseconds; below 0: never. */
+  private afterError(error: unknown): number {
+    if (!(error instanceof RaftKVError && OVER.has(error.code))) return RETRY_MS;
+    this.end();
+    return -1;
   }
 
   /** The node takes no commands any more: others will get the jobs. */

@@ -167,7 +167,7 @@ export class Queue<Data = unknown> {
     const ports = {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
-      untilWork: (signal: AbortSignal) => store.untilWork(signal),
+      untilWork: store.untilWork.bind(store),
       bring: (page: string) => store.bring(page),
       makeRoom: () => store.makeRoom(),
       warn: () => store.warn(),
