@@ -41,10 +41,10 @@ export class QueueStore {
     return this.keyspace.query(KEY, query) as Promise<Answer | undefined>;
   }
 
-  /** Resolves once there may be work, or soon after that `isNeedless` to know. The process may end meanwhile. */
-  async untilWork(signal: AbortSignal, isNeedless: () => boolean): Promise<void> {
+  /** Resolves once there may be work. The process may end meanwhile. */
+  async untilWork(signal: AbortSignal): Promise<void> {
     const options = { signal, interval: Number, ref: false };
-    await this.keyspace.waitFor(KEY, "wait", (wait) => !wait || isNeedless(), options);
+    await this.keyspace.waitFor(KEY, "wait", (wait) => !wait, options);
   }
 
   /** Adds jobs, and returns the number of each; see `add`. @throws `OVERLOADED`, and as `command` */

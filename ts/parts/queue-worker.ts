@@ -20,8 +20,8 @@ export interface WorkerPorts {
   /** For how long others leave its jobs alone without word of it, in milliseconds. */
   readonly lease: number;
   command<Answer>(command: QueueCommand): Promise<Answer>;
-  /** Resolves once there may be work, or soon after that `isNeedless` to know. */
-  untilWork(signal: AbortSignal, isNeedless: () => boolean): Promise<void>;
+  /** Resolves once there may be work. */
+  untilWork(signal: AbortSignal): Promise<void>;
   /** Brings jobs nearer that wait behind many others. */
   bring(page: string): Promise<void>;
   /** Makes room for these. */
@@ -64,9 +64,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private isHungry = true;
   private wakes = 0;
   private isScheduled = false;
-  private isResting = false;
-  /** Aborted once it takes no more jobs. */
-  private readonly taking = new AbortController();
+  /** Ends its wait for jobs. */
+  private resting: (() => void) | undefined;
   private leaving: NodeJS.Timeout | undefined;
   /** Since when no command has arrived. */
   private failingSince: number | undefined;
@@ -88,7 +87,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.closing ??= new Promise((resolve) => {
       this.hasClosed = resolve;
       this.ports.closed(this);
-      this.taking.abort();
+      this.endRest();
       this.giveBack();
       this.schedule();
       this.settle();
@@ -103,6 +102,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 
   /** @internal There may be jobs: it asks now, and so in one write with what was sent before. */
   wake(): void {
+    this.endRest();
     this.wakes++;
     this.isHungry = true;
     this.turn();
@@ -264,24 +264,29 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     }
   }
 
-  /** Wakes it once there may be jobs, after so many milliseconds at the earliest, unless its own process does. */
+  /** Wakes it once there may be jobs, after so many milliseconds at the earliest. */
   private rest(pause: number): void {
-    const { wakes } = this;
-    const { signal } = this.taking;
-    if (this.isResting || signal.aborted) return;
-    const isWoken = () => this.wakes !== wakes;
-    this.isResting = true;
-    setTimeout(async () => {
-      let next = BUSY_MS;
-      try {
-        if (!isWoken()) await this.ports.untilWork(signal, isWoken);
-        if (!isWoken()) this.wake();
-      } catch (error) {
-        if (!signal.aborted) next = this.afterError(error);
-      }
-      this.isResting = false;
-      if (!this.isHungry) this.rest(next);
-    }, pause).unref();
+    if (this.resting !== undefined || this.closing !== undefined || this.isOver) return;
+    const timer = setTimeout(() => void this.awaitWork(), pause).unref();
+    this.resting = () => clearTimeout(timer);
+  }
+
+  private async awaitWork(): Promise<void> {
+    const waiting = new AbortController();
+    this.resting = () => waiting.abort("over");
+    try {
+      await this.ports.untilWork(waiting.signal);
+      this.wake();
+    } catch (error) {
+      if (waiting.signal.aborted) return;
+      this.endRest();
+      this.rest(this.afterError(error));
+    }
+  }
+
+  private endRest(): void {
+    this.resting?.();
+    this.resting = undefined;
   }
 
   /** What it had to say was not heard, or nobody knows. */
@@ -302,7 +307,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** The node takes no commands any more: others will get the jobs. */
   private end(): void {
     this.isOver = true;
-    this.taking.abort();
+    this.endRest();
     this.line = [];
     this.holdings.lose();
     this.settle();

@@ -167,7 +167,7 @@ export class Queue<Data = unknown> {
     const ports = {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
-      untilWork: store.untilWork.bind(store),
+      untilWork: (signal: AbortSignal) => store.untilWork(signal),
       bring: (page: string) => store.bring(page),
       makeRoom: () => store.makeRoom(),
       warn: () => store.warn(),
