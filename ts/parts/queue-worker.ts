@@ -138,6 +138,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.ends = new NewEnds();
     this.asked += want;
     this.flights++;
+    // The answer tells as much; and a query beside a command has the leader keep a second copy of the queue.
+    this.endRest();
     const askedAt = performance.now();
     let answer: WorkAnswer | undefined;
     try {
@@ -157,10 +159,10 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
       if (answer.noRoom === "warn") this.ports.warn();
       if (want > 0 && answer.jobs.length < want && answer.wait > 0 && wakes === this.wakes) {
         this.isHungry = false;
-        this.rest(BUSY_MS);
       }
       this.schedule();
     }
+    if (!this.isHungry && this.flights === 0) this.rest(BUSY_MS);
     this.settle();
   }
 
