@@ -1,6 +1,8 @@
 /** Locks of several processes. */
-import { expect, it } from "vitest";
-import { type Lock, type Locks, openLocks } from "../../ts/parts/index.ts";
+import { expect, it, vi } from "vitest";
+import { RaftKVError } from "../../ts/index.ts";
+import { type Lock, Locks, openLocks, openPart } from "../../ts/parts/index.ts";
+import { lockModule } from "../../ts/parts/lock-module.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { openNode } from "../node/support/nodes.ts";
@@ -124,4 +126,18 @@ it("refuse what cannot be meant", async () => {
     await expect(call).rejects.toMatchObject({ code: "INVALID_OPTION" });
   }
   await expect(locks.acquire("x".repeat(70_000))).rejects.toMatchObject({ code: "INVALID_KEY" });
+});
+
+it("are waited for no longer than a lease where queries are answered and commands fail", async () => {
+  const { kv } = await openNode();
+  const lock = await (await openLocks("locks", { kv })).acquire("till");
+  const keyspace = await openPart("locks", lockModule, { kv });
+  const send = keyspace.command.bind(keyspace);
+  vi.spyOn(keyspace, "command").mockImplementation(async (key, command) => {
+    if (command.type !== "ask" || command.place !== "next") return send(key, command);
+    throw new RaftKVError("OVERLOADED", "no room", { outcome: "not applied" });
+  });
+  const waiting = new Locks(keyspace, 500).acquire("till", { wait: 10_000 });
+  await lock.release();
+  await expect(waiting).rejects.toMatchObject({ code: "OVERLOADED" });
 });

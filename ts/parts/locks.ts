@@ -121,7 +121,7 @@ export class Locks {
     const { keyspace, process } = this;
     let failingSince: number | undefined;
     const isTurn = (answer?: number) => {
-      failingSince = undefined;
+      if (answer) failingSince = undefined;
       return !answer;
     };
     const turn = async (signal: AbortSignal) => {
