@@ -306,6 +306,20 @@ it("gives a watch the heavy values that a read under way was to do without", asy
   expect(got.values).toEqual([2]);
 });
 
+it("does so too where that read is for another watch that is behind", async () => {
+  const shard = new Shard();
+  shard.isHeavy = () => true;
+  shard.apply(1, 2);
+  const ports = shard.node();
+  collect(watch(ports, { keys: [1] }));
+  await vi.advanceTimersByTimeAsync(20);
+  shard.apply(2);
+  await vi.advanceTimersByTimeAsync(20);
+  const late = [1, 2].map((key) => collect(watch(ports, { keys: [key], from: tokenAt(0) })));
+  await vi.advanceTimersByTimeAsync(50);
+  expect(late.map(({ values }) => values)).toEqual([[1], [2, 3]]);
+});
+
 it("reads more at a time while it is behind, and less again", async () => {
   const shard = new Shard();
   shard.isHeavy = () => true;
