@@ -59,8 +59,17 @@ it("asks less often by default while very many wait", async () => {
 });
 
 it.each([undefined, false])("keeps the process alive unless told not to: ref %s", async (ref) => {
-  const timers = vi.spyOn(globalThis, "setTimeout");
-  await asked(2, { ref });
-  expect(timers.mock.results.map(({ value }) => value.hasRef())).toEqual([ref ?? true]);
-  timers.mockRestore();
+  const held: unknown[] = [];
+  let last: WaitRound | undefined;
+  const ask = async (round: WaitRound) => {
+    if (last !== undefined) held.push(Reflect.get(last, "timer").hasRef());
+    last = round;
+  };
+  const waiting = waitFor(
+    ask,
+    checkWait(() => held.length > 0, { ref }),
+  );
+  while (held.length === 0) await vi.advanceTimersToNextTimerAsync();
+  await waiting;
+  expect(held).toEqual([ref ?? true]);
 });

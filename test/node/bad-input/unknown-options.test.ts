@@ -138,6 +138,12 @@ const cases: Record<string, readonly Case[]> = {
   "Keyspace.commandOnAllKeys": [
     { slip: ofCall, call: (options) => keyspace.commandOnAllKeys("unset", options) },
   ],
+  "Keyspace.waitFor": [
+    {
+      slip: ["intervall", "interval"],
+      call: (options) => keyspace.waitFor("key", "get", () => true, options),
+    },
+  ],
   "Keyspace.watch": [{ slip: ["key", "keys"], call: async (options) => keyspace.watch(options) }],
   "AdminFunctions.drain": [
     { slip: ["wiat", "wait"], call: (options) => node.fleet.admin.drain("nobody", options) },
