@@ -8,7 +8,7 @@ import { WAIT_INTERVAL_MS } from "../limits.ts";
 import type { NodeCalls } from "./read-calls.ts";
 
 /** Type of the calls. */
-export const CHANGED_CALL = "changed";
+const CHANGED_CALL = "changed";
 
 /** See the head of this file. */
 export class Waits {

@@ -38,19 +38,16 @@ export class Interests {
     }
   }
 
-  /** A change of a key is committed. */
-  changed(hash: number): void {
-    if (this.timer !== undefined) this.take(hash);
-  }
-
   /** Changes of any key may pass this leader by. */
   tellAll(): void {
-    for (const hash of this.byHash.keys()) this.take(hash);
+    for (const hash of this.byHash.keys()) this.changed(hash);
     this.forgetOld();
   }
 
-  private take(hash: number): void {
+  /** A change of a key is committed. */
+  changed(hash: number): void {
     const { byHash, news } = this;
+    if (byHash.size === 0) return;
     const interest = byHash.get(hash);
     if (interest === undefined) return;
     byHash.delete(hash);

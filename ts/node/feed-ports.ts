@@ -92,10 +92,14 @@ class NodeFeeds {
     };
   }
 
+  private isHere(group: number): boolean {
+    return this.core.engine.shardReach(group) !== null;
+  }
+
   /** Is a replica here that has caught up? */
   private isLevel(group: number): boolean {
     const { engine, host } = this.core;
-    if (engine.shardReach(group) === null) return false;
+    if (!this.isHere(group)) return false;
     return engine.hasCaughtUp(group) || host.replica(group)?.leading === true;
   }
 
@@ -132,12 +136,10 @@ class NodeFeeds {
     after: number,
   ): Promise<FeedPage | null> {
     await turnDue();
-    const { engine } = this.core;
-    const bytes = engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
+    const bytes = this.core.engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
     const here = bytes && readPage(bytes);
     if (here === null ? this.isLevel(group) : here.index >= after) return here;
-    const isElsewhere = engine.shardStanding(group) === null;
-    const there = await this.ask(group, shardRead.present(from, maxBytes), isElsewhere);
+    const there = await this.ask(group, shardRead.present(from, maxBytes), !this.isHere(group));
     return there && readPage(there);
   }
 

@@ -6,8 +6,9 @@ use raft_kv_state::{Disk, Seen};
 
 use crate::arguments::id;
 use crate::engine::NativeEngine;
-use crate::errors::{Result, from_engine};
+use crate::errors::Result;
 use crate::shard_bytes::{changes_bytes, record_bytes};
+use crate::shards::found;
 
 /// What `lookAgain` gives.
 pub type News = Option<Either<bool, Buffer>>;
@@ -76,10 +77,7 @@ impl NativeEngine {
             false => Disk::NotWaitedFor,
         };
         self.delivery.with_engine(|engine| {
-            seen.news(|key, seen| {
-                let has_looked = engine.look_again(group, key, seen, disk);
-                has_looked.map_err(|error| from_engine(&error))
-            })
+            seen.news(|key, seen| found(engine.look_again(group, key, seen, disk)))
         })
     }
 }

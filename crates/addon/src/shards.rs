@@ -287,7 +287,8 @@ impl NativeEngine {
     }
 }
 
-fn found<T>(result: std::result::Result<T, EngineError>) -> Result<T> {
+/// What the engine has found, with its error as the host gets it.
+pub(crate) fn found<T>(result: std::result::Result<T, EngineError>) -> Result<T> {
     result.map_err(|error| from_engine(&error))
 }
 
