@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (5606e60a645a43ab) by `npm run build`. Private.
+// Generated from crates/addon/src (c8889b3e396a9ca2) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

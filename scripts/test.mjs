@@ -39,7 +39,8 @@ async function counted(name, work) {
     return true;
   } catch (error) {
     console.error(error instanceof ScriptError ? error.message : error);
-    total.failed.push(name);
+    const [why] = String(error instanceof Error ? error.message : error).split("\n");
+    total.failed.push(`${name}: ${why}`);
     return false;
   }
 }

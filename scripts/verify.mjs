@@ -8,10 +8,11 @@ import { requireRust } from "./toolchain.mjs";
 
 /** @type {readonly (readonly [string, () => Promise<unknown>])[]} */
 const CHECKS = [
+  // First: the build that `npm test` runs beside the checks writes them anew.
+  ["generated files", checkGenerated],
   ["format and lint of TypeScript", () => tool("biome", ["check", "."])],
   ["types", () => tool("tsc", ["-p", ".", ...REMEMBER_TYPES])],
   ["types of the dashboard's page", () => tool("tsc", ["-p", "ts/dashboard/page"])],
-  ["generated files", checkGenerated],
   ["docstrings", () => onceFor("docstrings", checkDocstrings)],
   ["Rust toolchain", requireRust],
   ["format of Rust", () => run("cargo", ["fmt", "--all", "--check"])],
