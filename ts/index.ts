@@ -32,6 +32,7 @@ export {
 export type { Change, Watch } from "./feeds/watch.ts";
 export type { DataHook, DataModule } from "./machine/data-module.ts";
 export type { Secrets } from "./native/secret.ts";
+export type { DelayCloseOptions } from "./node/close-delays.ts";
 export type { MetricsOptions } from "./node/node-metrics.ts";
 export type { Readiness } from "./node/readiness.ts";
 export type { CallTrace } from "./node/traces.ts";

@@ -409,6 +409,9 @@ export const ROOM_LOOK_MS_MIN = 1_000;
 export const ROOM_LOOK_MS_MAX = 60_000;
 /** Milliseconds between two looks whether a node that leaves has answered all calls. */
 export const ANSWERED_LOOK_MS = 5;
+/** Milliseconds that work has to finish in before its node closes, and then to stop in. */
+export const CLOSE_FINISH_MS = 500;
+export const CLOSE_STOP_MS = 500;
 /** Milliseconds between two looks of a client at where groups are, without a reason. */
 export const VIEW_LOOK_MS = 10_000;
 /** Milliseconds after which a client looks for calls that did not find their group. */

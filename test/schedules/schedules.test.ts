@@ -30,6 +30,7 @@ class Kept {
         yield "tidy";
       },
       failed: () => {},
+      delayClose: () => () => {},
     });
     onTestFinished(() => void schedules.close());
     return schedules;

@@ -7,6 +7,7 @@ import { copyKey, type Key } from "../codec/key.ts";
 import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
+import type { DelayCloseOptions } from "../node/close-delays.ts";
 import { feedPorts, refusingPorts } from "../node/feed-ports.ts";
 import type { NodeLifecycle } from "../node/lifecycle.ts";
 import type { LocalKeyspace } from "../node/local-keyspace.ts";
@@ -162,6 +163,16 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     this.find().checks?.commands.check(argument);
     const call = resolveCallOptions(options);
     await service.commandOnKeyspace(this.name, argument, call);
+  }
+
+  /**
+   * Has the node's `close` wait, for a second at most, until the function is called that this returns: for work that has
+   * something to give back, such as a lease. Commands and queries are taken meanwhile. A process that dies waits for nothing.
+   *
+   * @throws `INVALID_OPTION`; `CLOSED` while `close` waits: such work is not to begin then
+   */
+  delayClose(options: DelayCloseOptions = {}): () => void {
+    return this.lifecycle.delays.add(options);
   }
 
   /** The keyspace on the active node, once it can be called. */

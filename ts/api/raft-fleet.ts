@@ -105,7 +105,8 @@ export class RaftFleetFunctions {
    * which `activate` with the same directory takes again. Await calls before: those still under way
    * may reject with `CLOSED`. Calls after it reject with `NOT_ACTIVE`. Calls that overlap share one closing, and a node that is
    * not active is closed already. An `activate` under way is ended first, and a `deactivate` under
-   * way that still waits for other nodes rejects with `CLOSED`.
+   * way that still waits for other nodes rejects with `CLOSED`. Locks, jobs and runs of schedules get up to a second
+   * to end in: see `Keyspace.delayClose`.
    */
   async close(): Promise<void> {
     await inTurn(() => this.lifecycle.close());

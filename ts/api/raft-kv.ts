@@ -145,6 +145,7 @@ export class RaftKVFunctions {
       ...{ node: nodeName, lease },
       command: (schedule, command) => keyspace.command(schedule, command),
       query: (schedule) => keyspace.query(schedule, null),
+      delayClose: (delay) => keyspace.delayClose(delay),
       names: () => keyspace.keys(),
       failed: (schedule, error) =>
         tellHookFailure(

@@ -31,6 +31,7 @@ import {
 } from "../options/node-options.ts";
 import { NodeAdminPorts } from "./admin-ports.ts";
 import { type AdministeredNode, adminRoutes } from "./admin-routes.ts";
+import { CloseDelays } from "./close-delays.ts";
 import { type Gateway, openClient } from "./cluster-client.ts";
 import { dashboardSource } from "./dashboard.ts";
 import { KeyspaceService } from "./keyspace-service.ts";
@@ -65,6 +66,8 @@ export class NodeLifecycle implements AdministeredNode {
       this.events,
     ),
   );
+  /** The work that `close` waits for. */
+  readonly delays = new CloseDelays();
   private readonly openEngine: EngineOpener;
   private options: NodeOptions;
   private state: State = { name: "inactive" };
@@ -164,8 +167,11 @@ export class NodeLifecycle implements AdministeredNode {
       if (this.state !== state.next || state.next.name === "inactive") return;
       return this.close();
     }
-    if (state.name === "left") await this.end(state.client.core.close());
-    if (state.name === "active") await this.end(this.shut(state.active));
+    if (state.name === "left") {
+      await this.end(this.delays.before(state.client, () => state.client.core.close()));
+    } else if (state.name === "active") {
+      await this.end(this.delays.before(state.active, () => this.shut(state.active)));
+    }
   }
 
   /** Lets an open node hold the process alive. */
@@ -288,7 +294,7 @@ export class NodeLifecycle implements AdministeredNode {
     const { state } = this;
     if (state.name === "active") return state.active;
     const ended = state.name === "closing" ? state.next : state;
-    return ended.name === "left" ? ended.client : undefined;
+    return ended.name === "left" ? ended.client : this.delays.gateway;
   }
 
   private active(): Active {

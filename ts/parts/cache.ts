@@ -44,6 +44,13 @@ interface EntrySettings {
   readonly tags: readonly string[];
 }
 
+/** That this process computes an entry. Its node does not close before `release` or `done`. */
+interface Lease {
+  readonly id: string;
+  release(): void;
+  done(): void;
+}
+
 const LEASE_MS = 10_000;
 /** A lease is renewed so many times within its length, */
 const RENEWALS = 3;
@@ -132,11 +139,8 @@ export class Cache {
           turn = await this.turns.wait(key);
           continue;
         }
-        const id = randomUUID();
-        const lease = { type: "lease", id, stale, lifetime: this.lease } as const;
-        if (await this.keyspace.command(key, lease)) {
-          return await this.compute(key, id, compute, settings, turn);
-        }
+        const lease = await this.take(key, stale);
+        if (lease !== null) return await this.compute(key, lease, compute, settings, turn);
         await this.wait(key);
       }
     } finally {
@@ -184,9 +188,25 @@ export class Cache {
     return found;
   }
 
+  /** `null`: another process has the lease, or the entry is there by now. */
+  private async take(key: string, stale: string | null): Promise<Lease | null> {
+    const { keyspace, lease: lifetime } = this;
+    const id = randomUUID();
+    // No caller waits for this: a lease that cannot be given back ends by itself.
+    const release = () => void keyspace.command(key, { type: "release", id }).then(done, done);
+    const done: () => void = keyspace.delayClose({ stop: release });
+    let isOwn: boolean | string = false;
+    try {
+      isOwn = await keyspace.command(key, { type: "lease", id, stale, lifetime });
+      return isOwn ? { id, release, done } : null;
+    } finally {
+      if (!isOwn) done();
+    }
+  }
+
   private async compute<Value>(
     key: string,
-    id: string,
+    { id, release, done }: Lease,
     compute: () => Value | Promise<Value>,
     { lifetime, tags }: EntrySettings,
     turn: Turn,
@@ -198,10 +218,10 @@ export class Cache {
       const value = await compute();
       const entry = entryOf(id, value, versions);
       await this.keyspace.command(key, { type: "fill", entry, lifetime }).catch(unlessPassing);
+      done();
       return value;
     } catch (error) {
-      // Nobody waits for this: a lease that cannot be given back ends by itself.
-      this.keyspace.command(key, { type: "release", id }).catch(() => undefined);
+      release();
       turn.pass();
       throw error;
     } finally {

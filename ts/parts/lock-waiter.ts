@@ -71,6 +71,12 @@ export class Waiter {
     this.fail(new RaftKVError("ABORTED", message, details));
   }
 
+  /** Its node is about to close. */
+  close(): void {
+    const message = `The node closes, and waits for the lock ${JSON.stringify(this.key)} no longer.`;
+    this.fail(new RaftKVError("CLOSED", message, { outcome: "not applied" }));
+  }
+
   /** Ends the present pause, or else the next one. */
   wake(): void {
     if (this.goOn === undefined) this.isWoken = true;

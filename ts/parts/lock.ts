@@ -1,5 +1,5 @@
 /** A lock that a process has: it is renewed, and its signal aborted in time, until it is released. */
-import { RaftKVError } from "../index.ts";
+import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import { HELD } from "./part.ts";
 
 /** What a lock acts through. */
@@ -14,6 +14,7 @@ export interface LockPorts {
   renew(): Promise<boolean>;
   /** Has others get the lock. */
   end(): Promise<void>;
+  delayClose(options: DelayCloseOptions): () => void;
 }
 
 /** The lock is renewed so many times within its lease. */
@@ -33,11 +34,14 @@ export class Lock implements AsyncDisposable {
   private readonly ports: LockPorts;
   private readonly lost = new AbortController();
   private readonly renewing: NodeJS.Timeout;
+  /** Its node need not wait for it any more. */
+  private readonly done: () => void;
   private losing: NodeJS.Timeout | undefined;
   private released: Promise<void> | undefined;
 
-  /** @internal made by `Locks` */
+  /** @internal made by `Locks`. @throws `CLOSED` */
   constructor(ports: LockPorts) {
+    this.done = ports.delayClose({ stop: () => this.abort() });
     this.ports = ports;
     this.key = ports.key;
     this.token = ports.token;
@@ -49,7 +53,7 @@ export class Lock implements AsyncDisposable {
 
   /** Has the next one get the lock; resolves once it can. Repeated calls are harmless. */
   release(): Promise<void> {
-    this.released ??= this.ports.end();
+    this.released ??= this.ports.end().finally(this.done);
     this.stop();
     return this.released;
   }
@@ -79,6 +83,11 @@ export class Lock implements AsyncDisposable {
   }
 
   private lose(): void {
+    if (this.released === undefined) this.done();
+    this.abort();
+  }
+
+  private abort(): void {
     if (this.released !== undefined) return;
     this.stop();
     const message = `The lock ${JSON.stringify(this.key)} may be another process's now.`;

@@ -64,11 +64,15 @@ export class Locks {
   async tryAcquire(key: string): Promise<Lock | null> {
     checkText("key of a lock", key);
     const id = this.newId();
+    let done: (() => void) | undefined;
     try {
+      done = this.keyspace.delayClose();
       const answer = await this.ask(key, id, "none");
+      done();
       return typeof answer === "number" ? null : answer;
     } catch (error) {
-      void this.end(key, id);
+      if (done === undefined) await nextTurn();
+      else void this.end(key, id).then(done);
       throw error;
     }
   }
@@ -92,27 +96,40 @@ export class Locks {
     return `${this.process} ${this.calls++}`;
   }
 
-  /** Acts for a call that waits, until it has the lock or waits no longer. */
+  /** Acts for a call that waits. Its node does not close with it in line: others would wait for it to come. */
   private async attend(key: string, waiter: Waiter): Promise<void> {
+    try {
+      const done = this.keyspace.delayClose({ finish: () => waiter.close() });
+      await this.standInLine(key, waiter).finally(done);
+    } catch (error) {
+      await nextTurn();
+      waiter.fail(error);
+    }
+  }
+
+  /** Resolves once a call has the lock, or has left its line. */
+  private async standInLine(key: string, waiter: Waiter): Promise<void> {
     const line = this.lines.get(key) ?? [];
     this.lines.set(key, line);
     line.push(waiter);
+    let leaving: Promise<void> | undefined;
     try {
       let answer = await this.ask(key, waiter.id, "last");
       while (typeof answer === "number" && !waiter.isOver) {
         answer = await this.askInTurn(key, waiter, answer);
       }
-      if (typeof answer === "number") void this.end(key, waiter.id);
-      else if (waiter.isOver) void answer.release();
+      if (typeof answer === "number") leaving = this.end(key, waiter.id);
+      else if (waiter.isOver) leaving = answer.release();
       else waiter.succeed(answer);
     } catch (error) {
       waiter.fail(error);
-      void this.end(key, waiter.id);
+      leaving = this.end(key, waiter.id);
     }
     const wasFirst = line[0] === waiter;
     line.splice(line.indexOf(waiter), 1);
     if (line.length === 0) this.lines.delete(key);
     else if (wasFirst) line[0]?.wake();
+    await leaving;
   }
 
   /** Asks again once it may be a waiter's turn; gives up when the cluster is out of reach for a lease. */
@@ -159,6 +176,7 @@ export class Locks {
       ...{ key, token, lease, askedAt },
       renew: async () => (await keyspace.command(key, { type: "renew", id, lease })).token !== null,
       end: () => this.end(key, id),
+      delayClose: (options) => keyspace.delayClose(options),
     });
   }
 

@@ -19,7 +19,7 @@ const WARNS_MS = 60_000;
 
 /** See the head of this file. */
 export class QueueStore {
-  private readonly keyspace: QueueKeyspace;
+  readonly keyspace: QueueKeyspace;
   private relieving: Promise<boolean> | undefined;
   private quietUntil = 0;
   private silentUntil = 0;

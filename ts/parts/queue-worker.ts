@@ -5,7 +5,7 @@
  * jobs that take no time it has some more at hand than it works on, or the way to the queue would set its
  * pace; those that it does not come to soon it gives back.
  */
-import { RaftKVError } from "../index.ts";
+import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import type { TakenJob } from "./queue-changes.ts";
 import { NewEnds } from "./queue-ends.ts";
 import { type Held, HeldJob, Holdings, type Job } from "./queue-held.ts";
@@ -28,6 +28,7 @@ export interface WorkerPorts {
   makeRoom(): Promise<void>;
   /** Tells people that there is none to be made. */
   warn(): void;
+  delayClose(options: DelayCloseOptions): () => void;
   /** It takes no jobs any more. */
   closed(worker: { wake(): void }): void;
 }
@@ -72,6 +73,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private isOver = false;
   private closing: Promise<void> | undefined;
   private hasClosed: (() => void) | undefined;
+  /** Its node need not wait for it any more. */
+  private readonly done: (() => void) | undefined;
+  private nodeCloses = false;
 
   /** @internal made by `Queue.work` */
   constructor(ports: WorkerPorts, handler: JobHandler<Data>, concurrency: number) {
@@ -79,7 +83,16 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.handler = handler;
     this.concurrency = concurrency;
     this.holdings = new Holdings(ports.lease, (tokens) => this.renew(tokens));
-    this.schedule();
+    const finish = () => {
+      this.nodeCloses = true;
+      void this.close();
+    };
+    try {
+      this.done = ports.delayClose({ finish, stop: () => this.holdings.lose() });
+      this.schedule();
+    } catch {
+      this.end();
+    }
   }
 
   /** Takes no more jobs, and resolves when those are over that it works on. Repeated calls are harmless. */
@@ -199,24 +212,16 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   }
 
   private async work(taken: TakenJob, held: Held): Promise<void> {
-    const [number, failures, record] = taken;
     const begunAt = performance.now();
     const job = new HeldJob<Data>(taken, held);
     const { handler } = this;
-    // Who may have stopped at the signal has neither done the job nor failed: it comes again after its lease.
+    let failure: { readonly thrown: unknown } | undefined;
     try {
       await handler(job);
-      if (!HeldJob.wasStopped(job)) {
-        this.ends.done.push(
-          job.id === String(number) ? [number, held.token] : [number, held.token, job.id],
-        );
-      }
     } catch (thrown) {
-      if (!HeldJob.wasStopped(job)) {
-        const delay = delayAfter(thrown, failures + 1, record);
-        this.ends.failed.push([number, held.token, textOf(thrown), delay]);
-      }
+      failure = { thrown };
     }
+    this.note(taken, job, held.token, failure);
     HeldJob.end(job);
     const took = performance.now() - begunAt;
     this.pace = this.pace === Number.POSITIVE_INFINITY ? took : this.pace + (took - this.pace) / 16;
@@ -224,6 +229,27 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.begin();
     this.schedule();
     this.settle();
+  }
+
+  /** Has the next command say what became of a job. */
+  private note(
+    [number, failures, record]: TakenJob,
+    job: HeldJob<Data>,
+    token: number,
+    failure: { readonly thrown: unknown } | undefined,
+  ): void {
+    const { done, failed, back } = this.ends;
+    // Who may have stopped at the signal has neither done the job nor failed: it comes again after its lease.
+    const wasStopped = HeldJob.wasStopped(job);
+    if (failure === undefined && !wasStopped) {
+      done.push(job.id === String(number) ? [number, token] : [number, token, job.id]);
+    } else if (this.nodeCloses) {
+      // In a process that shuts down much fails that is not the job's fault.
+      back.push([number, token]);
+    } else if (failure !== undefined && !wasStopped) {
+      const { thrown } = failure;
+      failed.push([number, token, textOf(thrown), delayAfter(thrown, failures + 1, record)]);
+    }
   }
 
   private leaveLater(): void {
@@ -318,7 +344,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private settle(): void {
     const isIdle = this.running === 0 && this.flights === 0 && this.ends.isEmpty;
     if (this.running > 0 || !(isIdle || this.isOver)) return;
-    if (this.isOver || this.closing !== undefined) this.holdings.close();
+    if (!this.isOver && this.closing === undefined) return;
+    this.holdings.close();
+    this.done?.();
     this.hasClosed?.();
   }
 }

@@ -1,5 +1,5 @@
 /** Jobs that many processes work off: each is done once it was added, also when processes die. */
-import { RaftKVError } from "../index.ts";
+import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid, isPlain, refused } from "./given.ts";
 import { openPart, type PartOptions } from "./part.ts";
 import { DUPLICATE } from "./queue-changes.ts";
@@ -171,6 +171,7 @@ export class Queue<Data = unknown> {
       bring: (page: string) => store.bring(page),
       makeRoom: () => store.makeRoom(),
       warn: () => store.warn(),
+      delayClose: (delay: DelayCloseOptions) => store.keyspace.delayClose(delay),
       closed: (worker: { wake(): void }) => workers.delete(worker),
     };
     const worker = new QueueWorker(ports, handler, concurrency);

@@ -32,6 +32,8 @@ export interface RunnerPorts {
   command(command: ScheduleCommand): Promise<ScheduleAnswer>;
   /** The work threw, or was rejected. */
   failed(error: unknown): void;
+  /** See `Keyspace.delayClose`. */
+  delayClose(options: { finish(): void; stop(): void }): () => void;
 }
 
 /** A run is renewed so many times within its lease. */
@@ -53,6 +55,7 @@ export class Runner {
   private readonly ports: RunnerPorts;
   private readonly closing = new AbortController();
   private looksAgain = new AbortController();
+  private nodeCloses = false;
 
   /** Begins once the runner `before` it is done: whatever is due may be run from then on. */
   constructor(ports: RunnerPorts, work: ScheduledWork, before: Runner | undefined) {
@@ -63,7 +66,7 @@ export class Runner {
 
   /** Whether it was told to begin no run any more. */
   get isClosed(): boolean {
-    return this.closing.signal.aborted;
+    return this.closing.signal.aborted || this.nodeCloses;
   }
 
   /** Begins no run any more, tells the one that goes on to end, and resolves when it has. */
@@ -81,16 +84,36 @@ export class Runner {
 
   private async run(before: Promise<void> | undefined): Promise<void> {
     await before;
-    const { ports } = this;
-    const { signal: closing } = this.closing;
-    while (!closing.aborted) {
+    while (!this.isClosed) {
       const { signal } = this.looksAgain;
-      const askedAt = performance.now();
-      const answer = await this.send({ type: "begin", node: ports.node, lease: ports.lease });
-      if (answer === undefined) return;
-      if (answer.run !== null) await this.take(answer.run, askedAt);
-      else await pause(Math.min(answer.wait ?? WAIT_MS_MAX, WAIT_MS_MAX), signal, true);
+      const answer = await this.ask();
+      if (answer === undefined || this.isClosed) return;
+      if (answer.run !== null) continue;
+      await pause(Math.min(answer.wait ?? WAIT_MS_MAX, WAIT_MS_MAX), signal, true);
     }
+  }
+
+  /** Asks for a run, and does it; `undefined` once the node closes, which waits a while for both. */
+  private async ask(): Promise<ScheduleAnswer | undefined> {
+    const { name, node, lease, delayClose } = this.ports;
+    const lost = new AbortController();
+    let done: () => void;
+    try {
+      done = delayClose({
+        finish: () => {
+          this.nodeCloses = true;
+        },
+        stop: () =>
+          lost.abort(new RaftKVError("TIMEOUT", `the node closes before ${name} is done`)),
+      });
+    } catch {
+      return undefined;
+    }
+    const askedAt = performance.now();
+    const answer = await this.send({ type: "begin", node, lease });
+    if (answer?.run) await this.take(answer.run, askedAt, lost);
+    done();
+    return answer;
   }
 
   /** Sends a command until it is answered; `undefined` once the node takes none any more. */
@@ -107,25 +130,27 @@ export class Runner {
   }
 
   /** Begins with a run that was asked for then, if it is still this process's and still wanted. */
-  private async take(run: BegunRun, firstAskedAt: number): Promise<void> {
+  private async take(run: BegunRun, firstAskedAt: number, lost: AbortController): Promise<void> {
     const { token } = run;
     const { lease } = this.ports;
-    const { signal: closing } = this.closing;
     let askedAt = firstAskedAt;
     // By an answer that took so long the run is about to be lost, or is another's already.
-    while (!closing.aborted && performance.now() - askedAt > lease / 2) {
+    while (!this.isClosed && performance.now() - askedAt > lease / 2) {
       askedAt = performance.now();
       const answer = await this.send({ type: "renew", token, lease });
       if (answer === undefined || answer.run === null) return;
     }
-    if (closing.aborted) await this.send({ type: "renew", token, lease: 0 });
-    else await this.carryOut(run, askedAt + lease * HELD);
+    if (this.isClosed) await this.send({ type: "renew", token, lease: 0 });
+    else await this.carryOut(run, askedAt + lease * HELD, lost);
   }
 
-  private async carryOut({ token, due }: BegunRun, until: number): Promise<void> {
+  private async carryOut(
+    { token, due }: BegunRun,
+    until: number,
+    lost: AbortController,
+  ): Promise<void> {
     const { name, failed } = this.ports;
     const over = new AbortController();
-    const lost = new AbortController();
     const { signal } = lost;
     const closing = () => lost.abort(this.closing.signal.reason);
     onceAborted(this.closing.signal, closing);
@@ -155,7 +180,9 @@ export class Runner {
     // Work that may have stopped because its run was lost has not done it. The end of a run that was refused
     // counts for nothing, but frees the lease that a removal has left.
     const isLost = isHeard && signal.aborted && signal.reason !== this.closing.signal.reason;
-    if (isRefused || !isLost) await this.send({ type: "end", token, error });
+    // In a process that shuts down much fails that is not the work's fault.
+    const isExcused = error !== null && this.nodeCloses && !this.closing.signal.aborted;
+    if (isRefused || !(isLost || isExcused)) await this.send({ type: "end", token, error });
   }
 
   /** Keeps a run this process's; resolves once it may not be any more, or is over. `true`: it was refused. */

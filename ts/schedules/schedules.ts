@@ -2,12 +2,12 @@
 import { within } from "../client/within.ts";
 import { invalidOption } from "../option-values.ts";
 import type { Schedule, ScheduleAnswer, ScheduleCommand } from "./module.ts";
-import { Runner, type ScheduledWork } from "./runner.ts";
+import { Runner, type RunnerPorts, type ScheduledWork } from "./runner.ts";
 import { type ScheduleStanding, standings } from "./standing.ts";
 import { checkTiming, type Timing } from "./timing.ts";
 
 /** What schedules act through: the keyspace that keeps them. */
-export interface SchedulesPorts {
+export interface SchedulesPorts extends Pick<RunnerPorts, "delayClose"> {
   /** The name of this process's node. */
   readonly node: string;
   readonly lease: number;
@@ -52,9 +52,9 @@ export class Schedules {
       before.look();
       return;
     }
-    const { node, lease, command, failed } = this.ports;
+    const { node, lease, command, failed, delayClose } = this.ports;
     const ports = {
-      ...{ name, node, lease },
+      ...{ name, node, lease, delayClose },
       command: (said: ScheduleCommand) => command(name, said),
       failed: (error: unknown) => failed(name, error),
     };

@@ -138,6 +138,9 @@ const cases: Record<string, readonly Case[]> = {
   "Keyspace.commandOnAllKeys": [
     { slip: ofCall, call: (options) => keyspace.commandOnAllKeys("unset", options) },
   ],
+  "Keyspace.delayClose": [
+    { slip: ["finnish", "finish"], call: async (options) => keyspace.delayClose(options) },
+  ],
   "Keyspace.waitFor": [
     {
       slip: ["intervall", "interval"],

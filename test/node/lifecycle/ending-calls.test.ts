@@ -164,7 +164,7 @@ it("tells the run of a schedule that its node is closed, with the next renewal",
   vi.useFakeTimers();
   const ports = { name: "job", node: "node", lease: 10_000, command, failed: vi.fn() };
   const work = ({ signal }: ScheduledRun) => once(signal, "abort").then(aborted);
-  void new Runner(ports, work, undefined);
+  void new Runner({ ...ports, delayClose: () => () => {} }, work, undefined);
   await vi.advanceTimersByTimeAsync(2_500);
   vi.useRealTimers();
   expect(aborted).toHaveBeenCalled();

@@ -80,6 +80,7 @@ export class ClusterNode extends Node implements TestNode {
 
   /** Ends it as if its process had died; resolves once its directory is free. */
   async kill(): Promise<void> {
+    this.node.delays.forget();
     await Promise.all([this.opened.engine?.kill(), this.node.close()]);
   }
 

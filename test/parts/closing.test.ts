@@ -1,0 +1,137 @@
+/** A node that closes leaves no lease to be waited for, and costs no job an attempt. No lease ends within these tests. */
+import { once } from "node:events";
+import { expect, it, onTestFinished } from "vitest";
+import type { RaftKVFunctions } from "../../ts/index.ts";
+import { type Job, openCache, openLocks, openPart, openQueue } from "../../ts/parts/index.ts";
+import { lockModule } from "../../ts/parts/lock-module.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+
+const lease = 3_600_000;
+const never = () => new Promise<never>(() => {});
+
+/** A part on the node that `goes`, and on one that stays. */
+async function start<Part>(open: (kv: RaftKVFunctions) => Promise<Part>) {
+  const cluster = await createTestCluster({ nodes: 3, start: ({ kv }) => open(kv) });
+  onTestFinished(() => cluster.close());
+  const [goes, stays] = cluster.nodes as [TestNode, TestNode];
+  return { goes, stays, going: await open(goes.kv), staying: await open(stays.kv) };
+}
+
+const startLocks = () => start((kv) => openLocks("locks", { kv, lease }));
+const startQueue = () => start((kv) => openQueue<string>("jobs", { kv, lease }));
+
+it("releases the locks whose work ends, by itself or at its signal, and no others", async () => {
+  const { goes, going, staying } = await startLocks();
+  const [short, long, deaf] = [
+    await going.acquire("short"),
+    await going.acquire("long"),
+    await going.acquire("deaf"),
+  ];
+  void once(long.signal, "abort").then(() => long.release());
+  void sleep(20).then(() => short.release());
+  await goes.close();
+  expect([short, long, deaf].map(({ signal }) => signal.aborted)).toEqual([false, true, true]);
+  expect(await staying.tryAcquire("short")).not.toBeNull();
+  expect(await staying.tryAcquire("long")).not.toBeNull();
+  expect(await staying.tryAcquire("deaf")).toBeNull();
+});
+
+it("takes its calls out of a lock's line, and gives back what it is just getting", async () => {
+  const { goes, stays, going, staying } = await startLocks();
+  const lock = await staying.acquire("till");
+  const calls: Promise<unknown>[] = [going.acquire("till"), going.acquire("till")];
+  expect(await going.tryAcquire("till")).toBeNull();
+  calls.push(going.acquire("asked"), going.tryAcquire("tried"));
+  const closing = goes.close();
+  calls.push(going.acquire("late"), going.tryAcquire("late"));
+  const codes = await Promise.all(calls.map((call) => call.catch(({ code }) => code)));
+  expect(codes).toEqual(Array(6).fill("CLOSED"));
+  await closing;
+  await lock.release();
+  const kept = await openPart("locks", lockModule, { kv: stays.kv });
+  await eventually("that nothing is kept", async () => (await kept.keys().next()).done === true);
+});
+
+it("closes although a program asks for a lock again whenever it is refused", async () => {
+  const { goes, going } = await startLocks();
+  await going.acquire("held");
+  const closing = goes.close();
+  const refusals = [() => going.acquire("till"), () => going.tryAcquire("till")].map(
+    async (ask) => {
+      for (;;) {
+        const code = await ask().catch(({ code }) => code);
+        if (code !== "CLOSED") return code;
+      }
+    },
+  );
+  await closing;
+  expect(await Promise.all(refusals)).toEqual(["NOT_ACTIVE", "NOT_ACTIVE"]);
+});
+
+it("says which jobs are done, and gives back those that stop or fail meanwhile", async () => {
+  const { goes, going, staying } = await startQueue();
+  const closes = new AbortController();
+  const handlers: Record<string, (job: Job<string>) => Promise<unknown>> = {
+    short: () => once(closes.signal, "abort"),
+    fails: () => once(closes.signal, "abort").then(() => Promise.reject(new Error("no database"))),
+    long: ({ signal }) => once(signal, "abort"),
+    deaf: never,
+  };
+  await going.addMany([...Object.keys(handlers), "later"].map((data) => ({ data, attempts: 1 })));
+  const begun: string[] = [];
+  going.work((job) => begun.push(job.data) && handlers[job.data]?.(job), { concurrency: 4 });
+  await eventually("four jobs", () => begun.length === 4);
+  const closing = goes.close();
+  const late = going.work(({ data }) => begun.push(data));
+  await sleep(20);
+  closes.abort();
+  await Promise.all([closing, late.close()]);
+  expect(begun).toHaveLength(4);
+  expect(await staying.counts()).toMatchObject({ waiting: 3, active: 1, dead: 0 });
+  const again: string[] = [];
+  staying.work(({ data, attempt }) => again.push(`${data} ${attempt}`));
+  await eventually("the others", () => again.length === 3);
+  expect(again).toEqual(["fails 1", "long 1", "later 1"]);
+});
+
+it("does each job of a busy queue once", async () => {
+  const { goes, going, staying } = await startQueue();
+  await going.addMany(Array.from({ length: 5_000 }, (_, at) => ({ data: `${at}` })));
+  const done: string[] = [];
+  await new Promise((resolve) => {
+    going.work(({ data }) => done.push(data) === 1_000 && resolve(goes.close()));
+  });
+  expect(await staying.counts()).toMatchObject({ active: 0, waiting: 5_000 - done.length });
+});
+
+it("keeps what a cache computes soon, and leaves the rest to others", async () => {
+  const open = (kv: RaftKVFunctions) => openCache("pages", { kv, lease, lifetime: lease });
+  const { goes, going, staying } = await start(open);
+  const computing = (key: string) =>
+    new Promise<(value: string) => void>((begun) => void going.wrap(key, () => new Promise(begun)));
+  const [found] = await Promise.all([computing("short"), computing("long")]);
+  void sleep(20).then(() => found("first"));
+  await goes.close();
+  expect(await staying.get("short")).toBe("first");
+  expect(await staying.wrap("long", () => "second")).toBe("second");
+});
+
+it("ends the runs of schedules that are done soon; others count as lost with their lease", async () => {
+  const { goes, going, staying } = await start((kv) => kv.openSchedules("jobs", { lease }));
+  const closes = new AbortController();
+  const signals: AbortSignal[] = [];
+  for (const name of ["fails", "long", "short"]) {
+    await going.run(name, { every: 100 }, async ({ signal }) => {
+      signals.push(signal);
+      await once(name === "long" ? signal : closes.signal, "abort");
+      if (name === "fails") throw new Error("no database");
+    });
+  }
+  await eventually("three runs", () => signals.length === 3);
+  void sleep(20).then(() => closes.abort());
+  await goes.close();
+  expect(signals.map(({ aborted }) => aborted).sort()).toEqual([false, false, true]);
+  const outcomes = (await staying.list()).map(({ last }) => last?.outcome);
+  expect(outcomes).toEqual([undefined, undefined, "done"]);
+});
