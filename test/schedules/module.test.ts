@@ -23,6 +23,16 @@ class Kept {
   }
 }
 
+it("has others look at the next time, if that comes first: the run may be its process's last", () => {
+  const kept = new Kept();
+  kept.send({ type: "set", timing: { every: 300 } });
+  kept.now += 300;
+  kept.begin("one");
+  expect(kept.begin("other")).toEqual({ run: null, wait: 300 });
+  kept.now += 300;
+  expect(kept.begin("other")).toEqual({ run: null, wait: 700 });
+});
+
 it("has others look once the lease of a run is over, also where the next time is far away", () => {
   const kept = new Kept();
   kept.send({ type: "set", timing: { every: DAY } });

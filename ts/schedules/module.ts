@@ -178,8 +178,12 @@ function ended(
   return { ...schedule, running: null, last };
 }
 
-/** While a run goes on its process may die: then the next one can begin once its lease is over. */
+/**
+ * While a run goes on its process may die: then the next one can begin once its lease is over. Or it ends the run, and closes:
+ * then at the next time.
+ */
 function waitOf({ next, running, former }: Schedule, now: number): number | null {
   const at = (running ?? former)?.until ?? next;
-  return at === null ? null : Math.max(0, at - now);
+  if (at === null) return null;
+  return Math.max(0, (next !== null && next > now ? Math.min(at, next) : at) - now);
 }
