@@ -258,6 +258,21 @@ it("gives a shard that is silent as much time for a watch that comes late as for
   ]);
 });
 
+it("does not count against a shard that the watch's own process stood still", async () => {
+  const shard = new Shard();
+  shard.isSilent = true;
+  const got = [{}, { from: tokenAt(0) }].map((options) => collect(watch(shard.node(), options)));
+  await vi.advanceTimersByTimeAsync(100);
+  // No promise goes on meanwhile.
+  vi.advanceTimersByTime(60_000);
+  await vi.advanceTimersByTimeAsync(1_000);
+  shard.isSilent = false;
+  await vi.advanceTimersByTimeAsync(1_000);
+  shard.apply(1);
+  await vi.advanceTimersByTimeAsync(100);
+  expect(got).toEqual(Array(2).fill({ values: [1], code: "" }));
+});
+
 it("takes the changes of a silent shard for gone only where the cluster has it no more", async () => {
   const shard = new Shard();
   shard.isSilent = true;

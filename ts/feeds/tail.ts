@@ -17,6 +17,7 @@ import {
 import type { WantedChanges } from "../shard/requests.ts";
 import { HeavyKeys, lackingIn } from "./heavy-keys.ts";
 import type { FeedBatch } from "./items.ts";
+import { Patience } from "./patience.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
 
 /** What the changes of groups are read through. */
@@ -79,8 +80,7 @@ export interface Common {
   readonly byHash: ReadonlyMap<number, ReadonlySet<Follower>>;
 }
 
-/** How long a shard may take until it can be read, and after how long it is tried again, in milliseconds. */
-export const SETTLE_MS = 10_000;
+/** After how many milliseconds a shard that cannot be read is tried again. */
 export const LOOK_AGAIN_MS = 5;
 /** Where many changes come, those of so many milliseconds are read together: each batch costs something. */
 const TOGETHER_MS = 4;
@@ -295,12 +295,12 @@ export class Tail {
 
   /** Asks until somebody says: the group's members may be on their way. @throws `HISTORY_GONE`, `NO_LEADER` */
   private async patiently(ask: () => Promise<FeedBatch | null>): Promise<FeedBatch> {
-    for (const end = performance.now() + SETTLE_MS; ; await pause(LOOK_AGAIN_MS)) {
+    for (const patience = new Patience(); ; await pause(LOOK_AGAIN_MS)) {
       const batch = await ask();
       if (batch !== null) return batch;
       const { ports } = this.common;
       if (ports.isForgotten(this.group) || this.isOver) throw historyGone();
-      if (performance.now() > end) throw ports.exists(this.group) ? outOfReach() : historyGone();
+      if (patience.isOver()) throw ports.exists(this.group) ? outOfReach() : historyGone();
     }
   }
 }

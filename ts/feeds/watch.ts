@@ -16,7 +16,8 @@ import { RaftKVError } from "../errors.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
-import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS, SETTLE_MS } from "./tail.ts";
+import { Patience } from "./patience.ts";
+import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS } from "./tail.ts";
 import type { Tails } from "./tails.ts";
 import { type Given, type Place, tokenOf } from "./token.ts";
 
@@ -232,16 +233,16 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 
   /** A token may come from a node that knows more than this one. */
   private async findKeyspace(): Promise<void> {
-    for (const begunAt = performance.now(); this.groups().length === 0; ) {
+    for (const patience = new Patience(); this.groups().length === 0; ) {
       if (this.failure !== undefined) throw this.failure;
-      if (performance.now() > begunAt + SETTLE_MS) throw historyGone();
-      await beforeAnotherLook(begunAt);
+      if (patience.isOver()) throw historyGone();
+      await beforeAnotherLook(patience.spent);
     }
   }
 
   /** Finds a moment of each shard at which together they have every key once. */
   private async begin(): Promise<void> {
-    for (const begunAt = performance.now(); ; ) {
+    for (const patience = new Patience(); ; ) {
       if (this.failure !== undefined) throw this.failure;
       const groups = [...this.groups()];
       const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
@@ -257,13 +258,13 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         }
         return;
       }
-      if (performance.now() > begunAt + SETTLE_MS) {
+      if (patience.isOver()) {
         throw new RaftKVError(
           "NO_LEADER",
           "some shards of the keyspace cannot be read; try again later",
         );
       }
-      await beforeAnotherLook(begunAt);
+      await beforeAnotherLook(patience.spent);
     }
   }
 
@@ -290,7 +291,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       }
       if (found === undefined) {
         missedAt ??= performance.now();
-        await beforeAnotherLook(missedAt);
+        await beforeAnotherLook(performance.now() - missedAt);
         continue;
       }
       missedAt = undefined;
@@ -402,8 +403,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 }
 
 /** The longer a shard is missed, the longer this takes: thousands of watches may wait for it, each by itself. */
-function beforeAnotherLook(missedAt: number): Promise<void> {
-  return pause(Math.min(LOOK_AGAIN_MS + (performance.now() - missedAt) / 4, LOOK_AGAIN_MS_MAX));
+function beforeAnotherLook(missedFor: number): Promise<void> {
+  return pause(Math.min(LOOK_AGAIN_MS + missedFor / 4, LOOK_AGAIN_MS_MAX));
 }
 
 /** Is the value another one? Only the end of its life may be, or an alarm. */
