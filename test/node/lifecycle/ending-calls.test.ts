@@ -170,6 +170,19 @@ it("tells the run of a schedule that its node is closed, with the next renewal",
   expect(aborted).toHaveBeenCalled();
 });
 
+it.each(["replica", "node"])("ends a wait for a shard's changes with its %s", async (what) => {
+  const node = await openNode();
+  await node.kv.openKeyspace("k", counterModule, null, policy);
+  const { engine, fleet } = coreOf(node);
+  const group = fleet.groups.get("k_0")?.id ?? -1;
+  const ended = vi.fn();
+  void engine.changesCome(group, 1_000_000, 3_600_000).then(ended, ended);
+  await sleep(20);
+  expect(ended).not.toHaveBeenCalled();
+  await (what === "node" ? node.close() : node.kv.deregisterKeyspace("k"));
+  await eventually("its end", () => ended.mock.calls.length > 0);
+});
+
 it("ends a step of a transfer that is under way, whose time limit would hold the process alive", async () => {
   const node = await openNode();
   await node.kv.openKeyspace("k", counterModule, null, policy);

@@ -81,6 +81,9 @@ pub(crate) async fn stop(shared: &Arc<Shared>, group: Arc<Group>, ended: oneshot
     };
     shared.proposer.refuse_pending(&group.queue, reason);
     shared.forget(group.id);
+    if let Some(shard) = &group.replica.shard {
+        shard.close();
+    }
     shared.results.end(group.id);
     shared.proposer.runs.end(group.id);
 }

@@ -37,6 +37,11 @@ impl Checks {
         self.index.send_replace(index);
     }
 
+    /// No entry comes any more, and nobody is to wait for one.
+    pub(super) fn close(&self) {
+        self.index.send_replace(u64::MAX);
+    }
+
     /// The checksum behind the entry at this index, once this member has applied it. `None`: it does not
     /// get there soon, or another comparison has begun.
     pub(super) async fn at(&self, index: u64) -> Option<u64> {

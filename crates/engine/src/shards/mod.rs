@@ -389,6 +389,12 @@ impl KeptShard {
         self.feed.comes(after, wait).await
     }
 
+    /// Its group has stopped. Waits for entries end: they would keep its state, and the host's process, alive.
+    pub(crate) fn close(&self) {
+        self.feed.close();
+        self.checks.close();
+    }
+
     /// The latest time that an entry had, in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
         self.state.lock().shard.now_ms()

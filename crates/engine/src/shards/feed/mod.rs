@@ -188,7 +188,12 @@ impl Feed {
         out
     }
 
-    /// Waits until an entry behind this one was applied; `false`: none was for so long.
+    /// No entry comes any more, and nobody is to wait for one.
+    pub(super) fn close(&self) {
+        self.upto.send_replace(u64::MAX);
+    }
+
+    /// Waits until an entry behind this one was applied, or the feed is closed; `false`: neither for so long.
     pub(super) async fn comes(&self, after: u64, wait: Duration) -> bool {
         let mut upto = self.upto.subscribe();
         let coming = upto.wait_for(|upto| *upto > after);
