@@ -1,5 +1,5 @@
 /** Workers whose way to their queue fails for a while. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { RaftKVError } from "../../ts/index.ts";
 import { openPart } from "../../ts/parts/part.ts";
 import { Queue } from "../../ts/parts/queue.ts";
@@ -96,4 +96,17 @@ it("begin no job at hand whose lease has ended while a handler held up the proce
   await idle(near);
   expect(late).toEqual([]);
   expect(await near.dead()).toEqual([]);
+});
+
+it("close while they have nothing to do, and their node waits for them no longer", async () => {
+  const { kv } = await openNode();
+  const keyspace = await openPart("jobs", queueModule, { kv });
+  const done = vi.fn();
+  vi.spyOn(keyspace, "delayClose").mockReturnValue(done);
+  const waitFor = vi.spyOn(keyspace, "waitFor");
+  const worker = new Queue("jobs", new QueueStore(keyspace), LEASE).work(() => {});
+  await eventually("its rest", () => waitFor.mock.calls.length > 0);
+  const closing = worker.close();
+  expect(done).toHaveBeenCalled();
+  await closing;
 });

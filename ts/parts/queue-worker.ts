@@ -344,7 +344,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private settle(): void {
     const isIdle = this.running === 0 && this.flights === 0 && this.ends.isEmpty;
     if (this.running > 0 || !(isIdle || this.isOver)) return;
-    if (!this.isOver && this.closing === undefined) return;
+    if (!this.isOver && this.hasClosed === undefined) return;
     this.holdings.close();
     this.done?.();
     this.hasClosed?.();
