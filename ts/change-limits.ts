@@ -18,6 +18,10 @@ export const FEED_LATE_READS_MAX = 8;
 export const FEED_HEAVY_BYTES_MIN = 16 * 1024;
 /** Such keys of a shard that a node knows. */
 export const FEED_HEAVY_KEYS_MAX = 1024;
+/** Milliseconds after which a shard is read again without word of an entry. */
+export const FEED_WAIT_MS = 1_000;
+/** Milliseconds before another node is asked again that had no changes, at least. */
+export const FEED_REMOTE_LOOK_MS = 20;
 
 // Waits
 

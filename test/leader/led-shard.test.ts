@@ -84,6 +84,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     whyEndless: () => null,
     whyAlarmless: () => null,
     tellChanged: () => undefined,
+    tellOfEntry: () => undefined,
     sendResults: () => Promise.reject(),
   };
   const shard = new LedShard({

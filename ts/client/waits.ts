@@ -40,7 +40,7 @@ export class Waits {
     else this.calls.call(node, message, WAIT_INTERVAL_MS).catch(() => undefined);
   }
 
-  /** Has all ask again. */
+  /** Has all ask again: this node closes, or another is gone that may have owed word. */
   wakeAll(): void {
     for (const all of this.waiting.values()) for (const wake of all) wake();
   }

@@ -380,6 +380,7 @@ export class Core implements CoreView, HostListener {
   peerChanged(node: number, state: PeerState): void {
     this.duties.peerChanged(node, state);
     this.divergence.peerChanged(state);
+    if (state !== "up") this.reads.waits.wakeAll();
   }
 
   streamRefused(node: number, reason: number, message: string): void {

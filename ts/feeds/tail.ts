@@ -26,8 +26,8 @@ export interface GroupPorts {
   head(group: number): Promise<FeedBatch | null>;
   /** What a group has brought behind an entry; `null`: nobody says. */
   changes(group: number, wanted: WantedChanges): Promise<FeedBatch | null>;
-  /** Resolves when there may be something behind an entry, or after a while. */
-  more(group: number, after: number): Promise<unknown>;
+  /** Resolves when there may be something behind an entry, or after a while. `isQuiet`: the last wait has brought none. */
+  more(group: number, after: number, isQuiet: boolean): Promise<unknown>;
   /** Was a group removed, and with it what nobody has read? */
   isForgotten(group: number): boolean;
   /** Has the cluster a group that is to serve? Then its changes are not gone where nobody says them. */
@@ -101,6 +101,8 @@ export class Tail {
   private front: Reached | null = null;
   private isReading = false;
   private reads = 0;
+  /** The entry behind which it has waited last. */
+  private waitedAt = -1;
   /** What was read at the front since it last paused. */
   private bytes = 0;
   /** How much a read asks for. Another node is asked once in a turn at most, however much that has brought. */
@@ -183,7 +185,7 @@ export class Tail {
   }
 
   private async readFront(front: Reached): Promise<void> {
-    const { ports, recent } = this.common;
+    const { recent } = this.common;
     const readAt = performance.now();
     const span = await this.readSpan(front);
     const { batch } = span;
@@ -202,8 +204,14 @@ export class Tail {
     this.bytes += batch.byteLength;
     if (isFull && this.bytes < FEED_TURN_BYTES) return;
     this.bytes = 0;
-    if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
+    if (batch.length === 0 && !batch.isGone) await this.waitBehind(batch.next);
     else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));
+  }
+
+  private waitBehind(entry: number): Promise<unknown> {
+    const isQuiet = entry === this.waitedAt;
+    this.waitedAt = entry;
+    return this.common.ports.more(this.group, entry, isQuiet);
   }
 
   private async readSpan(from: Reached): Promise<Span> {

@@ -65,6 +65,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   readonly copying: Copying;
   readonly finding: Finding;
   readonly interests: Interests;
+  readonly tellOfEntry: (node: number, after: number) => void;
   /** The load counted on this node since it was last taken. */
   load = 0;
   loadPerQueryToMissingKey = 0;
@@ -117,6 +118,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.keys = new LiveKeys(this, index, callers, heap);
     this.finding = new Finding(this, this.keys, place);
     this.interests = new Interests((to, hashes) => place.tellChanged(to, keyspace, hashes));
+    this.tellOfEntry = (to, after) => place.tellOfEntry(to, group, after);
     this.copying = new Copying(engine, group);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({

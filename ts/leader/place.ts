@@ -17,6 +17,8 @@ export interface LeaderPlace {
   readonly sendResults: SendResults;
   /** Tells a node that waits for them that keys of these hashes may have changed. */
   readonly tellChanged: (node: number, keyspace: string, hashes: readonly number[]) => void;
+  /** Sends a node word of a group's entry behind this one, if that comes while it waits. */
+  readonly tellOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
   readonly making: Making;

@@ -32,6 +32,8 @@ export interface ReadShard extends HostedShard {
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
   readonly now: number;
+  /** Sends a node word of an entry behind this one, if that comes while it waits. */
+  tellOfEntry(node: number, after: number): void;
   /** Why the shard does not answer for a hash, if it does not. */
   outside(hash: number): Refusal | null;
   /**
@@ -66,6 +68,9 @@ export function answerRead(
       const { after, known = -1, bytes = FEED_BATCH_BYTES, unwanted } = read;
       return feed(engine.changes(shard.group, after, known, bytes, unwanted));
     }
+    case "word":
+      shard.tellOfEntry(read.node, read.after);
+      return true;
     case "present":
       return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
     case "chunk":

@@ -14,6 +14,7 @@ import { FeedBatch, type FeedPage, readPage } from "../feeds/items.ts";
 import { Tails } from "../feeds/tails.ts";
 import type { FeedPorts } from "../feeds/watch.ts";
 import { groupById, isForgotten } from "../fleet/state.ts";
+import { FEED_REMOTE_LOOK_MS, FEED_WAIT_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { BY_THE_LOG } from "../native/engine-types.ts";
 import {
@@ -22,11 +23,9 @@ import {
   shardRead,
   type WantedChanges,
 } from "../shard/requests.ts";
+import { wordOfEntry } from "./entry-word.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
-/** How long one look waits for changes, and how often a node without a replica looks, in milliseconds. */
-const WAIT_MS = 1_000;
-const REMOTE_LOOK_MS = 20;
 const READ_CALL: CallSettings = { ...DEFAULT_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };
 /** Asks only where a group stands. */
 const HEAD: ShardRead = shardRead.feed({ after: -1, known: 0, bytes: 0 });
@@ -70,10 +69,7 @@ class NodeFeeds {
     this.tails = new Tails({
       head: (group) => this.head(group),
       changes: (group, wanted) => this.changes(group, wanted),
-      more: (group, after) =>
-        this.isLevel(group)
-          ? core.engine.changesCome(group, after, WAIT_MS)
-          : pause(REMOTE_LOOK_MS),
+      more: (group, after, isQuiet) => this.more(group, after, isQuiet),
       isForgotten: (group) => isForgotten(core.fleet, group),
       exists: (group) => groupById(core.fleet, group)?.state === "active",
     });
@@ -151,6 +147,13 @@ class NodeFeeds {
     // Another member may be further, or have been there for longer.
     const there = readBatch(await this.ask(group, shardRead.feed(wanted), !isOfUse));
     return there === null || (there.isGone && isOfUse) ? here : there;
+  }
+
+  /** Word of each entry of a busy shard would cost more than looks at it. */
+  private more(group: number, after: number, isQuiet: boolean): Promise<unknown> {
+    const { core } = this;
+    if (this.isLevel(group)) return core.engine.changesCome(group, after, FEED_WAIT_MS);
+    return Promise.all([pause(FEED_REMOTE_LOOK_MS), isQuiet && wordOfEntry(core, group, after)]);
   }
 
   /** Asks whoever leads a group, and `waits` for an election; `null`: nobody does, or it has nothing to say. */

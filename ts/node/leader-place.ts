@@ -11,6 +11,7 @@ import { Crowd } from "../leader/crowd.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
 import { Making } from "../leader/making.ts";
 import type { LeaderPlace } from "../leader/place.ts";
+import { tellOfEntry } from "./entry-word.ts";
 import { sendResults } from "./large-calls.ts";
 
 /** Where the commands of a group run. */
@@ -27,6 +28,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
     making: makingOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     tellChanged: (to, keyspace, hashes) => core.reads.waits.tell(to, keyspace, hashes),
+    tellOfEntry: (to, group, after) => void tellOfEntry(core, to, group, after),
     whyEndless: faultOfOlder(core, nodesWithoutEnds, ENDLESS),
     whyAlarmless: faultOfOlder(core, nodesWithoutAlarms, ALARMLESS),
   };

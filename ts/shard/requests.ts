@@ -157,6 +157,8 @@ export type ShardRead =
   | { readonly type: "statistics" }
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
   | FeedRead
+  /** A node wants word of an entry behind this one. The answer is `true`; that of earlier releases, which send none, is not. */
+  | { readonly type: "word"; readonly after: number; readonly node: number }
   | { readonly type: "present"; readonly from: number; readonly maxBytes: number }
   | ChunkRead
   | ChangesRead
@@ -298,6 +300,7 @@ export type ShardReadReply =
 /** Builders of reads; the caller encodes what they return with `writeValue`. */
 export const shardRead = {
   /** What keys changed behind an entry, for who follows them: see `changes` of the engine. */
+  word: (after: number, node: number): ShardRead => ({ type: "word", after, node }),
   feed: (wanted: WantedChanges): ShardRead => ({ type: "feed", ...wanted }),
   /** Keys from a hash on, for the same: see `presentKeys` of the engine. */
   present: (from: number, maxBytes: number): ShardRead => ({ type: "present", from, maxBytes }),

@@ -1,6 +1,7 @@
 /** What thousands of watches in one process cost, by counts: a change is work for those that it concerns. */
 import { promiseHooks } from "node:v8";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
+import { WaitRound } from "../../../ts/client/wait-for.ts";
 import type { Keyspace, ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
@@ -16,6 +17,7 @@ type Counters = Keyspace<string, null, number, null, number>;
 const WATCHES = 1_000;
 const CHANGES = 20;
 const SHARDS = 16;
+const HOUR = 3_600_000;
 
 /** Watches keys each by itself, and resolves once each watch has given what is there. */
 async function watchEach(keyspace: Counters, count: number, opening = (): void => undefined) {
@@ -109,6 +111,67 @@ it("asks the leaders of many shards once for all watches of a node that has no r
   expect(read.mock.calls.length).toBeGreaterThan(SHARDS);
   expect(read.mock.calls.length).toBeLessThan(2 * count + looks);
 });
+
+/** A watch on a node that has no replica of its shard. */
+async function watchFromAfar() {
+  const start = (node: TestNode) =>
+    node.kv.openKeyspace("kv", counter, null, { maxShards: 1 }, { replicas: 1 });
+  const cluster = await createTestCluster({ start });
+  onTestFinished(() => cluster.close());
+  await cluster.settled();
+  const [shard] = await (cluster.nodes[0] as TestNode).kv.shards("kv");
+  const leader = cluster.nodes.find(({ name }) => name === shard?.leader) as TestNode;
+  const node = cluster.nodes.find((each) => each !== leader) as TestNode;
+  const keyspace = await start(node);
+  await keyspace.command("key", null);
+  const changes = keyspace.watch({ present: true })[Symbol.asyncIterator]();
+  await changes.next();
+  const next = changes.next();
+  next.catch(() => undefined);
+  return { leader, keyspace, next, reads: coreOf(node as never).reads };
+}
+
+it("asks the leader of a quiet shard seldom, and hears from that of the next change", async () => {
+  const { leader, keyspace, next, reads } = await watchFromAfar();
+  const [attempt, begunAt] = [vi.spyOn(reads, "attempt"), performance.now()];
+  await sleep(2_000);
+  expect(attempt.mock.calls.length).toBeLessThan(20 + (performance.now() - begunAt) / 200);
+  await withoutIntervals(leader);
+  await keyspace.command("key", null);
+  expect((await next).value).toMatchObject({ after: 2 });
+});
+
+it("asks again when a node closes, from which no word comes any more", async () => {
+  const { leader, reads } = await watchFromAfar();
+  await withoutIntervals(leader);
+  const read = vi.spyOn(reads, "read");
+  await leader.close();
+  await eventually("another look", () => read.mock.calls.length > 0);
+});
+
+it("gets a change whose word is lost", async () => {
+  const { leader, keyspace, next } = await watchFromAfar();
+  vi.spyOn(coreOf(leader as never).reads.waits, "tell").mockReturnValue();
+  await sleep(200);
+  await keyspace.command("key", null);
+  expect((await next).value).toMatchObject({ after: 2 });
+});
+
+/** Resolves once a wait has begun that only word can end. */
+async function withoutIntervals(leader: TestNode): Promise<void> {
+  const { rest } = WaitRound.prototype;
+  const { engine } = coreOf(leader as never);
+  const changesCome = engine.changesCome.bind(engine);
+  const asked = vi.spyOn(engine, "changesCome");
+  asked.mockImplementation((group, after) => changesCome(group, after, HOUR));
+  await eventually("a question for word", () => asked.mock.calls.length > 0);
+  const resting = vi.spyOn(WaitRound.prototype, "rest");
+  resting.mockImplementation(function (this: WaitRound) {
+    return rest.call(this, HOUR, true);
+  });
+  onTestFinished(() => void vi.restoreAllMocks());
+  await eventually("a rest", () => resting.mock.calls.length > 0);
+}
 
 it("gives each of many watches its changes once and in order through splits and merges", async () => {
   const start = (node: TestNode) => node.kv.openKeyspace("kv", counter, null, { maxShards: 1 });
