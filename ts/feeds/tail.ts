@@ -19,15 +19,16 @@ import { HeavyKeys, lackingIn } from "./heavy-keys.ts";
 import type { FeedBatch } from "./items.ts";
 import { Patience } from "./patience.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
+import { Word } from "./word.ts";
 
 /** What the changes of groups are read through. */
 export interface GroupPorts {
   /** Where a group's changes stand now; `null`: nobody says. */
   head(group: number): Promise<FeedBatch | null>;
-  /** What a group has brought behind an entry; `null`: nobody says. */
-  changes(group: number, wanted: WantedChanges): Promise<FeedBatch | null>;
-  /** Resolves when there may be something behind an entry, or after a while. `isQuiet`: the last wait has brought none. */
-  more(group: number, after: number, isQuiet: boolean): Promise<unknown>;
+  /** What a group has brought behind an entry; `null`: nobody says. Another node may promise `word` of more. */
+  changes(group: number, wanted: WantedChanges, word?: Word): Promise<FeedBatch | null>;
+  /** Resolves when there may be something behind an entry, or after a while. */
+  more(group: number, after: number): Promise<unknown>;
   /** Was a group removed, and with it what nobody has read? */
   isForgotten(group: number): boolean;
   /** Has the cluster a group that is to serve? Then its changes are not gone where nobody says them. */
@@ -101,8 +102,6 @@ export class Tail {
   private front: Reached | null = null;
   private isReading = false;
   private reads = 0;
-  /** The entry behind which it has waited last. */
-  private waitedAt = -1;
   /** What was read at the front since it last paused. */
   private bytes = 0;
   /** How much a read asks for. Another node is asked once in a turn at most, however much that has brought. */
@@ -166,11 +165,14 @@ export class Tail {
     this.isReading = true;
     while (!this.isOver) {
       const read = ++this.reads;
+      const word = new Word();
       try {
-        await (this.front === null ? this.seekFront() : this.readFront(this.front));
+        await (this.front === null ? this.seekFront() : this.readFront(this.front, word));
       } catch (error) {
         this.fail(this.parked(), read, error);
         if (this.parked().length === 0) break;
+      } finally {
+        word.end();
       }
     }
     this.isReading = false;
@@ -184,10 +186,10 @@ export class Tail {
     for (const [follower, cursor] of parked) this.follow(follower, cursor);
   }
 
-  private async readFront(front: Reached): Promise<void> {
-    const { recent } = this.common;
+  private async readFront(front: Reached, word: Word): Promise<void> {
+    const { ports, recent } = this.common;
     const readAt = performance.now();
-    const span = await this.readSpan(front);
+    const span = await this.readSpan(front, word);
     const { batch } = span;
     if (this.isOver) return;
     if (batch.isGone) {
@@ -204,22 +206,17 @@ export class Tail {
     this.bytes += batch.byteLength;
     if (isFull && this.bytes < FEED_TURN_BYTES) return;
     this.bytes = 0;
-    if (batch.length === 0 && !batch.isGone) await this.waitBehind(batch.next);
+    if (word.isPromised && !batch.isGone) await word.comes(readAt);
+    else if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
     else await pause(Math.max(0, readAt + TOGETHER_MS - performance.now()));
   }
 
-  private waitBehind(entry: number): Promise<unknown> {
-    const isQuiet = entry === this.waitedAt;
-    this.waitedAt = entry;
-    return this.common.ports.more(this.group, entry, isQuiet);
-  }
-
-  private async readSpan(from: Reached): Promise<Span> {
+  private async readSpan(from: Reached, word?: Word): Promise<Span> {
     const { group, heavy } = this;
     const { ports, byHash } = this.common;
     const unwanted = this.ofAll.size === 0 ? heavy.beside(byHash) : undefined;
     const wanted = { after: from.after, known: from.known, bytes: this.batchBytes, unwanted };
-    const batch = await this.patiently(() => ports.changes(group, wanted));
+    const batch = await this.patiently(() => ports.changes(group, wanted, word));
     heavy.learn(batch);
     return spanOf(group, from, batch, lackingIn(batch, unwanted));
   }

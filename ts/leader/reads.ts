@@ -7,6 +7,7 @@ import type { ShardEntry } from "../shard/entry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
 import type {
   AnswerRead,
+  FeedRead,
   FeedReply,
   KeysReply,
   ShardRead,
@@ -21,6 +22,8 @@ import type { Interests } from "./interests.ts";
 import { statusImageOf } from "./standing.ts";
 
 const writer = new Writer(256);
+/** Where the engine's changes say which entry to go on behind. */
+const NEXT_ENTRY_AT = 1;
 
 /** The shard that is read. */
 export interface ReadShard extends HostedShard {
@@ -63,14 +66,8 @@ export function answerRead(
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
-    case "feed": {
-      // Earlier releases take no parts of entries.
-      const { after, known = -1, bytes = FEED_BATCH_BYTES, unwanted } = read;
-      return feed(engine.changes(shard.group, after, known, bytes, unwanted));
-    }
-    case "word":
-      shard.tellOfEntry(read.node, read.after);
-      return true;
+    case "feed":
+      return readFeed(shard, engine, read);
     case "present":
       return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
     case "chunk":
@@ -78,6 +75,20 @@ export function answerRead(
     case "changes":
       return shard.copying.changes(read);
   }
+}
+
+function readFeed(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "changes">,
+  read: FeedRead,
+): FeedReply {
+  // Earlier releases take no parts of entries.
+  const { after, known = -1, bytes: most = FEED_BATCH_BYTES, unwanted, waiting } = read;
+  const bytes = engine.changes(shard.group, after, known, most, unwanted);
+  // Who gets all that it can take comes again by itself.
+  if (waiting === undefined || bytes === null || bytes.length >= most) return feed(bytes);
+  shard.tellOfEntry(waiting, bytes.readDoubleLE(NEXT_ENTRY_AT));
+  return { type: "feed", bytes, tells: true };
 }
 
 function feed(bytes: Uint8Array | null): FeedReply {

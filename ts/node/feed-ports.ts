@@ -13,6 +13,7 @@ import { RaftKVError } from "../errors.ts";
 import { FeedBatch, type FeedPage, readPage } from "../feeds/items.ts";
 import { Tails } from "../feeds/tails.ts";
 import type { FeedPorts } from "../feeds/watch.ts";
+import type { Word } from "../feeds/word.ts";
 import { groupById, isForgotten } from "../fleet/state.ts";
 import { FEED_REMOTE_LOOK_MS, FEED_WAIT_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -23,7 +24,6 @@ import {
   shardRead,
   type WantedChanges,
 } from "../shard/requests.ts";
-import { wordOfEntry } from "./entry-word.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
 const READ_CALL: CallSettings = { ...DEFAULT_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };
@@ -68,8 +68,11 @@ class NodeFeeds {
     this.keyspaces = keyspaces;
     this.tails = new Tails({
       head: (group) => this.head(group),
-      changes: (group, wanted) => this.changes(group, wanted),
-      more: (group, after, isQuiet) => this.more(group, after, isQuiet),
+      changes: (group, wanted, word) => this.changes(group, wanted, word),
+      more: (group, after) =>
+        this.isLevel(group)
+          ? core.engine.changesCome(group, after, FEED_WAIT_MS)
+          : pause(FEED_REMOTE_LOOK_MS),
       isForgotten: (group) => isForgotten(core.fleet, group),
       exists: (group) => groupById(core.fleet, group)?.state === "active",
     });
@@ -139,25 +142,30 @@ class NodeFeeds {
     return there && readPage(there);
   }
 
-  private async changes(group: number, wanted: WantedChanges): Promise<FeedBatch | null> {
+  private async changes(
+    group: number,
+    wanted: WantedChanges,
+    word?: Word,
+  ): Promise<FeedBatch | null> {
     const { after, known, bytes, unwanted } = wanted;
     const here = readBatch(this.core.engine.changes(group, after, known, bytes, unwanted));
     const isOfUse = here !== null && !here.isGone;
     if (isOfUse && (here.length > 0 || this.isLevel(group))) return here;
     // Another member may be further, or have been there for longer.
-    const there = readBatch(await this.ask(group, shardRead.feed(wanted), !isOfUse));
+    const { waits } = this.core.reads;
+    word?.listen(waits, group);
+    const read = shardRead.feed(word ? { ...wanted, waiting: waits.node } : wanted);
+    const there = readBatch(await this.ask(group, read, !isOfUse, word));
     return there === null || (there.isGone && isOfUse) ? here : there;
   }
 
-  /** Word of each entry of a busy shard would cost more than looks at it. */
-  private more(group: number, after: number, isQuiet: boolean): Promise<unknown> {
-    const { core } = this;
-    if (this.isLevel(group)) return core.engine.changesCome(group, after, FEED_WAIT_MS);
-    return Promise.all([pause(FEED_REMOTE_LOOK_MS), isQuiet && wordOfEntry(core, group, after)]);
-  }
-
   /** Asks whoever leads a group, and `waits` for an election; `null`: nobody does, or it has nothing to say. */
-  private async ask(group: number, read: ShardRead, waits: boolean): Promise<Uint8Array | null> {
+  private async ask(
+    group: number,
+    read: ShardRead,
+    waits: boolean,
+    word?: Word,
+  ): Promise<Uint8Array | null> {
     const { fleet, reads } = this.core;
     if (isForgotten(fleet, group)) return null;
     const request = encodeValue(read);
@@ -176,7 +184,9 @@ class NodeFeeds {
       throw new RaftKVError("SHARD_BUSY", message);
     }
     if (!(result instanceof EncodedResult)) return null;
-    return (decodeValue(result.bytes) as FeedReply).bytes;
+    const { bytes, tells } = decodeValue(result.bytes) as FeedReply;
+    if (word !== undefined) word.isPromised = tells === true;
+    return bytes;
   }
 }
 

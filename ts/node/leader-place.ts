@@ -1,6 +1,7 @@
 /** What the machines of shards and groups whose state the engine keeps need of this node. */
 import { asError } from "../client/failure.ts";
 import type { Core } from "../core/core.ts";
+import { sendWord } from "../feeds/word.ts";
 import {
   type FleetNode,
   type FleetState,
@@ -11,7 +12,7 @@ import { Crowd } from "../leader/crowd.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
 import { Making } from "../leader/making.ts";
 import type { LeaderPlace } from "../leader/place.ts";
-import { tellOfEntry } from "./entry-word.ts";
+import { FEED_WAIT_MS } from "../limits.ts";
 import { sendResults } from "./large-calls.ts";
 
 /** Where the commands of a group run. */
@@ -84,4 +85,9 @@ async function handOver(core: Core, name: string): Promise<void> {
     const isDone = core.engine.transferLeader(group?.id ?? -1, node);
     if (await isDone.then(() => true).catch(() => false)) return;
   }
+}
+
+async function tellOfEntry(core: Core, node: number, group: number, after: number): Promise<void> {
+  const hasCome = await core.engine.changesCome(group, after, FEED_WAIT_MS).catch(() => false);
+  if (hasCome) sendWord(core.reads.waits, node, group);
 }

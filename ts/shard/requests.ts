@@ -157,8 +157,6 @@ export type ShardRead =
   | { readonly type: "statistics" }
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
   | FeedRead
-  /** A node wants word of an entry behind this one. The answer is `true`; that of earlier releases, which send none, is not. */
-  | { readonly type: "word"; readonly after: number; readonly node: number }
   | { readonly type: "present"; readonly from: number; readonly maxBytes: number }
   | ChunkRead
   | ChangesRead
@@ -199,6 +197,8 @@ export interface WantedChanges {
   readonly bytes: number;
   /** Items with these hashes may lack them too. */
   readonly unwanted?: Uint32Array | undefined;
+  /** The node that wants word of the entry behind them. */
+  readonly waiting?: number;
 }
 
 /** Earlier releases say and heed only some of that. */
@@ -285,6 +285,8 @@ export interface ValueReply {
 export interface FeedReply {
   readonly type: "feed";
   readonly bytes: Uint8Array | null;
+  /** Word of the next entry is promised. */
+  readonly tells?: true;
 }
 
 /** Answers to reads, in an `EncodedResult`. An `answer` read gives the query's own result. */
@@ -300,7 +302,6 @@ export type ShardReadReply =
 /** Builders of reads; the caller encodes what they return with `writeValue`. */
 export const shardRead = {
   /** What keys changed behind an entry, for who follows them: see `changes` of the engine. */
-  word: (after: number, node: number): ShardRead => ({ type: "word", after, node }),
   feed: (wanted: WantedChanges): ShardRead => ({ type: "feed", ...wanted }),
   /** Keys from a hash on, for the same: see `presentKeys` of the engine. */
   present: (from: number, maxBytes: number): ShardRead => ({ type: "present", from, maxBytes }),

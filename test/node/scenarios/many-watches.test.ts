@@ -106,8 +106,8 @@ it("asks the leaders of many shards once for all watches of a node that has no r
     begunAt = performance.now();
   });
   await all.change();
-  // One for each key that is there; and each shard is asked every 20 ms, and again behind a change.
-  const looks = SHARDS * (5 + (performance.now() - begunAt) / 19) + 2 * CHANGES;
+  // One for each key that is there; and each shard is asked each second, and again behind a change.
+  const looks = SHARDS * (5 + (performance.now() - begunAt) / 500) + 2 * CHANGES;
   expect(read.mock.calls.length).toBeGreaterThan(SHARDS);
   expect(read.mock.calls.length).toBeLessThan(2 * count + looks);
 });
