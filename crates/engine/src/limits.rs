@@ -149,6 +149,9 @@ pub const HEIR_INTERVAL: Duration = Duration::from_millis(5);
 /// How long closing waits for commands that are under way.
 pub const CLOSE_WAIT: Duration = Duration::from_secs(5);
 
+/// How long a node that closes waits for them without word of their group's majority, at least.
+pub const CLOSE_SILENCE: Duration = Duration::from_secs(1);
+
 /// How long closing waits for a group's tasks to end.
 pub const STOP_WAIT: Duration = Duration::from_secs(5);
 

@@ -438,9 +438,13 @@ async fn closing_without_a_majority_waits_for_nobody() {
     for other in (0..3).filter(|place| *place != leader) {
         cluster.router.cut(ids[leader], ids[other], true);
     }
-    let closing = cluster.node(leader).engine.close();
-    let closed = tokio::time::timeout(Duration::from_secs(30), closing).await;
-    closed.unwrap().unwrap();
+    let engine = &cluster.node(leader).engine;
+    engine.submit(&frame(GROUP, 0, 10, 100), 0).unwrap();
+    // With a majority these would be waited for that long.
+    let refused = tokio::time::timeout(Duration::from_secs(5), settled(&cluster, leader));
+    let (refused, closed) = tokio::join!(refused, engine.close());
+    refused.unwrap();
+    closed.unwrap();
 }
 
 /// A leader sends them the first entry, which says who the members are, at any moment of their opening.

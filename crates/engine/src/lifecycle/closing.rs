@@ -1,6 +1,7 @@
 //! Closing and removing groups. Held by the group's lock, as opening is.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -9,7 +10,7 @@ use crate::error::{EngineError, damaged};
 use crate::groups::Group;
 use crate::host::Reason;
 use crate::lifecycle::beginning::is_empty;
-use crate::limits::{CLOSE_WAIT, STOP_WAIT};
+use crate::limits::{CLOSE_SILENCE, CLOSE_WAIT, STOP_WAIT};
 use crate::node::Shared;
 use crate::raft::{MemberRecord, Removal, Vote, durable, last_log_id};
 
@@ -28,9 +29,32 @@ async fn close_held(shared: &Arc<Shared>, id: u32) {
     group.queue.close();
     if shared.proposer.failure().is_none() {
         // Commands that take longer are refused with an unknown outcome.
-        drop(timeout(CLOSE_WAIT, group.queue.wait_until_settled()).await);
+        drop(timeout(CLOSE_WAIT, settle(shared, &group)).await);
     }
     stop(shared, group, ended).await;
+}
+
+/// Waits for the commands under way. Where a whole cluster shuts down, its last nodes would do so in vain.
+async fn settle(shared: &Shared, group: &Group) {
+    let lease = &group.replica.lease;
+    let silence = CLOSE_SILENCE.max(shared.election_timeout());
+    loop {
+        let since = lease.now();
+        if timeout(silence, group.queue.wait_until_settled())
+            .await
+            .is_ok()
+        {
+            return;
+        }
+        let answers =
+            |voter: &&u64| **voter == shared.identity.node || lease.heard_since(**voter, since);
+        let is_silent =
+            |voters: &Vec<u64>| voters.iter().filter(answers).count() * 2 <= voters.len();
+        let sets = group.replica.members.lock().voter_sets();
+        if shared.closing.load(Ordering::SeqCst) && sets.iter().any(is_silent) {
+            return;
+        }
+    }
 }
 
 /// Stops a group in the middle of whatever it does.
