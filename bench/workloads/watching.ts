@@ -2,9 +2,10 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { RaftKVFunctions, ValuePerKey } from "raft-kv";
+import { createTestCluster } from "raft-kv/testing";
 import { startCluster } from "../contenders/cluster.ts";
 import { fill, KEYS, keyOf, valuesOf } from "../contenders/contender.ts";
-import { openStore, operationsOf, type Registers } from "../contenders/raft-kv.ts";
+import { openStore, operationsOf, type Registers, registers } from "../contenders/raft-kv.ts";
 import { type Operation, runClients } from "../loop.ts";
 import { quantile } from "../statistics.ts";
 import type { Context, Measure, Workload } from "../suite.ts";
@@ -15,6 +16,9 @@ const TURNS = 3;
 const CHANGES = 200;
 const PAUSE_MS = 10;
 const ROWS = 100_000;
+const SHARDS = 32;
+/** Quiet shards are asked once in this time. */
+const IDLE_MS = 1_000;
 
 const largeMaps: ValuePerKey<Map<number, number>, string, number, null, null, null> = {
   command: (rows = new Map(new Array(ROWS).fill(0).entries()), _size, _key, turn) => {
@@ -114,6 +118,31 @@ async function delay({ directory }: Context): Promise<Measure> {
   }
 }
 
+/** Of shards that do not change, and most of which are elsewhere. */
+async function costsIdle({ extent }: Context): Promise<Measure> {
+  const policy = { minShards: SHARDS, maxShards: SHARDS };
+  const start = ({ kv }: { readonly kv: RaftKVFunctions }) =>
+    kv.openKeyspace("quiet", registers, null, policy, { replicas: 1 });
+  await using cluster = await createTestCluster({ start });
+  await cluster.settled();
+  const keyspaces = await Promise.all(cluster.nodes.map(start));
+  const cpu = async () => {
+    const before = process.cpuUsage();
+    await sleep(IDLE_MS);
+    const { user, system } = process.cpuUsage(before);
+    return user + system;
+  };
+  const values: number[] = [];
+  for (let round = 0; round < extent.rounds; round++) {
+    const without = await cpu();
+    const ends = await Promise.all(keyspaces.map((each) => watchKeys(each, ["key"], () => {})));
+    values.push((await cpu()) / without);
+    await Promise.all(ends.map((end) => end()));
+  }
+  const what = `CPU of three idle nodes that watch ${SHARDS} shards of one replica, to that without watches`;
+  return { what, unit: "times", values };
+}
+
 export const watching: Workload = {
   name: "watching",
   title: "what watchers take of a busy keyspace's rate, and how soon they hear of a change",
@@ -129,6 +158,6 @@ export const watching: Workload = {
     } finally {
       await node.close();
     }
-    return { cases: [], measures: [...measures, await delay(context)] };
+    return { cases: [], measures: [...measures, await delay(context), await costsIdle(context)] };
   },
 };
