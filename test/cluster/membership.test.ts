@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { nextStep, type StepInput } from "../../ts/cluster/membership-steps.ts";
 import type { FleetGroup } from "../../ts/fleet/group.ts";
 import { placeGroup } from "../../ts/fleet/placement.ts";
-import { FLEET_NAME, type FleetNode, groupById } from "../../ts/fleet/state.ts";
+import { FLEET_NAME, type FleetNode, groupById, withGroup } from "../../ts/fleet/state.ts";
 import { nextTargets } from "../../ts/fleet/targets.ts";
 import { MEMBERSHIP_INTERVAL_MS } from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
@@ -218,7 +218,10 @@ describe("the next step", () => {
     const node = lost.fleet.nodes.get(3);
     const nodes = new Map(lost.fleet.nodes).set(3, { ...node, unreachableSince: 5 } as never);
     const known = { ...lost, fleet: { ...lost.fleet, nodes } };
-    expect(nextStep(known)).toEqual({ type: "keep", voters: [1, 2, 4] });
+    const group = { ...known.group, leaving: [4] };
+    expect(nextStep({ ...known, group })).toEqual({ type: "keep", voters: [1, 2, 4] });
+    // The fleet would not take a voter that it counts as gone.
+    expect(nextStep(known)).toEqual({ type: "keep", voters: [1, 2] });
   });
 
   test("hands over to who should lead, and before it leaves", () => {
@@ -327,4 +330,35 @@ test("people hear of a step that fails for a minute, and of none that mends itse
   expect(warned).toBeGreaterThan(0);
   await world.run(200_000);
   expect(world.warnings.length).toBe(warned);
+});
+
+test("gets rid of a lost node from any voters, also from those that an old target has brought back", async () => {
+  const lost = 5;
+  const sets = Array.from({ length: 31 }, (_, at) =>
+    [1, 2, 3, 4, lost].filter((node) => (at + 1) & (1 << (node - 1))),
+  );
+  const targets = [[1], [1, 2], [1, lost], [1, 2, 3], [1, 2, lost], [1, 2, 3, lost]];
+  for (const voters of sets.filter((set) => !set.includes(lost) || set.length > 2)) {
+    for (const members of targets) {
+      for (const leaving of [[], [4]]) {
+        const world = start(1, lost, 0);
+        const named = { name: "g", token: "g", module: "m", settings: {} };
+        world.tell({ type: "addGroup", ...named, replicas: members.length });
+        await settle(world);
+        const before = world.fleet.groups.get("g") as FleetGroup;
+        const group = { ...before, members, leaving, version: before.version + 1 };
+        world.die(lost);
+        await world.run(200);
+        world.fleet = withGroup(world.fleet, group);
+        world.tell({ type: "purgeNode", node: lost, now: world.time, window: 0 });
+        for (const node of world.nodes.values()) node.view = world.fleet;
+        world.found({ ...group, members: voters }, voters[0] as number);
+        await settle(world);
+        const [reached] = world.rafts.get(group.id)?.sets ?? [];
+        expect(reached).toHaveLength(members.length);
+        expect(reached).not.toContain(lost);
+        expect(world.counts.kept).toBeLessThan(4);
+      }
+    }
+  }
 });

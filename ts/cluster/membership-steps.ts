@@ -8,7 +8,7 @@
  * left half done by leaders that are gone.
  */
 
-import type { FleetGroup } from "../fleet/group.ts";
+import { type FleetGroup, isPartOf } from "../fleet/group.ts";
 import { canLead, type FleetState } from "../fleet/state.ts";
 import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../fleet/targets.ts";
 import { MEMBER_LAG_MAX } from "../limits.ts";
@@ -167,7 +167,7 @@ function changeTo(now: Comparison, voters: readonly number[]): MembershipStep {
 function withoutNewVoter(now: Comparison): MembershipStep {
   if (!now.isLost(now.missing) || now.input.status.changing)
     return { type: "wait", why: "a new member does not answer" };
-  return { type: "keep", voters: now.voters };
+  return keep(now.input, now.voters);
 }
 
 /** No step is safe. Where that is for a voter which was to stay and is gone, the target is given up too. */
@@ -176,14 +176,15 @@ function withoutVoter(now: Comparison): MembershipStep {
   const silent = now.voters.filter((node) => group.members.includes(node) && !reachable(node));
   if (silent.length === 0 || !now.isLost(silent) || status.changing)
     return { type: "wait", why: "too few of its voters answer" };
-  return { type: "keep", voters: now.voters };
+  return keep(now.input, now.voters);
 }
 
 /**
  * No node of the target can lead. It is given up if the fleet then plans a better one: from the voters that
  * are there, or, where it would only drop this node again, from all of them but another one.
  */
-function withoutHeir({ input: { node, fleet, group }, voters: all }: Comparison): MembershipStep {
+function withoutHeir({ input, voters: all }: Comparison): MembershipStep {
+  const { node, fleet, group } = input;
   const others = all.filter((one) => one !== node);
   const choices = [all, ...others.map((other) => all.filter((one) => one !== other))];
   const voters = choices.find((members) => {
@@ -192,6 +193,20 @@ function withoutHeir({ input: { node, fleet, group }, voters: all }: Comparison)
     return (nextTarget(fleet, kept) ?? kept).members.some((one) => able.includes(one));
   });
   if (voters === undefined) return { type: "wait", why: "no other node can lead" };
+  return keep(input, voters);
+}
+
+/**
+ * Gives the target up for these voters. The fleet takes none that it counts as gone from the group, and a leader
+ * that went by an old target may have brought one back: then for the nodes that it does count, and that answer.
+ */
+function keep({ group, reachable }: StepInput, wanted: readonly number[]): MembershipStep {
+  const known = wanted.filter((node) => isPartOf(group, node));
+  const others = new Set([...known, ...group.members, ...group.leaving]);
+  const voters = known.length === wanted.length ? wanted : [...others].filter(reachable);
+  if (voters.length === 0 || sameNodes(voters, group.members)) {
+    return { type: "wait", why: "the fleet would take no other target" };
+  }
   return { type: "keep", voters };
 }
 

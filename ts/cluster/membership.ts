@@ -238,6 +238,8 @@ export class GroupMembership {
         }
         if (step.type !== "transfer") await this.take(group, step);
         else if (!(await this.handOver(id, step.to))) return true;
+        // It goes on with the next target, once that is here.
+        if (step.type === "keep") return true;
       } finally {
         overdue();
       }
