@@ -442,9 +442,10 @@ async fn closing_without_a_majority_waits_for_nobody() {
     engine.submit(&frame(GROUP, 0, 10, 100), 0).unwrap();
     // With a majority these would be waited for that long.
     let refused = tokio::time::timeout(Duration::from_secs(5), settled(&cluster, leader));
-    let (refused, closed) = tokio::join!(refused, engine.close());
+    let closed = tokio::time::timeout(Duration::from_secs(30), engine.close());
+    let (refused, closed) = tokio::join!(refused, closed);
     refused.unwrap();
-    closed.unwrap();
+    closed.unwrap().unwrap();
 }
 
 /// A leader sends them the first entry, which says who the members are, at any moment of their opening.
