@@ -19,11 +19,13 @@ import {
   DEPARTED_NODES,
   OPTION_TIME_MAX_MS,
   PURGE_OBSERVED_MS,
+  RETURN_MS_MAX,
   UNREACHABLE_AFTER_MS,
   UNREACHABLE_KNOWN_MS,
   WATCH_RETRY_MS,
 } from "../limits.ts";
 import type { Cancel } from "./membership.ts";
+import { Returns } from "./returns.ts";
 
 /** What the watch tells the fleet. */
 export type WatchCommand =
@@ -64,6 +66,7 @@ export interface WatchOptions {
 export class NodeWatch {
   private readonly ports: WatchPorts;
   private readonly options: WatchOptions;
+  private readonly returns: Returns;
   /** Per node that was heard of: since when it is out of reach, or `null`. */
   private readonly down = new Map<number, number | null>();
   /** The nodes that the fleet had last, and those that it has had before and has not now. */
@@ -82,6 +85,7 @@ export class NodeWatch {
   constructor(ports: WatchPorts, options: WatchOptions) {
     this.ports = ports;
     this.options = options;
+    this.returns = new Returns(Math.min(RETURN_MS_MAX, options.nodePurgeFailureTimeWindow));
   }
 
   /** Starts to tell the fleet what it has to know. */
@@ -163,12 +167,14 @@ export class NodeWatch {
   private act(): void {
     this.timer?.();
     this.timer = undefined;
-    if (this.stopped || this.sending) return;
+    if (this.stopped) return;
+    const now = this.ports.elapsed();
+    this.returns.follow(this.ports.fleet(), now);
+    if (this.sending) return;
     if (!this.ports.leadsFleet()) {
       this.leadingSince = null;
       return;
     }
-    const now = this.ports.elapsed();
     this.leadingSince ??= now;
     if (now < this.retryAt) {
       this.wakeAt(this.retryAt);
@@ -220,8 +226,9 @@ export class NodeWatch {
     const fleet = this.ports.fleet();
     if (fleet === this.inOrder || this.missesSome()) return [];
     if (now < this.nextBalance && !isAnyAlone(fleet)) return [];
-    const { commands, makesPair } = balancingRound(fleet, BALANCED_GROUPS);
-    if (commands.length === 0) this.inOrder = fleet;
+    const limit = this.returns.movable(fleet, BALANCED_GROUPS, now);
+    const { commands, makesPair } = balancingRound(fleet, limit);
+    if (commands.length === 0 && limit > 0) this.inOrder = fleet;
     // A group with two voters stops with either: rather one for a moment, and then three.
     const wait = makesPair ? this.ports.arriving() : 0;
     this.nextBalance = now + (wait > 0 ? wait : this.options.balancingInterval);

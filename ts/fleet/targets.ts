@@ -86,7 +86,8 @@ export function firstTarget(state: FleetState, group: PlacedGroup): Target {
 
 /**
  * Where the members of a group should be. A node that is a member stays one while it is marked
- * unreachable or its program has not bound the code yet: it may come back at any moment.
+ * unreachable: it may come back at any moment. So does one whose program has not bound the code yet,
+ * unless replicas need none: then nodes with the code are preferred (but see `returns.ts`).
  */
 export function wantedTarget(state: FleetState, group: FleetGroup): Target {
   const eligible = nodesFor(state, group);
@@ -136,18 +137,19 @@ function hasToWatch(state: FleetState, system: FleetGroup, id: number): boolean 
   return false;
 }
 
+/** Is a group on a node that is to hold nothing? Such groups move first. */
+export function isUrgent({ nodes }: FleetState, { members, learners }: FleetGroup): boolean {
+  return [...members, ...learners].some((id) => {
+    const node = nodes.get(id);
+    return node?.state === "leaving" || node?.drained === true;
+  });
+}
+
 /** The groups that a round of balancing would change, at most `limit` of them, as they become. */
 export function nextTargets(state: FleetState, limit: number): FleetGroup[] {
   const urgent: FleetGroup[] = [];
   const rest: FleetGroup[] = [];
-  const leaves = new Set<number>();
-  for (const node of state.nodes.values()) {
-    if (node.state === "leaving" || node.drained) leaves.add(node.id);
-  }
-  for (const group of state.groups.values()) {
-    const held = [...group.members, ...group.learners].some((node) => leaves.has(node));
-    (held ? urgent : rest).push(group);
-  }
+  for (const group of state.groups.values()) (isUrgent(state, group) ? urgent : rest).push(group);
   const changed: FleetGroup[] = [];
   for (const group of [...urgent, ...rest]) {
     if (changed.length >= limit) break;

@@ -1,0 +1,73 @@
+/** Which groups wait for the code of a node that was started again, and for how long. */
+import { expect, test } from "vitest";
+import { Returns } from "../../ts/cluster/returns.ts";
+import { nextTargets } from "../../ts/fleet/targets.ts";
+import { RETURN_UNLED_MS } from "../../ts/limits.ts";
+import { Fleet } from "../fleet/harness.ts";
+
+const PATIENCE = 60_000;
+const LIMIT = 32;
+
+/** Five nodes with twenty shards in their places. */
+function settled() {
+  const fleet = Fleet.of(1, 2, 3, 4, 5);
+  const add = (name: string, replicas = 3) => {
+    const settings = { kept: {} };
+    fleet.send({ type: "addGroup", name, replicas, module: "m", settings, token: name });
+  };
+  for (let at = 0; at < 20; at++) add(`g${at}`);
+  fleet.settle();
+  const returns = new Returns(PATIENCE);
+  returns.follow(fleet.state, 0);
+  const restart = (node: number, incarnation = 2) => {
+    fleet.join(node, [], incarnation, "z", { keepsShards: true });
+    returns.follow(fleet.state, 0);
+  };
+  const movable = (now: number) => returns.movable(fleet.state, LIMIT, now);
+  return { fleet, add, restart, movable };
+}
+
+test("groups stay until the node's time is over", () => {
+  const { restart, movable } = settled();
+  restart(2);
+  expect([0, PATIENCE - 1, PATIENCE].map(movable)).toEqual([0, 0, LIMIT]);
+});
+
+test("a leader of the fleet that has not seen the restart waits as well", () => {
+  const { fleet, restart } = settled();
+  restart(2);
+  const late = new Returns(PATIENCE);
+  late.follow(fleet.state, 0);
+  expect(late.movable(fleet.state, LIMIT, 0)).toBe(0);
+});
+
+test("a program that never gets to its code is not waited for at each of its starts", () => {
+  const { restart, movable } = settled();
+  restart(2);
+  restart(2, 3);
+  expect(movable(0)).toBe(LIMIT);
+});
+
+test("what a drained node holds moves meanwhile, and nothing else", () => {
+  const { fleet, restart, movable } = settled();
+  restart(2);
+  fleet.send({ type: "drainNode", node: 3, drained: true });
+  const held = fleet.state.groups.values().filter(({ members }) => members.includes(3));
+  const moved = nextTargets(fleet.state, movable(0));
+  expect(moved.map(({ id }) => id)).toEqual(held.map(({ id }) => id));
+});
+
+test("a group with a single voter gets more at once", () => {
+  const { fleet, add, restart, movable } = settled();
+  add("alone", 1);
+  fleet.confirmAll();
+  restart(2);
+  fleet.send({ type: "setGroupOptions", groups: [fleet.group("alone").id], replicas: 3 });
+  expect(movable(0)).toBe(LIMIT);
+});
+
+test("a group that only other nodes could lead waits for a moment", () => {
+  const { fleet, restart, movable } = settled();
+  for (const node of fleet.group("g9").members) restart(node);
+  expect([0, RETURN_UNLED_MS - 1, RETURN_UNLED_MS].map(movable)).toEqual([0, 0, LIMIT]);
+});
