@@ -9,7 +9,7 @@ import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
 import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
-import type { FleetGroup } from "../fleet/group.ts";
+import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
 import { eligibleNodes, FLEET_GROUP, type FleetState } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
@@ -62,7 +62,8 @@ export class FleetDuties {
       core.fleetCommand({ type: "confirmTargets", targets }),
     );
     this.membership = new GroupMembership({
-      ...{ node, fleet, leads, schedule },
+      ...{ node, fleet, schedule },
+      leads: (group) => leads(group) || this.mayLeadUnbound(group),
       engine: core.engine,
       reachable: (other) => this.watch.isReachable(other),
       isCut: (other) => this.isCut(other),
@@ -188,6 +189,16 @@ export class FleetDuties {
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean {
     return this.cuts.isCut(node);
+  }
+
+  /**
+   * May this node have to bring a group to its target without the code? Where no member has that, the
+   * group gets to a node that has in no other way. The host hears of no election of such a replica.
+   */
+  private mayLeadUnbound(id: number): boolean {
+    const { groups, fleet } = this.core;
+    const group = groups.isUnbound(id) ? fleet.groups.byId(id) : undefined;
+    return group !== undefined && needsNoCode(group) && group.confirmed !== group.version;
   }
 
   /** Do the groups that say what the cluster has get their first voters at this moment? */

@@ -113,6 +113,11 @@ export class LocalGroups {
     return this.opened.has(group);
   }
 
+  /** Is it open without its code? */
+  isUnbound(group: number): boolean {
+    return this.following.has(group);
+  }
+
   /** The groups of which there is a replica here, open or not. */
   storedGroups(): Iterable<number> {
     return this.stored.keys();
