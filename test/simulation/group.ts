@@ -66,6 +66,11 @@ export class SimulatedGroup {
     return [...this.voters, ...this.learners];
   }
 
+  /** The voters that have its code. */
+  get able(): number[] {
+    return this.voters.filter((node) => this.world.engine(node)?.isBound(this.id));
+  }
+
   /** Can its leader commit: does a majority of the voters answer? */
   get hasMajority(): boolean {
     const up = this.voters.filter((node) => this.world.engine(node)?.follows(this.id));
@@ -136,7 +141,7 @@ export class SimulatedGroup {
     time.schedule(undefined, wait, () => {
       this.electing = false;
       if (this.leader !== 0 || this.removed) return;
-      const able = this.voters.filter((node) => this.world.engine(node)?.isBound(this.id));
+      const { able } = this;
       const next = heir !== undefined && able.includes(heir) ? heir : time.pick(able);
       if (next === undefined || !this.hasMajority) this.elect(time.between(20, 100));
       else this.lead(next);

@@ -2,6 +2,7 @@
  * While a majority of a group's voters is alive and does not stand still, the group takes commands,
  * and does so again soon after whatever happened (`docs/guarantees.md`, "What they rest on").
  */
+import { FIRST_GROUP as DIRECTORY } from "../../../ts/fleet/state.ts";
 import type { SimulatedGroup } from "../group.ts";
 
 /** The product's promise, in milliseconds. */
@@ -14,9 +15,13 @@ export class Served {
   private readonly last = new Map<SimulatedGroup, number>();
 
   look(groups: readonly SimulatedGroup[], now: number): void {
+    // No program gets to its code before the fleet and the directory have their majorities.
+    const canStart = groups.every(
+      ({ id, majoritySince }) => id > DIRECTORY || majoritySince <= now,
+    );
     for (const group of groups) {
       // Other voters, who were alive all the time, say nothing of the time before they were voters.
-      const isExcused = group.majoritySince > now;
+      const isExcused = group.majoritySince > now || (!canStart && group.able.length === 0);
       if (group.isServed || isExcused || !this.last.has(group)) this.last.set(group, now);
       const since = Math.max(this.last.get(group) ?? now, group.majoritySince);
       const outage = Math.round(now - since);
