@@ -104,7 +104,8 @@ export class AdminFunctions {
    *
    * @param group - a consensus group's or a shard's name
    * @param node - a node's name or address
-   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when the node is no voter or out of reach; `TIMEOUT`
+   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when the node is no voter, is out of reach or has not bound
+   * the code; `TIMEOUT`
    */
   async transferLeader(group: string, node: string): Promise<TransferredLeader> {
     return transferLeader(await this.ports(), text("group", group), text("node", node));
@@ -112,7 +113,8 @@ export class AdminFunctions {
 
   /**
    * Has other nodes take over everything that a node holds. The node goes on serving its callers,
-   * and may then be stopped; when it is activated again, it is used as before.
+   * and may then be stopped; when it is activated again, it is used as before. What no other program
+   * has the code of is waited for until one has.
    *
    * @param node - a node's name or address
    * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when no other node could take over; `TIMEOUT`
@@ -122,7 +124,7 @@ export class AdminFunctions {
     return drain(await this.ports(), text("node", node), options);
   }
 
-  /** Says whether all groups keep a majority while a node is stopped. @throws `NOT_FOUND` */
+  /** Says whether all groups go on serving while a node is stopped. @throws `NOT_FOUND` */
   async safeToStop(node: string): Promise<SafetyView> {
     return safeToStop(await this.ports(), text("node", node));
   }

@@ -1,7 +1,14 @@
 /** Moves leaders and replicas as an operator wants, and says whether a node may be stopped. */
 import { RaftKVError } from "../errors.ts";
-import type { FleetGroup } from "../fleet/group.ts";
-import { type FleetNode, groupById, inTheWayOf } from "../fleet/state.ts";
+import { type FleetGroup, ownerOfCode } from "../fleet/group.ts";
+import {
+  canLead,
+  eligibleNodes,
+  type FleetNode,
+  groupById,
+  hasModule,
+  inTheWayOf,
+} from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import { ADMIN_DRAIN_MS } from "../limits.ts";
 import { findGroup, findNode } from "./finding.ts";
@@ -19,6 +26,7 @@ export async function transferLeader(
   const group = findGroup(ports, groupName);
   const node = findNode(ports, nodeName);
   checkAble(ports, group, node);
+  await checkBound(ports, group, node);
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
     const present = groupById(ports.fleet(), group.id);
@@ -35,10 +43,22 @@ export async function transferLeader(
   return { group: group.name, leader: node.name };
 }
 
-function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {
+function refusalOf(group: FleetGroup, node: FleetNode, why: string): RaftKVError {
   const details = { group: group.name, node: node.name, outcome: "not applied" } as const;
-  const refusal = (why: string) =>
-    new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
+  return new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
+}
+
+/** A program that has just started gets a moment. */
+async function checkBound(ports: AdminPorts, group: FleetGroup, node: FleetNode): Promise<void> {
+  if (hasModule(node, group.module)) return;
+  await ports.gathered(group.module);
+  if (hasModule(findNode(ports, node.name), group.module)) return;
+  const why = `has not bound the code of ${ownerOfCode(group)}, so it cannot lead ${group.name}`;
+  throw refusalOf(group, node, why);
+}
+
+function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {
+  const refusal = (why: string) => refusalOf(group, node, why);
   if (!group.members.includes(node.id)) {
     const voters = group.members.map((id) => ports.nameOf(id)).join(", ");
     throw refusal(`is no voter of ${group.name}, so it cannot lead it; ${voters} can`);
@@ -67,11 +87,20 @@ export async function drain(
   const { id, name } = findNode(ports, nodeName);
   await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
   const left = () => countingOn(ports, id).length;
-  if (undo) return { node: name, left: left(), waitsFor: [], done: true };
+  if (undo) return { node: name, left: left(), waitsFor: [], waitsForCode: [], done: true };
   if (wait) await until(ports, `${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
   const done = left() === 0;
   const away = done ? [] : inTheWayOf(ports.fleet(), id, ports.unreachable().keys());
-  return { node: name, left: left(), waitsFor: away.map((other) => ports.nameOf(other)), done };
+  const waitsFor = away.map((other) => ports.nameOf(other));
+  return { node: name, left: left(), waitsFor, waitsForCode: missingCode(ports, id), done };
+}
+
+/** What a drained node holds, and no node could lead that may take it. */
+function missingCode(ports: AdminPorts, node: number): string[] {
+  const stuck = countingOn(ports, node).filter(({ module }) =>
+    eligibleNodes(ports.fleet(), module).every(({ drained }) => drained),
+  );
+  return [...new Set(stuck.map(ownerOfCode))];
 }
 
 /** The groups that a node votes in, or may still hold a replica of from before. */
@@ -92,7 +121,8 @@ export async function safeToStop(ports: AdminPorts, nodeName: string): Promise<S
   const gone = ports.unreachable();
   const reasons: { group: string; reason: string }[] = [];
   for (const group of groups) {
-    const reason = whyNot(id, quorums.get(group.id), (node) => !gone.has(node));
+    const mayLead = (node: number) => canLead(ports.fleet(), group, node);
+    const reason = whyNot(id, quorums.get(group.id), (node) => !gone.has(node), mayLead);
     if (reason !== null) reasons.push({ group: group.name, reason });
   }
   return { node: name, safe: reasons.length === 0, reasons };
@@ -103,6 +133,7 @@ function whyNot(
   node: number,
   quorum: Quorum | undefined,
   answers: (node: number) => boolean,
+  mayLead: (node: number) => boolean,
 ): string | null {
   if (quorum === undefined) return "no node leads it at present";
   if (quorum.changing) return "its voters are being changed";
@@ -112,7 +143,8 @@ function whyNot(
   const able = voters.filter((voter) => voter.node !== node && answers(voter.node));
   const ready = able.filter(({ caughtUp }) => caughtUp).length;
   const needed = majority(voters.length);
-  if (ready >= needed) return null;
+  const hasHeir = able.some((voter) => mayLead(voter.node));
+  if (ready >= needed) return hasHeir ? null : "no other voter that answers has its code";
   const behind = able.length >= needed ? " and have caught up" : "";
   return `only ${ready} of its ${voters.length} voters would answer${behind}, and ${needed} are needed`;
 }

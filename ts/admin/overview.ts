@@ -4,7 +4,7 @@
  */
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
-import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
+import { type FleetGroup, needsNoCode, ownerOfCode } from "../fleet/group.ts";
 import { type FleetNode, hasModule } from "../fleet/state.ts";
 import { TOP_SHARDS_MAX } from "../limits.ts";
 import { loadRatio } from "../policy.ts";
@@ -273,9 +273,8 @@ function problemsOfCode(ports: AdminPorts): string[] {
     const able = active.filter((node) => hasModule(node, group.module));
     const wanted = Math.min(group.replicas, needsNoCode(group) ? 2 : active.length);
     if (able.length >= wanted) continue;
-    const { keyspace } = group.settings;
-    const what = keyspace === undefined ? `consensus group ${group.name}` : `keyspace ${keyspace}`;
-    const way = keyspace === undefined ? "bind" : "open";
+    const way = group.settings.keyspace === undefined ? "bind" : "open";
+    const what = ownerOfCode(group);
     problems.add(`${holders(able)} the code of ${what}: have other programs ${way} it, too`);
   }
   return [...problems];

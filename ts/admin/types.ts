@@ -241,10 +241,12 @@ export interface DrainView {
   readonly left: number;
   /** Nodes out of reach that these groups wait for: until they are back, or replaced. */
   readonly waitsFor: readonly string[];
+  /** What moves only once another program has bound its code, such as `keyspace jobs`. */
+  readonly waitsForCode: readonly string[];
   readonly done: boolean;
 }
 
-/** May a node be stopped without any group losing its majority? */
+/** May a node be stopped without any group losing its majority, or the last voter with its code? */
 export interface SafetyView {
   readonly node: string;
   readonly safe: boolean;

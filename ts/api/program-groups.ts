@@ -4,7 +4,7 @@ import { ENDED, within } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { isRemoved } from "../fleet/state.ts";
+import { eligibleNodes, hasModule, isRemoved } from "../fleet/state.ts";
 import type { Result } from "../machine/machine.ts";
 import { checkGroupName } from "../options/checks.ts";
 
@@ -32,6 +32,24 @@ export function findGroup(core: Core, name: string): FleetGroup {
   if (isProgramGroup(group)) return group;
   const message = `the group ${name} is a shard; it belongs to its keyspace`;
   throw new RaftKVError("NOT_FOUND", message, { group: name });
+}
+
+/**
+ * Resolves once the nodes are there that a new group should begin on. A drained node begins none that others
+ * could hold, so it needs one of them to have the code. @throws `MODULE_NOT_BOUND`
+ */
+export async function placeable(core: Core, name: string, isKept: boolean): Promise<void> {
+  const module = groupModule(name);
+  await core.duties.gathered(isKept ? null : module);
+  const lacksCode = () =>
+    isKept &&
+    core.group(name) === undefined &&
+    core.fleet.nodes.get(core.nodeId)?.drained === true &&
+    !eligibleNodes(core.fleet, null).some((node) => hasModule(node, module));
+  if (lacksCode()) await core.duties.gathered(module);
+  if (!lacksCode()) return;
+  const message = `this node is drained, and no other has the code of ${name}: bind it there first`;
+  throw new RaftKVError("MODULE_NOT_BOUND", message, { group: name, outcome: "not applied" });
 }
 
 /** Resolves once this node's replica of a group is open. */

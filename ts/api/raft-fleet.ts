@@ -50,6 +50,7 @@ import {
   isProgramGroup,
   notFound,
   opened,
+  placeable,
   readGroup,
 } from "./program-groups.ts";
 
@@ -159,7 +160,7 @@ export class RaftFleetFunctions {
    * many as there are
    * @throws `ALREADY_ADDED` (the code is bound all the same, as by `bindGroupModule`);
    * `CLEANUP_ONGOING` when a group of this name is still being removed; `INVALID_MODULE`;
-   * `INVALID_ARGUMENT`; `INVALID_OPTION`
+   * `MODULE_NOT_BOUND` on a drained node that alone has the code; `INVALID_ARGUMENT`; `INVALID_OPTION`
    */
   async addConsensusGroup<State, Arg, Ret, QArg, QRet>(
     name: string,
@@ -193,7 +194,7 @@ export class RaftFleetFunctions {
     await core.announce([groupModule(name)]);
     const isKept = core.keepsShards;
     const passes = isInMemory(own) ? { passes: true } : {};
-    await core.duties.gathered(isKept ? null : groupModule(name));
+    await placeable(core, name, isKept);
     await core.fleetCommand({
       type: "addGroup",
       name,

@@ -43,6 +43,11 @@ export function needsNoCode({ settings }: Pick<FleetGroup, "settings">): boolean
   return settings.kept !== undefined;
 }
 
+/** What a program binds a group's code for, in words. */
+export function ownerOfCode({ name, settings: { keyspace } }: FleetGroup): string {
+  return keyspace === undefined ? `consensus group ${name}` : `keyspace ${keyspace}`;
+}
+
 /** Does a group concern this node: is it a member, about to be one, or one from before? */
 export function isPartOf(group: FleetGroup, node: number): boolean {
   return (

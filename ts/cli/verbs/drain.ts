@@ -9,8 +9,12 @@ const LOOK_MS = 200;
 /** Where there is no bar, milliseconds before it is said (again) what is waited for. */
 const SAY_MS = 5_000;
 
-function waiting({ left, waitsFor }: DrainView): string {
+/** Older nodes say nothing of code. */
+function waiting({ left, waitsFor, waitsForCode = [] }: DrainView): string {
   const groups = `${of(left, "group")} left`;
+  if (waitsForCode.length > 0) {
+    return `${groups}; no other node has the code of ${waitsForCode.join(", ")}. Start one that has`;
+  }
   if (waitsFor.length === 0) return groups;
   const names = waitsFor.join(", ");
   return `${groups}; out of reach: ${names}. Start what is missing, or wait until it is replaced`;

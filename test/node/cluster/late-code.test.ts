@@ -1,0 +1,115 @@
+/** Programs that bind a keyspace's code late, or never: its replicas stay where they can, and move where they must. */
+import { expect, it } from "vitest";
+import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
+import { startCluster } from "../support/cluster.ts";
+import { expectCode } from "../support/errors.ts";
+import { mapModule } from "../support/modules.ts";
+import { scratchDirectory } from "../support/nodes.ts";
+import { fleetOf, groupsOf, inPlace, sumModule } from "../support/placement.ts";
+import { eventually, shardsServing, sleep } from "../support/waiting.ts";
+
+async function cluster(count: number, options: NodeOptions = {}) {
+  const { nodes } = await startCluster(count, options, scratchDirectory);
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  return nodes as [RaftKVNode, RaftKVNode, ...RaftKVNode[]];
+}
+
+function open({ kv }: RaftKVNode, shards = 1, replicas = 3) {
+  const policy = { minShards: shards, maxShards: shards };
+  return kv.openKeyspace("kv", mapModule, null, policy, { replicas });
+}
+
+/** The program is there again, and has bound nothing yet. */
+async function restart({ fleet, kv }: RaftKVNode, zone: string): Promise<void> {
+  await fleet.close();
+  await fleet.activate(zone);
+  await kv.init();
+}
+
+/** The nodes that hold no replica of the keyspace's only shard. */
+async function outsiders(nodes: readonly RaftKVNode[], asked: RaftKVNode): Promise<RaftKVNode[]> {
+  const holders = groupsOf(asked)[0]!.members.map((id) => fleetOf(asked).nodes.get(id)?.name);
+  const names = await Promise.all(nodes.map(({ fleet }) => fleet.nodeName()));
+  return nodes.filter((_, at) => !holders.includes(names[at]));
+}
+
+it("a restart among four nodes moves no replica while the program gets to its code", async () => {
+  const nodes = await cluster(4);
+  const [first, second] = nodes;
+  await Promise.all(nodes.map((node) => open(node, 4)));
+  await shardsServing(first, "kv", 4);
+  await inPlace(nodes);
+  const before = groupsOf(first);
+  // Alone in its zone, it has a replica of each.
+  await restart(second, "b");
+  await sleep(1_000);
+  await open(second, 4);
+  await inPlace(nodes);
+  expect(groupsOf(first)).toEqual(before);
+});
+
+it.each([
+  ["is gone", 3, (node: RaftKVNode) => node.close()],
+  ["is back without it", 3, (node: RaftKVNode) => restart(node, "a")],
+  ["is back without it", 1, (node: RaftKVNode) => restart(node, "a")],
+])(
+  "a shard moves to the code when the only node that had it %s (replicas: %i)",
+  async (_what, replicas, lose) => {
+    const nodes = await cluster(4);
+    const [first] = nodes;
+    await (await open(first, 1, replicas)).command("key", { set: 1 });
+    await inPlace(nodes);
+    const [heir] = await outsiders(nodes, first);
+    await lose(first);
+    const keyspace = await open(heir!, 1, replicas);
+    expect(await keyspace.query("key", "get")).toBe(1);
+    expect(await keyspace.command("key", { set: 2 })).toBe("ok");
+  },
+);
+
+it("a lost replica is replaced while no program has the code", async () => {
+  const nodes = await cluster(4, { nodePurgeFailureTimeWindow: 1_000 });
+  const [first, second] = nodes;
+  await (await open(first)).command("key", { set: 1 });
+  await inPlace(nodes);
+  await first.close();
+  await eventually("a fleet without it", () => fleetOf(second).nodes.size === 3);
+  expect(groupsOf(second)[0]?.members).toHaveLength(3);
+  expect(await (await open(second)).query("key", "get")).toBe(1);
+});
+
+it("operators are told what hangs on the only node with the code", async () => {
+  const nodes = await cluster(3);
+  const [first, second] = nodes;
+  await open(first);
+  await inPlace(nodes);
+  const { admin } = first.fleet;
+  const [only, other] = [await first.fleet.nodeName(), await second.fleet.nodeName()];
+  const group = groupsOf(first)[0]!.name;
+
+  const { reasons } = await admin.safeToStop(only);
+  expect(reasons).toContainEqual({ group, reason: "no other voter that answers has its code" });
+  await eventually("another that may stop", async () => (await admin.safeToStop(other)).safe);
+
+  const refusal = await expectCode(() => admin.transferLeader(group, other), "INVALID_ARGUMENT");
+  expect(refusal.message).toContain("has not bound the code of keyspace kv");
+  expect(groupsOf(first)[0]?.preferred).toBeUndefined();
+
+  expect((await admin.drain(only, { wait: false })).waitsForCode).toEqual(["keyspace kv"]);
+  const add = () => first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  expect((await expectCode(add, "MODULE_NOT_BOUND")).message).toContain("is drained");
+  await open(second);
+  expect(await admin.drain(only)).toMatchObject({ done: true, waitsForCode: [] });
+});
+
+it("a drained node adds a group whose code is on its way to another node", async () => {
+  const nodes = await cluster(2);
+  const [first, second] = nodes;
+  await first.fleet.admin.drain(await first.fleet.nodeName());
+  await restart(second, "b");
+  await Promise.all([
+    first.fleet.addConsensusGroup("sum", 3, { module: sumModule }),
+    sleep(300).then(() => second.fleet.bindGroupModule("sum", sumModule)),
+  ]);
+  expect(await first.fleet.command("sum", "add")).toBe(1);
+});
