@@ -12,7 +12,7 @@ use crate::error::JournalError;
 use crate::store::RoundStore;
 
 use super::directory_format::{self, AT_FIRST, WITHOUT_FRONT};
-use super::files::sync_directory;
+use super::files::{forget_cached, sync_directory};
 use super::front::{DiskFile, FrontSize, FrontedStore};
 use super::mark_file::MarkFile;
 use super::private;
@@ -93,6 +93,9 @@ pub(crate) fn open_directory(
         }
         opened => opened?,
     };
+    // What was written or read in one go Linux may keep in pages of up to that size. Each round would
+    // have it look through all of one, and count all of it as written by this process.
+    forget_cached(&directory.join("front"));
     if let Err(error) = keep_reserve(directory, reserve_bytes) {
         tracing::warn!(%error, "no reserve for a full disk");
     }

@@ -55,6 +55,17 @@ pub(crate) fn sync_file(path: &Path) -> Result<(), JournalError> {
         .map_err(|error| JournalError::io("syncing a file", &error))
 }
 
+/// Has the system drop what it keeps of a file in memory, as far as that is not to be written.
+#[cfg(target_os = "linux")]
+pub(crate) fn forget_cached(path: &Path) {
+    use rustix::fs::{Advice, fadvise};
+    // It is advice: a file system that does not take it keeps no log from being opened.
+    let _ = File::open(path).map(|file| fadvise(file, 0, None, Advice::DontNeed));
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn forget_cached(_: &Path) {}
+
 /// Fills `into` with what stands in a file from a position on.
 #[cfg(unix)]
 pub(crate) fn read_at(file: &File, position: u64, into: &mut [u8]) -> io::Result<()> {

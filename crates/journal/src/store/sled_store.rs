@@ -39,7 +39,7 @@ use crate::limits::{
 use crate::store::{ChunkVisitor, RoundStore};
 
 use super::chunk_files::{ChunkFiles, ChunkPlace};
-use super::files::{sync_directory, sync_file};
+use super::files::{forget_cached, sync_directory, sync_file};
 use super::mark_file::MarkFile;
 
 /// See the module.
@@ -86,18 +86,6 @@ fn await_free(database_file: &Path) -> bool {
     }
     false
 }
-
-/// Has a file read from the disk itself. After a sync that failed Linux keeps what was to be written in
-/// memory as if it had been, and a process that reads that would count on what the disk never got.
-#[cfg(target_os = "linux")]
-fn forget_cached(database_file: &Path) {
-    use rustix::fs::{Advice, fadvise};
-    // It is advice: a file system that does not take it keeps no log from being opened.
-    let _ = File::open(database_file).map(|file| fadvise(file, 0, None, Advice::DontNeed));
-}
-
-#[cfg(not(target_os = "linux"))]
-fn forget_cached(_: &Path) {}
 
 /// Fails where not all of the file can be read, if there is one.
 fn read_through(database_file: &Path) -> Result<(), JournalError> {
@@ -181,6 +169,8 @@ impl SledStore {
             .use_compression(false);
         // One that was opened in this process before may not have let go yet.
         await_free(&folder.join("db"));
+        // After a sync that failed Linux keeps what was to be written in memory as if it had been, and a
+        // process that reads that would count on what the disk never got.
         forget_cached(&folder.join("db"));
         read_through(&folder.join("db"))?;
         delete_unfinished(folder)?;

@@ -138,3 +138,26 @@ fn the_last_handle_may_go_with_a_completion() {
     assert_eq!(journal.group(1).state().vote.unwrap(), "vote");
     durable(|done| journal.group(1).save_vote(Bytes::new(), done)).unwrap();
 }
+
+/// This shows only where the system keeps files in large pages.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_small_round_does_not_count_as_a_write_of_much_of_the_front() {
+    use crate::store::{RoundStore, open_directory};
+    let written = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+        let line = (counters.lines()).find_map(|line| line.strip_prefix("write_bytes: "));
+        line.map_or(0, |bytes| bytes.parse::<u64>().unwrap())
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let size = in_folder(&folder).front_size();
+    let (_lock, store) = open_directory(&folder.path().join("data"), size, 0).unwrap();
+    let before = written();
+    for round in 1..=100 {
+        store.write(round, 0, b"round").unwrap();
+        store.flush().unwrap();
+        store.sync().unwrap();
+    }
+    let each = (written() - before) / 100;
+    assert!(each < 128 * 1024, "{each} bytes for each round");
+}
