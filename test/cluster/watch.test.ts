@@ -136,6 +136,18 @@ describe("watch", () => {
     expect(world.types().slice(0, 2)).toEqual(["markUnreachable", "balance"]);
   });
 
+  test("lets go of a node that has left and closed, without a word of its absence", async () => {
+    const world = new World(4);
+    await world.settle();
+    const learner = world.fleet.own.learners[0]!;
+    world.lead(world.fleet.own.members[0]!);
+    world.peer(learner, false);
+    world.change(() => world.fleet.send({ type: "leaveNode", node: learner, now: world.time }));
+    await world.run(10 * INTERVAL);
+    expect(world.types()).toEqual(["balance"]);
+    expect(world.fleet.state.nodes.has(learner)).toBe(false);
+  });
+
   test("balances one round each interval, and sends nothing while all is in order", async () => {
     const world = new World(3);
     await world.settle();

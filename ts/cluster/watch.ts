@@ -237,11 +237,14 @@ export class NodeWatch {
 
   /**
    * Does a node not answer of which the fleet does not know it yet? Groups would get it as a voter, and
-   * two such nodes can cost a group its majority for good.
+   * two such nodes can cost a group its majority for good. Not so one that leaves and votes nowhere: it may
+   * close before the last group has let it go.
    */
   private missesSome(): boolean {
-    for (const { id, unreachableSince } of this.ports.fleet().nodes.values()) {
-      if (unreachableSince === null && !this.isReachable(id)) return true;
+    const { nodes, groups } = this.ports.fleet();
+    for (const { id, state, unreachableSince } of nodes.values()) {
+      if (unreachableSince !== null || this.isReachable(id)) continue;
+      if (state === "active" || groups.values().some((it) => it.members.includes(id))) return true;
     }
     return false;
   }
