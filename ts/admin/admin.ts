@@ -113,8 +113,8 @@ export class AdminFunctions {
 
   /**
    * Has other nodes take over everything that a node holds. The node goes on serving its callers,
-   * and may then be stopped; when it is activated again, it is used as before. What no other program
-   * has the code of is waited for until one has.
+   * and may then be stopped; when it is activated again, it is used as before. What its program alone
+   * has the code of moves once another one has bound that.
    *
    * @param node - a node's name or address
    * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when no other node could take over; `TIMEOUT`

@@ -8,6 +8,7 @@ import {
   groupById,
   hasModule,
   inTheWayOf,
+  needsHeir,
 } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import { ADMIN_DRAIN_MS } from "../limits.ts";
@@ -97,9 +98,10 @@ export async function drain(
 
 /** What a drained node holds, and no node could lead that may take it. */
 function missingCode(ports: AdminPorts, node: number): string[] {
-  const stuck = countingOn(ports, node).filter(({ module }) =>
-    eligibleNodes(ports.fleet(), module).every(({ drained }) => drained),
-  );
+  const fleet = ports.fleet();
+  const stuck = countingOn(ports, node)
+    .filter((group) => needsHeir(fleet, group, node))
+    .filter(({ module }) => eligibleNodes(fleet, module).every(({ drained }) => drained));
   return [...new Set(stuck.map(ownerOfCode))];
 }
 

@@ -75,7 +75,8 @@ export const DEFAULT_CALL_MS: number = leaderLimit(DEFAULT_CALL);
 export type Outcome = "unknown" | "not applied";
 
 const ADVICE = {
-  NO_LEADER: "no leader answered; the majority of the group's nodes may be down. Try again later",
+  NO_LEADER:
+    "no leader answered; the majority of the group's nodes may be down, or all that have its code. Try again later",
   TIMEOUT: "no answer came in time. The node may be overloaded or its disk slow",
   SHARD_TRANSITION_TIMEOUT: "the key's shard is being split or merged. Try again",
   STORAGE_FAILED: "the node's storage failed; it must be closed and opened again",

@@ -101,7 +101,9 @@ export function nextStep(input: StepInput): MembershipStep {
     // A leader that has to go hands over first, so that its group stops once and not twice.
     const heir = group.members.find((one) => now.couldTakeOver(one));
     if (heir !== undefined) return { type: "transfer", to: heir };
-    if (!group.members.some((one) => canLead(fleet, group, one))) return withoutHeir(now);
+    // One without the code serves nobody, so any voter will do.
+    const hasHeir = !status.bound || group.members.some((one) => canLead(fleet, group, one));
+    if (!hasHeir) return withoutHeir(now);
   }
   return addition(now) ?? change(now) ?? conclusion(now);
 }

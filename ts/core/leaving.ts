@@ -12,6 +12,7 @@ import {
   groupsOfNode,
   hasModule,
   inTheWayOf,
+  needsHeir,
   replacedAfter,
 } from "../fleet/state.ts";
 import { LEAVE_SAY_MS } from "../limits.ts";
@@ -121,10 +122,11 @@ export class Leaving {
     });
   }
 
-  /** A group of this node whose code no node has that stays. */
+  /** A group of this node that needs its code on a node that stays, and finds it on none. */
   private groupThatNobodyTakes(): FleetGroup | undefined {
     const staying = this.staying();
-    const held = groupsOfNode(this.core.fleet, this.core.nodeId);
+    const { fleet, nodeId } = this.core;
+    const held = groupsOfNode(fleet, nodeId).filter((group) => needsHeir(fleet, group, nodeId));
     return held.find(({ module }) => !staying.some((node) => hasModule(node, module)));
   }
 

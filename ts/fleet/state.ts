@@ -1,6 +1,7 @@
 /** The fleet's state: which nodes the cluster has, and which groups live on them. */
+import { isInMemory } from "../durability.ts";
 import { UNREACHABLE_AFTER_MS } from "../limits.ts";
-import { type FleetGroup, isPartOf } from "./group.ts";
+import { type FleetGroup, isPartOf, needsNoCode } from "./group.ts";
 import { FleetGroups } from "./groups.ts";
 
 /** Group id of the fleet itself. */
@@ -159,6 +160,14 @@ export function hasModule({ modules }: FleetNode, module: string): boolean {
 export function canLead(state: FleetState, group: FleetGroup, id: number): boolean {
   const node = state.nodes.get(id);
   return node?.unreachableSince === null && hasModule(node, group.module);
+}
+
+/**
+ * Does a group move off a node only once another one has its code? Not where the node merely stores it, unless it
+ * has to begin, or may have to begin anew.
+ */
+export function needsHeir(state: FleetState, group: FleetGroup, id: number): boolean {
+  return !needsNoCode(group) || !group.created || isInMemory(group) || canLead(state, group, id);
 }
 
 /**

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::support::cluster::{Cluster, GROUP, until};
 use crate::support::frames::frame;
+use bytes::Bytes;
 use raft_kv_engine::Role;
 
 /// On busy cores as well nobody is to be deposed for being slow.
@@ -171,6 +172,31 @@ async fn a_follower_that_starts_anew_finds_the_leader_of_a_sleeping_group() {
     .await;
     asleep(&cluster).await;
     assert!(leads(&cluster, leader).await, "nobody was deposed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_shard_whose_code_nobody_has_asks_seldom_for_an_heir() {
+    let mut cluster = Cluster::start(3, 39, |options| options.sleep_after_ms = 300);
+    let members = (0..3).map(|place| cluster.member(place)).collect();
+    // The engine keeps its state: no range, and the keyspace "k".
+    let descriptor = Bytes::from_static(&[1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0, b'k']);
+    let creator = &cluster.node(0).engine;
+    (creator.create_group_with(GROUP, descriptor, members).await).unwrap();
+    until("a leader", || leads(&cluster, 0)).await;
+    asleep(&cluster).await;
+    cluster.stop_node(0).await;
+    until("a leader without the code", || async {
+        leads(&cluster, 1).await || leads(&cluster, 2).await
+    })
+    .await;
+    let calls = || u128::from(cluster.router.calls.load(Ordering::SeqCst));
+    let (before, begun) = (calls(), tokio::time::Instant::now());
+    tokio::time::sleep(TIMEOUT).await;
+    let asked = calls() - before;
+    assert!(asked < begun.elapsed().as_millis() / 50, "{asked} calls");
+    let heir = if leads(&cluster, 1).await { 2 } else { 1 };
+    cluster.bind_wanted(heir).await;
+    until("the heir leads", || leads(&cluster, heir)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -78,6 +78,17 @@ it("a lost replica is replaced while no program has the code", async () => {
   expect(await (await open(second)).query("key", "get")).toBe(1);
 });
 
+it("nodes leave that hold, and lead, what no program has the code of", async () => {
+  const nodes = await cluster(3);
+  const [first, second, third] = nodes;
+  await (await open(first, 1, 1)).command("key", { set: 1 });
+  await inPlace(nodes);
+  await restart(first, "a");
+  await first.fleet.deactivate();
+  await second.fleet.deactivate();
+  expect(await (await open(third!, 1, 1)).query("key", "get")).toBe(1);
+});
+
 it("operators are told what hangs on the only node with the code", async () => {
   const nodes = await cluster(3);
   const [first, second] = nodes;

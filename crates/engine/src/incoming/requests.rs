@@ -121,7 +121,7 @@ async fn transfer(
     from: u64,
     request: &TransferRequest,
 ) -> Response {
-    if request.to == replica.node && !replica.is_bound() {
+    if request.to == replica.node && !replica.applies() {
         return failed("the group's code is not bound here");
     }
     match requests::transfer(raft, request).await {

@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, ready};
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, timeout};
 
 use crate::groups::{Group, wake_group};
@@ -44,10 +45,7 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             let replica = &group.replica;
             !replica.is_bound() && replica.beats()
         });
-        let unserved: Vec<_> = unserved.collect();
-        if !unserved.is_empty() {
-            hand_over(&shared, &unserved, "has not the group's code").await;
-        }
+        join_all(unserved.map(|group| hand_over_unserved(&shared, group))).await;
         if disk.look(&shared) {
             hand_over(&shared, &shared.all(), "has a disk that is behind").await;
         }
@@ -65,6 +63,18 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             );
             stood = Duration::ZERO;
         }
+    }
+}
+
+/// It may be long until a member has the code. So each is asked once, and the group is free to change them meanwhile.
+async fn hand_over_unserved(shared: &Shared, group: Arc<Group>) {
+    let others = group.replica.other_members();
+    let asked: FuturesUnordered<_> = (others.iter())
+        .map(|member| check_could_lead(shared, &group.replica, member.node))
+        .collect();
+    let has_heir = asked.any(|answer| ready(answer.is_ok()));
+    if timeout(HAND_OVER_WAIT, has_heir).await == Ok(true) {
+        hand_over(shared, &[group], "has not the group's code").await;
     }
 }
 

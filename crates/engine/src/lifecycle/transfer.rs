@@ -64,7 +64,10 @@ pub(crate) async fn transfer_leader(
         return Err(EngineError::InvalidArgument(what));
     }
     wait_until_matching(replica, &raft, to).await?;
-    check_could_lead(&shared, replica, to).await?;
+    // Any voter is as good as a leader without the code.
+    if replica.is_bound() {
+        check_could_lead(&shared, replica, to).await?;
+    }
     tracing::info!(group = id, to, "hands leadership over");
     // From here on it answers nothing by itself: the other may lead at once.
     if !shared.options.world.traps().keeps_lease_at_transfer {
