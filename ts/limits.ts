@@ -278,6 +278,8 @@ export const SESSIONS_MAX = 1024;
 export const SYSTEM_VOTERS_MAX = 5;
 /** Groups that get their next target in one balancing interval. */
 export const BALANCED_GROUPS = 32;
+/** Milliseconds after a round that moves no data, while nodes leave. */
+export const LEAVING_ROUND_MS = 50;
 /** Voters with which a group outlives the loss of any one. */
 export const LASTING_VOTERS = 3;
 /** Milliseconds between two looks at whether the nodes that a new group waits for have come. */

@@ -148,6 +148,23 @@ describe("watch", () => {
     expect(world.fleet.state.nodes.has(learner)).toBe(false);
   });
 
+  test("lets many nodes leave without an interval for each, and moves data no faster", async () => {
+    const world = new World(20);
+    world.fleet.add("g", "t");
+    await world.settle();
+    const leaving = [...world.fleet.state.nodes.keys()].slice(3);
+    const { version, members } = world.fleet.group("g");
+    const moves = members.filter((node) => leaving.includes(node)).length;
+    expect(moves).toBeGreaterThan(1);
+    world.change(() => {
+      for (const node of leaving) world.fleet.send({ type: "leaveNode", node, now: world.time });
+    });
+    await world.run(INTERVAL - 1);
+    expect(world.fleet.group("g").version).toBe(version + 1);
+    await world.run((moves + 1) * INTERVAL);
+    expect(world.fleet.state.nodes.size).toBe(3);
+  });
+
   test("balances one round each interval, and sends nothing while all is in order", async () => {
     const world = new World(3);
     await world.settle();

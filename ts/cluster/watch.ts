@@ -17,6 +17,7 @@ import { type FleetNode, type FleetState, replacedAfter } from "../fleet/state.t
 import {
   BALANCED_GROUPS,
   DEPARTED_NODES,
+  LEAVING_ROUND_MS,
   OPTION_TIME_MAX_MS,
   PURGE_OBSERVED_MS,
   RETURN_MS_MAX,
@@ -227,12 +228,19 @@ export class NodeWatch {
     if (fleet === this.inOrder || this.missesSome()) return [];
     if (now < this.nextBalance && !isAnyAlone(fleet)) return [];
     const limit = this.returns.movable(fleet, BALANCED_GROUPS, now);
-    const { commands, makesPair } = balancingRound(fleet, limit);
+    const { commands, makesPair, movesData } = balancingRound(fleet, limit);
     if (commands.length === 0 && limit > 0) this.inOrder = fleet;
     // A group with two voters stops with either: rather one for a moment, and then three.
     const wait = makesPair ? this.ports.arriving() : 0;
-    this.nextBalance = now + (wait > 0 ? wait : this.options.balancingInterval);
+    this.nextBalance = now + (wait > 0 ? wait : this.pauseAfter(movesData));
     return wait > 0 ? [] : commands;
+  }
+
+  /** Fleet and directory let one node go in each round, and many may wait for that to end their processes. */
+  private pauseAfter(movesData: boolean): number {
+    const { balancingInterval } = this.options;
+    const leaves = [...this.ports.fleet().nodes.values()].some(({ state }) => state === "leaving");
+    return leaves && !movesData ? Math.min(balancingInterval, LEAVING_ROUND_MS) : balancingInterval;
   }
 
   /**

@@ -23,6 +23,8 @@ export interface BalancingRound {
   readonly commands: readonly BalancingCommand[];
   /** Would a group that had one voter have two, for want of a third node with its code? */
   readonly makesPair: boolean;
+  /** Does it move a group that has data of programs? */
+  readonly movesData: boolean;
 }
 
 /** The next round, which moves at most `limit` groups. */
@@ -37,13 +39,14 @@ export function balancingRound(state: FleetState, limit: number): BalancingRound
     ...state.groups.values().filter((group) => isHalfway(state, group)),
   ];
   const makesPair = doubled.some((group) => wantsMore(group) && !growing.includes(group));
+  const kind = { makesPair, movesData: changed.some(({ system }) => !system) };
   const balance = { type: "balance", limit } as const;
   const first = changed.length === 0 ? [] : [balance];
-  if (growing.length === 0) return { commands: first, makesPair };
+  if (growing.length === 0) return { commands: first, ...kind };
   const targets = growing.map(({ id, version, members }) => ({ group: id, version, members }));
   const passed = { type: "confirmTargets", targets } as const;
   // All other groups that could be moved have a target now that is not confirmed.
-  return { commands: [...first, passed, { ...balance, limit: growing.length }], makesPair };
+  return { commands: [...first, passed, { ...balance, limit: growing.length }], ...kind };
 }
 
 /**
