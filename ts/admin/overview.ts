@@ -4,12 +4,13 @@
  */
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
-import { type FleetGroup, needsNoCode, ownerOfCode } from "../fleet/group.ts";
-import { type FleetNode, hasModule } from "../fleet/state.ts";
+import type { FleetGroup } from "../fleet/group.ts";
+import type { FleetNode } from "../fleet/state.ts";
 import { TOP_SHARDS_MAX } from "../limits.ts";
 import { loadRatio } from "../policy.ts";
 import { VERSION } from "../version.ts";
 import { type Memberships, membershipsOf } from "./members.ts";
+import { problemsOfCode, warningsOfCode } from "./missing-code.ts";
 import { countingOn } from "./moves.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { NodeReport } from "./reports.ts";
@@ -47,7 +48,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))
       .map(({ name }) => `node ${name} is cut off from some nodes, and not from others`),
-    ...problemsOfCode(ports),
+    ...problemsOfCode(ports.fleet()),
     ...reportedProblems(ports, found.reports),
   ];
   const sum = (of: "shards" | "keys" | "load") =>
@@ -59,7 +60,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     version: VERSION,
     healthy: problems.length === 0,
     problems,
-    warnings: ports.warnings,
+    warnings: [...ports.warnings, ...warningsOfCode(ports.fleet())],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
     groups: {
       total: groups.length,
@@ -257,32 +258,6 @@ function problemsOf(nodes: readonly NodeView[], groups: readonly GroupView[]): s
     if (state === "no leader") problems.push(`group ${name} has no leader`);
   }
   return problems;
-}
-
-/**
- * Too few programs have the code of a keyspace or group: it has fewer replicas than it could. Where any
- * node holds replicas, it may depend on the only program that has the code.
- */
-function problemsOfCode(ports: AdminPorts): string[] {
-  const { nodes, groups } = ports.fleet();
-  const active = [...nodes.values()].filter(({ state }) => state === "active");
-  if (active.length < 2) return [];
-  const problems = new Set<string>();
-  for (const group of groups.values()) {
-    if (group.state !== "active" || group.system) continue;
-    const able = active.filter((node) => hasModule(node, group.module));
-    const wanted = Math.min(group.replicas, needsNoCode(group) ? 2 : active.length);
-    if (able.length >= wanted) continue;
-    const way = group.settings.keyspace === undefined ? "bind" : "open";
-    const what = ownerOfCode(group);
-    problems.add(`${holders(able)} the code of ${what}: have other programs ${way} it, too`);
-  }
-  return [...problems];
-}
-
-function holders(able: readonly FleetNode[]): string {
-  if (able.length > 1) return `only ${able.length} nodes have`;
-  return able[0] === undefined ? "no node has" : `only node ${able[0].name} has`;
 }
 
 function reportedProblems(ports: AdminPorts, reports: Reports): string[] {

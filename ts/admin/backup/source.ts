@@ -56,7 +56,8 @@ export class ClusterSource implements BackupSource {
         return { ...begun, reading, at, node, shard: shard.name };
       } catch (error) {
         const passes = error instanceof RaftKVError && error.action === "retry";
-        if (!passes || performance.now() > end) throw error;
+        if (!passes) throw error;
+        if (performance.now() > end) throw ports.isBound(keyspace.name) ? error : noCode(keyspace);
       }
       await pause(BACKUP_OWNER_POLL_MS);
     }
@@ -84,4 +85,9 @@ function partsOf(reading: string): [node: number, number: number] {
 function noLeader(shard: string): RaftKVError {
   const message = `no node leads ${shard} at present`;
   return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
+}
+
+function noCode({ name }: Registration): RaftKVError {
+  const message = `no program has opened the keyspace ${name}: open it, deregister it, or save the others by name`;
+  return new RaftKVError("NO_LEADER", message, { keyspace: name, outcome: "not applied" });
 }

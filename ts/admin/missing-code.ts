@@ -1,0 +1,52 @@
+/** What `status` says where only some programs have the code of a keyspace or group. */
+import { needsNoCode, ownerOfCode } from "../fleet/group.ts";
+import { type FleetNode, type FleetState, hasModule } from "../fleet/state.ts";
+import { majority } from "../fleet/targets.ts";
+import { LASTING_VOTERS } from "../limits.ts";
+
+/**
+ * Too few programs have the code of a keyspace or group: it has fewer replicas than it could. Where any
+ * node holds replicas, it may depend on the only program that has the code.
+ */
+export function problemsOfCode({ nodes, groups }: FleetState): string[] {
+  const active = [...nodes.values()].filter(({ state }) => state === "active");
+  if (active.length < 2) return [];
+  const problems = new Set<string>();
+  for (const group of groups.values()) {
+    if (group.state !== "active" || group.system) continue;
+    const able = active.filter((node) => hasModule(node, group.module));
+    const wanted = Math.min(group.replicas, needsNoCode(group) ? 2 : active.length);
+    if (able.length >= wanted) continue;
+    const way = group.settings.keyspace === undefined ? "bind" : "open";
+    const what = ownerOfCode(group);
+    problems.add(`${holders(able)} the code of ${what}: have other programs ${way} it, too`);
+  }
+  return [...problems];
+}
+
+function holders(able: readonly FleetNode[]): string {
+  if (able.length > 1) return `only ${able.length} nodes have`;
+  return able[0] === undefined ? "no node has" : `only node ${able[0].name} has`;
+}
+
+/** Replicas go to the code before they spread over zones, so a majority may be in one although there are three. */
+export function warningsOfCode({ nodes, groups }: FleetState): string[] {
+  const active = [...nodes.values()].filter(({ state }) => state === "active");
+  const areSpread = (some: FleetNode[]) =>
+    new Set(some.map(({ zone }) => zone)).size >= LASTING_VOTERS;
+  if (!areSpread(active)) return [];
+  const warnings = new Map<string, string>();
+  for (const group of groups.values()) {
+    const { state, system, members, module } = group;
+    if (state !== "active" || system || members.length < LASTING_VOTERS) continue;
+    const zones = members.map((id) => nodes.get(id)?.zone);
+    const vital = zones.find(
+      (zone) => zones.filter((it) => it !== zone).length < majority(zones.length),
+    );
+    if (vital === undefined || areSpread(active.filter((node) => hasModule(node, module))))
+      continue;
+    const risk = `${ownerOfCode(group)} would stand still without zone ${vital}`;
+    warnings.set(module, `${risk}: have a program in each zone bind its code`);
+  }
+  return [...warnings.values()];
+}
