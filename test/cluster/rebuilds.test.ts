@@ -109,8 +109,9 @@ class World {
     const ports = {
       ...{ node, calls },
       replica: () => this.replica(node) as unknown as Replica,
+      leader: async () => 0,
       voters: () => [1, 2, 3],
-      rebuild: async (_replica: Replica, index: number) => {
+      rebuild: async (_replica: unknown, index: number) => {
         const replica = this.replica(node);
         if (replica.quarantine === null || index < replica.quarantine.from) return false;
         this.installed.push({ node, index, bytes: this.received.get(node) ?? [] });

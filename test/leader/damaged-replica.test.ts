@@ -89,6 +89,27 @@ it("is found, told of, and made what its leader's is, while commands go on", asy
   expect(await follower.kv.query("kv", 1_000, null, { consistency: "stale" })).toBe(last);
 });
 
+it("is found and rebuilt on a node without the code", async () => {
+  const { nodes } = await startCluster(3, { replicaCheckInterval: 50 });
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  await nodes[0]?.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
+  await inPlace(nodes);
+  const { group, leader, follower } = await rolesIn(nodes);
+  const told: ReplicaDivergence[] = [];
+  follower.kv.events.on("replicaDivergence", (event) => told.push(event));
+  const isEqual = async () => (await leader.fleet.admin.verify()).verified;
+  const former = piecesOf(leader, group);
+  await leader.kv.command("kv", 7, -7);
+  await eventually("the follower to have it", isEqual);
+  await damage(follower, group, former);
+  await eventually("word of it", async () => {
+    await leader.kv.command("kv", 8, Math.random());
+    return told.length > 0;
+  });
+  expect(told[0]).toMatchObject({ keyspace: "kv", node: await follower.fleet.nodeName() });
+  await eventually("equal replicas", isEqual);
+});
+
 it("takes over a state that is larger than its memory, and all that came while that was on its way", async () => {
   const memory = 16 * 2 ** 20;
   const { nodes } = await startCluster(3, { memory, durability: "buffered" });

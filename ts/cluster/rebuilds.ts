@@ -10,6 +10,7 @@
 import { RaftKVError } from "../errors.ts";
 import type { Difference } from "../host/checks.ts";
 import type { Replica } from "../host/replica.ts";
+import type { Rebuildable } from "../host/unbound.ts";
 import {
   REBUILD_CALL_MS,
   REBUILD_IDLE_MS_MAX,
@@ -40,10 +41,12 @@ export interface RebuildPorts {
   readonly calls: Pick<HostCalls, "call" | "handle">;
   /** This node's replica of a group. */
   replica(group: number): Replica | undefined;
+  /** Who leads a group that is open here without its code, 0 = nobody that is known. */
+  leader(group: number): Promise<number>;
   /** The nodes that vote in a group. */
   voters(group: number): readonly number[];
   /** Makes a replica what its leader was at an index, from the pieces in its quarantine; `false` when it came too late. */
-  rebuild(replica: Replica, index: number): Promise<boolean>;
+  rebuild(replica: Rebuildable, index: number): Promise<boolean>;
   transferLeader(group: number, to: number): Promise<void>;
   /** Another node says that its replica is not what this node's is. */
   told(replica: Replica, node: number, difference: Difference): void;
@@ -64,7 +67,7 @@ interface Sending {
 /** See the head of this file. */
 export class Rebuilds {
   private readonly ports: RebuildPorts;
-  private readonly waiting: Replica[] = [];
+  private readonly waiting: Rebuildable[] = [];
   private readonly sending = new Map<number, Sending>();
   private sendings = 0;
   private working = false;
@@ -102,12 +105,12 @@ export class Rebuilds {
    * A replica of this node is in quarantine: rebuilds it as soon as its leader can be asked. `difference`: from
    * the leader's state, if it has one of its own.
    */
-  begin(replica: Replica, difference: Difference | null): void {
+  begin(replica: Rebuildable, difference: Difference | null): void {
     const { group } = replica;
     if (difference !== null) {
       // Only a word: the other learns nothing by it that the rebuilding depends on.
       const message = { type: CALL.differs, group, difference: { ...difference } };
-      this.ports.calls.call(replica.leader, message, REBUILD_CALL_MS).catch(() => undefined);
+      this.ports.calls.call(difference.node, message, REBUILD_CALL_MS).catch(() => undefined);
     }
     this.waiting.push(replica);
     void this.work();
@@ -170,9 +173,10 @@ export class Rebuilds {
     return new Promise((resolve) => this.ports.schedule(REBUILD_RETRY_MS, resolve));
   }
 
-  private async attempt(replica: Replica): Promise<boolean> {
+  private async attempt(replica: Rebuildable): Promise<boolean> {
     const { calls, node } = this.ports;
-    const { leader, group, quarantine } = replica;
+    const { group, quarantine } = replica;
+    const leader = this.ports.replica(group)?.leader ?? (await this.ports.leader(group));
     if (leader === 0 || leader === node || quarantine === null) return false;
     const { from } = quarantine;
     const ask = (message: CallMessage) => calls.call(leader, message, REBUILD_CALL_MS);
@@ -186,7 +190,7 @@ export class Rebuilds {
       // The next one comes while this one is written.
       const added = quarantine.add(piece as Uint8Array, piece === preamble);
       [piece] = await Promise.all([ask({ type: CALL.piece, sending }), added]).finally(() => added);
-      if (this.stopped) return true;
+      if (this.stopped || replica.quarantine === null) return true;
     }
     const isRebuilt =
       replica.quarantine === quarantine && (await this.ports.rebuild(replica, index));

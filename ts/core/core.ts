@@ -4,7 +4,7 @@
  */
 import { BackupReadings } from "../admin/backup/readings.ts";
 import { NodeReports } from "../admin/reports.ts";
-import { type CallSettings, type CallTarget, callError, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, type CallTarget, DEFAULT_CALL } from "../client/call.ts";
 import { Client } from "../client/client.ts";
 import { withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
@@ -19,7 +19,6 @@ import {
   FLEET_NAME,
   type FleetState,
   groupById,
-  isRemoved,
 } from "../fleet/state.ts";
 import { RESULTS_CALL } from "../host/foreign-results.ts";
 import {
@@ -53,6 +52,7 @@ import type { RaftKVEventEmitter } from "./events.ts";
 import { FleetDuties } from "./fleet-duties.ts";
 import { ForgottenGroups } from "./forgotten-groups.ts";
 import { GroupNews } from "./group-news.ts";
+import { absenceOfGroup, holdersOf } from "./group-routes.ts";
 import { GroupSurvey } from "./group-survey.ts";
 import { LocalGroups } from "./groups.ts";
 import { isOfProgram } from "./hooked-machine.ts";
@@ -139,7 +139,7 @@ export class Core implements CoreView, HostListener {
     this.calls.handle(RESULTS_CALL, ({ results }) => this.host.takeResults(results as Uint8Array));
     this.reads = new Reads(this.host, this.calls, {
       node: identity.node,
-      members: (group) => this.membersOf(group),
+      members: (group) => holdersOf(this.fleet, group),
       storageError: () => this.storageFailure,
       missed: () => this.view?.missed(),
       checkOpen: () => this.checkOpen(),
@@ -174,7 +174,7 @@ export class Core implements CoreView, HostListener {
     this.duties = new FleetDuties(this, forgotten, (group, status) =>
       this.news.found(group, status),
     );
-    this.divergence = new Divergence(this, this.client);
+    this.divergence = new Divergence(this, this.client, this.groups);
     this.shardSurvey = new ShardSurvey(this);
     this.reports = new NodeReports({
       ...{ engine, host: this.host, calls: this.calls, node: identity.node },
@@ -422,6 +422,14 @@ export class Core implements CoreView, HostListener {
     this.divergence.replicaDiffers(replica, difference);
   }
 
+  unboundLost(group: number): void {
+    this.divergence.unboundLost(group);
+  }
+
+  unboundName(group: number): string | undefined {
+    return this.groups.unbound(group)?.name;
+  }
+
   replicaServesAgain(replica: Replica): void {
     this.divergence.replicaServesAgain(replica);
   }
@@ -446,7 +454,7 @@ export class Core implements CoreView, HostListener {
     if (code === "STORAGE_FULL") this.fullCallback?.();
   }
 
-  snapshotsFail({ name }: Replica, kind: number, message: string): void {
+  snapshotsFail(name: string, kind: number, message: string): void {
     this.events.emit("warning", warningOfSnapshots(name, codeOfStorageFailure(kind), message));
   }
 
@@ -464,13 +472,6 @@ export class Core implements CoreView, HostListener {
     return this.fleet.nodes.get(node)?.name ?? `node-${node.toString(36)}`;
   }
 
-  /** The nodes that may hold a replica of a group, the preferred leader first. */
-  private membersOf(id: number): readonly number[] {
-    const group = groupById(this.fleet, id);
-    if (group === undefined) return [];
-    return [...group.members, ...group.leaving, ...group.learners];
-  }
-
   private target(route: number): CallTarget {
     if ((route & ROUTE_GROUP) === 0) {
       const keyspace = this.keyspaces?.keyspaceOf(route);
@@ -484,15 +485,8 @@ export class Core implements CoreView, HostListener {
   private absence(route: number): RaftKVError | undefined {
     if ((route & ROUTE_GROUP) === 0) return this.keyspaces?.absence(route);
     const id = (route & ~ROUTE_GROUP) >>> 0;
-    if (isRemoved(this.fleet, id)) return callError("NO_SUCH_SHARD", "not applied", {});
     if (id === FLEET_GROUP) return this.cluster.absenceOfFleet();
-    const group = groupById(this.fleet, id);
-    if (!group || this.groups.isBound(group.module) || this.reads.isElsewhere(id)) return undefined;
-    return new RaftKVError(
-      "MODULE_NOT_BOUND",
-      `this node's program has not bound the code of group ${group.name}; ` +
-        "call bindGroupModule or openKeyspace first",
-      { group: group.name },
-    );
+    const { fleet, groups, reads } = this;
+    return absenceOfGroup(fleet, id, (it) => groups.isBound(it.module) || reads.isElsewhere(id));
   }
 }

@@ -13,9 +13,10 @@ import { groupById } from "../fleet/state.ts";
 import type { Claim, HostCommand } from "../host/checks.ts";
 import type { Difference, PeerState } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { COMPARISON_COMMAND_MS } from "../limits.ts";
-import { isShard } from "../shard/hosted.ts";
+import type { Rebuildable } from "../host/unbound.ts";
+import { COMPARISON_COMMAND_MS, REBUILD_UNBOUND_MS } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
+import type { LocalGroups } from "./groups.ts";
 import { schedule } from "./schedule.ts";
 
 /** A comparison is done again at its next turn rather than sent again. */
@@ -28,12 +29,14 @@ const COMPARE_CALL = "replicaIsCompared";
 export class Divergence {
   private readonly core: CoreView;
   private readonly client: Client;
+  private readonly groups: LocalGroups;
   private readonly comparisons: Comparisons;
   private readonly rebuilds: Rebuilds;
 
-  constructor(core: CoreView, client: Client) {
+  constructor(core: CoreView, client: Client, groups: LocalGroups) {
     this.core = core;
     this.client = client;
+    this.groups = groups;
     const { host, engine, calls } = core;
     const node = core.nodeId;
     this.comparisons = new Comparisons({
@@ -47,10 +50,13 @@ export class Divergence {
     calls.handle(COMPARE_CALL, ({ group, claim }) => {
       const replica = host.replica(Number(group));
       if (replica?.kept != null) void host.checks.compareKept(replica, claim as Claim);
+      // A replica that is closed meanwhile is compared the next time.
+      else this.compareUnbound(Number(group), claim as Claim).catch(() => undefined);
     });
     this.rebuilds = new Rebuilds({
       ...{ node, schedule, calls },
       replica: (group) => host.replica(group),
+      leader: async (group) => (await engine.groupStatus(group)).leader,
       voters: (group) => groupById(core.fleet, group)?.members ?? [],
       rebuild: (replica, index) => host.rebuild(replica, index),
       transferLeader: (group, to) => engine.transferLeader(group, to),
@@ -72,7 +78,7 @@ export class Divergence {
   }
 
   /** A replica of this node is not what its leader's is, or damaged: then there is no difference to tell of. */
-  replicaDiffers(replica: Replica, difference: Difference | null): void {
+  replicaDiffers(replica: Rebuildable, difference: Difference | null): void {
     const { core } = this;
     if (difference !== null) this.emit(replica, core.nodeId, difference);
     else {
@@ -82,6 +88,17 @@ export class Divergence {
       core.tell(new RaftKVError("DATA_CORRUPTED", message));
     }
     this.rebuilds.begin(replica, difference);
+  }
+
+  /** The state of a group that is open without its code cannot be read. */
+  unboundLost(group: number): void {
+    const { core } = this;
+    const stored = this.groups.unbound(group);
+    if (stored === undefined) return;
+    const replica = core.host.unbound.begin(group, stored.name, true);
+    schedule(REBUILD_UNBOUND_MS, () => {
+      if (core.isOpen && replica.quarantine !== null) this.replicaDiffers(replica, null);
+    });
   }
 
   /** A replica that was in quarantine serves again. */
@@ -117,6 +134,18 @@ export class Divergence {
     return Promise.allSettled(told);
   }
 
+  private async compareUnbound(group: number, claim: Claim): Promise<void> {
+    const { engine, host } = this.core;
+    const sound = () => (host.unbound.has(group) ? undefined : this.groups.unbound(group));
+    if (sound() === undefined) return;
+    const own = await engine.shardChecksum(group, claim.index);
+    if (own === null || own === claim.checksum) return;
+    const { leader, term } = await engine.groupStatus(group);
+    const stored = sound();
+    if (stored === undefined || leader !== claim.node || term > claim.term) return;
+    this.replicaDiffers(host.unbound.begin(group, stored.name, false), { ...claim, own });
+  }
+
   private *compared(): IterableIterator<Replica> {
     const { host, fleet } = this.core;
     for (const replica of host.all()) {
@@ -126,13 +155,13 @@ export class Divergence {
     }
   }
 
-  private emit(replica: Replica, node: number, difference: Difference): void {
+  private emit({ group, name }: Rebuildable, node: number, difference: Difference): void {
     const { core } = this;
-    const { machine, name } = replica;
+    const keyspace = groupById(core.fleet, group)?.settings.keyspace;
     const { index, own: checksum, checksum: leaderChecksum } = difference;
     const event = {
       group: name,
-      ...(isShard(machine) ? { keyspace: machine.keyspace, shard: name } : {}),
+      ...(typeof keyspace === "string" ? { keyspace, shard: name } : {}),
       index,
       node: core.nameOf(node),
       leader: core.nameOf(difference.node),

@@ -197,7 +197,7 @@ export class FleetDuties {
    */
   private mayLeadUnbound(id: number): boolean {
     const { groups, fleet } = this.core;
-    const group = groups.isUnbound(id) ? fleet.groups.byId(id) : undefined;
+    const group = groups.unbound(id) && fleet.groups.byId(id);
     return group !== undefined && needsNoCode(group) && group.confirmed !== group.version;
   }
 

@@ -19,6 +19,7 @@ import type { Sessions } from "../machine/sessions.ts";
 import type { MemberAddress, NativeEngine } from "../native/engine.ts";
 import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.ts";
 import { RepeatedLines } from "./line-limit.ts";
+import { isLeftOut, noLeader, removedEarly } from "./opening-errors.ts";
 import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -113,9 +114,10 @@ export class LocalGroups {
     return this.opened.has(group);
   }
 
-  /** Is it open without its code? */
-  isUnbound(group: number): boolean {
-    return this.following.has(group);
+  /** A group whose replica here is open without its code. */
+  unbound(group: number): HostedGroup | undefined {
+    const isUnbound = this.following.has(group) && this.host.replica(group) === undefined;
+    return isUnbound && !this.removing.has(group) ? this.stored.get(group) : undefined;
   }
 
   /** The groups of which there is a replica here, open or not. */
@@ -481,21 +483,4 @@ export class LocalGroups {
       this.reconcile();
     }, RETRY_MS).unref();
   }
-}
-
-/** Has a replica just heard that it was left out, as while its node was away? Its group goes on. */
-function isLeftOut(error: unknown): boolean {
-  return error instanceof RaftKVError && error.code === "NOT_FOUND";
-}
-
-function removedEarly(name: string): RaftKVError {
-  return new RaftKVError("NOT_FOUND", `group ${name} was removed before it served`);
-}
-
-function noLeader({ name }: FleetGroup): RaftKVError {
-  return new RaftKVError(
-    "NO_LEADER",
-    `no leader of ${name} has made this node a member; is a majority of its nodes up?`,
-    { group: name, outcome: "not applied" },
-  );
 }

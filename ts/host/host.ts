@@ -24,6 +24,7 @@ import { ReadRounds } from "./read-rounds.ts";
 import { Replica, type SelfIdentity } from "./replica.ts";
 import { Snapshots } from "./snapshots.ts";
 import { Tidying } from "./tidying.ts";
+import { type Rebuildable, UnboundQuarantines } from "./unbound.ts";
 
 export type { Difference } from "./checks.ts";
 export type { ClusterListener, HostCall, HostListener, PeerState } from "./listener.ts";
@@ -39,6 +40,7 @@ interface Hosted {
 export class Host {
   readonly checks: Checks;
   readonly tidying = new Tidying();
+  readonly unbound: UnboundQuarantines;
   private readonly engine: NativeEngine;
   private readonly listener: HostListener;
   private readonly self: SelfIdentity;
@@ -61,6 +63,7 @@ export class Host {
     this.engine = engine;
     this.self = self;
     this.listener = listener;
+    this.unbound = new UnboundQuarantines(engine);
     this.leases = new Leases(engine);
     this.snapshots = new Snapshots(engine);
     this.rounds = new ReadRounds(engine);
@@ -75,6 +78,7 @@ export class Host {
    * first events come before the engine's answer; `build` gets the sessions the machine shares.
    */
   attach(group: number, name: string, build: (sessions: Sessions) => StateMachine): Replica {
+    this.forgetTroubles(group);
     const sessions = new Sessions();
     const { self, leases, rounds, checks } = this;
     const foreign = new ForeignResults(this.engine, sessions, this.waitingTickets);
@@ -88,11 +92,11 @@ export class Host {
 
   /** Forgets a group's replica. */
   detach(group: number): void {
+    this.forgetTroubles(group);
     const hosted = this.replicas.get(group);
     if (hosted === undefined) return;
     const { replica } = hosted;
     this.snapshots.cancel(replica);
-    this.snapshots.failing.delete(replica);
     this.checks.cancel(replica);
     replica.quarantine?.end();
     // The engine waits for what a leader holds before it closes the group.
@@ -114,9 +118,9 @@ export class Host {
 
   /** What is wrong with replicas that serve all the same, a sentence each. */
   problems(): string[] {
-    const [first] = this.snapshots.failing;
+    const [first] = this.snapshots.failing.values();
     if (first === undefined) return [];
-    const [{ name }, message] = first;
+    const { name, message } = first;
     const others = this.snapshots.failing.size - 1;
     const groups = others === 0 ? `group ${name}` : `group ${name} and ${others} others`;
     return [`no snapshot of ${groups} can be stored: ${message}`];
@@ -126,11 +130,12 @@ export class Host {
    * Makes a replica in quarantine what its leader was at `index`; `false` when it came too late.
    * Rejects, and the replica is gone, when the pieces that its quarantine was given cannot be read.
    */
-  async rebuild(replica: Replica, index: number): Promise<boolean> {
+  async rebuild(replica: Rebuildable, index: number): Promise<boolean> {
     try {
       return (await replica.quarantine?.install(index)) ?? false;
     } catch (error) {
-      this.failed(replica, error);
+      const hosted = this.replica(replica.group);
+      if (hosted === replica) this.failed(hosted, error);
       throw error;
     }
   }
@@ -271,7 +276,7 @@ export class Host {
       return;
     }
     if (hosted === undefined) {
-      if (type === EVENT_TYPE.run) this.engine.ran(readLong(words, rest), RAN.notRun, NOTHING);
+      this.stepUnbound(group, type, from, rest);
       return;
     }
     const { replica } = hosted;
@@ -282,6 +287,22 @@ export class Host {
       if (replica.kept === null) this.failed(replica, error);
       else replica.kept.giveUp(error);
     }
+  }
+
+  /** An event of a group that is open without its code, or was closed since. */
+  private stepUnbound(group: number, type: number, from: Drained, rest: number): void {
+    if (type === EVENT_TYPE.run) this.engine.ran(readLong(from.words, rest), RAN.notRun, NOTHING);
+    else if (type === EVENT_TYPE.stateLost) this.listener.unboundLost?.(group);
+    else if (type === EVENT_TYPE.snapshotsFail) {
+      const name = this.listener.unboundName?.(group);
+      if (name !== undefined) this.snapshotsFail(group, name, from, rest);
+    }
+  }
+
+  /** The engine tells of them again if the group has them in its next opening. */
+  private forgetTroubles(group: number): void {
+    this.unbound.end(group);
+    this.snapshots.failing.delete(group);
   }
 
   private logLine(from: Drained, rest: number): void {
@@ -361,7 +382,7 @@ export class Host {
         this.touched.add(replica);
         break;
       case EVENT_TYPE.snapshotsFail:
-        this.snapshotsFail(replica, words[rest] as number, readUtf8(from, rest + 1));
+        this.snapshotsFail(replica.group, replica.name, from, rest);
         break;
       case EVENT_TYPE.stateLost:
         this.quarantine(replica, null);
@@ -376,15 +397,16 @@ export class Host {
   }
 
   /** Kind 0: one was stored again. */
-  private snapshotsFail(replica: Replica, kind: number, message: string): void {
+  private snapshotsFail(group: number, name: string, from: Drained, rest: number): void {
+    const [kind, message] = [from.words[rest] as number, readUtf8(from, rest + 1)];
     const { failing } = this.snapshots;
     const isFirst = failing.size === 0;
     if (kind === 0) {
-      failing.delete(replica);
+      failing.delete(group);
       return;
     }
-    failing.set(replica, message);
-    if (isFirst) this.listener.snapshotsFail?.(replica, kind, message);
+    failing.set(group, { name, message });
+    if (isFirst) this.listener.snapshotsFail?.(name, kind, message);
   }
 
   private lead(replica: Replica, term: number): void {

@@ -17,10 +17,10 @@ export interface NodeListener {
   /** Storage failed for good; `kind`: see `STORAGE_FAILURE`. */
   storageFailed(kind: number, message: string): void;
   /**
-   * The replica's snapshots cannot be stored, and are tried again; told of the first such replica
+   * A replica's snapshots cannot be stored, and are tried again; told of the first such replica
    * only, until all are well again. `kind`: see `STORAGE_FAILURE`.
    */
-  snapshotsFail?(replica: Replica, kind: number, message: string): void;
+  snapshotsFail?(name: string, kind: number, message: string): void;
   /** A line of the engine's log, of a `LINE_LEVEL`; `fields` as they are called there. */
   logged(level: number, message: string, fields?: LogFields): void;
 }
@@ -59,6 +59,10 @@ export interface ClusterListener {
 
 /** What is told where replicas compare their states. */
 export interface StateListener {
+  /** The name of a group that is open here without its code, if it is. */
+  unboundName(group: number): string | undefined;
+  /** The state of such a group cannot be read. */
+  unboundLost(group: number): void;
   /** A replica's state is not its leader's, or damaged (`null`): it is in quarantine now. */
   replicaDiffers(replica: Replica, difference: Difference | null): void;
   /** A replica that was in quarantine serves again. */

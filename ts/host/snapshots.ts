@@ -18,8 +18,8 @@ interface Task {
 
 /** The snapshots under way on this node, one slice at a time, one after the other. */
 export class Snapshots {
-  /** Replicas whose last snapshot the engine could not store, and why. */
-  readonly failing = new Map<Replica, string>();
+  /** Groups whose last snapshot the engine could not store, and why. */
+  readonly failing = new Map<number, { readonly name: string; readonly message: string }>();
   private readonly engine: NativeEngine;
   private readonly tasks: Task[] = [];
   private timer: NodeJS.Timeout | NodeJS.Immediate | undefined;

@@ -1,6 +1,9 @@
 /** Programs that bind a keyspace's code late, or never: its replicas stay where they can, and move where they must. */
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, it } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
@@ -123,4 +126,63 @@ it("a drained node adds a group whose code is on its way to another node", async
     sleep(300).then(() => second.fleet.bindGroupModule("sum", sumModule)),
   ]);
   expect(await first.fleet.command("sum", "add")).toBe(1);
+});
+
+/** Three nodes, of which the one that comes back as `bare` has not the code. */
+async function withBareNode() {
+  const nodes = await cluster(3);
+  const [first, bare] = nodes;
+  const keyspace = await open(first);
+  await inPlace(nodes);
+  const warnings: string[] = [];
+  bare.kv.events.on("warning", ({ code }) => warnings.push(code));
+  /** More than a log may hold before a snapshot is due. */
+  const fill = async () => {
+    for (let key = 0; key < 12; key++) await keyspace.command(`${key}`, { set: "x".repeat(1e6) });
+  };
+  const snapshots = join(coreOf(bare).settings.dataDir, "snapshots");
+  return { admin: first.fleet.admin, bare, warnings, fill, snapshots };
+}
+
+it("a damaged replica is told of and mended on a node without the code", async () => {
+  const { admin, bare, warnings, fill, snapshots } = await withBareNode();
+  const prefix = `${groupsOf(bare)[0]?.id}-`;
+  const files = () => readdirSync(snapshots).filter((name) => name.startsWith(prefix));
+  await fill();
+  await eventually("a snapshot", () => coreOf(bare).engine.statistics().snapshots > 0);
+  await bare.fleet.close();
+  for (const file of files().map((name) => join(snapshots, name))) {
+    const bytes = readFileSync(file);
+    bytes.subarray(500_000, 600_000).fill(1);
+    writeFileSync(file, bytes);
+  }
+  await restart(bare, "b");
+  await eventually("word of it", () => warnings.includes("DATA_CORRUPTED"));
+  await eventually("a new state", () => !coreOf(bare).host.unbound.has(groupsOf(bare)[0]!.id));
+  expect((await admin.verify()).verified).toBe(true);
+});
+
+it("snapshots that cannot be stored are told of on a node without the code", async () => {
+  const { admin, warnings, fill, snapshots } = await withBareNode();
+  const isTold = async () =>
+    /no snapshot of group kv_0/.test((await admin.status()).problems.join());
+  rmSync(snapshots, { recursive: true });
+  await fill();
+  await eventually("a problem", isTold);
+  expect(warnings).toEqual(["STORAGE_FAILED"]);
+  mkdirSync(snapshots);
+  await eventually("its end", async () => !(await isTold()));
+});
+
+it("status warns of shards that gather in one zone, where their code is", async () => {
+  const nodes = await cluster(4);
+  const { admin } = nodes[0].fleet;
+  // Both are in zone "a".
+  for (const at of [0, 3]) await open(nodes[at]!);
+  await inPlace(nodes);
+  expect((await admin.status()).warnings).toEqual([
+    "keyspace kv would stand still without zone a: have a program in each zone bind its code",
+  ]);
+  for (const at of [1, 2]) await open(nodes[at]!);
+  await eventually("no warning", async () => (await admin.status()).warnings.length === 0);
 });
