@@ -110,6 +110,7 @@ class World {
       ...{ node, calls },
       replica: () => this.replica(node) as unknown as Replica,
       leader: async () => 0,
+      unboundCopy: () => undefined,
       voters: () => [1, 2, 3],
       rebuild: async (_replica: unknown, index: number) => {
         const replica = this.replica(node);

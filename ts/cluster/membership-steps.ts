@@ -216,6 +216,8 @@ function keep({ group, reachable }: StepInput, wanted: readonly number[]): Membe
 function conclusion(now: Comparison): MembershipStep {
   const { node, fleet, group, confirmed, reachable, isCut } = now.input;
   if (!confirmed && group.confirmed !== group.version) return { type: "confirm" };
+  // The engine hands over once a voter has the code, and knows that better than the fleet.
+  if (!now.input.status.bound) return { type: "done" };
   if (isCut(node)) return { type: "wait", why: "no node that reaches all can lead" };
   const first = group.members[0];
   if (first === undefined || first === node || !canLead(fleet, group, first) || isCut(first)) {

@@ -37,7 +37,7 @@ export interface MembershipPorts {
   readonly engine: MembershipEngine;
   /** The fleet's state as this node knows it. */
   fleet(): FleetState;
-  /** Does this node lead the group? In doubt it does: the engine is asked before each step. */
+  /** Does this node lead the group, with its code or without? */
   leads(group: number): boolean;
   /** Does a node answer this one? */
   reachable(node: number): boolean;

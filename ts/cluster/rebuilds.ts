@@ -5,7 +5,8 @@
  * The group's members and logs stay as they are, so a majority is never at risk; nothing is replayed
  * that could come out differently again. A node rebuilds one replica at a time. One that is elected
  * to lead a group whose state it holds in quarantine hands over to a member that is not; where there
- * is none, its own state is the one that counts from now on, if it has one.
+ * is none, its own state is the one that counts from now on, if it has one. If not, it takes that of a
+ * member without the code, which could not lead.
  */
 import { RaftKVError } from "../errors.ts";
 import type { Difference } from "../host/checks.ts";
@@ -18,7 +19,7 @@ import {
   REBUILDS_SENT_AT_ONCE_MAX,
   SNAPSHOT_PIECE_BYTES_MAX,
 } from "../limits.ts";
-import type { SnapshotWriter } from "../machine/machine.ts";
+import type { SnapshotWriter, StateCopy } from "../machine/machine.ts";
 import type { CallMessage, HostCalls } from "./calls.ts";
 import type { Cancel } from "./membership.ts";
 
@@ -43,6 +44,8 @@ export interface RebuildPorts {
   replica(group: number): Replica | undefined;
   /** Who leads a group that is open here without its code, 0 = nobody that is known. */
   leader(group: number): Promise<number>;
+  /** The state of such a group, if it is sound. */
+  unboundCopy(group: number): StateCopy | undefined;
   /** The nodes that vote in a group. */
   voters(group: number): readonly number[];
   /** Makes a replica what its leader was at an index, from the pieces in its quarantine; `false` when it came too late. */
@@ -89,7 +92,7 @@ export class Rebuilds {
       return replica?.whole === true && replica.reached > 0;
     });
     calls.handle(CALL.state, ({ group, from }, { node }) =>
-      this.send(ports.replica(Number(group)), Number(from), node),
+      this.send(Number(group), Number(from), node),
     );
     calls.handle(CALL.piece, ({ sending }, { node }) => this.piece(Number(sending), node));
   }
@@ -174,12 +177,22 @@ export class Rebuilds {
   }
 
   private async attempt(replica: Rebuildable): Promise<boolean> {
-    const { calls, node } = this.ports;
+    const { ports } = this;
     const { group, quarantine } = replica;
-    const leader = this.ports.replica(group)?.leader ?? (await this.ports.leader(group));
-    if (leader === 0 || leader === node || quarantine === null) return false;
+    const leader = ports.replica(group)?.leader ?? (await ports.leader(group));
+    if (leader !== ports.node) return leader !== 0 && this.take(replica, leader);
+    if (quarantine?.isLost !== true) return false;
+    for (const node of ports.voters(group)) {
+      if (node !== leader && (await this.take(replica, node).catch(() => false))) return true;
+    }
+    return false;
+  }
+
+  private async take(replica: Rebuildable, giver: number): Promise<boolean> {
+    const { group, quarantine } = replica;
+    if (quarantine === null) return false;
     const { from } = quarantine;
-    const ask = (message: CallMessage) => calls.call(leader, message, REBUILD_CALL_MS);
+    const ask = (message: CallMessage) => this.ports.calls.call(giver, message, REBUILD_CALL_MS);
     const begun = await ask({ type: CALL.state, group, from });
     const { sending, index, preamble } = begun as {
       readonly sending: number;
@@ -200,20 +213,25 @@ export class Rebuilds {
   }
 
   /** Starts to give a replica's present state to another node. */
-  private send(replica: Replica | undefined, from: number, node: number) {
-    if (replica === undefined || !replica.leading || !replica.whole || replica.reached < from) {
-      throw new RaftKVError("NO_LEADER", "this node does not lead the group, or not so far yet");
-    }
+  private send(group: number, from: number, node: number) {
     // A node takes one at a time: it has given up the one before.
     for (const [number, former] of this.sending) if (former.node === node) this.endSending(number);
     if (this.sending.size >= REBUILDS_SENT_AT_ONCE_MAX) {
       throw new RaftKVError("OVERLOADED", "other replicas are being rebuilt from here");
     }
+    const writer = this.copy(group, from);
     const sending = ++this.sendings;
-    const writer = replica.copy();
     this.sending.set(sending, { node, writer, end: this.endLater(sending) });
     // A release before this one asks for the first piece by this name.
     return { sending, index: writer.index, preamble: writer.next(SNAPSHOT_PIECE_BYTES_MAX) };
+  }
+
+  private copy(group: number, from: number): StateCopy {
+    const replica = this.ports.replica(group);
+    if (replica?.leading && replica.whole && replica.reached >= from) return replica.copy();
+    const unbound = this.ports.unboundCopy(group);
+    if (unbound !== undefined && unbound.index >= from) return unbound;
+    throw new RaftKVError("NO_LEADER", "this node does not lead the group, or not so far yet");
   }
 
   private piece(number: number, node: number): Uint8Array | null {

@@ -409,7 +409,7 @@ export class Core implements CoreView, HostListener {
       this.news.follow(replica, machine);
     }
     this.keyspaces?.leaderChanged(replica);
-    this.duties.leaderChanged(replica);
+    this.duties.leaderChanged(replica.group);
     const node = replica.leader === 0 ? null : this.nameOf(replica.leader);
     this.events.emit("leaderChange", { group: replica.name, node });
   }
@@ -424,6 +424,10 @@ export class Core implements CoreView, HostListener {
 
   unboundLost(group: number): void {
     this.divergence.unboundLost(group);
+  }
+
+  unboundElected(group: number): void {
+    this.duties.leaderChanged(group);
   }
 
   unboundName(group: number): string | undefined {

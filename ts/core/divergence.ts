@@ -16,6 +16,7 @@ import type { Replica } from "../host/replica.ts";
 import type { Rebuildable } from "../host/unbound.ts";
 import { COMPARISON_COMMAND_MS, REBUILD_UNBOUND_MS } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
+import type { HostedGroup } from "./descriptor.ts";
 import type { LocalGroups } from "./groups.ts";
 import { schedule } from "./schedule.ts";
 
@@ -57,6 +58,12 @@ export class Divergence {
       ...{ node, schedule, calls },
       replica: (group) => host.replica(group),
       leader: async (group) => (await engine.groupStatus(group)).leader,
+      unboundCopy: (group) => {
+        const state = this.soundUnbound(group) && engine.shardState(group);
+        return state
+          ? { index: state.index, next: () => state.next(), close: () => {} }
+          : undefined;
+      },
       voters: (group) => groupById(core.fleet, group)?.members ?? [],
       rebuild: (replica, index) => host.rebuild(replica, index),
       transferLeader: (group, to) => engine.transferLeader(group, to),
@@ -95,7 +102,7 @@ export class Divergence {
     const { core } = this;
     const stored = this.groups.unbound(group);
     if (stored === undefined) return;
-    const replica = core.host.unbound.begin(group, stored.name, true);
+    const replica = core.host.unbound.quarantine(group, stored.name, true);
     schedule(REBUILD_UNBOUND_MS, () => {
       if (core.isOpen && replica.quarantine !== null) this.replicaDiffers(replica, null);
     });
@@ -134,16 +141,19 @@ export class Divergence {
     return Promise.allSettled(told);
   }
 
+  private soundUnbound(group: number): HostedGroup | undefined {
+    return this.core.host.unbound.isInQuarantine(group) ? undefined : this.groups.unbound(group);
+  }
+
   private async compareUnbound(group: number, claim: Claim): Promise<void> {
     const { engine, host } = this.core;
-    const sound = () => (host.unbound.has(group) ? undefined : this.groups.unbound(group));
-    if (sound() === undefined) return;
+    if (this.soundUnbound(group) === undefined) return;
     const own = await engine.shardChecksum(group, claim.index);
     if (own === null || own === claim.checksum) return;
     const { leader, term } = await engine.groupStatus(group);
-    const stored = sound();
+    const stored = this.soundUnbound(group);
     if (stored === undefined || leader !== claim.node || term > claim.term) return;
-    this.replicaDiffers(host.unbound.begin(group, stored.name, false), { ...claim, own });
+    this.replicaDiffers(host.unbound.quarantine(group, stored.name, false), { ...claim, own });
   }
 
   private *compared(): IterableIterator<Replica> {

@@ -9,12 +9,11 @@ import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
 import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
-import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
+import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
 import { eligibleNodes, FLEET_GROUP, type FleetState } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import type { PeerState } from "../host/host.ts";
-import type { Replica } from "../host/replica.ts";
 import { GATHER_POLL_MS, LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
 import type { GroupStatus } from "../native/engine-types.ts";
 import type { ClusterOfNode } from "./cluster.ts";
@@ -52,7 +51,10 @@ export class FleetDuties {
   ) {
     this.core = core;
     this.forgotten = forgotten;
-    const leads = (group: number) => core.host.replica(group)?.leading ?? false;
+    // Without the code as well: where no voter has that, a group gets to a node that has in no other way.
+    const leads = (group: number) =>
+      core.host.replica(group)?.leading ??
+      (core.host.unbound.led.has(group) && core.groups.unbound(group) !== undefined);
     const fleet = () => core.fleet;
     const node = core.nodeId;
     const elapsed = () => performance.now();
@@ -62,8 +64,7 @@ export class FleetDuties {
       core.fleetCommand({ type: "confirmTargets", targets }),
     );
     this.membership = new GroupMembership({
-      ...{ node, fleet, schedule },
-      leads: (group) => leads(group) || this.mayLeadUnbound(group),
+      ...{ node, fleet, leads, schedule },
       engine: core.engine,
       reachable: (other) => this.watch.isReachable(other),
       isCut: (other) => this.isCut(other),
@@ -165,9 +166,9 @@ export class FleetDuties {
   }
 
   /** A group has another leader. */
-  leaderChanged(replica: Replica): void {
-    this.membership.leaderChanged(replica.group);
-    if (replica.group !== FLEET_GROUP) return;
+  leaderChanged(group: number): void {
+    this.membership.leaderChanged(group);
+    if (group !== FLEET_GROUP) return;
     this.watch.leaderChanged();
     this.cuts.changed();
     this.forgotten.changed();
@@ -189,16 +190,6 @@ export class FleetDuties {
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean {
     return this.cuts.isCut(node);
-  }
-
-  /**
-   * May this node have to bring a group to its target without the code? Where no member has that, the
-   * group gets to a node that has in no other way. The host hears of no election of such a replica.
-   */
-  private mayLeadUnbound(id: number): boolean {
-    const { groups, fleet } = this.core;
-    const group = groups.unbound(id) && fleet.groups.byId(id);
-    return group !== undefined && needsNoCode(group) && group.confirmed !== group.version;
   }
 
   /** Do the groups that say what the cluster has get their first voters at this moment? */

@@ -24,7 +24,7 @@ import { ReadRounds } from "./read-rounds.ts";
 import { Replica, type SelfIdentity } from "./replica.ts";
 import { Snapshots } from "./snapshots.ts";
 import { Tidying } from "./tidying.ts";
-import { type Rebuildable, UnboundQuarantines } from "./unbound.ts";
+import { type Rebuildable, UnboundReplicas } from "./unbound.ts";
 
 export type { Difference } from "./checks.ts";
 export type { ClusterListener, HostCall, HostListener, PeerState } from "./listener.ts";
@@ -40,7 +40,7 @@ interface Hosted {
 export class Host {
   readonly checks: Checks;
   readonly tidying = new Tidying();
-  readonly unbound: UnboundQuarantines;
+  readonly unbound: UnboundReplicas;
   private readonly engine: NativeEngine;
   private readonly listener: HostListener;
   private readonly self: SelfIdentity;
@@ -63,7 +63,7 @@ export class Host {
     this.engine = engine;
     this.self = self;
     this.listener = listener;
-    this.unbound = new UnboundQuarantines(engine);
+    this.unbound = new UnboundReplicas(engine);
     this.leases = new Leases(engine);
     this.snapshots = new Snapshots(engine);
     this.rounds = new ReadRounds(engine);
@@ -78,7 +78,7 @@ export class Host {
    * first events come before the engine's answer; `build` gets the sessions the machine shares.
    */
   attach(group: number, name: string, build: (sessions: Sessions) => StateMachine): Replica {
-    this.forgetTroubles(group);
+    this.forgetOpening(group);
     const sessions = new Sessions();
     const { self, leases, rounds, checks } = this;
     const foreign = new ForeignResults(this.engine, sessions, this.waitingTickets);
@@ -92,7 +92,7 @@ export class Host {
 
   /** Forgets a group's replica. */
   detach(group: number): void {
-    this.forgetTroubles(group);
+    this.forgetOpening(group);
     const hosted = this.replicas.get(group);
     if (hosted === undefined) return;
     const { replica } = hosted;
@@ -296,12 +296,17 @@ export class Host {
     else if (type === EVENT_TYPE.snapshotsFail) {
       const name = this.listener.unboundName?.(group);
       if (name !== undefined) this.snapshotsFail(group, name, from, rest);
+    } else if (type === EVENT_TYPE.leaderReady) {
+      this.unbound.led.add(group);
+      this.listener.unboundElected?.(group);
+    } else if (type === EVENT_TYPE.leaderChanged && readLong(from.words, rest) !== this.self.node) {
+      this.unbound.led.delete(group);
     }
   }
 
-  /** The engine tells of them again if the group has them in its next opening. */
-  private forgetTroubles(group: number): void {
-    this.unbound.end(group);
+  /** What still holds in the next opening of a group the engine tells again. */
+  private forgetOpening(group: number): void {
+    this.unbound.forget(group);
     this.snapshots.failing.delete(group);
   }
 

@@ -61,6 +61,8 @@ export interface ClusterListener {
 export interface StateListener {
   /** The name of a group that is open here without its code, if it is. */
   unboundName(group: number): string | undefined;
+  /** This node leads such a group. */
+  unboundElected(group: number): void;
   /** The state of such a group cannot be read. */
   unboundLost(group: number): void;
   /** A replica's state is not its leader's, or damaged (`null`): it is in quarantine now. */

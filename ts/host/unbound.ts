@@ -1,6 +1,6 @@
 /**
- * Quarantines of shards whose code this program has not bound. The engine keeps such a replica by itself, and
- * the host has none; but it may be damaged as any other, and is rebuilt in the same way.
+ * Replicas of shards whose code this program has not bound. The engine keeps them by itself, and the host runs
+ * nothing of them. But one may be elected, and has to look after the members then; and it may be damaged.
  */
 import { KeptQuarantine, type KeptQuarantineContext } from "./kept-quarantine.ts";
 import type { Replica } from "./replica.ts";
@@ -9,32 +9,39 @@ import type { Replica } from "./replica.ts";
 export type Rebuildable = Pick<Replica, "group" | "name" | "quarantine">;
 
 /** See the head of this file. */
-export class UnboundQuarantines {
+export class UnboundReplicas {
+  /** The groups that this node leads. */
+  readonly led = new Set<number>();
   private readonly engine: KeptQuarantineContext["engine"];
-  private readonly replicas = new Map<number, Rebuildable>();
+  private readonly quarantined = new Map<number, Rebuildable>();
 
   constructor(engine: KeptQuarantineContext["engine"]) {
     this.engine = engine;
   }
 
-  has(group: number): boolean {
-    return this.replicas.has(group);
+  isInQuarantine(group: number): boolean {
+    return this.quarantined.has(group);
   }
 
   /** `isLost`: there is no state here that can be read. */
-  begin(group: number, name: string, isLost: boolean): Rebuildable {
-    this.end(group);
+  quarantine(group: number, name: string, isLost: boolean): Rebuildable {
+    this.release(group);
     const replica: Rebuildable = { group, name, quarantine: null };
     // Should it be elected, the engine hands over by itself.
-    const context = { engine: this.engine, released: () => this.end(group), elected: () => {} };
+    const context = { engine: this.engine, released: () => this.release(group), elected: () => {} };
     replica.quarantine = new KeptQuarantine(replica, context, isLost);
-    this.replicas.set(group, replica);
+    this.quarantined.set(group, replica);
     return replica;
   }
 
-  /** The replica is rebuilt, is closed, or gets its code. */
-  end(group: number): void {
-    this.replicas.get(group)?.quarantine?.end();
-    this.replicas.delete(group);
+  /** The replica is closed, or gets its code. */
+  forget(group: number): void {
+    this.led.delete(group);
+    this.release(group);
+  }
+
+  private release(group: number): void {
+    this.quarantined.get(group)?.quarantine?.end();
+    this.quarantined.delete(group);
   }
 }

@@ -11,6 +11,8 @@ import { scratchDirectory } from "../support/nodes.ts";
 import { fleetOf, groupsOf, inPlace, sumModule } from "../support/placement.ts";
 import { eventually, shardsServing, sleep } from "../support/waiting.ts";
 
+const LARGE = "x".repeat(1_000_000);
+
 async function cluster(count: number, options: NodeOptions = {}) {
   const { nodes } = await startCluster(count, options, scratchDirectory);
   await Promise.all(nodes.map(({ kv }) => kv.init()));
@@ -138,32 +140,69 @@ async function withBareNode() {
   bare.kv.events.on("warning", ({ code }) => warnings.push(code));
   /** More than a log may hold before a snapshot is due. */
   const fill = async () => {
-    for (let key = 0; key < 12; key++) await keyspace.command(`${key}`, { set: "x".repeat(1e6) });
+    for (let key = 0; key < 12; key++) await keyspace.command(`${key}`, { set: LARGE });
   };
-  const snapshots = join(coreOf(bare).settings.dataDir, "snapshots");
-  return { admin: first.fleet.admin, bare, warnings, fill, snapshots };
+  return { first, bare, warnings, fill };
 }
 
-it("a damaged replica is told of and mended on a node without the code", async () => {
-  const { admin, bare, warnings, fill, snapshots } = await withBareNode();
-  const prefix = `${groupsOf(bare)[0]?.id}-`;
-  const files = () => readdirSync(snapshots).filter((name) => name.startsWith(prefix));
-  await fill();
-  await eventually("a snapshot", () => coreOf(bare).engine.statistics().snapshots > 0);
-  await bare.fleet.close();
-  for (const file of files().map((name) => join(snapshots, name))) {
+function snapshotsOf(node: RaftKVNode): string {
+  return join(coreOf(node).settings.dataDir, "snapshots");
+}
+
+/** Starts a node again with a damaged snapshot of the shard. */
+async function damage(node: RaftKVNode, zone: string): Promise<void> {
+  const folder = snapshotsOf(node);
+  await eventually("a snapshot", () => coreOf(node).engine.statistics().snapshots > 0);
+  await node.fleet.close();
+  for (const file of readdirSync(folder).map((name) => join(folder, name))) {
     const bytes = readFileSync(file);
     bytes.subarray(500_000, 600_000).fill(1);
     writeFileSync(file, bytes);
   }
-  await restart(bare, "b");
+  await restart(node, zone);
+}
+
+it("a damaged replica is told of and mended on a node without the code", async () => {
+  const { first, bare, warnings, fill } = await withBareNode();
+  await fill();
+  await damage(bare, "b");
   await eventually("word of it", () => warnings.includes("DATA_CORRUPTED"));
-  await eventually("a new state", () => !coreOf(bare).host.unbound.has(groupsOf(bare)[0]!.id));
-  expect((await admin.verify()).verified).toBe(true);
+  const { id } = groupsOf(bare)[0]!;
+  await eventually("a new state", () => !coreOf(bare).host.unbound.isInQuarantine(id));
+  expect((await first.fleet.admin.verify()).verified).toBe(true);
+});
+
+it("the only node with the code gets a damaged shard back from those without", async () => {
+  const { first, fill } = await withBareNode();
+  await fill();
+  const codes: string[] = [];
+  first.kv.events.on("warning", ({ code }) => codes.push(code));
+  await damage(first, "a");
+  const keyspace = await open(first);
+  await eventually("word of it", () => codes.includes("DATA_CORRUPTED"));
+  for (let key = 0; key < 12; key++) {
+    expect((await keyspace.query(`${key}`, "get", { retry: 20 })) === LARGE).toBe(true);
+  }
+  expect(await keyspace.command("key", { set: 1 })).toBe("ok");
+});
+
+it("a keyspace in memory goes on from a node without the code when the others restart together", async () => {
+  const nodes = await cluster(3);
+  const workers = nodes.slice(0, 2);
+  const inMemory = ({ kv }: RaftKVNode) =>
+    kv.openKeyspace("kv", mapModule, null, { maxShards: 1 }, { durability: "memory" });
+  const [keyspace] = await Promise.all(workers.map(inMemory));
+  await keyspace?.command("key", { set: 1 });
+  await inPlace(nodes);
+  await eventually("all to have it", async () => (await nodes[0].fleet.admin.verify()).verified);
+  await Promise.all(workers.map(({ fleet }) => fleet.close()));
+  await Promise.all(workers.map((node, at) => restart(node, "ab"[at]!)));
+  expect(await (await inMemory(nodes[0])).query("key", "get", { retry: 20 })).toBe(1);
 });
 
 it("snapshots that cannot be stored are told of on a node without the code", async () => {
-  const { admin, warnings, fill, snapshots } = await withBareNode();
+  const { first, bare, warnings, fill } = await withBareNode();
+  const [{ admin }, snapshots] = [first.fleet, snapshotsOf(bare)];
   const isTold = async () =>
     /no snapshot of group kv_0/.test((await admin.status()).problems.join());
   rmSync(snapshots, { recursive: true });
