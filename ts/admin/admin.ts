@@ -100,12 +100,11 @@ export class AdminFunctions {
 
   /**
    * Has one of a group's voters lead it, and be the one that is preferred as long as it is a voter.
-   * Resolves once it leads.
+   * Resolves once it leads, which waits for its program to bind the group's code.
    *
    * @param group - a consensus group's or a shard's name
    * @param node - a node's name or address
-   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when the node is no voter, is out of reach or has not bound
-   * the code; `TIMEOUT`
+   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when the node is no voter or out of reach; `TIMEOUT`
    */
   async transferLeader(group: string, node: string): Promise<TransferredLeader> {
     return transferLeader(await this.ports(), text("group", group), text("node", node));

@@ -27,7 +27,6 @@ export async function transferLeader(
   const group = findGroup(ports, groupName);
   const node = findNode(ports, nodeName);
   checkAble(ports, group, node);
-  await checkBound(ports, group, node);
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
     const present = groupById(ports.fleet(), group.id);
@@ -40,26 +39,15 @@ export async function transferLeader(
     checkAble(ports, present, findNode(ports, node.name));
     return false;
   };
-  await until(ports, `${node.name} leads ${group.name}`, reached);
+  const first = hasModule(node, group.module) ? "" : `binds the code of ${ownerOfCode(group)} and `;
+  await until(ports, `${node.name} ${first}leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
 }
 
-function refusalOf(group: FleetGroup, node: FleetNode, why: string): RaftKVError {
-  const details = { group: group.name, node: node.name, outcome: "not applied" } as const;
-  return new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
-}
-
-/** A program that has just started gets a moment. */
-async function checkBound(ports: AdminPorts, group: FleetGroup, node: FleetNode): Promise<void> {
-  if (hasModule(node, group.module)) return;
-  await ports.gathered(group.module);
-  if (hasModule(findNode(ports, node.name), group.module)) return;
-  const why = `has not bound the code of ${ownerOfCode(group)}, so it cannot lead ${group.name}`;
-  throw refusalOf(group, node, why);
-}
-
 function checkAble(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {
-  const refusal = (why: string) => refusalOf(group, node, why);
+  const details = { group: group.name, node: node.name, outcome: "not applied" } as const;
+  const refusal = (why: string) =>
+    new RaftKVError("INVALID_ARGUMENT", `${node.name} ${why}`, details);
   if (!group.members.includes(node.id)) {
     const voters = group.members.map((id) => ports.nameOf(id)).join(", ");
     throw refusal(`is no voter of ${group.name}, so it cannot lead it; ${voters} can`);

@@ -58,8 +58,6 @@ export interface AdminPorts {
   unreachable(): Map<number, Date>;
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean;
-  /** Resolves once no node that has just come may be about to bind this code. */
-  gathered(module: string): Promise<void>;
   /** The name of a node. */
   nameOf(node: number): string;
   /** Who leads a group, 0 = nobody that is known. */

@@ -100,10 +100,6 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.duties.isCut(node);
   }
 
-  gathered(module: string): Promise<void> {
-    return this.core.duties.gathered(module);
-  }
-
   nameOf(node: number): string {
     return this.core.nameOf(node);
   }

@@ -107,10 +107,6 @@ it("operators are told what hangs on the only node with the code", async () => {
   expect(reasons).toContainEqual({ group, reason: "no other voter that answers has its code" });
   await eventually("another that may stop", async () => (await admin.safeToStop(other)).safe);
 
-  const refusal = await expectCode(() => admin.transferLeader(group, other), "INVALID_ARGUMENT");
-  expect(refusal.message).toContain("has not bound the code of keyspace kv");
-  expect(groupsOf(first)[0]?.preferred).toBeUndefined();
-
   expect((await admin.drain(only, { wait: false })).waitsForCode).toEqual(["keyspace kv"]);
   const add = () => first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
   expect((await expectCode(add, "MODULE_NOT_BOUND")).message).toContain("is drained");
