@@ -231,7 +231,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 4,
+    seed: 45,
   },
   {
     name: "shards keep the options that they were made with",
@@ -254,7 +254,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range stay where it was",
     put: () => patch(Sessions.prototype, "within", () => () => []),
     breach: /took effect 2 times|sessions of .* differ/,
-    seed: 14,
+    seed: 39,
   },
   {
     name: "a range is opened without its certificate, and without what changed last",
