@@ -21,7 +21,7 @@ export class ForgottenGroups {
   private readonly renewKeyspace: (keyspace: string, token: string) => Promise<boolean>;
   /** The nodes as they were when every group was found led. */
   private inOrder: FleetState["nodes"] | undefined;
-  /** How often a group was found lost that nobody was known to have led. */
+  /** How often a group was found lost that is new, or moves. */
   private readonly lost = new Map<number, number>();
   private isLooking = false;
   private isStopped = true;
@@ -93,12 +93,15 @@ export class ForgottenGroups {
     return areLed;
   }
 
-  private async renew({ id, name, created, settings, token }: FleetGroup): Promise<void> {
+  private async renew(group: FleetGroup): Promise<void> {
+    const { id, name, created, settings, token, version, confirmed } = group;
     const { core } = this;
     // One that is being made is on no node either, for a moment.
     const looks = (this.lost.get(id) ?? 0) + 1;
     this.lost.set(id, looks);
     if (!created && looks < FORGOTTEN_NEW_LOOKS) return;
+    // One that moves may have been asked for too early at its new node, and too late at its old one.
+    if (version !== confirmed && looks === 1) return;
     this.lost.delete(id);
     core.log("warn", `all nodes that had ${name} in memory have ended: it begins anew, empty`);
     const { keyspace } = settings as { readonly keyspace?: string };

@@ -102,10 +102,13 @@ export class GroupRecovery {
    */
   async mend(groups: readonly number[]): Promise<ReadonlyMap<number, RecoveredGroup["action"]>> {
     const lost = new Set<number>();
+    const before = this.core.fleet;
     const survey = await this.survey(lost, groups);
     const actions = new Map<number, RecoveredGroup["action"]>();
     const one = async (id: number) => {
-      const result = await this.treat(id, lost, survey, false);
+      // A new member may have answered before it had the group.
+      const hasMoved = groupById(before, id) !== groupById(this.core.fleet, id);
+      const result = hasMoved ? undefined : await this.treat(id, lost, survey, false);
       actions.set(id, result?.action ?? "waiting");
     };
     await Promise.all(groups.map(one));
