@@ -1,5 +1,5 @@
 /** A replica of a shard whose state the engine keeps, with another state than its leader's: damage. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { RaftKVNode, ReplicaDivergence, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { startCluster } from "../node/support/cluster.ts";
@@ -89,7 +89,8 @@ it("is found, told of, and made what its leader's is, while commands go on", asy
   expect(await follower.kv.query("kv", 1_000, null, { consistency: "stale" })).toBe(last);
 });
 
-it("is found and rebuilt on a node without the code", async () => {
+/** A follower without the code lacks the key 7, and knows that it differs. It stays so until `goOn` is called. */
+async function differingWithoutCode() {
   const { nodes } = await startCluster(3, { replicaCheckInterval: 50 });
   await Promise.all(nodes.map((node) => node.kv.init()));
   await nodes[0]?.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
@@ -102,13 +103,41 @@ it("is found and rebuilt on a node without the code", async () => {
   await leader.kv.command("kv", 7, -7);
   await eventually("the follower to have it", isEqual);
   await damage(follower, group, former);
+  const full = vi.spyOn(engineOf(follower), "addToRebuild").mockRejectedValue(new Error("no room"));
   await eventually("word of it", async () => {
     await leader.kv.command("kv", 8, Math.random());
     return told.length > 0;
   });
   expect(told[0]).toMatchObject({ keyspace: "kv", node: await follower.fleet.nodeName() });
+  return { group, follower, isEqual, goOn: () => full.mockRestore() };
+}
+
+it("is found and rebuilt on a node without the code", async () => {
+  const { isEqual, goOn } = await differingWithoutCode();
+  goOn();
   await eventually("equal replicas", isEqual);
 });
+
+it.each([false, true])(
+  "answers nobody when its code is bound before it is rebuilt (opened anew for that: %s)",
+  async (isOpenedAnew) => {
+    const { group, follower, isEqual, goOn } = await differingWithoutCode();
+    const { host, groups, engine } = coreOf(follower);
+    const bind = engine.bindGroup.bind(engine);
+    vi.spyOn(engine, "bindGroup").mockImplementation(async (id) => {
+      if (isOpenedAnew) await engine.closeGroup(id);
+      return bind(id);
+    });
+    const keyspace = await follower.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
+    await eventually("its replica", () => groups.isOpen(group));
+    expect(host.replica(group)?.whole).toBe(false);
+    const read = keyspace.query(7, null, { consistency: "stale", retry: 20 });
+    goOn();
+    expect(await read).toBe(-7);
+    await eventually("it to serve", () => host.replica(group)?.whole);
+    await eventually("equal replicas", isEqual);
+  },
+);
 
 it("takes over a state that is larger than its memory, and all that came while that was on its way", async () => {
   const memory = 16 * 2 ** 20;

@@ -102,7 +102,7 @@ export class Divergence {
     const { core } = this;
     const stored = this.groups.unbound(group);
     if (stored === undefined) return;
-    const replica = core.host.unbound.quarantine(group, stored.name, true);
+    const replica = core.host.unbound.quarantine(group, stored.name, null);
     schedule(REBUILD_UNBOUND_MS, () => {
       if (core.isOpen && replica.quarantine !== null) this.replicaDiffers(replica, null);
     });
@@ -153,7 +153,8 @@ export class Divergence {
     const { leader, term } = await engine.groupStatus(group);
     const stored = this.soundUnbound(group);
     if (stored === undefined || leader !== claim.node || term > claim.term) return;
-    this.replicaDiffers(host.unbound.quarantine(group, stored.name, false), { ...claim, own });
+    const difference = { ...claim, own };
+    this.replicaDiffers(host.unbound.quarantine(group, stored.name, difference), difference);
   }
 
   private *compared(): IterableIterator<Replica> {

@@ -78,6 +78,7 @@ export class Host {
    * first events come before the engine's answer; `build` gets the sessions the machine shares.
    */
   attach(group: number, name: string, build: (sessions: Sessions) => StateMachine): Replica {
+    const difference = this.unbound.differenceOf(group);
     this.forgetOpening(group);
     const sessions = new Sessions();
     const { self, leases, rounds, checks } = this;
@@ -87,6 +88,7 @@ export class Host {
       ...{ self, leases, rounds, foreign, checks },
     });
     this.replicas.set(group, { replica, foreign });
+    if (difference !== null) this.quarantine(replica, difference);
     return replica;
   }
 

@@ -20,7 +20,7 @@ export interface KeptQuarantineContext extends Pick<QuarantineContext, "released
 /** See the head of this file. */
 export class KeptQuarantine implements Quarantine {
   readonly isSilent = true;
-  readonly isLost: boolean;
+  isLost: boolean;
   from: number;
   private readonly replica: Pick<QuarantinedReplica, "group" | "quarantine">;
   private readonly context: KeptQuarantineContext;
@@ -49,19 +49,28 @@ export class KeptQuarantine implements Quarantine {
       case EVENT_TYPE.leaderChanged:
         this.term = null;
         return false;
+      case EVENT_TYPE.stateLost:
+        this.isLost = true;
+        return true;
       default:
         return false;
     }
   }
 
-  add(piece: Uint8Array, isFirst: boolean): Promise<void> {
-    return this.context.engine.addToRebuild(this.replica.group, piece, isFirst);
+  async add(piece: Uint8Array, isFirst: boolean): Promise<void> {
+    try {
+      await this.context.engine.addToRebuild(this.replica.group, piece, isFirst);
+    } catch (error) {
+      // A group that the engine has opened anew waits for no state.
+      this.beginAgain();
+      throw error;
+    }
   }
 
   async install(index: number): Promise<boolean> {
     const isDone = await this.context.engine.rebuildShard(this.replica.group, index);
     if (isDone) this.trust();
-    else if (this.replica.quarantine === this) this.from = this.begin();
+    else this.beginAgain();
     return isDone;
   }
 
@@ -76,6 +85,10 @@ export class KeptQuarantine implements Quarantine {
     if (this.replica.quarantine !== this) return;
     this.replica.quarantine = null;
     this.context.engine.endRebuild(this.replica.group);
+  }
+
+  private beginAgain(): void {
+    if (this.replica.quarantine === this) this.from = this.begin();
   }
 
   private begin(): number {

@@ -2,18 +2,23 @@
  * Replicas of shards whose code this program has not bound. The engine keeps them by itself, and the host runs
  * nothing of them. But one may be elected, and has to look after the members then; and it may be damaged.
  */
+import type { Difference } from "./checks.ts";
 import { KeptQuarantine, type KeptQuarantineContext } from "./kept-quarantine.ts";
 import type { Replica } from "./replica.ts";
 
 /** As much of a replica as rebuilding it takes. */
 export type Rebuildable = Pick<Replica, "group" | "name" | "quarantine">;
 
+interface Quarantined extends Rebuildable {
+  readonly difference: Difference | null;
+}
+
 /** See the head of this file. */
 export class UnboundReplicas {
   /** The groups that this node leads. */
   readonly led = new Set<number>();
   private readonly engine: KeptQuarantineContext["engine"];
-  private readonly quarantined = new Map<number, Rebuildable>();
+  private readonly quarantined = new Map<number, Quarantined>();
 
   constructor(engine: KeptQuarantineContext["engine"]) {
     this.engine = engine;
@@ -23,13 +28,18 @@ export class UnboundReplicas {
     return this.quarantined.has(group);
   }
 
-  /** `isLost`: there is no state here that can be read. */
-  quarantine(group: number, name: string, isLost: boolean): Rebuildable {
+  /** What a replica is in quarantine for, unless it has no state at all. */
+  differenceOf(group: number): Difference | null {
+    return this.quarantined.get(group)?.difference ?? null;
+  }
+
+  /** `difference`: from its leader's state; `null`: there is none here that can be read. */
+  quarantine(group: number, name: string, difference: Difference | null): Rebuildable {
     this.release(group);
-    const replica: Rebuildable = { group, name, quarantine: null };
+    const replica: Quarantined = { group, name, quarantine: null, difference };
     // Should it be elected, the engine hands over by itself.
     const context = { engine: this.engine, released: () => this.release(group), elected: () => {} };
-    replica.quarantine = new KeptQuarantine(replica, context, isLost);
+    replica.quarantine = new KeptQuarantine(replica, context, difference === null);
     this.quarantined.set(group, replica);
     return replica;
   }
