@@ -1,28 +1,74 @@
-/** What nodes said of a group in memory before it moved is no reason to have it begin anew. */
-import { expect, test } from "vitest";
+/** What nodes said of a group before it moved is no reason to take it for lost. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ForgottenGroups } from "../../ts/core/forgotten-groups.ts";
 import { GroupRecovery } from "../../ts/core/recovery.ts";
+import { FLEET_GROUP } from "../../ts/fleet/state.ts";
+import { FORGOTTEN_LOOK_MS } from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
 
-test("a group that moves off a silent node while all are asked is not lost", async () => {
-  const fleet = Fleet.of(1, 2);
+const LED = { voterSets: [[1]], established: true };
+
+/** A fleet with a group of one replica, as a node sees it that leads the fleet and gets these answers. */
+function surveying(call: (node: number, request: { step: string }) => unknown) {
+  const fleet = Fleet.of(1, 2, 3);
+  fleet.send({ type: "drainNode", node: 3, drained: true });
   const added = { name: "g", replicas: 1, module: "m", settings: {}, token: "t" };
   fleet.send({ type: "addGroup", ...added, durability: "memory" });
   fleet.settle();
   const { id, members } = fleet.group("g");
-  const call = async (node: number) => {
-    if (node !== members[0]) return [];
-    fleet.send({ type: "drainNode", node, drained: true });
-    fleet.settle();
-    throw new Error("the answer is lost");
-  };
+  const fleetCommand = vi.fn();
   const core = {
     calls: { call, handle: () => {} },
+    host: { replica: () => ({ leading: true }) },
+    ...{ fleetCommand, checkOpen: () => {}, log: () => {} },
     get fleet() {
       return fleet.state;
     },
-  };
-  const recovery = new GroupRecovery(core as never, {} as never, {} as never);
+  } as never;
+  const recovery = new GroupRecovery(core, { joinedAgain: () => {} } as never, {} as never);
+  const drain = () => fleet.send({ type: "drainNode", node: members[0]!, drained: true });
+  return { fleet, core, recovery, fleetCommand, id, holder: members[0], drain };
+}
+
+test("a group that moves off a silent node while all are asked is not lost", async () => {
+  const { fleet, recovery, id, holder, drain } = surveying((node) => {
+    if (node !== holder) return [];
+    drain();
+    fleet.settle();
+    throw new Error("the answer is lost");
+  });
   expect((await recovery.mend([id])).get(id)).toBe("waiting");
   // Now it is its member that says that it has nothing.
   expect((await recovery.mend([id])).get(id)).toBe("lost");
+});
+
+test("nor is an operator told to remove it", async () => {
+  let hasMoved = false;
+  const { fleet, recovery, fleetCommand, id, holder, drain } = surveying(async (node, { step }) => {
+    if (step !== "holdings") return [];
+    if (fleetCommand.mock.calls.length === 0) return [[FLEET_GROUP, LED]];
+    if (node !== holder) return hasMoved ? [[id, LED]] : [];
+    await Promise.resolve();
+    drain();
+    fleet.settle();
+    hasMoved = true;
+    return [];
+  });
+  const lostNodes = [fleet.state.nodes.get(3)?.name];
+  const { groups } = await recovery.recover({ lostNodes, acceptDataLoss: true });
+  expect(hasMoved).toBe(true);
+  expect(groups.filter(({ action }) => action !== "kept")).toEqual([]);
+});
+
+test("a group whose move is not confirmed begins anew only when nobody has it twice", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { fleet, core, recovery, fleetCommand, id, drain } = surveying(() => []);
+  drain();
+  fleet.send({ type: "balance", limit: 8 });
+  new ForgottenGroups(core, () => recovery, vi.fn()).start();
+  await vi.advanceTimersByTimeAsync(1);
+  expect(fleetCommand).not.toHaveBeenCalled();
+  await vi.advanceTimersByTimeAsync(FORGOTTEN_LOOK_MS);
+  expect(fleetCommand.mock.calls).toEqual([[{ type: "renewGroup", group: id }]]);
 });

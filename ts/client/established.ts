@@ -10,7 +10,10 @@ export function confirmTime(electionTimeout: number): number {
 }
 
 /** Does a replica lead with a majority behind it? One that lost it does not know by itself. */
-export async function isEstablished(replica: Replica, electionTimeout: number): Promise<boolean> {
+export async function isEstablished(
+  replica: Pick<Replica, "leading" | "confirmed">,
+  electionTimeout: number,
+): Promise<boolean> {
   if (!replica.leading) return false;
   const confirmed = replica.confirmed().then(
     () => true,

@@ -31,6 +31,8 @@ export interface GroupFacts {
   readonly holdings: ReadonlyMap<number, Holding | null>;
   /** Nodes that the fleet knows to hold, or to be about to hold, a replica. */
   readonly known: readonly number[];
+  /** Has the fleet changed the group since they were asked? A new member may have answered before it had it. */
+  readonly hasMoved?: boolean;
   /** Was the group ever led, as far as the fleet knows? */
   readonly created: boolean;
   /** Does a node that answers without a replica have lost it, with its memory? */
@@ -66,6 +68,7 @@ export function recoveryStep(facts: GroupFacts): RecoveryStep {
     if (holding.voterSets.length > 0) held.set(node, holding);
   }
   if ([...held.values()].some(({ established }) => established)) return { type: "kept" };
+  if (facts.hasMoved) return wait("its members are being changed");
   for (const node of held.keys()) {
     if (couldBeElected(node, held, facts)) return wait("its survivors can elect a leader");
   }

@@ -19,8 +19,8 @@ import {
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
-import { type FleetGroup, isPartOf } from "../fleet/group.ts";
-import { FLEET_GROUP, FLEET_NAME, groupById } from "../fleet/state.ts";
+import { isPartOf } from "../fleet/group.ts";
+import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById } from "../fleet/state.ts";
 import {
   HOLDINGS_CALL_MS,
   LOST_CALL_MS,
@@ -33,6 +33,7 @@ import {
 import { checkNames, invalidOption, isRecord, judged, shown } from "../option-values.ts";
 import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
+import { holdersOf } from "./group-routes.ts";
 import type { LocalGroups } from "./groups.ts";
 
 /** Type of the call by which survivors are asked to take part. */
@@ -54,6 +55,8 @@ type Holdings = readonly (readonly [group: number, holding: Holding | null])[];
 
 /** What the survivors answered, and who did not. */
 interface Survey {
+  /** The fleet when they were asked. */
+  readonly fleet: FleetState;
   readonly byGroup: ReadonlyMap<number, ReadonlyMap<number, Holding | null>>;
   readonly silent: ReadonlySet<number>;
 }
@@ -102,13 +105,10 @@ export class GroupRecovery {
    */
   async mend(groups: readonly number[]): Promise<ReadonlyMap<number, RecoveredGroup["action"]>> {
     const lost = new Set<number>();
-    const before = this.core.fleet;
     const survey = await this.survey(lost, groups);
     const actions = new Map<number, RecoveredGroup["action"]>();
     const one = async (id: number) => {
-      // A new member may have answered before it had the group.
-      const hasMoved = groupById(before, id) !== groupById(this.core.fleet, id);
-      const result = hasMoved ? undefined : await this.treat(id, lost, survey, false);
+      const result = await this.treat(id, lost, survey, false);
       actions.set(id, result?.action ?? "waiting");
     };
     await Promise.all(groups.map(one));
@@ -187,6 +187,7 @@ export class GroupRecovery {
 
   /** `groups`: those that are wanted, if not all. */
   private async survey(lost: ReadonlySet<number>, groups?: readonly number[]): Promise<Survey> {
+    const { fleet } = this.core;
     const wanted = groups === undefined ? {} : { groups };
     const answers = await this.ask(lost, { step: "holdings", ...wanted }, HOLDINGS_CALL_MS);
     const byGroup = new Map<number, Map<number, Holding | null>>();
@@ -198,7 +199,7 @@ export class GroupRecovery {
         byGroup.set(group, held.set(node, holding));
       }
     }
-    return { byGroup, silent };
+    return { fleet, byGroup, silent };
   }
 
   /** Looks at groups until each is led, forced or lost, within limits. */
@@ -235,7 +236,7 @@ export class GroupRecovery {
   private async treat(
     id: number,
     lost: ReadonlySet<number>,
-    { byGroup, silent }: Survey,
+    { fleet, byGroup, silent }: Survey,
     late: boolean,
   ): Promise<RecoveredGroup | undefined> {
     const { core } = this;
@@ -244,7 +245,8 @@ export class GroupRecovery {
     const forgets = group !== undefined && isInMemory(group);
     const facts: GroupFacts = {
       holdings,
-      known: nodesOf(group),
+      known: holdersOf(core.fleet, id),
+      hasMoved: group !== groupById(fleet, id),
       created: forgets || (group?.created ?? true),
       forgets,
       purged: forgets
@@ -338,9 +340,12 @@ export class GroupRecovery {
     const { core } = this;
     try {
       const status = await core.engine.groupStatus(id);
-      const replica = core.host.replica(id);
-      const established =
-        replica !== undefined && (await isEstablished(replica, core.settings.electionTimeout));
+      // The engine confirms a leader without the code; no read of the host has the number 0.
+      const replica = core.host.replica(id) ?? {
+        leading: core.host.unbound.led.has(id),
+        confirmed: () => core.engine.readIndex(id, 0),
+      };
+      const established = await isEstablished(replica, core.settings.electionTimeout);
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);
       return { term, lastTerm, lastIndex, voterSets, members, bound, established };
@@ -359,10 +364,6 @@ export class GroupRecovery {
     if (id === FLEET_GROUP) await this.cluster.reopenFleet(force);
     else await this.groups.reopen(id, force);
   }
-}
-
-function nodesOf(group: FleetGroup | undefined): readonly number[] {
-  return group === undefined ? [] : [...group.members, ...group.learners, ...group.leaving];
 }
 
 function outcome(

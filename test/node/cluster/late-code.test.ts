@@ -83,6 +83,18 @@ it("a lost replica is replaced while no program has the code", async () => {
   expect(await (await open(second)).query("key", "get")).toBe(1);
 });
 
+it("recoverGroups keeps a shard whose survivors lack the code", async () => {
+  const nodes = await cluster(3);
+  const [first, second] = nodes;
+  await (await open(first)).command("key", { set: 1 });
+  await inPlace(nodes);
+  const lostNodes = [await first.fleet.nodeName()];
+  await first.close();
+  const { groups } = await second.fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
+  expect(groups.find(({ group }) => group === "kv_0")?.action).toBe("kept");
+  expect(await (await open(second)).query("key", "get")).toBe(1);
+});
+
 it("nodes leave that hold, and lead, what no program has the code of", async () => {
   const nodes = await cluster(3);
   const [first, second, third] = nodes;
