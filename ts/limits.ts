@@ -290,7 +290,7 @@ export const ARRIVAL_REST_MS = 1_000;
 export const ARRIVAL_MS_MAX = 5_000;
 /** Milliseconds for which replicas stay on a node that was started again and lacks their code, */
 export const RETURN_MS_MAX = 60_000;
-/** or as long as a group needs a move to be led. */
+/** but only so many while some group needs a move to be led. */
 export const RETURN_UNLED_MS = 2_000;
 /** Groups whose targets one command to the fleet confirms. */
 export const CONFIRMED_TARGETS_MAX = 256;

@@ -77,7 +77,9 @@ export async function drain(
   await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
   const left = () => countingOn(ports, id).length;
   if (undo) return { node: name, left: left(), waitsFor: [], waitsForCode: [], done: true };
-  if (wait) await until(ports, `${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
+  const code = missingCode(ports, id).join(", ");
+  const first = code === "" ? "" : `another node binds the code of ${code} and `;
+  if (wait) await until(ports, `${first}${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
   const done = left() === 0;
   const away = done ? [] : inTheWayOf(ports.fleet(), id, ports.unreachable().keys());
   const waitsFor = away.map((other) => ports.nameOf(other));
@@ -133,8 +135,8 @@ function whyNot(
   const able = voters.filter((voter) => voter.node !== node && answers(voter.node));
   const ready = able.filter(({ caughtUp }) => caughtUp).length;
   const needed = majority(voters.length);
-  const hasHeir = able.some((voter) => mayLead(voter.node));
-  if (ready >= needed) return hasHeir ? null : "no other voter that answers has its code";
+  const isLastWithCode = mayLead(node) && !able.some((voter) => mayLead(voter.node));
+  if (ready >= needed) return isLastWithCode ? "no other voter that answers has its code" : null;
   const behind = able.length >= needed ? " and have caught up" : "";
   return `only ${ready} of its ${voters.length} voters would answer${behind}, and ${needed} are needed`;
 }

@@ -232,8 +232,8 @@ export class NodeReports {
   private async quorums(groups: readonly number[]): Promise<Quorum[]> {
     const { host, engine, node, electionTimeout } = this.context;
     const one = async (group: number): Promise<Quorum[]> => {
-      const replica = host.replica(group);
-      if (replica === undefined || !(await isEstablished(replica, electionTimeout))) return [];
+      const replica = host.replica(group) ?? host.unbound.lead(group);
+      if (!(await isEstablished(replica, electionTimeout))) return [];
       const { members, lastIndex, changing } = await engine.groupStatus(group);
       const voters = members
         .filter(({ voter }) => voter)

@@ -38,7 +38,7 @@ export function findGroup(core: Core, name: string): FleetGroup {
  * Resolves once the nodes are there that a new group should begin on. A drained node begins none that others
  * could hold, so it needs one of them to have the code. @throws `MODULE_NOT_BOUND`
  */
-export async function placeable(core: Core, name: string, isKept: boolean): Promise<void> {
+export async function firstNodesThere(core: Core, name: string, isKept: boolean): Promise<void> {
   const module = groupModule(name);
   await core.duties.gathered(isKept ? null : module);
   const lacksCode = () =>

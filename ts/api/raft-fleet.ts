@@ -46,11 +46,11 @@ import { checkOwnOptions, OWN_OPTION_NAMES, ownOptions } from "../own-options.ts
 import {
   commandGroup,
   findGroup,
+  firstNodesThere,
   groupModule,
   isProgramGroup,
   notFound,
   opened,
-  placeable,
   readGroup,
 } from "./program-groups.ts";
 
@@ -194,7 +194,7 @@ export class RaftFleetFunctions {
     await core.announce([groupModule(name)]);
     const isKept = core.keepsShards;
     const passes = isInMemory(own) ? { passes: true } : {};
-    await placeable(core, name, isKept);
+    await firstNodesThere(core, name, isKept);
     await core.fleetCommand({
       type: "addGroup",
       name,

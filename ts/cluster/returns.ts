@@ -52,9 +52,10 @@ export class Returns {
 
   /** How many groups the next round may move: `limit`, unless one of them waits. */
   movable(fleet: FleetState, limit: number, now: number): number {
-    const waiting = nextTargets(fleet, limit).findIndex(({ id }) =>
-      this.waits(fleet, fleet.groups.byId(id) as FleetGroup, now),
-    );
+    const isAnyBack = [...this.returns.values()].some(({ until }) => now < until);
+    const waits = ({ id }: FleetGroup) =>
+      this.waits(fleet, fleet.groups.byId(id) as FleetGroup, now);
+    const waiting = isAnyBack ? nextTargets(fleet, limit).findIndex(waits) : -1;
     const isAnyUnled = waiting >= 0 && fleet.groups.values().some((it) => isUnled(fleet, it));
     this.unledSince = isAnyUnled ? (this.unledSince ?? now) : undefined;
     if (waiting < 0 || isAnyAlone(fleet)) return limit;

@@ -340,11 +340,7 @@ export class GroupRecovery {
     const { core } = this;
     try {
       const status = await core.engine.groupStatus(id);
-      // The engine confirms a leader without the code; no read of the host has the number 0.
-      const replica = core.host.replica(id) ?? {
-        leading: core.host.unbound.led.has(id),
-        confirmed: () => core.engine.readIndex(id, 0),
-      };
+      const replica = core.host.replica(id) ?? core.host.unbound.lead(id);
       const established = await isEstablished(replica, core.settings.electionTimeout);
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);

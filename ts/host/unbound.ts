@@ -2,8 +2,9 @@
  * Replicas of shards whose code this program has not bound. The engine keeps them by itself, and the host runs
  * nothing of them. But one may be elected, and has to look after the members then; and it may be damaged.
  */
+import type { NativeEngine } from "../native/engine.ts";
 import type { Difference } from "./checks.ts";
-import { KeptQuarantine, type KeptQuarantineContext } from "./kept-quarantine.ts";
+import { KeptQuarantine } from "./kept-quarantine.ts";
 import type { Replica } from "./replica.ts";
 
 /** As much of a replica as rebuilding it takes. */
@@ -17,11 +18,16 @@ interface Quarantined extends Rebuildable {
 export class UnboundReplicas {
   /** The groups that this node leads. */
   readonly led = new Set<number>();
-  private readonly engine: KeptQuarantineContext["engine"];
+  private readonly engine: NativeEngine;
   private readonly quarantined = new Map<number, Quarantined>();
 
-  constructor(engine: KeptQuarantineContext["engine"]) {
+  constructor(engine: NativeEngine) {
     this.engine = engine;
+  }
+
+  /** Whether this node leads a group, and how to make sure of it. No read of the host has the number 0. */
+  lead(group: number): Pick<Replica, "leading" | "confirmed"> {
+    return { leading: this.led.has(group), confirmed: () => this.engine.readIndex(group, 0) };
   }
 
   isInQuarantine(group: number): boolean {

@@ -126,6 +126,21 @@ it("operators are told what hangs on the only node with the code", async () => {
   expect(await admin.drain(only)).toMatchObject({ done: true, waitsForCode: [] });
 });
 
+it("a keyspace that no program opens any more keeps a node from stopping only for its majority", async () => {
+  const nodes = await cluster(3);
+  const [first, second] = nodes;
+  await open(first);
+  await inPlace(nodes);
+  await restart(first, "a");
+  const name = await first.fleet.nodeName();
+  const ask = () => first.fleet.admin.safeToStop(name);
+  await eventually("a yes", async () => (await ask()).safe);
+  await second.close();
+  await eventually("a no", async () =>
+    (await ask()).reasons.some(({ group, reason }) => group === "kv_0" && /only 1 of/.test(reason)),
+  );
+});
+
 it("a drained node adds a group whose code is on its way to another node", async () => {
   const nodes = await cluster(2);
   const [first, second] = nodes;
