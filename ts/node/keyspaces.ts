@@ -14,7 +14,9 @@ import {
   type KeyspaceEntry,
   type ShardEntry,
 } from "../directory/state.ts";
+import type { Workflow } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
+import { groupById, isRemoved } from "../fleet/state.ts";
 import { KnownState } from "../host/known-state.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -25,6 +27,7 @@ import type { KeptShardSettings } from "../native/kept-shards.ts";
 import { queryContext } from "../shard/answer.ts";
 import { describeKey } from "../shard/describe.ts";
 import { DeterminismCheck } from "../shard/determinism.ts";
+import type { KeyIndex } from "../shard/entry.ts";
 import { type HostedShard, isShard } from "../shard/hosted.ts";
 import { ShardMachine } from "../shard/machine.ts";
 import { caughtUp } from "./directory-commands.ts";
@@ -402,10 +405,20 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     keyspace.isOutdated = false;
   }
 
+  /** Is a shard about to be removed? Its name may be another keyspace's by now. */
+  private isLeftOver(group: number): boolean {
+    const { fleet } = this.core;
+    const token = groupById(fleet, group)?.token;
+    const removes = (workflow: Workflow) =>
+      workflow.kind === "deregister" && workflow.groups.some((one) => one.token === token);
+    return isRemoved(fleet, group) || [...(this.directory?.workflows.values() ?? [])].some(removes);
+  }
+
   private buildShard(keyspace: LocalKeyspace, group: HostedGroup, sessions: Sessions): HostedShard {
-    const { module, index, name } = keyspace;
+    const { module, name } = keyspace;
     if (module === undefined) throw new Error(`no code is bound to ${name}`);
     const { range, kept } = group.settings as unknown as ShardSettings;
+    const index: KeyIndex = this.isLeftOver(group.id) ? new Map() : keyspace.index;
     const common = { keyspace: name, group: group.id, module, index };
     let shard: HostedShard;
     if (kept === undefined) {

@@ -1,12 +1,13 @@
 /** Commands and watches that are under way when their keyspace is removed. */
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
+import { NodePorts } from "../../../ts/node/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
-import { openNode } from "../support/nodes.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { sendSome } from "../support/sending.ts";
 import { eventually, sleep } from "../support/waiting.ts";
 
@@ -182,3 +183,28 @@ it.each(["goes on", "is taken up"])(
     expect(values).not.toContain(2);
   },
 );
+
+it("a shard that is opened while it waits for its removal shows no key in the next keyspace", async () => {
+  // Such shards have all their keys in use.
+  vi.stubEnv("RAFT_KV_EARLIER_SHARDS", "1");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const { removeGroup } = NodePorts.prototype;
+  using _ = vi.spyOn(NodePorts.prototype, "removeGroup").mockImplementation(function (
+    this: NodePorts,
+    group,
+  ) {
+    return group.name === "kv_0" ? removeGroup.call(this, group) : new Promise(() => {});
+  });
+  const [dataDir, keys] = [scratchDirectory(), [..."abcdefgh"]];
+  const before = await openNode({ dataDir });
+  await before.kv.openKeyspace("kv", counterModule, null, { minShards: 2, maxShards: 2 });
+  for (const key of keys) await before.kv.command("kv", key, "add");
+  await before.kv.deregisterKeyspace("kv");
+  await before.kv.openKeyspace("kv", counterModule, null, POLICY);
+  await before.close();
+
+  const node = await openNode({ dataDir });
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, POLICY);
+  await coreOf(node).groups.ready(coreOf(node).group("kv_67108864")!);
+  for (const key of keys) expect(await counters.query(key, "get")).toBeUndefined();
+});
