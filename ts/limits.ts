@@ -336,6 +336,8 @@ export const WATCH_RETRY_MS = 500;
 export const CANDIDATES_OF_A_KIND = 5;
 /** Ranges that move side by side in the cluster. */
 export const TRANSFERS_AT_ONCE = 8;
+/** Milliseconds for which all others of them have run before the last one is begun. */
+export const LAST_TRANSFER_AFTER_MS = 5_000;
 /**
  * Milliseconds until a shard that could not move into one whose state the engine keeps is tried again: what
  * was against it may last.
@@ -349,6 +351,8 @@ export const CATCH_UP_PASSES = 8;
 export const COPY_ATTEMPTS = 10;
 /** Milliseconds between two looks for splits and merges that are due. */
 export const PLAN_PAUSE_MS = 50;
+/** The same while all that are due wait for their code, or for the last place. */
+export const PLAN_AGAIN_MS = 500;
 /** Milliseconds before a failed step is tried again, the first time; it doubles each time. */
 export const STEP_RETRY_MS_MIN = 10;
 /** Milliseconds before a failed step is tried again, at most. */

@@ -22,7 +22,7 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
-import { keepShards, startWorkflows } from "./plan.ts";
+import { startWorkflows } from "./plan.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import {
   type DirectoryState,
@@ -62,8 +62,7 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
     case "report":
       return report(state, command);
     case "plan": {
-      const from = command.keepsShards === true ? keepShards(state) : state;
-      const planned = startWorkflows(from, command, command.ineligiblePeriod);
+      const planned = startWorkflows(state, command);
       return [{ ok: true, started: planned.started }, planned.state];
     }
     case "split":

@@ -15,7 +15,7 @@ import {
   type SplitCandidate,
   splitCandidates,
 } from "./candidates.ts";
-import type { Ownership } from "./commands.ts";
+import type { Ownership, Plan } from "./commands.ts";
 import {
   type DirectoryState,
   isToMove,
@@ -58,15 +58,14 @@ function keyspacesToKeep({ keyspaces, workflows }: DirectoryState): KeyspaceEntr
 /** Starts what is due; returns the ids of the new workflows and the state with them. */
 export function startWorkflows(
   state: DirectoryState,
-  ownership: Ownership,
-  ineligiblePeriod: number,
+  plan: Plan,
 ): { started: number[]; state: DirectoryState } {
   const started: number[] = [];
-  let next = state;
+  let next = plan.keepsShards === true ? keepShards(state) : state;
   for (;;) {
     if (runningTransfers(next) >= TRANSFERS_AT_ONCE) break;
     // Derived anew after each start: locks and the policy's limits have changed.
-    const begun = startFirst(next, ownership, ineligiblePeriod);
+    const begun = startFirst(next, plan, plan.ineligiblePeriod);
     if (begun === null) break;
     started.push(next.nextWorkflow);
     next = begun;

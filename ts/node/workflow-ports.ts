@@ -11,7 +11,7 @@ import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { isReachable } from "../fleet/state.ts";
+import { eligibleNodes, isReachable } from "../fleet/state.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
 import { UNREACHABLE_AFTER_MS } from "../limits.ts";
@@ -85,6 +85,10 @@ export class NodePorts implements WorkflowPorts {
 
   keepsShards(): boolean {
     return this.core.keepsShards;
+  }
+
+  hasCode(keyspace: string): boolean {
+    return eligibleNodes(this.core.fleet, keyspaceModule(keyspace)).length > 0;
   }
 
   command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {

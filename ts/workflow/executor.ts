@@ -14,13 +14,17 @@ import {
   COPY_ATTEMPTS,
   GROUP_WAIT_MS_MAX,
   HAND_OVER_RETRY_MS_MAX,
+  LAST_TRANSFER_AFTER_MS,
+  PLAN_AGAIN_MS,
   PLAN_PAUSE_MS,
   STEP_RETRY_MS_MAX,
   STEP_RETRY_MS_MIN,
+  TRANSFERS_AT_ONCE,
 } from "../limits.ts";
 import { Capacity } from "./capacity.ts";
 import { TransferPauses } from "./pauses.ts";
 import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
+import { nextStarts } from "./starts.ts";
 import { WorkflowSteps } from "./steps.ts";
 import { CannotGoOn } from "./transfer.ts";
 
@@ -121,24 +125,36 @@ export class WorkflowExecutor {
   }
 
   private async plan(): Promise<void> {
-    this.planning = true;
-    this.lastPlanAt = this.ports.elapsed();
-    const { ineligiblePeriod } = this;
-    const keepsShards = this.ports.keepsShards();
-    const divided = this.divided();
-    const what =
-      divided !== null
-        ? ({ type: "split", shard: divided.name } as const)
-        : ({ type: "plan", ineligiblePeriod, keepsShards } as const);
-    try {
-      const reply = await this.ports.command({ ...what, ...this.ownership() });
-      // Whoever registers the keyspace waits for these.
-      if (divided !== null && reply.ok !== false) this.lastPlanAt = Number.NEGATIVE_INFINITY;
-    } catch {
-      // Without a leader or a majority nothing can be planned; the next tick tries again.
+    const { ports, ineligiblePeriod } = this;
+    const keepsShards = ports.keepsShards();
+    const plan = { type: "plan", ineligiblePeriod, keepsShards, ...this.ownership() } as const;
+    const starts = nextStarts(ports.directory(), plan, {
+      hasCode: (keyspace) => ports.hasCode(keyspace),
+      isStill: this.isStill(),
+    });
+    if (starts.length === 0) {
+      this.cancelPlan = ports.schedule(PLAN_AGAIN_MS, () => this.planWhenDue());
+      return;
     }
+    this.planning = true;
+    this.lastPlanAt = ports.elapsed();
+    // Without a leader or a majority nothing can be planned; the next tick tries again.
+    const [reply] = await Promise.all(
+      starts.map((start) => ports.command(start).catch(() => null)),
+    );
+    // Whoever registers a keyspace waits for its shards.
+    if (starts[0] !== plan && reply?.ok) this.lastPlanAt = Number.NEGATIVE_INFINITY;
     this.planning = false;
     this.wake();
+  }
+
+  /** Have so many workflows been running for long that they may hold all places of transfers but the last? */
+  private isStill(): boolean {
+    const before = this.ports.elapsed() - LAST_TRANSFER_AFTER_MS;
+    return (
+      [...this.tasks.values()].filter(({ since }) => since <= before).length >=
+      TRANSFERS_AT_ONCE - 1
+    );
   }
 
   private get ineligiblePeriod(): number {

@@ -44,6 +44,8 @@ export interface WorkflowPorts extends Clock {
   directory(): DirectoryState;
   /** Can every node of the cluster have shards whose state the engine keeps? */
   keepsShards(): boolean;
+  /** Has a node that is reached the code of a keyspace? */
+  hasCode(keyspace: string): boolean;
   /** A command to the directory; resolves once it is applied here. */
   command(command: DirectoryCommand): Promise<DirectoryReply>;
   /** Adds a group to the fleet, or says that this token has added it already. */

@@ -1,8 +1,9 @@
 /** Programs that bind a keyspace's code late, or never: its replicas stay where they can, and move where they must. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
+import { RangeTransfer } from "../../../ts/workflow/transfer.ts";
 import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
@@ -139,6 +140,30 @@ it("a keyspace that no program opens any more keeps a node from stopping only fo
   await eventually("a no", async () =>
     (await ask()).reasons.some(({ group, reason }) => group === "kv_0" && /only 1 of/.test(reason)),
   );
+});
+
+it("other keyspaces are split after the only program of one has ended amid its splits", async () => {
+  const [first, second] = await cluster(3);
+  await open(first, 8);
+  await shardsServing(first, "kv", 8);
+  let goOn = () => {};
+  const held = new Promise<void>((resolve) => {
+    goOn = resolve;
+  });
+  using finish = vi.spyOn(RangeTransfer.prototype, "finish").mockImplementation(async () => {
+    await held;
+    throw new Error("no leader");
+  });
+  await first.kv.setKeyspacePolicy("kv", { minShards: 16, maxShards: 16 });
+  await eventually("as many splits as may run", () => finish.mock.calls.length >= 7);
+  await sleep(500);
+  await restart(first, "a");
+  finish.mockRestore();
+  goOn();
+  await second.kv.openKeyspace("other", mapModule, null, { minShards: 3, maxShards: 3 });
+  await shardsServing(second, "other", 3);
+  await open(second, 16);
+  await shardsServing(second, "kv", 16);
 });
 
 it("a drained node adds a group whose code is on its way to another node", async () => {

@@ -1,0 +1,56 @@
+/** A keyspace whose transfers stand still does not stop those of others. */
+import { expect, test } from "vitest";
+import { TRANSFERS_AT_ONCE } from "../../ts/limits.ts";
+import { type Circumstances, nextStarts } from "../../ts/workflow/starts.ts";
+import { Directory, INELIGIBLE_MS } from "../directory/model.ts";
+
+/** All 32 shards of "many" have so many keys, and the only one of "one" has yet to be reported. */
+function crowded(keys: number): Directory {
+  const directory = new Directory();
+  directory.open("many", { maxShards: 100 });
+  while (directory.shards().length < 32) {
+    for (const { shard } of directory.shards()) {
+      directory.send({ type: "split", shard: shard.name });
+      directory.finish(directory.running()[0]!.id);
+    }
+  }
+  directory.report(Object.fromEntries(directory.shards().map(({ shard }) => [shard.name, keys])));
+  directory.open("one");
+  directory.now += INELIGIBLE_MS;
+  return directory;
+}
+
+/** Starts what is asked for; the keyspaces of all transfers that run then. */
+function start(
+  directory: Directory,
+  given: Partial<Circumstances> = {},
+  keepsShards = false,
+): string[] {
+  const { node, now, state } = directory;
+  const plan = { node, now, lockPeriod: 0, ineligiblePeriod: INELIGIBLE_MS, keepsShards };
+  const circumstances = { hasCode: () => true, isStill: false, ...given };
+  for (const command of nextStarts(state, { type: "plan", ...plan }, circumstances)) {
+    expect(directory.send(command).ok).toBe(true);
+  }
+  return directory.running().map(({ keyspace }) => keyspace);
+}
+
+test.each([
+  ["splits", 1_000],
+  ["merges", 1],
+])("%s leave the last place to another keyspace, which gets it when they last", (_kind, keys) => {
+  const directory = crowded(keys);
+  const allButOne = Array(TRANSFERS_AT_ONCE - 1).fill("many");
+  expect(start(directory)).toEqual(allButOne);
+  expect(start(directory, { isStill: true })).toEqual(allButOne);
+  directory.report({ one_0: 101 });
+  expect(start(directory)).toEqual(allButOne);
+  expect(start(directory, { isStill: true })).toEqual([...allButOne, "one"]);
+});
+
+test("nothing begins where no program has the code", () => {
+  const directory = crowded(1_000);
+  directory.report({ one_0: 101 });
+  expect(start(directory, { hasCode: () => false }, true)).toEqual([]);
+  expect(start(directory, { hasCode: (name) => name === "one" })).toEqual(["one"]);
+});
