@@ -24,6 +24,8 @@ export interface Disk {
   incarnation: number;
   cluster: number;
   readonly stored: Map<number, { readonly descriptor: Uint8Array; snapshot: Snapshot | null }>;
+  /** Groups that were removed for good: no leader makes a member of them here again. */
+  readonly gone: Set<number>;
 }
 
 /** A group that is open on a node. */
@@ -269,7 +271,7 @@ export abstract class EngineCore {
 
   /** A leader has a member here. */
   becomeMember(group: SimulatedGroup): void {
-    if (!this.isRunning || this.disk.stored.has(group.id)) return;
+    if (!this.isRunning || this.disk.stored.has(group.id) || this.disk.gone.has(group.id)) return;
     this.disk.stored.set(group.id, { descriptor: group.descriptor, snapshot: null });
     this.elsewhere.delete(group.id);
     this.opened(group.id, false);

@@ -196,7 +196,9 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
 
   async removeGroup(group: number): Promise<void> {
     await this.takes(0.2, 5);
-    if (this.disk.stored.has(group)) this.drop(group);
+    if (!this.disk.stored.has(group)) return;
+    this.drop(group);
+    this.disk.gone.add(group);
   }
 
   async groupStatus(id: number): Promise<GroupStatus> {

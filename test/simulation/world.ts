@@ -94,7 +94,13 @@ export class World {
   }
 
   private newDisk(): Disk {
-    return { node: ++this.nodes * 1_000_003, incarnation: 0, cluster: 0, stored: new Map() };
+    return {
+      node: ++this.nodes * 1_000_003,
+      incarnation: 0,
+      cluster: 0,
+      stored: new Map(),
+      gone: new Set(),
+    };
   }
 
   /** Would a majority of every group be left without this node? */
