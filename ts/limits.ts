@@ -336,7 +336,7 @@ export const WATCH_RETRY_MS = 500;
 export const CANDIDATES_OF_A_KIND = 5;
 /** Ranges that move side by side in the cluster. */
 export const TRANSFERS_AT_ONCE = 8;
-/** Milliseconds for which all others of them have run before the last one is begun. */
+/** Milliseconds for which all others of them have run before the last one is left to other keyspaces. */
 export const LAST_TRANSFER_AFTER_MS = 5_000;
 /**
  * Milliseconds until a shard that could not move into one whose state the engine keeps is tried again: what

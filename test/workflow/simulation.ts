@@ -333,7 +333,7 @@ export class Simulation {
       schedule: (delay, callback) => this.schedule(delay, callback),
       directory: () => this.directoryState(),
       keepsShards: () => this.keepsShards,
-      hasCode: () => true,
+      footing: () => "all",
       command: (command) =>
         this.call(`directory ${command.type}`, () => this.tellDirectory(command)),
       createGroup: (request) => this.call("createGroup", () => this.createGroup(request)),

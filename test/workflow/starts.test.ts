@@ -28,7 +28,7 @@ function start(
 ): string[] {
   const { node, now, state } = directory;
   const plan = { node, now, lockPeriod: 0, ineligiblePeriod: INELIGIBLE_MS, keepsShards };
-  const circumstances = { hasCode: () => true, isStill: false, ...given };
+  const circumstances = { footing: () => "few" as const, isStill: false, ...given };
   for (const command of nextStarts(state, { type: "plan", ...plan }, circumstances)) {
     expect(directory.send(command).ok).toBe(true);
   }
@@ -48,9 +48,15 @@ test.each([
   expect(start(directory, { isStill: true })).toEqual([...allButOne, "one"]);
 });
 
+test("a keyspace that all nodes serve takes all places", () => {
+  expect(start(crowded(1_000), { footing: () => "all" })).toHaveLength(TRANSFERS_AT_ONCE);
+});
+
 test("nothing begins where no program has the code", () => {
   const directory = crowded(1_000);
   directory.report({ one_0: 101 });
-  expect(start(directory, { hasCode: () => false }, true)).toEqual([]);
-  expect(start(directory, { hasCode: (name) => name === "one" })).toEqual(["one"]);
+  expect(start(directory, { footing: () => "none" }, true)).toEqual([]);
+  expect(start(directory, { footing: (name) => (name === "one" ? "all" : "none") })).toEqual([
+    "one",
+  ]);
 });

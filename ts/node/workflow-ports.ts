@@ -14,11 +14,12 @@ import type { FleetGroup } from "../fleet/group.ts";
 import { eligibleNodes, isReachable } from "../fleet/state.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
-import { UNREACHABLE_AFTER_MS } from "../limits.ts";
+import { LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { ownOptions } from "../own-options.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
 import type { Cancel, CreateGroup, WorkflowEvent, WorkflowPorts } from "../workflow/ports.ts";
+import type { Footing } from "../workflow/starts.ts";
 import { commandDirectory } from "./directory-commands.ts";
 import {
   keyspaceModule,
@@ -87,8 +88,13 @@ export class NodePorts implements WorkflowPorts {
     return this.core.keepsShards;
   }
 
-  hasCode(keyspace: string): boolean {
-    return eligibleNodes(this.core.fleet, keyspaceModule(keyspace)).length > 0;
+  footing(keyspace: string): Footing {
+    const { fleet } = this.core;
+    const able = eligibleNodes(fleet, keyspaceModule(keyspace)).length;
+    if (able === 0) return "none";
+    const replicas = this.directory().keyspaces.get(keyspace)?.settings.replicas ?? 0;
+    const isLasting = replicas >= Math.min(able, LASTING_VOTERS);
+    return isLasting && able === fleet.nodes.size ? "all" : "few";
   }
 
   command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {

@@ -129,7 +129,7 @@ export class WorkflowExecutor {
     const keepsShards = ports.keepsShards();
     const plan = { type: "plan", ineligiblePeriod, keepsShards, ...this.ownership() } as const;
     const starts = nextStarts(ports.directory(), plan, {
-      hasCode: (keyspace) => ports.hasCode(keyspace),
+      footing: (keyspace) => ports.footing(keyspace),
       isStill: this.isStill(),
     });
     if (starts.length === 0) {

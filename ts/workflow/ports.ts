@@ -8,6 +8,7 @@ import type { GroupReference, TransferWorkflow } from "../directory/workflow.ts"
 import type { FleetReplies } from "../fleet/commands.ts";
 import type { Refusal } from "../machine/machine.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
+import type { Footing } from "./starts.ts";
 
 /** A shard's group to be made. */
 export interface CreateGroup extends GroupReference {
@@ -44,8 +45,8 @@ export interface WorkflowPorts extends Clock {
   directory(): DirectoryState;
   /** Can every node of the cluster have shards whose state the engine keeps? */
   keepsShards(): boolean;
-  /** Has a node that is reached the code of a keyspace? */
-  hasCode(keyspace: string): boolean;
+  /** Who serves a keyspace, of the nodes that are reached. */
+  footing(keyspace: string): Footing;
   /** A command to the directory; resolves once it is applied here. */
   command(command: DirectoryCommand): Promise<DirectoryReply>;
   /** Adds a group to the fleet, or says that this token has added it already. */

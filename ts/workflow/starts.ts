@@ -1,22 +1,25 @@
 /**
  * Which transfers the directory's leader asks for. One whose shard nobody leads stands still, and keeps its place
  * among those that run side by side. So that a keyspace cannot stop the splits of all others in this way, none
- * begins where no program has the code, and the last place is kept for when the others do not come free.
+ * begins where no program has the code, and one that hangs on few nodes leaves the last place free. Others take
+ * it: shards are due in powers of two, and eight would take twice as long in seven places.
  *
  * The directory's own `plan` knows of neither, and has to stay as it is: nodes of all versions read one log. Where
  * it would start more, transfers are asked for one by one.
  */
 import type { MergeShard, Ownership, Plan, SplitShard } from "../directory/commands.ts";
-import { keepShards, nextDivided, runningTransfers, startWorkflows } from "../directory/plan.ts";
+import { keepShards, nextDivided, startWorkflows } from "../directory/plan.ts";
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer, type TransferWorkflow } from "../directory/workflow.ts";
 import { TRANSFERS_AT_ONCE } from "../limits.ts";
 
+/** Who serves a keyspace: no program has its code; only some have, or it has few replicas; or neither. */
+export type Footing = "none" | "few" | "all";
+
 /** What the leader knows beside the directory. */
 export interface Circumstances {
-  /** Has a node that is reached the code of a keyspace? */
-  hasCode(keyspace: string): boolean;
-  /** Have the transfers that run been doing so for long? */
+  footing(keyspace: string): Footing;
+  /** Have the transfers that run been doing so for long? Then the last place is for keyspaces without one. */
   readonly isStill: boolean;
 }
 
@@ -24,23 +27,24 @@ export interface Circumstances {
 export function nextStarts(
   state: DirectoryState,
   plan: Plan,
-  { hasCode, isStill }: Circumstances,
+  { footing, isStill }: Circumstances,
 ): (Plan | SplitShard | MergeShard)[] {
   const { node, now, lockPeriod, ineligiblePeriod } = plan;
   const ownership: Ownership = { node, now, lockPeriod };
-  const free = TRANSFERS_AT_ONCE - runningTransfers(state);
-  const room = free === 1 && isStill ? 1 : free - 1;
-  if (room <= 0) return [];
   const transfers = [...state.workflows.values()].filter(isTransfer);
-  const mayStart = (name: string) =>
-    hasCode(name) && (free > 1 || transfers.every(({ keyspace }) => keyspace !== name));
+  const free = TRANSFERS_AT_ONCE - transfers.length;
+  const mayBeLast = (name: string) =>
+    isStill ? transfers.every(({ keyspace }) => keyspace !== name) : footing(name) === "all";
+  const mayStart = (name: string) => footing(name) !== "none" && (free > 1 || mayBeLast(name));
   const keyspaces = new Map([...state.keyspaces].filter(([name]) => mayStart(name)));
   const able = { ...state, keyspaces };
 
   const divided = nextDivided(able, now, ineligiblePeriod);
   if (divided !== null) return [{ type: "split", shard: divided.name, ...ownership }];
   if (plan.keepsShards === true && keepShards(able) !== able) return [plan];
-  const wanted = startedBy(plan, able).slice(0, room);
+  const wanted = startedBy(plan, able).filter(
+    ({ keyspace }, at) => at < free - 1 || mayBeLast(keyspace),
+  );
   const senders = (some: TransferWorkflow[]) => some.map(({ sender }) => sender.group).join();
   if (wanted.length > 0 && senders(wanted) === senders(startedBy(plan, state))) return [plan];
   const starts: (SplitShard | MergeShard)[] = [];
