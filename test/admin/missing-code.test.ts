@@ -4,7 +4,7 @@ import { expect, it, vi } from "vitest";
 import { startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
-import { scratchDirectory } from "../node/support/nodes.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { inPlace } from "../node/support/placement.ts";
 
 vi.mock("../../ts/limits.ts", async (original) => ({
@@ -26,10 +26,8 @@ it("transferLeader and drain name the keyspace", async () => {
   expect(drain.message).toContain("another node binds the code of keyspace kv");
 });
 
-it("backup names the keyspace", async () => {
-  const { nodes } = await startCluster(1, {}, scratchDirectory);
-  const { kv, fleet } = nodes[0]!;
-  await kv.init();
+it("so does a backup of a node that has no peers", async () => {
+  const { kv, fleet } = await openNode({ dataDir: scratchDirectory() });
   await kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
   await fleet.close();
   await fleet.activate("a");

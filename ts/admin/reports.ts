@@ -43,6 +43,8 @@ export interface NodeReport {
 /** The voters of a group, as its leader sees them. */
 export interface Quorum {
   readonly group: number;
+  /** Who leads it. Earlier releases do not say. */
+  readonly leader?: number;
   /** Are the voters being changed? */
   readonly changing: boolean;
   readonly voters: readonly { readonly node: number; readonly caughtUp: boolean }[];
@@ -241,7 +243,7 @@ export class NodeReports {
           node: member.node,
           caughtUp: member.node === node || (member.matching ?? 0) + MEMBER_LAG_MAX >= lastIndex,
         }));
-      return [{ group, changing, voters }];
+      return [{ group, leader: node, changing, voters }];
     };
     return (await Promise.all(groups.map(one))).flat();
   }

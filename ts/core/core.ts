@@ -186,7 +186,7 @@ export class Core implements CoreView, HostListener {
       details: async () => nodeDetails(this),
     });
     this.survey = new GroupSurvey(this, this.groups, this.reports);
-    this.readings = new BackupReadings(this.host, this.calls, identity);
+    this.readings = new BackupReadings(this, identity);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
   }
 

@@ -8,7 +8,7 @@ import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
-import { scratchDirectory } from "../support/nodes.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { fleetOf, groupsOf, inPlace, sumModule } from "../support/placement.ts";
 import { eventually, shardsServing, sleep } from "../support/waiting.ts";
 
@@ -164,6 +164,26 @@ it("other keyspaces are split after the only program of one has ended amid its s
   await shardsServing(second, "other", 3);
   await open(second, 16);
   await shardsServing(second, "kv", 16);
+});
+
+it.each([
+  ["is gone", (node: RaftKVNode) => node.close()],
+  ["is back without it", (node: RaftKVNode) => restart(node, "a")],
+])("a backup has all keys when the only program with their code %s", async (_what, lose) => {
+  const nodes = await cluster(4);
+  const [first, second] = nodes;
+  const keys = Array.from({ length: 100 }, (_, at) => at);
+  const keyspace = await open(first, 4);
+  await inPlace(nodes);
+  await Promise.all(keys.map((key) => keyspace.command(`${key}`, { set: key })));
+  await lose(first);
+  const directory = join(scratchDirectory(), "backup");
+  await second.fleet.admin.backup(directory);
+
+  const other = await openNode();
+  const restored = await open(other);
+  await other.fleet.admin.restore(directory);
+  expect(await Promise.all(keys.map((key) => restored.query(`${key}`, "get")))).toEqual(keys);
 });
 
 it("a drained node adds a group whose code is on its way to another node", async () => {

@@ -9,8 +9,10 @@ import type { CallMessage, HostCalls } from "../../cluster/calls.ts";
 import { RaftKVError } from "../../errors.ts";
 import type { Host } from "../../host/host.ts";
 import type { Replica, SelfIdentity } from "../../host/replica.ts";
+import { KeptEntries } from "../../leader/saving.ts";
 import { BACKUP_CALL_MS, BACKUP_IDLE_MS_MAX, BACKUP_READINGS_MAX } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
+import type { NativeEngine } from "../../native/engine.ts";
 import { describeKey } from "../../shard/describe.ts";
 import { isShard } from "../../shard/hosted.ts";
 import type { EntriesReading } from "../../shard/owned-entries.ts";
@@ -33,14 +35,31 @@ export interface BegunReading {
   readonly at: number;
 }
 
-interface Reading {
-  readonly replica: Replica;
+/** A range of a shard on this node, as it was at an index. */
+interface Range {
+  readonly shard: string;
+  readonly index: number;
   readonly entries: EntriesReading;
+  /** What a replica that turns out to be wrong had before may have been wrong as well. */
+  isSound(): boolean;
+}
+
+interface Reading extends Range {
   timer: NodeJS.Timeout;
+}
+
+/** What readings need of the node. */
+interface ReadingsContext {
+  readonly host: Host;
+  readonly calls: HostCalls;
+  readonly engine: NativeEngine;
+  readonly groups: { unbound(group: number): { readonly name: string } | undefined };
 }
 
 /** See the head of this file. */
 export class BackupReadings {
+  private readonly engine: NativeEngine;
+  private readonly groups: ReadingsContext["groups"];
   private readonly host: Host;
   private readonly calls: HostCalls;
   private readonly node: number;
@@ -48,7 +67,12 @@ export class BackupReadings {
   /** The number of the last one that was begun. */
   private begun: number;
 
-  constructor(host: Host, calls: HostCalls, { node, incarnation }: SelfIdentity) {
+  constructor(
+    { host, calls, engine, groups }: ReadingsContext,
+    { node, incarnation }: SelfIdentity,
+  ) {
+    this.engine = engine;
+    this.groups = groups;
     this.host = host;
     this.calls = calls;
     this.node = node;
@@ -93,22 +117,41 @@ export class BackupReadings {
 
   private async beginHere(group: number, from: number): Promise<BegunReading> {
     const replica = this.host.replica(group);
-    if (replica === undefined || !replica.leading) throw notHere();
+    const lead = replica ?? this.host.unbound.lead(group);
+    if (!lead.leading) throw notHere();
     // Without it a leader that was deposed and does not know it would miss what others took.
-    const readable = await within(replica.readable(), BACKUP_CALL_MS, undefined);
-    if (readable === ENDED) throw notHere();
-    const { machine } = replica;
-    if (this.host.replica(group) !== replica || !replica.whole) throw notHere();
-    if (!isShard(machine)) throw notHere();
+    const readable = replica?.readable() ?? lead.confirmed().catch(() => ENDED);
+    if ((await within(readable, BACKUP_CALL_MS, undefined)) === ENDED) throw notHere();
     if (this.open.size >= BACKUP_READINGS_MAX) {
       throw new RaftKVError("OVERLOADED", "as many backups as may be are made of this node");
     }
+    const range =
+      replica === undefined ? this.unboundRange(group, from) : this.rangeOf(replica, from);
+    const reading = ++this.begun;
+    this.open.set(reading, { ...range, timer: this.endLater(reading) });
+    const { start, end, keys } = range.entries;
+    return { reading, start, end, keys, index: range.index, at: Date.now() };
+  }
+
+  private rangeOf(replica: Replica, from: number): Range {
+    const { group, name, machine, applied } = replica;
+    const isSound = () => this.host.replica(group) === replica && replica.whole;
+    if (!isSound() || !isShard(machine)) throw notHere();
     const entries = machine.ownedEntries(from);
     if (entries instanceof Refusal) throw new RaftKVError("SHARD_BUSY", entries.message);
-    const reading = ++this.begun;
-    this.open.set(reading, { replica, entries, timer: this.endLater(reading) });
-    const { start, end, keys } = entries;
-    return { reading, start, end, keys, index: replica.applied, at: Date.now() };
+    return { shard: name, index: applied, entries, isSound };
+  }
+
+  /** The engine keeps bytes, and needs no code to give them. */
+  private unboundRange(group: number, from: number): Range {
+    const { engine, groups, host } = this;
+    const [stored, standing] = [groups.unbound(group), engine.shardStanding(group)];
+    const isSound = () => groups.unbound(group) === stored && !host.unbound.isInQuarantine(group);
+    if (stored === undefined || standing === null || !isSound()) throw notHere();
+    const reading = engine.readShard(group, from, Math.max(engine.timeOfDay(), standing.time));
+    if (reading === null) throw notHere();
+    const entries = new KeptEntries(reading, from);
+    return { shard: stored.name, index: standing.applied, entries, isSound };
   }
 
   /** A backup has no empty pieces. */
@@ -123,9 +166,8 @@ export class BackupReadings {
   private read(number: number): EntriesPiece | null {
     const reading = this.open.get(number);
     if (reading === undefined) throw ended();
-    const { replica, entries } = reading;
-    // What a replica that turns out to be wrong had before may have been wrong as well.
-    if (this.host.replica(replica.group) !== replica || !replica.whole) {
+    const { shard, entries } = reading;
+    if (!reading.isSound()) {
       this.end(number);
       throw ended();
     }
@@ -134,7 +176,7 @@ export class BackupReadings {
     const piece = entries.next();
     if (entries.tooLarge !== undefined) {
       this.end(number);
-      throw tooLarge(replica.name, entries.tooLarge);
+      throw tooLarge(shard, entries.tooLarge);
     }
     if (piece === null) this.end(number);
     return piece;

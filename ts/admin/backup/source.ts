@@ -7,6 +7,7 @@ import type {
   Registration,
 } from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
+import { holdersOf } from "../../core/group-routes.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
@@ -47,7 +48,7 @@ export class ClusterSource implements BackupSource {
       const shard = shards.find((known) => known.start <= from && from < known.end);
       try {
         if (shard === undefined) throw noLeader(keyspace.name);
-        const leader = await ports.leader(shard.group);
+        const leader = await this.leaderOf(shard.group);
         if (leader === 0) throw noLeader(shard.name);
         const begun = await ports.readings.begin(leader, shard.group, from);
         const node = ports.nameOf(leader);
@@ -71,6 +72,17 @@ export class ClusterSource implements BackupSource {
   async close(reading: string): Promise<void> {
     const [node, number] = partsOf(reading);
     await this.ports.readings.close(node, number);
+  }
+
+  /** 0: none. Callers are told of no leader that lacks the code. */
+  private async leaderOf(group: number): Promise<number> {
+    const { ports } = this;
+    const leader = await ports.leader(group);
+    if (leader !== 0) return leader;
+    const holders = holdersOf(ports.fleet(), group).filter(
+      (node) => !ports.unreachable().has(node),
+    );
+    return (await ports.reports.quorumsOf(holders, [group])).get(group)?.leader ?? 0;
   }
 }
 
