@@ -1,5 +1,5 @@
 /** Queries on keys from a node that has no replica: over shards that split, with stale routes. */
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { type KeyspaceReplica, Queries } from "../../ts/client/queries.ts";
 import { type Key, writeKey } from "../../ts/codec/key.ts";
@@ -153,6 +153,22 @@ test("a query waits for a range that is being handed over, and for no longer tha
   const asking = here.query(key, 1);
   setTimeout(open, 20);
   expect(await asking).toEqual({ value: { kept: "first" }, key, arg: 1 });
+});
+
+test("few of many such queries ask again and again", async () => {
+  const { one, two, three, queriesOf } = cluster();
+  const here = queriesOf(one);
+  const key = KEYS.find((it) => hashOf(it).hash >= END / 2)!;
+  const open = handOver(two, three);
+  const attempts = vi.spyOn(one.reads, "attempt");
+  const asking = Array.from({ length: 500 }, () => here.query(key, 1));
+  while (three.called < 20) await new Promise((resolve) => setTimeout(resolve));
+  // Each has asked the sender and the receiver once.
+  expect(attempts.mock.calls.length).toBeLessThan(2 * 500 + 200);
+  open();
+  expect(await Promise.all(asking)).toEqual(
+    Array(500).fill({ value: { kept: "first" }, key, arg: 1 }),
+  );
 });
 
 test("a query finds no leader where nobody is known to have the key's shard", async () => {

@@ -1,5 +1,5 @@
 /** Reads find the leader wherever it is, and nobody who does not lead answers them. */
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { RaftKVError } from "../../ts/errors.ts";
@@ -325,4 +325,49 @@ test("a call of reads that is none is refused", async () => {
     const call = one.calls.call(3, { type: "read", reads }, 100);
     await expect(call).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   }
+});
+
+/** 500 reads that have found no leader, and what counts their attempts from then on. */
+async function inOutage(call: (at: number) => Partial<CallSettings> = () => ({})) {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { one, three } = cluster();
+  three.state = "down";
+  const ended: unknown[] = [];
+  for (let at = 0; at < 500; at++) {
+    read(one, "value", { ...DEFAULT_CALL, ...call(at) }).then(
+      (value) => ended.push(value),
+      ({ code }) => ended.push(code),
+    );
+  }
+  await pass(10);
+  return { three, ended, attempts: vi.spyOn(one.reads, "attempt") };
+}
+
+async function pass(milliseconds: number): Promise<void> {
+  for (let left = milliseconds; left > 0; left--) await vi.advanceTimersByTimeAsync(1);
+}
+
+test("few ask for all that wait for a leader, and all are answered once there is one", async () => {
+  const { three, ended, attempts } = await inOutage();
+  await pass(500);
+  expect(attempts.mock.calls.length).toBeLessThanOrEqual(50);
+  three.state = "up";
+  await pass(130);
+  expect(ended).toEqual(Array(500).fill("new"));
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("each of them ends at its own time or signal, which does not have the others ask", async () => {
+  const leaving = new AbortController();
+  const { ended, attempts } = await inOutage((at) =>
+    at < 250 ? { retry: 0, timeout: 100 + at } : { signal: leaving.signal },
+  );
+  await pass(350);
+  expect(ended).toEqual(Array(250).fill("NO_LEADER"));
+  leaving.abort();
+  await pass(10);
+  expect(ended.slice(250)).toEqual(Array(250).fill("ABORTED"));
+  expect(attempts.mock.calls.length).toBeLessThanOrEqual(50);
+  expect(vi.getTimerCount()).toBe(0);
 });

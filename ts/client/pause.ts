@@ -24,5 +24,10 @@ const LATER_MS_MAX = 100;
  * tenth of that time more. What comes soon is seen soon, and what stays away costs little.
  */
 export function pauseLonger(milliseconds: number, since: number): Promise<void> {
-  return pause(milliseconds + Math.min(Math.floor((performance.now() - since) / 10), LATER_MS_MAX));
+  return pause(longer(milliseconds, since));
+}
+
+/** How many milliseconds that is. */
+export function longer(milliseconds: number, since: number): number {
+  return milliseconds + Math.min(Math.floor((performance.now() - since) / 10), LATER_MS_MAX);
 }

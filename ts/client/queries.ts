@@ -29,8 +29,8 @@ import {
 } from "./call.ts";
 import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
-import { pause } from "./pause.ts";
 import { isServing } from "./read-calls.ts";
+import { Place } from "./read-lines.ts";
 import { LateAnswers, type Miss, type Reads } from "./reads.ts";
 import type { WaitRound } from "./wait-for.ts";
 
@@ -157,7 +157,7 @@ export class Queries {
     }
     const { hash, fingerprint, group } = found;
     const request = encodeValue(shardRead.value(key, hash, fingerprint));
-    const reply = await this.reads.counted(this.follow(hash, request, call, group));
+    const reply = await this.send(hash, request, call, group);
     return { hash, reply };
   }
 
@@ -215,11 +215,16 @@ export class Queries {
   ): Promise<unknown> {
     const [ownKey, ownArgument] = copyValue([key, argument]) as [unknown, unknown];
     const until = performance.now() + leaderLimit(call);
-    do {
-      const absence = this.keyspace.absence();
-      if (absence !== undefined) throw absence;
-      await this.reads.wait(null, until, call, "no leader", this.target);
-    } while (this.engine.findGroup(this.keyspace.number, 0) === null);
+    const place = new Place();
+    try {
+      do {
+        const absence = this.keyspace.absence();
+        if (absence !== undefined) throw absence;
+        await this.reads.wait(place, null, until, call, "no leader", this.target);
+      } while (this.engine.findGroup(this.keyspace.number, 0) === null);
+    } finally {
+      this.reads.lines.leave(place);
+    }
     return this.find(ownKey, ownArgument, call);
   }
 
@@ -231,10 +236,21 @@ export class Queries {
     first: number | null,
   ): Promise<unknown> {
     this.sought++;
-    return this.reads.counted(this.follow(hash, request, call, first));
+    return this.send(hash, request, call, first);
+  }
+
+  private send(
+    hash: number,
+    request: Uint8Array,
+    call: CallSettings,
+    first: number | null,
+  ): Promise<unknown> {
+    const place = new Place();
+    return this.reads.counted(this.follow(place, hash, request, call, first), place);
   }
 
   private async follow(
+    place: Place,
     hash: number,
     request: Uint8Array,
     call: CallSettings,
@@ -276,16 +292,19 @@ export class Queries {
       const now = performance.now();
       if (miss !== "transfer") {
         transferSince = undefined;
-        await reads.wait(group, until, call, miss, target);
+        await reads.wait(place, group, until, call, miss, target);
         continue;
       }
       moves = 0;
       transferSince ??= now;
-      if (now - transferSince > transferLimit) {
+      const left = transferSince + transferLimit - now;
+      if (left < 0) {
+        place.giveUp();
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
       reads.missed();
-      await pause(TRANSFER_POLL_MS, call.signal);
+      const transfer = { name: `transfer ${group}`, group, interval: TRANSFER_POLL_MS };
+      await reads.lines.wait(place, transfer, left, call.signal);
     }
   }
 

@@ -13,6 +13,7 @@ import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { withOutcome } from "./failure.ts";
+import { pause } from "./pause.ts";
 import {
   answerReads,
   isServing,
@@ -25,6 +26,7 @@ import {
   ReadCalls,
   type ReadKind,
 } from "./read-calls.ts";
+import { Place, ReadLines } from "./read-lines.ts";
 import { Waits } from "./waits.ts";
 import { ENDED, within } from "./within.ts";
 
@@ -79,6 +81,7 @@ function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
 /** See the head of this file. */
 export class Reads {
   readonly waits: Waits;
+  readonly lines: ReadLines;
   private readonly host: Host;
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
@@ -91,6 +94,7 @@ export class Reads {
   constructor(host: Host, calls: NodeCalls, context: ReadsContext) {
     this.host = host;
     this.context = context;
+    this.lines = new ReadLines(host);
     this.calls = new ReadCalls(calls);
     this.waits = new Waits(calls, context.node);
     calls.handle(READ_CALL, (message) => answerReads(host, message));
@@ -101,13 +105,14 @@ export class Reads {
     return this.waiting;
   }
 
-  /** Counts a read among those under way until it is answered. */
-  async counted<T>(read: Promise<T>): Promise<T> {
+  /** Counts a read among those under way until it ends; then it leaves its place. */
+  async counted<T>(read: Promise<T>, place: Place): Promise<T> {
     this.waiting++;
     try {
       return await read;
     } finally {
       this.waiting--;
+      this.lines.leave(place);
     }
   }
 
@@ -142,10 +147,12 @@ export class Reads {
     target: CallTarget,
     check?: () => void,
   ): Promise<Result> {
-    return this.counted(this.persist(group, request, call, target, check));
+    const place = new Place();
+    return this.counted(this.persist(place, group, request, call, target, check), place);
   }
 
   private async persist(
+    place: Place,
     group: number,
     request: Uint8Array,
     call: CallSettings,
@@ -159,7 +166,7 @@ export class Reads {
       if (typeof attempt === "object") return attempt.result;
       check?.();
       if (call.trace !== undefined) call.trace.attempts++;
-      await this.wait(group, until, call, attempt, target);
+      await this.wait(place, group, until, call, attempt, target);
     }
   }
 
@@ -240,10 +247,11 @@ export class Reads {
   }
 
   /**
-   * Waits after a miss until the group, if one is known, may have another leader, for a short time,
+   * Waits after a miss until the group, if one is known, may have another leader, for the read's turn,
    * or for the signal. Throws when there is no time left to ask once more.
    */
   async wait(
+    place: Place,
     group: number | null,
     until: number,
     call: CallSettings,
@@ -251,17 +259,19 @@ export class Reads {
     target: CallTarget,
   ): Promise<void> {
     this.context.missed();
-    const time = Math.max(1, Math.min(LEADER_POLL_MS, until - performance.now()));
-    let stop: () => void = () => undefined;
-    const changed = new Promise<void>((resolve) => {
-      if (group !== null) stop = this.host.onceLeaderChanged(group, resolve);
-    });
-    await within(changed, time, call.signal);
-    stop();
+    const { signal, consistency } = call;
+    const left = until - performance.now();
+    // An answer that is late is this read's own.
+    if (miss === "no answer") await pause(Math.max(1, Math.min(LEADER_POLL_MS, left)), signal);
+    else {
+      const name = `${consistency} ${group} ${target.keyspace}`;
+      await this.lines.wait(place, { name, group, interval: LEADER_POLL_MS }, left, signal);
+    }
     this.context.checkOpen();
-    if (call.signal?.aborted) throw callError("ABORTED", "not applied", target);
     // An attempt with next to no time would say that a node is silent which had no time to answer.
-    if (until - performance.now() < LEADER_POLL_MS) throw missError(miss, target);
+    if (!signal?.aborted && until - performance.now() >= LEADER_POLL_MS) return;
+    place.giveUp();
+    throw signal?.aborted ? callError("ABORTED", "not applied", target) : missError(miss, target);
   }
 
   private async isConfirmed(

@@ -1,0 +1,104 @@
+/**
+ * Reads that wait for the same thing: a group's leader, or the end of a transfer. Callers keep coming in an outage, and
+ * thousands that each asked again and again would leave the event loop no time for groups that serve. So two of
+ * a line ask for all, and when one gets further the others follow.
+ */
+import type { Host } from "../host/host.ts";
+import { longer } from "./pause.ts";
+import { within } from "./within.ts";
+
+/** What a read waits for. */
+export interface Awaited {
+  /** The same for all that wait together. */
+  readonly name: string;
+  /** The group whose next leader is a reason to ask again. */
+  readonly group: number | null;
+  /** After how many milliseconds to ask again at first. */
+  readonly interval: number;
+}
+
+/** The line that a read was in last. */
+export class Place {
+  line: string | undefined;
+
+  /** The read ends for reasons of its own, which tells the others nothing. */
+  giveUp(): void {
+    this.line = undefined;
+  }
+}
+
+interface Line extends Awaited {
+  readonly since: number;
+  readonly waiting: Set<() => void>;
+  /** It has the most time left for an attempt, as a rule. */
+  newest: () => void;
+  cancel: () => void;
+}
+
+/** See the head of this file. */
+export class ReadLines {
+  private readonly host: Pick<Host, "onceLeaderChanged">;
+  private readonly lines = new Map<string, Line>();
+
+  constructor(host: Pick<Host, "onceLeaderChanged">) {
+    this.host = host;
+  }
+
+  /** Resolves when a read is to ask again, after `milliseconds`, or once its signal is aborted. */
+  async wait(
+    place: Place,
+    awaited: Awaited,
+    milliseconds: number,
+    signal: AbortSignal | undefined,
+  ): Promise<void> {
+    if (place.line !== awaited.name) this.leave(place);
+    const line = this.lines.get(awaited.name) ?? this.open(awaited);
+    const turn = new Promise<void>((resolve) => {
+      line.newest = resolve;
+    });
+    const wake = line.newest;
+    line.waiting.add(wake);
+    place.line = line.name;
+    await within(turn, Math.max(1, Math.ceil(milliseconds)), signal);
+    if (signal?.aborted) place.giveUp();
+    line.waiting.delete(wake);
+    if (line.waiting.size === 0) this.close(line);
+  }
+
+  /** A read waits no more for what it did: neither need the others of its line. */
+  leave({ line: name }: Place): void {
+    const line = name === undefined ? undefined : this.lines.get(name);
+    if (line === undefined) return;
+    this.close(line);
+    for (const wake of line.waiting) wake();
+  }
+
+  private open(awaited: Awaited): Line {
+    const [since, nothing] = [performance.now(), () => undefined];
+    const line: Line = { since, waiting: new Set(), newest: nothing, cancel: nothing, ...awaited };
+    this.lines.set(line.name, line);
+    this.askLater(line);
+    return line;
+  }
+
+  private close(line: Line): void {
+    line.cancel();
+    if (this.lines.get(line.name) === line) this.lines.delete(line.name);
+  }
+
+  private askLater(line: Line): void {
+    const ask = () => {
+      line.cancel();
+      this.askLater(line);
+      const [oldest] = line.waiting;
+      oldest?.();
+      line.newest();
+    };
+    const timer = setTimeout(ask, longer(line.interval, line.since));
+    const stop = line.group === null ? undefined : this.host.onceLeaderChanged(line.group, ask);
+    line.cancel = () => {
+      clearTimeout(timer);
+      stop?.();
+    };
+  }
+}
