@@ -327,12 +327,16 @@ test("a call of reads that is none is refused", async () => {
   }
 });
 
-/** 500 reads that have found no leader, and what counts their attempts from then on. */
-async function inOutage(call: (at: number) => Partial<CallSettings> = () => ({})) {
+/** 500 reads that ask a leader that is down, or slow, and what counts their attempts from then on. */
+async function inOutage(
+  call: (at: number) => Partial<CallSettings> = () => ({}),
+  slowUntil?: Promise<void>,
+) {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const { one, three } = cluster();
-  three.state = "down";
+  if (slowUntil === undefined) three.state = "down";
+  else three.slowUntil = slowUntil;
   const ended: unknown[] = [];
   for (let at = 0; at < 500; at++) {
     read(one, "value", { ...DEFAULT_CALL, ...call(at) }).then(
@@ -370,4 +374,17 @@ test("each of them ends at its own time or signal, which does not have the other
   expect(ended.slice(250)).toEqual(Array(250).fill("ABORTED"));
   expect(attempts.mock.calls.length).toBeLessThanOrEqual(50);
   expect(vi.getTimerCount()).toBe(0);
+});
+
+test("few ask while the leader's program stands still, and all take its late answers", async () => {
+  let goOn = () => {};
+  const slowUntil = new Promise<void>((resolve) => {
+    goOn = resolve;
+  });
+  const { ended, attempts } = await inOutage(undefined, slowUntil);
+  await pass(2_000);
+  expect(attempts.mock.calls.length).toBeLessThanOrEqual(150);
+  goOn();
+  await pass(2);
+  expect(ended).toEqual(Array(500).fill("new"));
 });

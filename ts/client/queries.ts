@@ -31,7 +31,7 @@ import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
 import { isServing } from "./read-calls.ts";
 import { Place } from "./read-lines.ts";
-import { LateAnswers, type Miss, type Reads } from "./reads.ts";
+import { type Miss, ReadAttempts, type Reads } from "./reads.ts";
 import type { WaitRound } from "./wait-for.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
@@ -245,12 +245,12 @@ export class Queries {
     call: CallSettings,
     first: number | null,
   ): Promise<unknown> {
-    const place = new Place();
-    return this.reads.counted(this.follow(place, hash, request, call, first), place);
+    const attempts = new ReadAttempts();
+    return this.reads.counted(this.follow(attempts, hash, request, call, first), attempts);
   }
 
   private async follow(
-    place: Place,
+    attempts: ReadAttempts,
     hash: number,
     request: Uint8Array,
     call: CallSettings,
@@ -259,7 +259,6 @@ export class Queries {
     const { reads, target } = this;
     const until = performance.now() + leaderLimit(call);
     const transferLimit = call.timeout + call.shardLockRetry * call.shardLockRetryInterval;
-    const late = new LateAnswers();
     let settings = call;
     let transferSince: number | undefined;
     let moved = first ?? undefined;
@@ -274,7 +273,7 @@ export class Queries {
       moved = undefined;
       if (call.trace !== undefined && sent++ > 0) call.trace.attempts++;
       if (group !== null && reads.isReachable(group)) {
-        const attempt = await reads.attempt(group, request, settings, until, target, late);
+        const attempt = await reads.attempt(group, request, settings, until, target, attempts);
         if (typeof attempt === "string") {
           miss = attempt;
         } else if (!(attempt.result instanceof Refusal)) {
@@ -292,19 +291,19 @@ export class Queries {
       const now = performance.now();
       if (miss !== "transfer") {
         transferSince = undefined;
-        await reads.wait(place, group, until, call, miss, target);
+        await reads.wait(attempts, group, until, call, miss, target);
         continue;
       }
       moves = 0;
       transferSince ??= now;
       const left = transferSince + transferLimit - now;
       if (left < 0) {
-        place.giveUp();
+        attempts.giveUp();
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
       reads.missed();
       const transfer = { name: `transfer ${group}`, group, interval: TRANSFER_POLL_MS };
-      await reads.lines.wait(place, transfer, left, call.signal);
+      await reads.lines.wait(attempts, transfer, left, call.signal);
     }
   }
 

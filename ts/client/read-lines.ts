@@ -20,6 +20,14 @@ export interface Awaited {
 /** The line that a read was in last. */
 export class Place {
   line: string | undefined;
+  wake: (() => void) | undefined;
+  isHurried = false;
+
+  /** An answer has come late for this very read: its present wait ends, or else the next. */
+  hurry(): void {
+    this.isHurried = true;
+    this.wake?.();
+  }
 
   /** The read ends for reasons of its own, which tells the others nothing. */
   giveUp(): void {
@@ -59,7 +67,9 @@ export class ReadLines {
     const wake = line.newest;
     line.waiting.add(wake);
     place.line = line.name;
-    await within(turn, Math.max(1, Math.ceil(milliseconds)), signal);
+    place.wake = wake;
+    if (!place.isHurried) await within(turn, Math.max(1, Math.ceil(milliseconds)), signal);
+    place.isHurried = false;
     if (signal?.aborted) place.giveUp();
     line.waiting.delete(wake);
     if (line.waiting.size === 0) this.close(line);

@@ -13,7 +13,6 @@ import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { withOutcome } from "./failure.ts";
-import { pause } from "./pause.ts";
 import {
   answerReads,
   isServing,
@@ -56,11 +55,11 @@ export type Miss = "no leader" | "no answer";
 export type Attempt = { readonly result: Result } | Miss;
 
 /**
- * What the attempts of one read have asked, and got no answer to in their time. Later ones wait for that: asked anew,
+ * The place of one read, and what its attempts have asked, and got no answer to in their time. Later ones wait for that: asked anew,
  * a node that is far or has much to say would never be in time, and each answer would hold up the next.
  * No other read may use them, for they may be older than it is.
  */
-export class LateAnswers {
+export class ReadAttempts extends Place {
   coming: Map<string, Promise<ReadAnswer>> | undefined;
 }
 
@@ -147,12 +146,12 @@ export class Reads {
     target: CallTarget,
     check?: () => void,
   ): Promise<Result> {
-    const place = new Place();
-    return this.counted(this.persist(place, group, request, call, target, check), place);
+    const attempts = new ReadAttempts();
+    return this.counted(this.persist(attempts, group, request, call, target, check), attempts);
   }
 
   private async persist(
-    place: Place,
+    attempts: ReadAttempts,
     group: number,
     request: Uint8Array,
     call: CallSettings,
@@ -160,13 +159,12 @@ export class Reads {
     check?: () => void,
   ): Promise<Result> {
     const until = performance.now() + leaderLimit(call);
-    const late = new LateAnswers();
     for (;;) {
-      const attempt = await this.attempt(group, request, call, until, target, late);
+      const attempt = await this.attempt(group, request, call, until, target, attempts);
       if (typeof attempt === "object") return attempt.result;
       check?.();
       if (call.trace !== undefined) call.trace.attempts++;
-      await this.wait(place, group, until, call, attempt, target);
+      await this.wait(attempts, group, until, call, attempt, target);
     }
   }
 
@@ -181,7 +179,7 @@ export class Reads {
     call: CallSettings,
     until: number,
     target: CallTarget,
-    late?: LateAnswers,
+    late?: ReadAttempts,
     isFetched = false,
   ): Promise<Attempt> {
     const { signal, consistency } = call;
@@ -261,12 +259,8 @@ export class Reads {
     this.context.missed();
     const { signal, consistency } = call;
     const left = until - performance.now();
-    // An answer that is late is this read's own.
-    if (miss === "no answer") await pause(Math.max(1, Math.min(LEADER_POLL_MS, left)), signal);
-    else {
-      const name = `${consistency} ${group} ${target.keyspace}`;
-      await this.lines.wait(place, { name, group, interval: LEADER_POLL_MS }, left, signal);
-    }
+    const name = `${consistency} ${group} ${target.keyspace}`;
+    await this.lines.wait(place, { name, group, interval: LEADER_POLL_MS }, left, signal);
     this.context.checkOpen();
     // An attempt with next to no time would say that a node is silent which had no time to answer.
     if (!signal?.aborted && until - performance.now() >= LEADER_POLL_MS) return;
@@ -292,7 +286,7 @@ export class Reads {
     question: Question,
     call: CallSettings,
     until: number,
-    late: LateAnswers | undefined,
+    late: ReadAttempts | undefined,
   ): Promise<Attempt> {
     const { group } = question;
     const limit = leaderLimit(call);
@@ -337,7 +331,7 @@ export class Reads {
     node: number,
     question: Question,
     timeoutMs: number,
-    late?: LateAnswers,
+    late?: ReadAttempts,
     limitMs = timeoutMs,
   ): Promise<ReadAnswer | Miss> {
     const { group, kind } = question;
@@ -349,8 +343,11 @@ export class Reads {
     return asking.then(
       (answer) => {
         if (typeof answer === "object" && "coming" in answer) {
-          // Nobody may be waiting any more when it fails.
-          answer.coming.catch(() => undefined);
+          answer.coming.then(
+            () => late?.hurry(),
+            // Nobody may be waiting any more when it fails.
+            () => undefined,
+          );
           if (late !== undefined) {
             late.coming ??= new Map();
             late.coming.set(nameOf(node, group, kind), answer.coming);

@@ -2,7 +2,7 @@
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { pauseLonger } from "../client/pause.ts";
-import { LateAnswers, type Miss, missError } from "../client/reads.ts";
+import { type Miss, missError, ReadAttempts } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
@@ -64,7 +64,7 @@ export class KeyPages {
     const end = since + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };
-    const late = new LateAnswers();
+    const late = new ReadAttempts();
     let group = core.engine.findGroup(keyspace.number, from);
     for (;;) {
       if (this.isGone(keyspace)) return undefined;

@@ -1,7 +1,7 @@
 /** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { pause, pauseLonger } from "../client/pause.ts";
-import { LateAnswers } from "../client/reads.ts";
+import { ReadAttempts } from "../client/reads.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
@@ -24,7 +24,7 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
   const since = performance.now();
   let end = since + GROUP_WAIT_MS_MAX;
   let appliedBefore = 0;
-  const late = new LateAnswers();
+  const late = new ReadAttempts();
   const serving = new Set<number>();
   for (;;) {
     const entry = known();
