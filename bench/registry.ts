@@ -11,6 +11,7 @@ import { large } from "./workloads/large.ts";
 import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
+import { outage } from "./workloads/outage.ts";
 import { queue } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
@@ -26,7 +27,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, outage, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */
