@@ -129,6 +129,28 @@ describe("a request that no leader takes", () => {
     },
   );
 
+  it("does not take thousands on its key along for its last attempt, and they follow an answer", async () => {
+    const calls: unknown[][] = [];
+    let refused = 0;
+    for (let turn = 0; turn < 800; turn++) {
+      for (let at = 0; at < 10; at++) calls.push(settled(client.command(KEYSPACE, "a", at)));
+      for (await tick(); refused < sent.length; refused++) {
+        client.refused((sent[refused] as Sent).request, COMMAND_REFUSAL.notLeader, false);
+      }
+      vi.advanceTimersByTime(10);
+    }
+    expect(sent.length).toBeLessThan(5 * calls.length);
+    const failure = { code: "NO_LEADER", outcome: "not applied" };
+    expect(calls.slice(0, 2_900)).toMatchObject(Array(2_900).fill([failure]));
+
+    while (sent.length === refused) await tick().then(() => vi.advanceTimersByTime(10));
+    for (const request of requests().slice(refused)) client.settled(request, "done");
+    await tick();
+    const last = requests().slice(refused);
+    expect(last).toEqual(last.toSorted((a, b) => a - b));
+    expect(last.at(-1)).toBe(calls.length);
+  });
+
   it("leaves the machine time to elect one, however many wait, and goes at once when there is one", async () => {
     const many = 20_000;
     const patient = { ...DEFAULT_CALL, retry: 100 };

@@ -83,7 +83,7 @@ export class Attempts {
     for (const state of [...this.requests.slow.values()]) {
       if (state.deadline > now) continue;
       if (state.behind) {
-        this.giveUp(state, "TIMEOUT");
+        this.giveUp(state, this.lanes.isLeaderless(state) ? "NO_LEADER" : "TIMEOUT");
       } else if (state.waiting) {
         this.resend(state);
       } else {
@@ -108,6 +108,7 @@ export class Attempts {
   take(request: number): Resolve | undefined {
     const state = this.requests.slow.get(request);
     if (state === undefined) return undefined;
+    this.lanes.heard(state, false);
     this.forget(state);
     return state.resolve;
   }
@@ -156,6 +157,7 @@ export class Attempts {
   refused(state: SlowRequest, refusal: Refusal): void {
     // As in `notTaken`.
     if (state.waiting && !isFinal(refusal)) return;
+    this.lanes.heard(state, false);
     switch (refusal.code) {
       case "MOVED":
         this.moved(state, refusal.group);
@@ -212,7 +214,8 @@ export class Attempts {
     this.metrics.retried("no_leader", state.call.trace);
     const pause = pauseAfterRefusal(state, this.clock.now(), this.requests.slow.size);
     if (pause !== null) this.wait(state, pause);
-    else this.giveUp(state, "NO_LEADER");
+    this.lanes.heard(state, true);
+    if (pause === null) this.giveUp(state, "NO_LEADER");
   }
 
   /**

@@ -198,7 +198,9 @@ export class Client {
     for (const state of this.requests.slow.values()) {
       // It may refuse once more what was on its way: that is no reason for a long pause.
       state.refusals = 0;
-      if (state.waiting && !state.behind && state.lockAttempts === 0) this.attempts.resend(state);
+      if (!state.waiting || state.behind || state.lockAttempts !== 0) continue;
+      this.lanes.heard(state, false);
+      this.attempts.resend(state);
     }
   }
 

@@ -11,7 +11,12 @@
  */
 import { holdKey, homeOf, type SlowRequest } from "./slow-request.ts";
 
+/** So many of a lane find out whether there is a leader again: each one's end would have thousands sent in vain. */
+const SCOUTS_MAX = 64;
+
 interface Lane {
+  /** Was the last that was heard of its requests that no leader took one? */
+  isLeaderless: boolean;
   readonly underWay: Set<SlowRequest>;
   /** In the order of their numbers. Only the first may wait for its time, the rest for their turn. */
   readonly waiting: SlowRequest[];
@@ -76,6 +81,17 @@ export class Lanes {
     return { isFirst, second: isFirst && second?.behind === false ? second : undefined };
   }
 
+  /** No leader has taken a request; or one has answered it, or has appeared. */
+  heard(state: SlowRequest, isLeaderless: boolean): void {
+    const lane = this.empty ? undefined : this.lanes.get(holdKey(state));
+    if (lane !== undefined) lane.isLeaderless = isLeaderless;
+  }
+
+  /** Does a request wait for its turn because those before it find no leader? */
+  isLeaderless(state: SlowRequest): boolean {
+    return this.lanes.get(holdKey(state))?.isLeaderless === true;
+  }
+
   /** Takes a request out that is settled; whether others of its lane are left. */
   leave(state: SlowRequest): boolean {
     const key = holdKey(state);
@@ -101,7 +117,7 @@ export class Lanes {
     let count = 0;
     for (const one of waiting) {
       if (!one.behind || one.route !== route || isAnyBefore(one, underWay)) break;
-      count++;
+      if (++count === SCOUTS_MAX && lane.isLeaderless) break;
     }
     const sent = waiting.splice(0, count);
     // What is called next goes by the caller's route, and could pass one that takes another.
@@ -115,7 +131,7 @@ export class Lanes {
     const key = holdKey(state);
     let lane = this.lanes.get(key);
     if (lane === undefined) {
-      lane = { underWay: new Set(), waiting: [] };
+      lane = { isLeaderless: false, underWay: new Set(), waiting: [] };
       this.lanes.set(key, lane);
     }
     return lane;
