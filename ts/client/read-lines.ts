@@ -8,7 +8,7 @@ import { longer } from "./pause.ts";
 import { within } from "./within.ts";
 
 /** What a read waits for. */
-export interface Awaited {
+export interface WaitedFor {
   /** The same for all that wait together. */
   readonly name: string;
   /** The group whose next leader is a reason to ask again. */
@@ -35,7 +35,7 @@ export class Place {
   }
 }
 
-interface Line extends Awaited {
+interface Line extends WaitedFor {
   readonly since: number;
   readonly waiting: Set<() => void>;
   /** It has the most time left for an attempt, as a rule. */
@@ -55,7 +55,7 @@ export class ReadLines {
   /** Resolves when a read is to ask again, after `milliseconds`, or once its signal is aborted. */
   async wait(
     place: Place,
-    awaited: Awaited,
+    awaited: WaitedFor,
     milliseconds: number,
     signal: AbortSignal | undefined,
   ): Promise<void> {
@@ -83,7 +83,7 @@ export class ReadLines {
     for (const wake of line.waiting) wake();
   }
 
-  private open(awaited: Awaited): Line {
+  private open(awaited: WaitedFor): Line {
     const [since, nothing] = [performance.now(), () => undefined];
     const line: Line = { since, waiting: new Set(), newest: nothing, cancel: nothing, ...awaited };
     this.lines.set(line.name, line);

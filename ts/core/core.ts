@@ -19,6 +19,7 @@ import {
   FLEET_NAME,
   type FleetState,
   groupById,
+  holdersOf,
 } from "../fleet/state.ts";
 import { RESULTS_CALL } from "../host/foreign-results.ts";
 import {
@@ -51,8 +52,8 @@ import {
 import type { RaftKVEventEmitter } from "./events.ts";
 import { FleetDuties } from "./fleet-duties.ts";
 import { ForgottenGroups } from "./forgotten-groups.ts";
+import { absenceOfGroup } from "./group-absence.ts";
 import { GroupNews } from "./group-news.ts";
-import { absenceOfGroup, holdersOf } from "./group-routes.ts";
 import { GroupSurvey } from "./group-survey.ts";
 import { LocalGroups } from "./groups.ts";
 import { isOfProgram } from "./hooked-machine.ts";

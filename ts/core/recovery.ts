@@ -20,7 +20,7 @@ import {
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
 import { isPartOf } from "../fleet/group.ts";
-import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById } from "../fleet/state.ts";
+import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
 import {
   HOLDINGS_CALL_MS,
   LOST_CALL_MS,
@@ -33,7 +33,6 @@ import {
 import { checkNames, invalidOption, isRecord, judged, shown } from "../option-values.ts";
 import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
-import { holdersOf } from "./group-routes.ts";
 import type { LocalGroups } from "./groups.ts";
 
 /** Type of the call by which survivors are asked to take part. */

@@ -98,6 +98,12 @@ export function isRemoved(state: FleetState, id: number): boolean {
   return groupById(state, id)?.state === "removing" || isForgotten(state, id);
 }
 
+/** The nodes that may hold a replica of a group, the preferred leader first. */
+export function holdersOf(fleet: FleetState, id: number): readonly number[] {
+  const group = groupById(fleet, id);
+  return group === undefined ? [] : [...group.members, ...group.leaving, ...group.learners];
+}
+
 /** The groups that have to let a node go before it may leave. */
 export function groupsOfNode(state: FleetState, node: number): FleetGroup[] {
   return state.groups.values().filter((group) => isPartOf(group, node));

@@ -7,9 +7,9 @@ import type {
   Registration,
 } from "../../backup/ports.ts";
 import { pause } from "../../client/pause.ts";
-import { holdersOf } from "../../core/group-routes.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
+import { holdersOf } from "../../fleet/state.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../finding.ts";
 import { keyspaceViews } from "../overview.ts";

@@ -1,14 +1,8 @@
-/** What calls ask about a group as a whole: where it is, and why nothing will answer for it. */
+/** Why nothing will answer for a group as a whole. */
 import { callError } from "../client/call.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { type FleetState, groupById, isRemoved } from "../fleet/state.ts";
-
-/** The nodes that may hold a replica of a group, the preferred leader first. */
-export function holdersOf(fleet: FleetState, id: number): readonly number[] {
-  const group = groupById(fleet, id);
-  return group === undefined ? [] : [...group.members, ...group.leaving, ...group.learners];
-}
 
 /** Why calls on a group are in vain, if they are. `isServed`: may this node or another one run its code? */
 export function absenceOfGroup(
