@@ -39,6 +39,8 @@ export function findGroup(core: Core, name: string): FleetGroup {
  * could hold, so it needs one of them to have the code. @throws `MODULE_NOT_BOUND`
  */
 export async function firstNodesThere(core: Core, name: string, isKept: boolean): Promise<void> {
+  // Programs add their groups at each start, and bind their other code only afterwards.
+  if (core.group(name) !== undefined) return;
   const module = groupModule(name);
   await core.duties.gathered(isKept ? null : module);
   const lacksCode = () =>

@@ -288,7 +288,7 @@ export class Core implements CoreView, HostListener {
 
   /** Sends a command to the fleet. */
   async fleetRequest<C extends FleetCommand>(command: C): Promise<FleetReplies[C["type"]]> {
-    if (command.type === "addGroup") await this.duties.placeable(command.replicas);
+    if (command.type === "addGroup") await this.duties.placeable(command);
     return (await this.command(FLEET_GROUP, command)) as FleetReplies[C["type"]];
   }
 

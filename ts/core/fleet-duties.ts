@@ -9,7 +9,7 @@ import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
 import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
-import type { FleetGroup } from "../fleet/group.ts";
+import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
 import { eligibleNodes, FLEET_GROUP, type FleetState } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
@@ -138,14 +138,14 @@ export class FleetDuties {
   }
 
   /**
-   * Resolves once the fleet would not give a new group of so many replicas a majority that needs nodes
+   * Resolves once the fleet would not give a new group a majority that needs nodes
    * which have just gone away. Such a group could not begin, nor move, until they are back.
    */
-  async placeable(replicas: number): Promise<void> {
+  async placeable(group: Pick<FleetGroup, "replicas" | "module" | "settings">): Promise<void> {
     const { core, watch } = this;
     const isAtRisk = () => {
-      const nodes = eligibleNodes(core.fleet, null);
-      const voters = Math.min(replicas, nodes.length);
+      const nodes = eligibleNodes(core.fleet, needsNoCode(group) ? null : group.module);
+      const voters = Math.min(group.replicas, nodes.length);
       const away = nodes.filter(({ id }) => watch.hasJustGone(id)).length;
       return away > 0 && voters - away < majority(voters);
     };

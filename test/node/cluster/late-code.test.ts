@@ -1,7 +1,7 @@
 /** Programs that bind a keyspace's code late, or never: its replicas stay where they can, and move where they must. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
 import { RangeTransfer } from "../../../ts/workflow/transfer.ts";
 import { coreOf } from "../support/checksums.ts";
@@ -184,6 +184,30 @@ it.each([
   const restored = await open(other);
   await other.fleet.admin.restore(directory);
   expect(await Promise.all(keys.map((key) => restored.query(`${key}`, "get")))).toEqual(keys);
+});
+
+it("a program that adds a group which is there waits for no further nodes", async () => {
+  const [first] = await cluster(2);
+  const add = () => first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  await add();
+  const gathered = vi.spyOn(coreOf(first).duties, "gathered");
+  await expectCode(add, "ALREADY_ADDED");
+  expect(gathered).not.toHaveBeenCalled();
+});
+
+it("a new group whose replicas need the code does not count on a node without it for its majority", async () => {
+  vi.stubEnv("RAFT_KV_EARLIER_SHARDS", "1");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const nodes = await cluster(3);
+  const [first, second] = nodes;
+  await inPlace(nodes);
+  for (const { fleet } of [first, second]) await fleet.bindGroupModule("sum", sumModule);
+  const { duties } = coreOf(first);
+  await duties.gathered("group:sum");
+  await second.close();
+  await eventually("it to be missed", () => duties.unreachableNodes().size === 1);
+  await first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  expect(await first.fleet.command("sum", "add")).toBe(1);
 });
 
 it("a drained node adds a group whose code is on its way to another node", async () => {
