@@ -77,9 +77,11 @@ export async function drain(
   await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
   const left = () => countingOn(ports, id).length;
   if (undo) return { node: name, left: left(), waitsFor: [], waitsForCode: [], done: true };
-  const code = missingCode(ports, id).join(", ");
-  const first = code === "" ? "" : `another node binds the code of ${code} and `;
-  if (wait) await until(ports, `${first}${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
+  if (wait) {
+    const code = missingCode(ports, id).join(", ");
+    const first = code === "" ? "" : `another node binds the code of ${code} and `;
+    await until(ports, `${first}${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
+  }
   const done = left() === 0;
   const away = done ? [] : inTheWayOf(ports.fleet(), id, ports.unreachable().keys());
   const waitsFor = away.map((other) => ports.nameOf(other));

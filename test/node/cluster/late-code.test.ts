@@ -6,6 +6,7 @@ import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
 import { RangeTransfer } from "../../../ts/workflow/transfer.ts";
 import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
+import { makeEarlierShards } from "../support/earlier-shards.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
@@ -196,8 +197,8 @@ it("a program that adds a group which is there waits for no further nodes", asyn
 });
 
 it("a new group whose replicas need the code does not count on a node without it for its majority", async () => {
-  vi.stubEnv("RAFT_KV_EARLIER_SHARDS", "1");
-  onTestFinished(() => void vi.unstubAllEnvs());
+  makeEarlierShards(true);
+  onTestFinished(() => makeEarlierShards(false));
   const nodes = await cluster(3);
   const [first, second] = nodes;
   await inPlace(nodes);

@@ -5,6 +5,7 @@ import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
 import { NodePorts } from "../../../ts/node/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
+import { makeEarlierShards } from "../support/earlier-shards.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
@@ -186,8 +187,8 @@ it.each(["goes on", "is taken up"])(
 
 it("a shard that is opened while it waits for its removal shows no key in the next keyspace", async () => {
   // Such shards have all their keys in use.
-  vi.stubEnv("RAFT_KV_EARLIER_SHARDS", "1");
-  onTestFinished(() => void vi.unstubAllEnvs());
+  makeEarlierShards(true);
+  onTestFinished(() => makeEarlierShards(false));
   const { removeGroup } = NodePorts.prototype;
   using _ = vi.spyOn(NodePorts.prototype, "removeGroup").mockImplementation(function (
     this: NodePorts,
