@@ -12,7 +12,7 @@ pub const HASH_BITS: u32 = 27;
 pub const HASH_SPACE: u32 = 1 << HASH_BITS;
 
 /// The hash of one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyHash {
     /// Place in the hash space, below [`HASH_SPACE`]: decides the shard.
     pub hash: u32,
@@ -37,6 +37,7 @@ impl KeyspaceHasher {
 
     /// Hashes the encoded bytes of a key.
     #[must_use]
+    #[inline]
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         let bits = xxh3_64_with_seed(key, self.seed);
         KeyHash {

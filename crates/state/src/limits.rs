@@ -29,6 +29,9 @@ pub(crate) const RECORD_EFFORT_BYTES: usize = 64;
 pub(crate) const AT_HAND_KEYS_MAX: usize = 32;
 pub(crate) const AT_HAND_BYTES_MAX: usize = 16 * 1024;
 
+/// Keys of an entry for which the processor fetches together what they need: that stays in its nearest cache.
+pub(crate) const WARMED_KEYS: usize = 32;
+
 /// Keys that a disk is asked for at once; and the first ones of them, by which it shows whether it has to be.
 pub(crate) const ASKED_AHEAD_KEYS_MAX: usize = 16 * 1024;
 pub(crate) const ASKED_AHEAD_TRIES: usize = 16;

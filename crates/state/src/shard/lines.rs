@@ -4,6 +4,7 @@ use raft_kv_routing::KeyHash;
 
 use crate::entry::{Change, Command, Entry, LINE_BEFORE, Line, Origin, Section};
 use crate::guards::{Guard, stands};
+use crate::limits::WARMED_KEYS;
 use crate::small_bytes::SmallBytes;
 use crate::table::{Record, Value};
 
@@ -38,6 +39,8 @@ pub(super) struct Taking<'a> {
     pub(super) shard: &'a mut Shard,
     entry: &'a Entry<'a>,
     latest: Latest,
+    /// Of the keys of the sections that were last looked ahead at, by their places among them.
+    hashes: [KeyHash; WARMED_KEYS],
     /// Whether the line before was taken.
     has_taken: bool,
     /// Is shown what the lines change.
@@ -55,8 +58,23 @@ impl<'a> Taking<'a> {
             shard,
             entry,
             latest: Latest { requests },
+            hashes: [KeyHash::default(); WARMED_KEYS],
             has_taken: false,
             see,
+        }
+    }
+
+    /// Prepares the next `WARMED_KEYS` sections, from a multiple of that on.
+    pub(super) fn look_ahead(&mut self, from: usize) {
+        let sections = &self.entry.sections[from..];
+        for (hash, section) in self.hashes.iter_mut().zip(sections) {
+            if let Section::Line(line) = section {
+                *hash = self.shard.hasher.hash(line.key);
+            }
+        }
+        if sections.len() > 1 {
+            let count = sections.len().min(WARMED_KEYS);
+            self.shard.table.warm(&self.hashes[..count]);
         }
     }
 
@@ -72,7 +90,7 @@ impl<'a> Taking<'a> {
         if !goes_on {
             self.latest.forget();
         }
-        let hash = self.shard.hasher.hash(line.key);
+        let hash = self.hashes[at % WARMED_KEYS];
         let now_ms = self.shard.now_ms;
         let present = self.shard.table.get(hash, line.key);
         let is_led = self.has_taken || !line.is_bound();

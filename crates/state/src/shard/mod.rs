@@ -19,6 +19,7 @@ use std::sync::Arc;
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
 use crate::entry::{Entry, EntryError, Origin, Section};
+use crate::limits::WARMED_KEYS;
 use crate::sessions::{IdStanding, Sessions, Standing};
 use crate::table::{Damage, Record, Sought, Table, Walk};
 use crate::tally::Tally;
@@ -111,6 +112,9 @@ impl Shard {
         applied.effects.reserve(entry.sections.len());
         let mut taking = Taking::new(self, &entry, see);
         for (at, section) in entry.sections.iter().enumerate() {
+            if at.is_multiple_of(WARMED_KEYS) {
+                taking.look_ahead(at);
+            }
             let effect = match section {
                 Section::Line(line) => {
                     let hook = match entry.sections.get(at + 1) {

@@ -18,6 +18,7 @@ mod stacking;
 mod total;
 mod value;
 mod walk;
+mod warming;
 
 use raft_kv_routing::{HashRange, KeyHash, KeyspaceHasher};
 
@@ -95,11 +96,13 @@ impl Record {
     }
 
     /// What the record comes to.
+    #[inline]
     fn tally(&self) -> Tally {
         Tally::of(self.hash, self.version, self.size)
     }
 
     /// What it comes to, and what memory it takes.
+    #[inline(always)]
     fn total(&self) -> Total {
         let elsewhere = self.key.bytes_elsewhere() + self.value.bytes_elsewhere();
         let bytes = (size_of::<Self>() + RECORD_SPARE_BYTES + elsewhere) as u64;

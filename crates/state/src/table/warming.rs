@@ -1,0 +1,85 @@
+//! Has the processor fetch what the changes of some keys are going to touch.
+//!
+//! The way to a record leads through five places or more, each named by the one before, and few of them are in a
+//! cache. One key after the other, the processor waits for each. Here all keys take each step together, and it waits
+//! once for all of them.
+
+use std::hint::black_box;
+use std::sync::Arc;
+
+use raft_kv_routing::KeyHash;
+
+use crate::limits::WARMED_KEYS;
+
+use super::Table;
+use super::node::Node;
+use super::span::Span;
+
+/// So many records on either side of the place where one is to be expected are fetched with it.
+const NEIGHBOURS: usize = 2;
+
+/// How far a key has come.
+#[derive(Clone, Copy)]
+struct Way<'a> {
+    node: &'a Node,
+    span: Span,
+    hash: u32,
+}
+
+impl Table {
+    /// Looks at the ways to some keys, the first `WARMED_KEYS`. Changes nothing, and reads no file.
+    pub(crate) fn warm(&self, hashes: &[KeyHash]) {
+        let mut ways = [Way {
+            node: &self.root,
+            span: Span::ALL,
+            hash: 0,
+        }; WARMED_KEYS];
+        let ways = &mut ways[..hashes.len().min(WARMED_KEYS)];
+        for (way, hash) in ways.iter_mut().zip(hashes) {
+            way.hash = hash.hash;
+        }
+        // What is read is summed up, or the compiler would leave it out.
+        let mut sum = 0;
+        while ways.iter().any(|way| matches!(way.node, Node::Branch(_))) {
+            ways.iter_mut().for_each(|way| sum ^= way.descend());
+        }
+        ways.iter().for_each(|way| sum ^= way.leaf());
+        ways.iter().for_each(|way| sum ^= way.records());
+        black_box(sum);
+    }
+}
+
+impl Way<'_> {
+    /// Nothing in a step is decided by what it reads: else the next key would wait for that.
+    fn descend(&mut self) -> u64 {
+        let Node::Branch(branch) = self.node else {
+            return 0;
+        };
+        let slot = self.span.slot_of(self.hash);
+        let total = self.node.total();
+        (self.node, self.span) = (&branch.children[slot], self.span.child(slot));
+        let is_empty = matches!(self.node, Node::Empty);
+        Arc::strong_count(branch) as u64 ^ total.bytes ^ u64::from(is_empty)
+    }
+
+    fn leaf(&self) -> u64 {
+        match self.node {
+            Node::Leaf(records) => records.len() as u64,
+            Node::Resting(resting) => resting.total.bytes,
+            Node::Empty | Node::Branch(_) => 0,
+        }
+    }
+
+    fn records(&self) -> u64 {
+        let Node::Leaf(records) = self.node else {
+            return 0;
+        };
+        let expected = self.span.place_among(records.len(), self.hash);
+        let last = records.len().saturating_sub(1);
+        let near =
+            (0..=2 * NEIGHBOURS).map(|at| (expected + at).saturating_sub(NEIGHBOURS).min(last));
+        near.filter_map(|at| records.get(at)).fold(0, |sum, it| {
+            sum ^ u64::from(it.hash.hash) ^ it.value.length() as u64
+        })
+    }
+}
