@@ -21,6 +21,7 @@ impl Amount {
 
     /// An amount; `None` for what is negative, infinite or no number.
     #[must_use]
+    #[inline]
     pub fn new(value: f64) -> Option<Self> {
         // There are two zeros, of which one has a sign.
         (value >= 0.0 && value.is_finite()).then_some(Self(value.abs()))
@@ -34,6 +35,7 @@ impl Amount {
 
     /// The amount in units of 2^-32, of which sums are made. Above 2^63 all amounts count the same.
     #[must_use]
+    #[inline]
     pub fn units(self) -> u128 {
         let whole = self.0 as u32;
         if f64::from(whole) == self.0 {
@@ -55,6 +57,7 @@ impl Amount {
     }
 
     /// Reads what `put` wrote.
+    #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let value = f64::from_bits(reader.number()?.swap_bytes());
         match Self::new(value) {

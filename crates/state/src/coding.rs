@@ -54,38 +54,21 @@ impl<'a> Reader<'a> {
     }
 
     /// The next number.
-    #[inline]
+    ///
+    /// What reads a line is inlined all the way: handed back through memory, its parts take three times as long.
+    #[inline(always)]
     pub(crate) fn number(&mut self) -> Result<u64, Malformed> {
-        match *self.rest {
+        let (number, length) = match *self.rest {
             // Nearly all numbers are as short as this.
-            [number @ 0..0x80, ref rest @ ..] => {
-                self.rest = rest;
-                Ok(number.into())
-            }
-            _ => self.long_number(),
-        }
-    }
-
-    fn long_number(&mut self) -> Result<u64, Malformed> {
-        let mut number = 0;
-        for (at, &byte) in self.rest.iter().enumerate().take(NUMBER_BYTES_MAX) {
-            let bits = u64::from(byte & 0x7f);
-            if at == NUMBER_BYTES_MAX - 1 && byte > 1 {
-                return Err(Malformed("a number has more than 64 bits"));
-            }
-            number |= bits << (7 * at);
-            if byte < 0x80 {
-                if byte == 0 {
-                    return Err(Malformed("a number is longer than it need be"));
-                }
-                self.rest = &self.rest[at + 1..];
-                return Ok(number);
-            }
-        }
-        Err(ENDS_EARLY)
+            [number @ 0..0x80, ..] => (number.into(), 1),
+            _ => long_number(self.rest)?,
+        };
+        self.rest = &self.rest[length..];
+        Ok(number)
     }
 
     /// The next number, which has 32 bits at most.
+    #[inline(always)]
     pub(crate) fn short_number(&mut self) -> Result<u32, Malformed> {
         u32::try_from(self.number()?).map_err(|_| Malformed("a number has more than 32 bits"))
     }
@@ -96,12 +79,33 @@ impl<'a> Reader<'a> {
     }
 
     /// The next bytes, which stand behind their length.
+    #[inline(always)]
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = usize::try_from(self.number()?).map_err(|_| ENDS_EARLY)?;
         let (bytes, rest) = self.rest.split_at_checked(length).ok_or(ENDS_EARLY)?;
         self.rest = rest;
         Ok(bytes)
     }
+}
+
+/// A number of several bytes, and how many these are.
+#[inline(always)]
+fn long_number(bytes: &[u8]) -> Result<(u64, usize), Malformed> {
+    let mut number = 0;
+    for (at, &byte) in bytes.iter().enumerate().take(NUMBER_BYTES_MAX) {
+        let bits = u64::from(byte & 0x7f);
+        if at == NUMBER_BYTES_MAX - 1 && byte > 1 {
+            return Err(Malformed("a number has more than 64 bits"));
+        }
+        number |= bits << (7 * at);
+        if byte < 0x80 {
+            if byte == 0 {
+                return Err(Malformed("a number is longer than it need be"));
+            }
+            return Ok((number, at + 1));
+        }
+    }
+    Err(ENDS_EARLY)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ enum Form {
 
 impl SmallBytes {
     /// How many bytes of memory it takes beside itself, if it shares them with nobody.
+    #[inline]
     pub(crate) fn bytes_elsewhere(&self) -> usize {
         match &self.0 {
             Form::InPlace { .. } => 0,
@@ -32,6 +33,7 @@ impl SmallBytes {
 }
 
 impl From<&[u8]> for SmallBytes {
+    #[inline(always)]
     fn from(given: &[u8]) -> Self {
         if given.len() > IN_PLACE_MAX {
             return Self(Form::Shared(Arc::from(given)));
@@ -46,6 +48,7 @@ impl From<&[u8]> for SmallBytes {
 impl Deref for SmallBytes {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Form::InPlace { length, bytes } => &bytes[..usize::from(*length)],

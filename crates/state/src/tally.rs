@@ -22,6 +22,7 @@ pub struct Tally {
 
 impl Tally {
     /// What one record comes to.
+    #[inline]
     pub(crate) fn of(hash: KeyHash, version: u64, size: Amount) -> Self {
         let key = u64::from(hash.hash) << 32 | u64::from(hash.fingerprint);
         let checksum = scramble(scramble(key).wrapping_add(version));

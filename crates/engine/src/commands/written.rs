@@ -25,7 +25,7 @@ pub(super) async fn propose_written(group: &Group, raft: &Raft) {
             is_told: false,
         };
         // In the log it would stop every member.
-        if let Err(error) = Entry::decode(&entry.stored[STORED_HEADER_BYTES..]) {
+        if let Err(error) = Entry::verify(&entry.stored[STORED_HEADER_BYTES..]) {
             tracing::error!(group = group.id, %error, "the host wrote what is no entry");
             author.not_taken(false);
             continue;

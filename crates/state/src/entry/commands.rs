@@ -53,6 +53,7 @@ impl<'a> From<Command<'a>> for Commands<'a> {
 impl<'a> Deref for Commands<'a> {
     type Target = [Command<'a>];
 
+    #[inline]
     fn deref(&self) -> &Self::Target {
         match &self.0 {
             Form::One(command) => slice::from_ref(command),

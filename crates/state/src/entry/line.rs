@@ -119,6 +119,7 @@ impl<'a> Line<'a> {
     }
 
     /// Reads a line of one of the kinds above.
+    #[inline(always)]
     pub(super) fn read(kind: u64, reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let key = reader.bytes()?;
         let base = reader.number()?;
@@ -170,6 +171,7 @@ impl<'a> Line<'a> {
     }
 
     /// What is wrong with the line in an entry of so many sessions.
+    #[inline]
     pub(super) fn check(&self, sessions: usize) -> Result<(), Malformed> {
         check_key(self.key)?;
         for command in self.commands.iter() {
@@ -184,6 +186,7 @@ impl<'a> Line<'a> {
 }
 
 impl<'a> Command<'a> {
+    #[inline(always)]
     fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let session = reader.short_number()?;
         let request = reader.number()?;
@@ -197,6 +200,7 @@ impl<'a> Command<'a> {
 }
 
 /// What is wrong with a key.
+#[inline]
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Malformed> {
     match key.len() {
         0 => Err(Malformed("a key has no bytes")),
@@ -206,6 +210,7 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Malformed> {
 }
 
 /// What is wrong with a request number.
+#[inline]
 pub(crate) fn check_request(request: u64) -> Result<(), Malformed> {
     if request <= NUMBER_MAX {
         Ok(())
@@ -215,6 +220,7 @@ pub(crate) fn check_request(request: u64) -> Result<(), Malformed> {
 }
 
 /// What is wrong with a position in an entry's sessions.
+#[inline]
 pub(super) fn check_session(session: u32, sessions: usize) -> Result<(), Malformed> {
     if (session as usize) < sessions {
         Ok(())

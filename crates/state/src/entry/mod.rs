@@ -113,7 +113,7 @@ pub enum Section<'a> {
 
 /// Bytes that the section of a short command takes, and for how many sections there is room at first.
 const SECTION_BYTES: usize = 24;
-const SECTIONS_AT_FIRST: usize = 128;
+const SECTIONS_AT_FIRST: usize = 512;
 
 /// The kind of `Section::Check`, which changes no state.
 const CHECK: u64 = 2;
@@ -123,7 +123,8 @@ const TOLD: u64 = 33;
 impl<'a> Entry<'a> {
     /// The entry as bytes. Refused is what `decode` would refuse, so that no log holds it.
     pub fn encode(&self) -> Result<Vec<u8>, EntryError> {
-        self.check()?;
+        let mut rules = Rules::of(&self.sessions)?;
+        self.sections.iter().try_for_each(|it| rules.section(it))?;
         let mut out = vec![ENTRY_FORMAT];
         put_number(&mut out, self.leader);
         put_number(&mut out, self.now_ms);
@@ -140,6 +141,22 @@ impl<'a> Entry<'a> {
 
     /// Reads an entry. It borrows keys, values and results from the bytes.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, EntryError> {
+        let (mut entry, reader) = Self::read_head(bytes)?;
+        let expected = reader.left().div_ceil(SECTION_BYTES);
+        let mut sections = Vec::with_capacity(expected.min(SECTIONS_AT_FIRST));
+        entry.read_sections(reader, |section| sections.push(section))?;
+        entry.sections = sections;
+        Ok(entry)
+    }
+
+    /// Refuses what `decode` would, and keeps nothing.
+    pub fn verify(bytes: &'a [u8]) -> Result<(), EntryError> {
+        let (entry, reader) = Self::read_head(bytes)?;
+        entry.read_sections(reader, drop)
+    }
+
+    /// An entry without its sections, and a reader of these.
+    fn read_head(bytes: &'a [u8]) -> Result<(Self, Reader<'a>), EntryError> {
         let (&format, rest) = bytes.split_first().ok_or(Malformed("it has no bytes"))?;
         if format != ENTRY_FORMAT {
             return Err(EntryError::Format { found: format });
@@ -151,67 +168,35 @@ impl<'a> Entry<'a> {
         for _ in 0..reader.number()? {
             sessions.push(SessionMark::read(&mut reader)?);
         }
-        let mut sections =
-            Vec::with_capacity(reader.left().div_ceil(SECTION_BYTES).min(SECTIONS_AT_FIRST));
-        while !reader.is_empty() {
-            let kind = reader.number()?;
-            let content = Reader::new(reader.bytes()?);
-            Section::read(kind, content, &mut sections)?;
-        }
         let entry = Self {
             leader,
             now_ms,
             sessions,
-            sections,
+            sections: Vec::new(),
         };
-        entry.check()?;
-        Ok(entry)
+        Ok((entry, reader))
     }
 
-    fn check(&self) -> Result<(), Malformed> {
-        if self.sessions.len() > SESSIONS_MAX {
-            return Err(Malformed("it names more sessions than a shard remembers"));
+    /// Hands over each section that may not be skipped.
+    fn read_sections(
+        &self,
+        mut reader: Reader<'a>,
+        mut take: impl FnMut(Section<'a>),
+    ) -> Result<(), EntryError> {
+        let mut rules = Rules::of(&self.sessions)?;
+        while !reader.is_empty() {
+            let kind = reader.number()?;
+            let mut content = Reader::new(reader.bytes()?);
+            if let line::KEEP | line::SET | line::DELETE | line::EXPIRE | line::PART = kind {
+                let line = Line::read(kind, &mut content)?;
+                rules.line(&line)?;
+                take(Section::Line(line));
+            } else if let Some(section) = Section::read(kind, content)? {
+                rules.section(&section)?;
+                take(section);
+            }
         }
-        let names = self
-            .sessions
-            .iter()
-            .map(|mark| (mark.node, mark.incarnation));
-        if !names.is_sorted_by(|before, after| before < after) {
-            return Err(Malformed("its sessions do not rise"));
-        }
-        let mut before: Option<&Line<'_>> = None;
-        let mut is_behind_line = false;
-        self.sections.iter().try_for_each(|section| match section {
-            Section::Line(line) => {
-                let former = before.replace(line);
-                is_behind_line = true;
-                if line.base == LINE_BEFORE && former.is_none_or(|former| former.key != line.key) {
-                    return Err(Malformed("a line goes on from none on its key"));
-                }
-                line.check(self.sessions.len())
-            }
-            Section::Hook { .. } => {
-                let is_one = before.is_some_and(|line| line.commands.len() < 2);
-                match std::mem::take(&mut is_behind_line) && is_one {
-                    true => Ok(()),
-                    false => Err(Malformed(
-                        "the hook is to be told of no line, or of too many commands",
-                    )),
-                }
-            }
-            Section::Call(Call {
-                session,
-                request,
-                key,
-                ..
-            }) => {
-                check_key(key)?;
-                check_request(*request)?;
-                line::check_session(*session, self.sessions.len())
-            }
-            Section::Step(step) => step.check(),
-            Section::Check | Section::Told { .. } => Ok(()),
-        })
+        Ok(())
     }
 }
 
@@ -273,29 +258,81 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Reads a section, unless it may be skipped.
-    fn read(kind: u64, mut content: Reader<'a>, into: &mut Vec<Self>) -> Result<(), EntryError> {
-        match kind {
-            line::KEEP | line::SET | line::DELETE | line::EXPIRE | line::PART => {
-                into.push(Self::Line(Line::read(kind, &mut content)?));
-            }
-            step::CALL => into.push(Self::Call(Call::read(&mut content)?)),
-            CHECK => into.push(Self::Check),
-            HOOK => into.push(Self::Hook {
+    /// Reads a section that is no line; `None`: it may be skipped.
+    fn read(kind: u64, mut content: Reader<'a>) -> Result<Option<Self>, EntryError> {
+        let section = match kind {
+            step::CALL => Self::Call(Call::read(&mut content)?),
+            CHECK => Self::Check,
+            HOOK => Self::Hook {
                 argument: content.rest(),
-            }),
-            TOLD => into.push(Self::Told {
+            },
+            TOLD => Self::Told {
                 index: content.number()?,
-            }),
+            },
             _ => match Step::read(kind, &mut content)? {
-                Some(step) => into.push(Self::Step(step)),
-                None if kind.is_multiple_of(2) => return Ok(()),
+                Some(step) => Self::Step(step),
+                None if kind.is_multiple_of(2) => return Ok(None),
                 None => return Err(EntryError::Unknown { kind }),
             },
-        }
+        };
         match content.is_empty() {
-            true => Ok(()),
+            true => Ok(Some(section)),
             false => Err(Malformed("a section has more than belongs to it").into()),
+        }
+    }
+}
+
+/// What the sections of an entry have to keep to, one after the other.
+struct Rules<'a> {
+    sessions: usize,
+    /// The key of the last line.
+    key: Option<&'a [u8]>,
+    /// Whether the hook may be told of that line.
+    may_hook: bool,
+}
+
+impl<'a> Rules<'a> {
+    fn of(sessions: &[SessionMark]) -> Result<Self, Malformed> {
+        if sessions.len() > SESSIONS_MAX {
+            return Err(Malformed("it names more sessions than a shard remembers"));
+        }
+        let names = sessions.iter().map(|mark| (mark.node, mark.incarnation));
+        if !names.is_sorted_by(|before, after| before < after) {
+            return Err(Malformed("its sessions do not rise"));
+        }
+        Ok(Self {
+            sessions: sessions.len(),
+            key: None,
+            may_hook: false,
+        })
+    }
+
+    #[inline(always)]
+    fn line(&mut self, line: &Line<'a>) -> Result<(), Malformed> {
+        let former = self.key.replace(line.key);
+        self.may_hook = line.commands.len() < 2;
+        if line.base == LINE_BEFORE && former != Some(line.key) {
+            return Err(Malformed("a line goes on from none on its key"));
+        }
+        line.check(self.sessions)
+    }
+
+    fn section(&mut self, section: &Section<'a>) -> Result<(), Malformed> {
+        match section {
+            Section::Line(line) => self.line(line),
+            Section::Hook { .. } => match std::mem::take(&mut self.may_hook) {
+                true => Ok(()),
+                false => Err(Malformed(
+                    "the hook is to be told of no line, or of too many commands",
+                )),
+            },
+            Section::Call(call) => {
+                check_key(call.key)?;
+                check_request(call.request)?;
+                line::check_session(call.session, self.sessions)
+            }
+            Section::Step(step) => step.check(),
+            Section::Check | Section::Told { .. } => Ok(()),
         }
     }
 }

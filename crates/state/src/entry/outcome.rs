@@ -21,6 +21,7 @@ impl<B: AsRef<[u8]>> Outcome<B> {
     }
 
     /// The same with its bytes held in another way.
+    #[inline(always)]
     pub fn map<'a, C>(&'a self, hold: impl FnOnce(&'a [u8]) -> C) -> Outcome<C> {
         match self {
             Self::Value(bytes) => Outcome::Value(hold(bytes.as_ref())),
@@ -43,6 +44,7 @@ impl<B: AsRef<[u8]>> Outcome<B> {
 
 impl<'a> Outcome<&'a [u8]> {
     /// Reads what `put` wrote.
+    #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
         let kind = reader.number()?;
         let bytes = reader.bytes()?;

@@ -57,6 +57,7 @@ impl Value {
 
     /// The bytes, if they are in one piece.
     #[must_use]
+    #[inline]
     pub fn whole(&self) -> Option<&[u8]> {
         match &self.0 {
             Form::Whole(bytes) => Some(bytes),
@@ -66,6 +67,7 @@ impl Value {
 
     /// How many bytes it has in all.
     #[must_use]
+    #[inline]
     pub fn length(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.len(),
@@ -74,6 +76,7 @@ impl Value {
     }
 
     /// About how many bytes of memory it takes beside itself.
+    #[inline]
     pub(super) fn bytes_elsewhere(&self) -> usize {
         match &self.0 {
             Form::Whole(bytes) => bytes.bytes_elsewhere(),
@@ -115,7 +118,11 @@ impl Value {
     }
 
     /// Appends the bytes.
+    #[inline]
     pub fn append_to(&self, out: &mut Vec<u8>) {
+        if let Some(whole) = self.whole() {
+            return out.extend_from_slice(whole);
+        }
         self.pieces()
             .for_each(|(_, bytes)| out.extend_from_slice(bytes));
     }
@@ -252,6 +259,7 @@ fn put(groups: &mut Vec<Arc<Group>>, number: u64, content: Option<&[u8]>) -> Opt
 }
 
 impl From<&[u8]> for Value {
+    #[inline(always)]
     fn from(bytes: &[u8]) -> Self {
         Self(Form::Whole(SmallBytes::from(bytes)))
     }

@@ -270,6 +270,7 @@ proptest! {
             bytes[at] = byte;
         }
         for bytes in [&bytes[..], &bytes[..cut.index(bytes.len())]] {
+            prop_assert_eq!(Entry::verify(bytes), Entry::decode(bytes).map(drop));
             if let Ok(read) = Entry::decode(bytes) {
                 let again = read.encode().unwrap();
                 // Sections that were skipped are not written again.
