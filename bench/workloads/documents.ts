@@ -2,14 +2,18 @@
 import type { ValuePerKey } from "raft-kv";
 import { KEYS, keyOf } from "../contenders/contender.ts";
 import type { Operation } from "../loop.ts";
-import { onOneShard } from "../one-shard.ts";
+import { onOneNode } from "../one-node.ts";
 import { type Case, runCase, type Workload } from "../suite.ts";
 
-/** It leaves the value as it is. */
+/** These leave the value as it is, and the second says so. */
 const LOOK = null;
+const UNCHANGED = false;
 
 const values: ValuePerKey<unknown, string, unknown, boolean, null, unknown> = {
-  command: (before, _size, _key, value) => [true, 1, value ?? before, 1],
+  command(before, _size, _key, value, context) {
+    context.unchanged = value === UNCHANGED;
+    return [true, 1, value === LOOK || value === UNCHANGED ? before : value, 1];
+  },
   query: (value) => [value, 1],
 };
 
@@ -27,12 +31,31 @@ const ORDER = {
   }),
 };
 
+type Order = typeof ORDER & { turn: number };
+
+const changing: ValuePerKey<Order, string, number, boolean, null, null> = {
+  command(order = { ...structuredClone(ORDER), turn: 0 }, _size, _key, turn) {
+    order.turn = turn;
+    return [true, 1, order, 1];
+  },
+  query: () => [null, 1],
+};
+
 export const documents: Workload = {
   name: "documents",
   title:
     "calls with options, and on documents with ten items (compared with plain ones on numbers)",
   run: (context) =>
-    onOneShard(context, values, async (keyspace) => {
+    onOneNode(context, async (kv) => {
+      const policy = { maxShards: 1 };
+      const keyspace = await kv.openKeyspace("values", values, null, policy);
+      const copied = await kv.openKeyspace("copied", changing, null, policy);
+      const uncopied = await kv.openKeyspace(
+        "uncopied",
+        { ...changing, copies: false },
+        null,
+        policy,
+      );
       const orders = Array.from({ length: KEYS }, (_, at) => `order ${at}`);
       const orderOf = (turn: number) => orders[(turn * 7919) % KEYS] as string;
       const { signal } = new AbortController();
@@ -44,12 +67,21 @@ export const documents: Workload = {
         "with an id": (turn) => keyspace.command(keyOf(turn), turn, { id: `call ${ids++}` }),
         "a document": (turn) => keyspace.command(orderOf(turn), { turn, ...ORDER }),
         "one that stays": (turn) => keyspace.command(orderOf(turn), LOOK),
+        "one that is said to": (turn) => keyspace.command(orderOf(turn), UNCHANGED),
+        "a small change": (turn) => copied.command(orderOf(turn), turn),
+        "the same without copies": (turn) => uncopied.command(orderOf(turn), turn),
       } satisfies Record<string, Operation>;
       const queries = {
         "a number": (turn) => keyspace.query(keyOf(turn), null),
         "a document": (turn) => keyspace.query(orderOf(turn), null),
       } satisfies Record<string, Operation>;
-      const fills = [commands["a number"], commands["a document"]];
+      const filled = [
+        "a number",
+        "a document",
+        "a small change",
+        "the same without copies",
+      ] as const;
+      const fills = filled.map((name) => commands[name]);
       await Promise.all(fills.flatMap((fill) => orders.map((_, turn) => fill(turn))));
       const cases: Case[] = [];
       for (const [what, operations] of Object.entries({ command: commands, query: queries })) {

@@ -35,6 +35,7 @@ const ACTS: Readonly<Record<string, Act>> = {
   add: ({ fields, moves }) => void fields.set(1_000 + moves, moves),
   clear: ({ fields }) => fields.clear(),
   note: ({ notes, moves }) => void notes.push(moves),
+  look: ({ fields }, at) => void fields.get(at),
   around: (board) => ({ ...board }),
   copy: (board) => ({ ...board, fields: new Map(board.fields) }),
   large: (board) => ({ ...board, fields: filled(150) }),
@@ -55,11 +56,13 @@ const ACTS: Readonly<Record<string, Act>> = {
 
 type Move = readonly (readonly [act: string, at: number])[];
 
+const isIdle = (move: Move) => move.every(([act]) => /^(look|end|alarm|noAlarm)$/.test(act));
+
 /** Returns what the move met, and what it leaves. */
 function play(before: Board | undefined, move: Move, times: Times): [string, Board | undefined] {
   let board: Board = before ?? { moves: 0, notes: new Array(100).fill(0), fields: filled(150) };
   const met = JSON.stringify([board.moves, board.fields.size, times.endsAt, times.alarms]);
-  board.moves++;
+  if (!isIdle(move)) board.moves++;
   for (const [act, at] of move) {
     if (board.isSpoiled && act !== "fail") continue;
     const left = ACTS[act]?.(board, at, times) as Board | null | undefined;
@@ -72,6 +75,7 @@ function play(before: Board | undefined, move: Move, times: Times): [string, Boa
 const boards: ValuePerKey<Board, number, Move, string, null, Board> = {
   command(before, _size, _key, move, context) {
     const [met, board] = play(before, move, context);
+    context.unchanged = isIdle(move);
     return [met, 1, board, 1];
   },
   query: (board) => [board, 1],
@@ -100,7 +104,7 @@ class Model {
 const listed = (board: Board | undefined) => board && { ...board, fields: [...board.fields] };
 
 const act = fc.oneof(
-  fc.constantFrom("set", "change", "remove", "add", "around", "fail"),
+  fc.constantFrom("set", "change", "remove", "add", "around", "look", "fail"),
   fc.constantFrom(...Object.keys(ACTS)),
 );
 const move = fc.array(fc.tuple(act, fc.nat(9)), { minLength: 1, maxLength: 3 });
@@ -122,65 +126,69 @@ const SPOILS_WITH_ALARM = [
   [callOf("end"), callOf("fail"), callOf("alarm", "spoilField")],
 ];
 
-it.each(["no hook", "a hook", "a hook that is called until it succeeds"])(
-  "with %s",
-  async (how) => {
-    const { kv } = await openNode({ logger: null });
-    let told: unknown[] = [];
-    const onCommandCommitted = (
-      ...[, , , , met, after]: [
-        unknown,
-        number,
-        number,
-        Move,
-        string | undefined,
-        Board | undefined,
-        number,
-      ]
-    ) => told.push([met, after?.moves, after?.fields.size, JSON.stringify(after?.fields.get(3))]);
-    const hook = how === "no hook" ? null : { onCommandCommitted, untilDone: how !== "a hook" };
-    const keyspace = await kv.openKeyspace("boards", boards, hook, { maxShards: 1 });
-    let [key, id] = [0, 0];
-    const property = fc.asyncProperty(bursts, async (all) => {
-      const [model, toTell] = [new Model(), [] as unknown[]];
-      [key, told] = [key + 1, []];
-      for (const burst of all) {
-        const states = [listed(model.board)];
-        const expected = burst.map(({ move }) => {
-          const met = model.play(move);
-          if (met !== "COMMAND_FAILED")
-            toTell.push([
-              met,
-              model.board?.moves,
-              model.board?.fields.size,
-              JSON.stringify(model.board?.fields.get(3)),
-            ]);
-          states.push(listed(model.board));
-          return met;
-        });
-        const outcomes = burst.map(({ move, hasId }) =>
-          keyspace
-            .command(key, move, hasId ? { id: `${id++}` } : undefined)
-            .catch(({ code }) => code),
-        );
-        expect(states).toContainEqual(listed(await keyspace.query(key, null)));
-        expect(await Promise.all(outcomes)).toEqual(expected);
-        expect(listed(await keyspace.query(key, null))).toEqual(states.at(-1));
-      }
-      if (hook !== null) {
-        await eventually("the hook", () => told.length >= toTell.length);
-        expect(told).toEqual(toTell);
-      }
-      if (model.board === undefined) return;
-      // These are made of what the engine has.
-      for await (const { after } of keyspace.watch<Board>({ keys: [key], present: true })) {
-        expect(listed(after)).toEqual(listed(model.board));
-        break;
-      }
-    });
-    await fc.assert(property, {
-      numRuns: 80,
-      examples: [[FAILS_BEHIND_SPOILED], [SPOILS_WITH_ALARM]],
-    });
-  },
-);
+it.each([
+  ["no hook", boards],
+  ["a hook", boards],
+  ["a hook that is called until it succeeds", boards],
+  ["no hook and no copies", { ...boards, copies: false }],
+])("with %s", async (how, module) => {
+  const { kv } = await openNode({ logger: null });
+  let told: unknown[] = [];
+  const onCommandCommitted = (
+    ...[, , , , met, after]: [
+      unknown,
+      number,
+      number,
+      Move,
+      string | undefined,
+      Board | undefined,
+      number,
+    ]
+  ) => told.push([met, after?.moves, after?.fields.size, JSON.stringify(after?.fields.get(3))]);
+  const hook = how.startsWith("no hook")
+    ? null
+    : { onCommandCommitted, untilDone: how !== "a hook" };
+  const keyspace = await kv.openKeyspace("boards", module, hook, { maxShards: 1 });
+  let [key, id] = [0, 0];
+  const property = fc.asyncProperty(bursts, async (all) => {
+    const [model, toTell] = [new Model(), [] as unknown[]];
+    [key, told] = [key + 1, []];
+    for (const burst of all) {
+      const states = [listed(model.board)];
+      const expected = burst.map(({ move }) => {
+        const met = model.play(move);
+        if (met !== "COMMAND_FAILED")
+          toTell.push([
+            met,
+            model.board?.moves,
+            model.board?.fields.size,
+            JSON.stringify(model.board?.fields.get(3)),
+          ]);
+        states.push(listed(model.board));
+        return met;
+      });
+      const outcomes = burst.map(({ move, hasId }) =>
+        keyspace
+          .command(key, move, hasId ? { id: `${id++}` } : undefined)
+          .catch(({ code }) => code),
+      );
+      expect(states).toContainEqual(listed(await keyspace.query(key, null)));
+      expect(await Promise.all(outcomes)).toEqual(expected);
+      expect(listed(await keyspace.query(key, null))).toEqual(states.at(-1));
+    }
+    if (hook !== null) {
+      await eventually("the hook", () => told.length >= toTell.length);
+      expect(told).toEqual(toTell);
+    }
+    if (model.board === undefined) return;
+    // These are made of what the engine has.
+    for await (const { after } of keyspace.watch<Board>({ keys: [key], present: true })) {
+      expect(listed(after)).toEqual(listed(model.board));
+      break;
+    }
+  });
+  await fc.assert(property, {
+    numRuns: 80,
+    examples: [[FAILS_BEHIND_SPOILED], [SPOILS_WITH_ALARM]],
+  });
+});

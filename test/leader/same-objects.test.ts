@@ -19,6 +19,7 @@ interface Step {
   readonly alarms?: Record<string, number>;
   /** Another object is returned. */
   readonly isCopy?: boolean;
+  readonly isUnchanged?: boolean;
   /** It says what it met. */
   readonly tells?: boolean;
 }
@@ -27,6 +28,7 @@ const notes: ValuePerKey<Note, number, Step, unknown[], null, string> = {
   command(note = { text: "" }, size, _key, step, context) {
     const met = [note.text, size, context.endsAt, context.alarms?.late];
     note.text = step.text ?? note.text;
+    context.unchanged = step.isUnchanged;
     if (step.endsAt !== undefined) context.endsAt = step.endsAt;
     if (step.alarms !== undefined) context.alarms = step.alarms;
     return [step.tells ? met : [], 1, step.isCopy ? { ...note } : note, step.size ?? size];
@@ -61,6 +63,15 @@ it.each([80, 2_000, 15_000])("of %i bytes, also where its life gets longer", asy
   expect(await bytesOf(node, () => keyspace.command(1, { text: other }))).toBeGreaterThan(length);
 });
 
+it("nor looked at, however large it is, if it says so", async () => {
+  const { node, keyspace } = await open(":memory:");
+  await keyspace.command(1, { text: "a".repeat(100_000) });
+  for (const step of [{ isUnchanged: true }, { isUnchanged: true, endsAt: LATE }]) {
+    expect(await bytesOf(node, () => keyspace.command(1, step))).toBeLessThan(80);
+  }
+  expect(await bytesOf(node, () => keyspace.command(1, {}))).toBeGreaterThan(100_000);
+});
+
 it("and one that fails does not have all before it gone through", async () => {
   const { keyspace } = await open(":memory:");
   await keyspace.command(1, { text: "a" });
@@ -78,6 +89,11 @@ it("but all else that it does is there after a restart", async () => {
   const first: Step = { text: "a", size: 1 };
   const cases: readonly (readonly [turns: readonly (readonly Step[])[], left: unknown[]])[] = [
     [[[{ size: 2 }]], ["a", 2, undefined, undefined]],
+    [[[{ size: 2, isUnchanged: true }]], ["a", 2, undefined, undefined]],
+    [[[{ endsAt: LATE, isUnchanged: true }]], ["a", 1, LATE, undefined]],
+    [[[{ alarms: { late: LATE }, isUnchanged: true }]], ["a", 1, undefined, LATE]],
+    [[[{ text: "b" }, { isUnchanged: true }]], ["b", 1, undefined, undefined]],
+    [[[{ text: "b", isCopy: true, isUnchanged: true }]], ["b", 1, undefined, undefined]],
     [[[{ endsAt: LATE }]], ["a", 1, LATE, undefined]],
     [[[{ alarms: { late: LATE } }]], ["a", 1, undefined, LATE]],
     [

@@ -21,6 +21,11 @@ it.each([
   expect(output).toBe("100 of 100 are there\n");
 });
 
+it("counts the objects of values that a module without copies has made", async () => {
+  const output = await run("uncopied-pairs.mjs", [scratchDirectory()], SMALL_HEAP);
+  expect(output).toBe("600 of 600 are there\n");
+});
+
 it("keeps nothing for each shard of the large values that it had", async () => {
   const environment = { NODE_OPTIONS: "--expose-gc" };
   const output = await run("large-values.mjs", [scratchDirectory()], environment);

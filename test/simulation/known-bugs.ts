@@ -231,7 +231,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 64,
+    seed: 76,
   },
   {
     name: "shards keep the options that they were made with",

@@ -128,8 +128,10 @@ class Simulation {
   private named = 0;
   private hasLost = false;
   private leaving: SimulatedNode | undefined;
+  private readonly copies: boolean;
 
   constructor(seed: number, options: RunOptions) {
+    this.copies = seed % 7 > 2;
     this.options = options;
     this.time = new VirtualTime(seed);
     this.world = new World(this.time);
@@ -263,7 +265,7 @@ class Simulation {
     await whims.addGroup(fleet, told);
     const hook = whims.hook(sweeps.hook(lives.hook(alarms.hook(told))));
     const module = whims.module(sweeps.module(lives.module(alarms.module(changingModule()))));
-    return kv.openKeyspace(KEYSPACE, module, hook, FEW, whims.options);
+    return kv.openKeyspace(KEYSPACE, { ...module, copies: this.copies }, hook, FEW, whims.options);
   }
 
   private crash(node: SimulatedNode, away: number): void {

@@ -191,6 +191,21 @@ describe("what must be left as it is", () => {
     expect(problemsOf(module)).toEqual([]);
     expectProblem(problemsOf(module, { inPlace: "reported" }), "changed", "in place");
   });
+
+  it("a value of which a command says that it is unchanged", () => {
+    const saying = (isUnchanged: (arg: unknown) => boolean): ValuePerKey => ({
+      command(list = [], _size, _key, arg, context) {
+        if (arg !== 0) (list as unknown[]).push(arg);
+        context.unchanged = isUnchanged(arg);
+        return [0, 1, list, 1];
+      },
+      query: (list) => [list, 1],
+    });
+    const examples = { commands: [1, 0, 2] };
+    const [right, wrong] = [saying((arg) => arg === 0), saying(() => true)];
+    expect(problemsOf(right, examples)).toEqual([]);
+    expectProblem(problemsOf(wrong, examples), "changed", "context.unchanged");
+  });
 });
 
 describe("what cannot be copied", () => {

@@ -88,7 +88,11 @@ export class HereCalls implements Callers {
     const among = this.requests.inFlight + HELD_AMONG_MIN;
     const bytesMax = Math.max(HELD_BYTES_SHARED / among, HELD_BYTES_MIN) | 0;
     const partsMax = Math.max(HELD_PARTS_SHARED / among, HELD_PARTS_MIN) | 0;
-    const held = holdValue(argument, bytesMax, partsMax);
+    const shard = key.shard as LedShard;
+    const held =
+      shard.lasting === null
+        ? holdValue(argument, bytesMax, partsMax)
+        : shard.lasting.hold(argument, bytesMax, partsMax);
     // Who writes it counts its bytes. And a getter of it may have made a call on the key.
     if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(key))) return null;
     if (settings.signal?.aborted) return null;
@@ -98,7 +102,7 @@ export class HereCalls implements Callers {
     call.previous = key.lastHere;
     key.lastHere = this.requests.next;
     const promise = this.context.add(call, settings);
-    (key.shard as LedShard).callHere(call);
+    shard.callHere(call);
     return promise;
   }
 

@@ -4,6 +4,7 @@
  */
 
 import { VALUE_NESTING_MAX } from "../limits.ts";
+import { SPECIAL_OBJECTS } from "./kind.ts";
 import { isNumberTag, readBigint, readFloat64, readNumber } from "./number.ts";
 import { corrupted, type Reader, readByte, readLength, readVarint, take } from "./reader.ts";
 import { SHORT_TEXT, TAG, TINY_INTEGER_MAX } from "./tags.ts";
@@ -110,8 +111,7 @@ function decodeArray(r: Reader, earlier: Earlier, depth: number): unknown[] {
 }
 
 function decodeSpecial(r: Reader, tag: number, earlier: Earlier, depth: number): unknown {
-  // As large as that many plain ones.
-  objects += 3;
+  objects += SPECIAL_OBJECTS;
   switch (tag) {
     case TAG.looseArray:
       return decodeLooseArray(r, earlier, depth);

@@ -4,7 +4,7 @@
  */
 
 import { PARTED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
-import { kindOf, type ObjectKind, objectKind } from "./kind.ts";
+import { kindOf, type ObjectKind, objectKind, SPECIAL_OBJECTS } from "./kind.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
 import { TAG } from "./tags.ts";
@@ -62,6 +62,13 @@ export class Encoding {
   }
 }
 
+let objects = 0;
+
+/** How many objects were written so far, counted as `objectsDecoded` does. */
+export function objectsEncoded(): number {
+  return objects;
+}
+
 /** Writes any value. */
 export function encode(w: Writer, value: unknown, e: Encoding, depth: number): void {
   // No `switch (typeof value)`, see `isPrimitive`.
@@ -95,6 +102,7 @@ function encodeObject(w: Writer, value: object, e: Encoding, depth: number): voi
     return;
   }
   const earlier = e.seen.meet(value);
+  objects += kind === "plain" || kind === "array" ? 1 : SPECIAL_OBJECTS;
   if (earlier >= 0) {
     writeByte(w, TAG.reference);
     writeVarint(w, earlier);

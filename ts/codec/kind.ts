@@ -63,6 +63,9 @@ export type ObjectKind =
   | "boxed"
   | "unclonable";
 
+/** One that is neither plain nor an array is as large as so many of these. */
+export const SPECIAL_OBJECTS = 3;
+
 /**
  * How an object is cloned. By what it is, not by its prototype chain; instances of a program's own
  * classes are plain, as for the structured clone algorithm.

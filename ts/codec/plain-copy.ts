@@ -4,6 +4,7 @@
  */
 import { isPrimitive } from "./kind.ts";
 import { SeenObjects } from "./seen.ts";
+import { toKeep } from "./text.ts";
 
 /** A value that goes deeper is encoded, which says how deep is too deep. */
 const DEPTH_MAX = 32;
@@ -18,11 +19,15 @@ class Copying {
   bytes = PART_BYTES;
   private readonly root: object;
   private partsLeft: number;
+  private readonly isKept: boolean;
+  /** The first object in it, and further ones: most have one at most. */
+  private inner: unknown = null;
   private others: SeenObjects | null = null;
 
-  constructor(root: object, partsMax: number) {
+  constructor(root: object, partsMax: number, isKept: boolean) {
     this.root = root;
     this.partsLeft = partsMax;
+    this.isKept = isKept;
   }
 
   /** `undefined`: there is no such copy of it. */
@@ -67,14 +72,20 @@ class Copying {
     this.bytes += PART_BYTES;
     if (typeof value === "string") {
       this.bytes += 3 * value.length;
-      return value;
+      return this.isKept ? toKeep(value) : value;
     }
     if (isPrimitive(value)) return typeof value === "bigint" ? undefined : value;
     if (typeof value !== "object" || value === this.root || depth === DEPTH_MAX) return undefined;
+    return this.isNew(value as object) ? this.object(value as object, depth + 1) : undefined;
+  }
+
+  private isNew(object: object): boolean {
+    if (this.inner === null) {
+      this.inner = object;
+      return true;
+    }
     this.others ??= new SeenObjects();
-    return this.others.meet(value as object) < 0
-      ? this.object(value as object, depth + 1)
-      : undefined;
+    return object !== this.inner && this.others.meet(object) < 0;
   }
 }
 
@@ -83,14 +94,18 @@ function copyOfDate(date: Date): Date {
   return new OwnDate(OwnDate.prototype.getTime.call(date));
 }
 
-/** A copy of an object; `undefined`: it has other parts or more, or could take more bytes, encoded. */
+/**
+ * A copy of an object; `undefined`: it has other parts or more, or could take more bytes, encoded. `isKept`: for long,
+ * see `toKeep`.
+ */
 export function copyPlain(
   value: object,
   bytesMax = Number.POSITIVE_INFINITY,
   partsMax = 2 ** 30 - 1,
+  isKept = false,
 ): object | undefined {
   try {
-    const copying = new Copying(value, partsMax);
+    const copying = new Copying(value, partsMax, isKept);
     const copy = copying.object(value, 0);
     return copying.bytes > bytesMax ? undefined : copy;
   } catch {
@@ -113,4 +128,19 @@ export function copyOfCopy(value: object): object {
 function copyOfPart(part: unknown): unknown {
   if (isPrimitive(part)) return part;
   return part instanceof OwnDate ? copyOfDate(part) : copyOfCopy(part as object);
+}
+
+/** Is a value of which there is such a copy frozen with all its parts, and without getters and dates? */
+export function isConstant(value: unknown): boolean {
+  if (isPrimitive(value)) return true;
+  if (!Object.isFrozen(value) || value instanceof OwnDate) return false;
+  return Object.keys(value as object).every((name) => {
+    const part = Object.getOwnPropertyDescriptor(value, name) as PropertyDescriptor;
+    return "value" in part && isConstant(part.value);
+  });
+}
+
+/** Makes its copy so too. */
+export function freeze(copy: unknown): void {
+  if (!isPrimitive(copy)) Object.values(Object.freeze(copy) as object).forEach(freeze);
 }

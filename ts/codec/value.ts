@@ -5,10 +5,10 @@ import { decode } from "./decoder.ts";
 import { Encoding, encode, type OnDropped, UNCLONABLE } from "./encoder.ts";
 import { isPrimitive } from "./kind.ts";
 import { writeNumber } from "./number.ts";
-import { copyOfCopy, copyPlain } from "./plain-copy.ts";
+import { copyOfCopy, copyPlain, freeze, isConstant } from "./plain-copy.ts";
 import { corrupted, Reader } from "./reader.ts";
 import { TAG } from "./tags.ts";
-import { writeText } from "./text.ts";
+import { toKeep, writeText } from "./text.ts";
 import { Writer } from "./writer.ts";
 
 export { isPrimitive };
@@ -187,12 +187,20 @@ export function copyValue<T>(value: T): T {
 
 /**
  * What `copyHeld` makes copies of, whatever becomes of the value; `TOO_LARGE` where it could take more bytes. One with
- * more parts is held outside V8's heap.
+ * more parts is held outside V8's heap. `isKept`: as for `copyPlain`.
  */
-export function holdValue(value: unknown, bytesMax: number, partsMax?: number): unknown {
-  if (typeof value === "string") return 2 * value.length > bytesMax ? TOO_LARGE : value;
+export function holdValue(
+  value: unknown,
+  bytesMax: number,
+  partsMax?: number,
+  isKept?: boolean,
+): unknown {
+  if (typeof value === "string") {
+    if (2 * value.length > bytesMax) return TOO_LARGE;
+    return isKept ? toKeep(value) : value;
+  }
   if (isPrimitive(value) && typeof value !== "bigint") return value;
-  const copy = copyPlain(value as object, bytesMax, partsMax);
+  const copy = copyPlain(value as object, bytesMax, partsMax, isKept);
   if (copy !== undefined) return copy;
   const bytes = encodeBriefly(value);
   return bytes.length > bytesMax ? TOO_LARGE : new HeldBytes(bytes);
@@ -204,7 +212,20 @@ export function copyHeld(held: unknown): unknown {
   return held instanceof HeldBytes ? decodeValue(held.bytes) : copyOfCopy(held as object);
 }
 
-/** The same, encoded. */
+/** The same, but what is shared stays the one that it is. */
+export function lendHeld(held: unknown): unknown {
+  return Object.isExtensible(held) ? copyHeld(held) : held;
+}
+
+/** Lets all share what is held of an object that nobody can change; `false`: it is none. */
+export function shareHeld(value: unknown, held: unknown): boolean {
+  if (Object.isExtensible(value) || isPrimitive(held) || held === TOO_LARGE) return false;
+  if (held instanceof HeldBytes || !isConstant(value)) return false;
+  freeze(held);
+  return true;
+}
+
+/** What is held, encoded. */
 export function encodeHeld(held: unknown): Uint8Array {
   return held instanceof HeldBytes ? held.bytes : encodeValue(held);
 }

@@ -35,6 +35,7 @@ import type { CommittedKey } from "./committed.ts";
 import { Copying } from "./copying.ts";
 import { Finding } from "./finding.ts";
 import { Interests } from "./interests.ts";
+import { LastingArguments } from "./lasting-arguments.ts";
 import { Leadership } from "./leadership.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
@@ -66,6 +67,8 @@ export class LedShard extends KeptMachine implements HostedShard {
   readonly finding: Finding;
   readonly interests: Interests;
   readonly tellOfEntry: (node: number, after: number) => void;
+  /** `null`: the module has copies. */
+  lasting: LastingArguments | null = null;
   /** The load counted on this node since it was last taken. */
   load = 0;
   loadPerQueryToMissingKey = 0;
@@ -115,6 +118,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       runner.whyEndless = place.whyEndless;
       runner.whyAlarmless = place.whyAlarmless;
     }
+    this.replaceModule(module);
     this.keys = new LiveKeys(this, index, callers, heap);
     this.finding = new Finding(this, this.keys, place);
     this.interests = new Interests((to, hashes) => place.tellChanged(to, keyspace, hashes));
@@ -192,6 +196,8 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.module = module;
     this.runner.module = module;
     this.ringer.module = ringingOf(module);
+    this.runner.copies = module.copies !== false;
+    this.lasting = this.runner.copies ? null : new LastingArguments();
   }
 
   owns(hash: number): boolean {

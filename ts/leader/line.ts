@@ -1,4 +1,5 @@
 /** How the line of a key, with what its commands did to it, is written into an entry. */
+import { largeMapsEncoded } from "../codec/encoder.ts";
 import { toKeep } from "../codec/text.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import { LINE_BYTES_MAX, PARTED_VALUE_BYTES_MIN } from "../limits.ts";
@@ -11,9 +12,13 @@ import { LineIndex } from "./line-index.ts";
 import type { LiveKey } from "./live-key.ts";
 import { piecesOf } from "./parted-value.ts";
 import type { Call } from "./tickets.ts";
+import { encodedWeight } from "./weight.ts";
 
-/** Writes a key's line. Of one that cannot be stored, or is too large for the log, nothing takes effect. */
-export function writeLine(writer: EntryWriter, key: LiveKey): void {
+/**
+ * Writes a key's line. Of one that cannot be stored, or is too large for the log, nothing takes effect. `copies`: as its
+ * module says.
+ */
+export function writeLine(writer: EntryWriter, key: LiveKey, copies: boolean): void {
   const start = writer.length;
   try {
     key.sections = 1;
@@ -22,8 +27,8 @@ export function writeLine(writer: EntryWriter, key: LiveKey): void {
     else if (key.isShown) writeShown(writer, key);
     else if (key.alarmsAfter !== null && key.change === "set")
       writeAlarmed(writer, key, key.alarmsAfter);
-    else if (key.change === "set" && !isPrimitive(key.value)) writeObject(writer, key);
-    else writeSimple(writer, key);
+    else if (key.change !== "set" || isPrimitive(key.value)) writeSimple(writer, key);
+    else if (copies || !writeLive(writer, key)) writeObject(writer, key);
     if (key.hasIds) writeIds(writer, key);
     const bytes = writer.length - start;
     if (bytes > LINE_BYTES_MAX) {
@@ -75,6 +80,22 @@ function writeSimple(writer: EntryWriter, key: LiveKey): void {
   const { change } = key;
   if (change !== "keep" && change !== "renew") key.parts = null;
   writeWhole(writer, key, change, null);
+}
+
+/** Writes an object that stays the key's value as it is; `false`: it is one for a checkpoint, or for pieces. */
+function writeLive(writer: EntryWriter, key: LiveKey): boolean {
+  if (!key.isFresh || key.parts !== null) return false;
+  const start = writer.length;
+  const largeMaps = largeMapsEncoded();
+  const weight = encodedWeight();
+  writeWhole(writer, key, "set", null);
+  if (largeMapsEncoded() > largeMaps && writer.length - start >= PARTED_VALUE_BYTES_MIN) {
+    writer.length = start;
+    return false;
+  }
+  key.brought += encodedWeight() - weight;
+  key.checkpoint = null;
+  return true;
 }
 
 function writeObject(writer: EntryWriter, key: LiveKey): void {

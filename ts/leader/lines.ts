@@ -479,7 +479,7 @@ export class Lines {
       const part = parts[end++] as LiveKey | Sent;
       if (part instanceof LiveKey) {
         const before = writer.length;
-        writeLine(writer, part);
+        writeLine(writer, part, this.context.runner.copies);
         const bytes = (part.partsBytes ?? writer.length - before) + part.brought;
         if (part.change === "set") this.context.weighed(part, bytes);
       } else {

@@ -3,7 +3,7 @@
  * that then failed.
  */
 import { encodeValue, isPrimitive } from "../codec/value.ts";
-import { REVERT_MS_MAX } from "../limits.ts";
+import { LIGHT_VALUE_BYTES_MAX, REVERT_MS_MAX } from "../limits.ts";
 import type { ReplicaContext } from "../machine/context.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import type { CommandRunner } from "../shard/command.ts";
@@ -16,7 +16,7 @@ import { unstorable } from "./line.ts";
 import type { LiveKey } from "./live-key.ts";
 import { shownOf } from "./showing.ts";
 import { bytesShown } from "./shown.ts";
-import { type Call, readArgument } from "./tickets.ts";
+import { type Call, lentArgument, readArgument } from "./tickets.ts";
 import { RUN_AGAIN } from "./told.ts";
 
 /** What commands run with. */
@@ -89,10 +89,12 @@ export class Running {
       return;
     }
     const nextSize = next === undefined ? 0 : runner.nextSize;
-    const isSame = isPrimitive(next) && Object.is(next, value) && nextSize === size;
-    const isCaptured = !isPrimitive(next) && (parts?.isCapturedAtOnce ?? next !== value);
+    // What a hook is shown, and the pieces of a value, are made by looking at it.
+    const isKnown = isPrimitive(next) || (runner.saysUnchanged && parts === null && !isShown);
+    const isSame = isKnown && Object.is(next, value) && nextSize === size;
+    const isCaptured = !isPrimitive(next) && (parts?.isCapturedAtOnce ?? !this.stays(key, next));
     call.result = result;
-    key.brought += bytesOf(result);
+    key.brought += bytesOf(result) + (runner.copies ? 0 : call.bytes);
     key.load += runner.load;
     key.endsAfter = next === undefined ? 0 : runner.ends;
     const alarms = next === undefined ? null : runner.alarms;
@@ -125,6 +127,12 @@ export class Running {
     }
   }
 
+  /** May an object be the key's value until its line is written? Many new ones that are heavy would have no room. */
+  private stays({ value, bytes }: LiveKey, next: unknown): boolean {
+    if (next === value) return true;
+    return !this.runner.copies && !isPrimitive(value) && bytes <= LIGHT_VALUE_BYTES_MAX;
+  }
+
   /** A command that was applied before has the result that it had then. */
   private isRepeated(key: LiveKey, call: Call, id: CommandId): boolean {
     key.hasIds = true;
@@ -148,7 +156,7 @@ export class Running {
     const { time } = this.context;
     let argument: unknown;
     try {
-      argument = readArgument(call);
+      argument = runner.copies ? readArgument(call) : lentArgument(call);
     } catch (thrown) {
       return unreadable(thrown);
     }

@@ -5,7 +5,7 @@
 import { readCommandId } from "../codec/command-id.ts";
 import { Reader } from "../codec/reader.ts";
 import { TAG } from "../codec/tags.ts";
-import { copyHeld, encodeHeld, readValue } from "../codec/value.ts";
+import { copyHeld, encodeHeld, lendHeld, readValue } from "../codec/value.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
@@ -48,6 +48,8 @@ export class Call {
   keyStart = 0;
   keyEnd = 0;
   argumentStart = 0;
+  /** How many of these bytes it has in all. */
+  bytes = 0;
   /** What it is known by if it is repeated; `null`: its program gave it no id. */
   id: CommandId | null = null;
   /** The key, where its bytes are not the ticket's; the argument, held, where there is no ticket. */
@@ -215,6 +217,11 @@ export function readArgument({ ticket, argumentStart, isSwept, argument }: Call)
   return isSwept ? (read as { readonly argument: unknown }).argument : read;
 }
 
+/** The same for a module that does without copies. */
+export function lentArgument(call: Call): unknown {
+  return call.ticket === null ? lendHeld(call.argument) : readArgument(call);
+}
+
 /** The command whose record begins at a word of a ticket's bytes; its request number counts from `base`. */
 export function readCall(
   ticket: Ticket,
@@ -231,6 +238,7 @@ export function readCall(
   call.keyStart = record * 4 + RECORD.headerBytes;
   call.keyEnd = call.keyStart + (key & KEY_LENGTH_MASK);
   call.argumentStart = call.keyEnd;
+  call.bytes = words[record + RECORD.length] as number;
   if (ticket.bytes[call.keyEnd] === TAG.commandId) readId(call, ticket.bytes);
   return call;
 }

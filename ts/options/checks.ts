@@ -55,16 +55,17 @@ export function checkZone(zone: unknown): asserts zone is string {
 export function checkModule(module: unknown, hook: unknown): void {
   judged("INVALID_MODULE", "The module or hook", () => {
     checkFunctions("ValuePerKey module", module, ["command", "query"]);
+    checkSwitch("copies", "a ValuePerKey module", module);
     if (hook === null || hook === undefined) return;
     checkHook("LeaderHook", hook, [...HOOKS, "onValueExpired", "onAlarm"]);
-    checkUntilDone("a LeaderHook", hook);
+    checkSwitch("untilDone", "a LeaderHook", hook);
   });
 }
 
-function checkUntilDone(what: string, hook: object): void {
-  const { untilDone = false } = hook as { readonly untilDone?: unknown };
-  if (typeof untilDone === "boolean") return;
-  const message = `untilDone of ${what} is ${shown(untilDone)}, but has to be true or false.`;
+function checkSwitch(name: "untilDone" | "copies", what: string, owner: unknown): void {
+  const value: unknown = Reflect.get(owner as object, name);
+  if (value === undefined || typeof value === "boolean") return;
+  const message = `${name} of ${what} is ${shown(value)}, but has to be true or false.`;
   throw new RaftKVError("INVALID_MODULE", message);
 }
 
@@ -74,7 +75,7 @@ export function checkDataModule(module: unknown, hook?: unknown): void {
     checkFunctions("DataModule", module, ["init", "command", "query"]);
     if (hook === null || hook === undefined) return;
     checkHook("hook of a group", hook, HOOKS);
-    checkUntilDone("the hook of a group", hook);
+    checkSwitch("untilDone", "the hook of a group", hook);
   });
 }
 

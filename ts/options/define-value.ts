@@ -86,6 +86,8 @@ export function defineValue<Value, Key, Commands, Queries>(functions: {
   readonly queries: Queries & Readonly<Record<string, QueryFunction<Value, Key>>>;
   /** What the alarms of a key do, see `ValuePerKey.alarm`. */
   readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
+  /** See `ValuePerKey.copies`. */
+  readonly copies?: boolean | undefined;
 }): ValuePerKey<
   Value,
   Key,
@@ -127,11 +129,13 @@ class NamedModule implements ValuePerKey {
   readonly commands: Functions<CommandOutcome<unknown, unknown>>;
   readonly queries: Functions<QueryOutcome<unknown>>;
   readonly alarm?: NonNullable<ValuePerKey["alarm"]>;
+  readonly copies: boolean | undefined;
 
   constructor(given: unknown) {
-    const { commands, queries, alarm } = Object(given) as Readonly<Record<string, unknown>>;
+    const { commands, queries, alarm, copies } = Object(given) as Readonly<Record<string, unknown>>;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
+    this.copies = copies as boolean | undefined;
     if (alarm === undefined) return;
     if (typeof alarm !== "function") {
       const message = `The alarm that defineValue takes is a function, and not ${shown(alarm)}.`;

@@ -49,6 +49,7 @@ class ReusedContext implements CommandContext {
   /** What it set, if it did. */
   givenAlarms: unknown = undefined;
   areAlarmsGiven = false;
+  unchanged: boolean | undefined = false;
   entry: CommandTime | null = null;
   readonly random = (): number => {
     if (this.entry === null) throw new Error("random() was called after the command had ended");
@@ -108,6 +109,8 @@ export class CommandRunner {
   check: CommandCheck | null = null;
   /** Is all of a new value looked at? Not where it is encoded before it counts. */
   checksWhole = true;
+  /** `false`: a new value stays as it is, and is not looked at before it is encoded. */
+  copies = true;
   /** Whose callback is called. */
   module: ValuePerKey;
   private readonly keyspace: string;
@@ -116,6 +119,11 @@ export class CommandRunner {
   constructor(keyspace: string, module: ValuePerKey) {
     this.keyspace = keyspace;
     this.module = module;
+  }
+
+  /** Has the last command said that it changed nothing in the value that it was given? */
+  get saysUnchanged(): boolean {
+    return this.context.unchanged === true;
   }
 
   /** Calls the callback, under the check if there is one. A refusal: nothing may change. */
@@ -147,6 +155,7 @@ export class CommandRunner {
     context.isGiven = false;
     context.kept = this.alarms;
     context.areAlarmsGiven = false;
+    context.unchanged = false;
     let fault: string | null;
     let cause: unknown;
     let isCalling = true;
@@ -210,7 +219,7 @@ export class CommandRunner {
     const nextSize: unknown = outcome[3];
     if (!isAmount(load)) return faultyAmount("load", load);
     if (!isAmount(nextSize)) return faultyAmount("nextSize", nextSize);
-    if (!isPrimitive(next)) {
+    if (!isPrimitive(next) && (this.copies || next instanceof Promise)) {
       const fault = storableFault("nextValue", next, this.checksWhole ? previous : next);
       if (fault === HAS_METHODS) {
         next = copyValue(next);

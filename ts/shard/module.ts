@@ -5,7 +5,7 @@
  * key's shard. A command may run more often than it counts: it keeps nothing but its value.
  */
 
-/** Time and chance of a command, and how long its value lives. */
+/** Time and chance of a command, and what it says of its value. */
 export interface CommandContext {
   /** Milliseconds since 1970, never going back within a shard. */
   readonly now: number;
@@ -22,6 +22,11 @@ export interface CommandContext {
    * They go with the key. Only there for commands.
    */
   alarms?: Readonly<Record<string, number>> | undefined;
+  /**
+   * A command that returns the object that it was given, and has changed nothing in it, may set this: nobody looks for
+   * changes then, however large it is. Only there for commands.
+   */
+  unchanged?: boolean | undefined;
 }
 
 /** What a command returns: its result, its load, the key's next value and that value's size. */
@@ -52,6 +57,12 @@ export interface ValuePerKey<
    * nothing, it is refused this one there.
    */
   readonly kind?: string | undefined;
+  /**
+   * `false`: the object that a command returns stays the key's value, and is not made anew for the next call. It has to be
+   * plain data then that nobody else has: no other key, and no variable of the program. An argument that its caller has frozen with
+   * all its parts may come frozen.
+   */
+  readonly copies?: boolean | undefined;
   /**
    * Computes a key's next value. `previous` is `undefined` and `size` 0 for a key that does not
    * exist; `undefined` as the next value removes the key. Sizes and loads are in the user's units.

@@ -173,6 +173,9 @@ class ModuleCheck {
       this.changed(called, step, "changed the previous value in place");
     }
     const { ret, next } = runner;
+    if (changed && next === value && runner.saysUnchanged) {
+      this.changed(called, step, "changed the value, and set context.unchanged");
+    }
     const nextSize = next === undefined ? 0 : runner.nextSize;
     const faults = unfaithfulParts("nextValue", next);
     for (const fault of [...unfaithfulParts("ret", ret), ...faults]) {
