@@ -29,6 +29,16 @@ it("count for all processes together", async () => {
   expect(await all[1]?.consume("ada", 10)).toMatchObject({ allowed: true, remaining: 0 });
 });
 
+it("answer a process of an earlier release as that expects, on the same counts", async () => {
+  const { kv } = await openNode();
+  const limits = [{ points: 3, per: 3_600_000 }];
+  const limiter = await openLimiter("api", { kv, limits });
+  const { resetAt } = await limiter.consume("ada");
+  const standing = { allowed: true, remaining: 1, retryAfter: 0, resetAt };
+  expect(await kv.command("api", "ada", { points: 1, limits })).toEqual(standing);
+  expect(await limiter.consume("ada")).toEqual({ ...standing, remaining: 0 });
+});
+
 it("keep nothing of a key whose time is over", async () => {
   const { kv } = await openNode();
   const algorithms = ["fixed window", "sliding window", "token bucket"] as const;

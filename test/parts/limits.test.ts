@@ -1,5 +1,6 @@
 /** How limits judge, on a clock that the tests set. */
 import { expect, it } from "vitest";
+import { briefly, inFull, standingOf } from "../../ts/parts/limit-standing.ts";
 import { type Counts, judge, type Limit, limitModule } from "../../ts/parts/limits.ts";
 import { assertValuePerKey } from "../../ts/testing/index.ts";
 
@@ -16,13 +17,13 @@ class Key {
   }
 
   take(points = 1) {
-    const [standing, counts] = judge(this.counts, { points, limits: this.limits }, this.now, true);
-    this.counts = counts;
-    return standing;
+    const verdict = judge(this.counts, { points, limits: this.limits }, this.now, true);
+    this.counts = verdict.counts;
+    return inFull(briefly(verdict));
   }
 
   look(points = 1) {
-    return judge(this.counts, { points, limits: this.limits }, this.now, false)[0];
+    return standingOf(judge(this.counts, { points, limits: this.limits }, this.now, false));
   }
 }
 

@@ -1,12 +1,12 @@
 /** Limits to how often something is done, counted for all processes together. */
 import type { Keyspace } from "../index.ts";
 import { checkOptions, checkText, invalid, refused, rejecting } from "./given.ts";
+import { inFull, type LimitStanding, standingOf } from "./limit-standing.ts";
 import {
   ALGORITHM_NAMES,
   judge,
   type Limit,
   type LimitCall,
-  type LimitStanding,
   limitModule,
   nameOf,
 } from "./limits.ts";
@@ -23,7 +23,7 @@ export interface LimiterOptions extends PartOptions {
 type LimitKeyspace = Keyspace<
   string,
   LimitCall | "reset",
-  LimitStanding | null,
+  LimitStanding | string | null,
   LimitCall,
   LimitStanding
 >;
@@ -35,14 +35,16 @@ const PER_MS_MAX = 366 * 86_400_000;
 /** See the head of this file. Made by `openLimiter`. */
 export class Limiter {
   private readonly keyspace: LimitKeyspace;
-  private readonly limits: readonly Limit[];
+  /** The call for one point. Frozen, it is copied only once. */
+  private readonly one: LimitCall;
   /** More can never be taken at once. */
   private readonly most: number;
 
   /** @internal made by `openLimiter` */
   constructor(keyspace: LimitKeyspace, limits: readonly Limit[]) {
     this.keyspace = keyspace;
-    this.limits = limits;
+    const frozen = Object.freeze(limits.map((limit) => Object.freeze(limit)));
+    this.one = Object.freeze({ points: 1, limits: frozen, brief: true });
     this.most = Math.min(...limits.map(({ points }) => points));
   }
 
@@ -57,16 +59,16 @@ export class Limiter {
       if (!Number.isInteger(points) || points < 1 || points > this.most) {
         throw invalid("The number of points", points, `a whole number from 1 to ${this.most}`);
       }
-      const { limits } = this;
-      return this.keyspace.command(key, { points, limits }) as Promise<LimitStanding>;
+      const call = points === 1 ? this.one : { ...this.one, points };
+      return (this.keyspace.command(key, call) as Promise<LimitStanding | string>).then(inFull);
     });
   }
 
   /** How a key stands; `allowed` is whether a point could be taken. */
   async get(key: string): Promise<LimitStanding> {
     checkText("key", key);
-    const call = { points: 1, limits: this.limits };
-    return (await this.keyspace.query(key, call)) ?? judge({}, call, Date.now(), false)[0];
+    const { one } = this;
+    return (await this.keyspace.query(key, one)) ?? standingOf(judge({}, one, Date.now(), false));
   }
 
   /** Gives a key all of its points back. */

@@ -5,6 +5,7 @@
  * the process that asks count, also while a deployment changes them.
  */
 import type { ValuePerKey } from "../index.ts";
+import { briefly, type Figures, type LimitStanding, standingOf } from "./limit-standing.ts";
 
 /** So many points within a time. */
 export interface Limit {
@@ -22,18 +23,6 @@ export interface Limit {
   readonly algorithm?: "fixed window" | "sliding window" | "token bucket" | undefined;
 }
 
-/** How a key stands. */
-export interface LimitStanding {
-  /** Whether the points were taken; of `get`: whether one could be. */
-  readonly allowed: boolean;
-  /** How many points could be taken now. */
-  readonly remaining: number;
-  /** After how many milliseconds it would be allowed if nobody took points meanwhile; 0 if it was. */
-  readonly retryAfter: number;
-  /** When all points are there again. */
-  readonly resetAt: Date;
-}
-
 /** Until when the count of one limit matters, and what else its algorithm needs. */
 type Count = readonly [endsAt: number, ...others: number[]];
 
@@ -44,6 +33,16 @@ export type Counts = Readonly<Record<string, Count>>;
 export interface LimitCall {
   readonly points: number;
   readonly limits: readonly Limit[];
+  /** The caller takes the short form. Earlier releases neither say so nor give it. */
+  readonly brief?: true;
+}
+
+/** What all limits find together. */
+interface Verdict extends Figures {
+  /** Those from then on: the very same if nothing was taken. */
+  readonly counts: Counts;
+  /** When the last of them ends; 0: there is none. */
+  readonly endsAt: number;
 }
 
 /** What one limit finds. */
@@ -133,21 +132,18 @@ export function nameOf({ algorithm = "fixed window", per }: Limit): string {
   return name;
 }
 
-/**
- * How a key stands by all limits together. If `takes`, the points are taken, where all limits allow it; the
- * counts are those from then on.
- */
+/** How a key stands by all limits together. If `takes`, the points are taken, where all limits allow it. */
 export function judge(
   counts: Counts,
   { points, limits }: LimitCall,
   now: number,
   takes: boolean,
-): [LimitStanding, Counts] {
+): Verdict {
   const next: Record<string, Count> = {};
   let left = Number.POSITIVE_INFINITY;
   let retryAfter = 0;
-  let endsAt = 0;
-  let endsAfter = 0;
+  let resetAt = 0;
+  let resetAfter = 0;
   for (const limit of limits) {
     const name = nameOf(limit);
     const count = counts[name];
@@ -157,23 +153,25 @@ export function judge(
     next[name] = found.next;
     left = Math.min(left, found.left);
     retryAfter = Math.max(retryAfter, found.wait);
-    endsAt = Math.max(endsAt, found.endsAt);
-    endsAfter = Math.max(endsAfter, found.next[0]);
+    resetAt = Math.max(resetAt, found.endsAt);
+    resetAfter = Math.max(resetAfter, found.next[0]);
   }
   const isTaken = takes && retryAfter === 0;
-  const standing = {
-    allowed: retryAfter === 0,
+  let endsAt = isTaken ? resetAfter : 0;
+  for (const name in counts) {
+    const count = counts[name] as Count;
+    if (isTaken && next[name] !== undefined) continue;
+    // Other limits may still count for processes of another version.
+    if (isTaken && count[0] > now) next[name] = count;
+    if (count[0] > endsAt) endsAt = count[0];
+  }
+  return {
     remaining: Math.max(0, left - (isTaken ? points : 0)),
     retryAfter,
-    resetAt: new Date(isTaken ? endsAfter : endsAt),
+    resetAt: isTaken ? resetAfter : resetAt,
+    counts: isTaken ? next : counts,
+    endsAt,
   };
-  if (!isTaken) return [standing, counts];
-  // Other limits may still count for processes of another version.
-  for (const name of Object.keys(counts)) {
-    const count = counts[name] as Count;
-    if (count[0] > now) next[name] ??= count;
-  }
-  return [standing, next];
 }
 
 /** The code of a keyspace of limits. */
@@ -181,19 +179,21 @@ export const limitModule: ValuePerKey<
   Counts,
   string,
   LimitCall | "reset",
-  LimitStanding | null,
+  LimitStanding | string | null,
   LimitCall,
   LimitStanding
 > = {
   kind: "limits",
+  copies: false,
   command: (before, _size, _key, call, context) => {
     if (call === "reset") return [null, 1, undefined, 0];
-    const [standing, counts] = judge(before ?? {}, call, context.now, true);
+    const verdict = judge(before ?? {}, call, context.now, true);
+    const standing = call.brief ? briefly(verdict) : standingOf(verdict);
     // Nothing is kept where nothing was taken.
-    const kept = Object.keys(counts);
-    if (kept.length === 0) return [standing, 1, undefined, 0];
-    context.endsAt = kept.reduce((last, name) => Math.max(last, (counts[name] as Count)[0]), 0);
-    return [standing, 1, counts, 1];
+    if (verdict.endsAt === 0) return [standing, 1, undefined, 0];
+    context.endsAt = verdict.endsAt;
+    context.unchanged = verdict.counts === before;
+    return [standing, 1, verdict.counts, 1];
   },
-  query: (counts, _size, _key, call, { now }) => [judge(counts, call, now, false)[0], 1],
+  query: (counts, _size, _key, call, { now }) => [standingOf(judge(counts, call, now, false)), 1],
 };

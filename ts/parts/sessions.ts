@@ -47,6 +47,11 @@ type Change =
 type SessionsKeyspace = Keyspace<string, Change, boolean, null, object | undefined>;
 
 const DESTROYED = "destroyed";
+const TOUCH: Change = Object.freeze({
+  type: "update",
+  fields: Object.freeze({}),
+  lifetime: undefined,
+});
 const MARK_MS = 3_600_000;
 /** As many as express-session takes: nobody guesses one. */
 const ID_BYTES = 24;
@@ -60,6 +65,7 @@ const module: ValuePerKey<
   object | undefined
 > = {
   kind: "sessions",
+  copies: false,
   command(before, _size, _id, change, context) {
     // The mark ends when it would have: a second logout tells nothing new.
     if (before === DESTROYED) return [false, 1, before, 1];
@@ -70,14 +76,16 @@ const module: ValuePerKey<
     }
     if ((before === undefined) !== (change.type === "create")) return [false, 1, before, 1];
     const fields = before?.fields ?? new Map<string, unknown>();
-    for (const name of Object.keys(change.fields)) {
-      const value: unknown = Reflect.get(change.fields, name);
+    const names = Object.keys(change.fields);
+    for (const name of names) {
+      const value = (change.fields as Record<string, unknown>)[name];
       if (value === undefined) fields.delete(name);
       else fields.set(name, value);
     }
     const lifetime = change.lifetime ?? before?.lifetime ?? 0;
     context.endsAt = context.now + lifetime;
-    return [true, 1, { lifetime, fields }, 1];
+    context.unchanged = names.length === 0;
+    return [true, 1, lifetime === before?.lifetime ? before : { lifetime, fields }, 1];
   },
   query: (session) => [session === DESTROYED ? undefined : objectOf(session.fields), 1],
 };
@@ -154,7 +162,8 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
 
   /** Has a session live on. Whether there is such a session. @throws `INVALID_OPTION` */
   touch(id: string, options?: SessionOptions): Promise<boolean> {
-    return this.update(id, {}, options);
+    if (options !== undefined) return this.update(id, {}, options);
+    return rejecting(() => this.keyspace.command(checkText("id", id), TOUCH));
   }
 
   /** Ends a session for good. Whether there was one. @throws `INVALID_OPTION` */

@@ -1,0 +1,19 @@
+/** The short form of how a key stands. */
+import { fc, it } from "@fast-check/vitest";
+import { expect } from "vitest";
+import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
+import { briefly, inFull, standingOf } from "../../ts/parts/limit-standing.ts";
+
+const time = fc.oneof(
+  fc.integer({ min: 0, max: 2 ** 48 - 1 }),
+  fc.integer({ min: 0, max: 8e15 }),
+  fc.constantFrom(0, 2 ** 24 - 1, 2 ** 24, 2 ** 32, 2 ** 48 - 1, 2 ** 48),
+);
+
+it.prop([fc.record({ remaining: fc.nat(1e9), retryAfter: time, resetAt: time })])(
+  "says what the long one does, also when it has travelled",
+  (figures) => {
+    const sent = decodeValue(encodeValue(briefly(figures))) as ReturnType<typeof briefly>;
+    expect(inFull(sent)).toEqual(standingOf(figures));
+  },
+);
