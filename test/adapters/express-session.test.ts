@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 import { promisify } from "node:util";
 import express from "express";
 import session, { type SessionData } from "express-session";
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { afterEach, beforeEach, expect, it, onTestFinished, vi } from "vitest";
 import {
   openSessionStore,
   type SessionStore,
@@ -266,4 +266,23 @@ it("has what programs call without a request", async () => {
       "INVALID_OPTION",
     );
   }
+});
+
+it("leaves what a callback throws to the program, and calls it once", async () => {
+  const [{ store }] = await start({});
+  const error = new Error("of the program");
+  const callback = vi.fn(() => {
+    throw error;
+  });
+  const caught = new Promise((resolve) => process.setUncaughtExceptionCaptureCallback(resolve));
+  onTestFinished(() => process.setUncaughtExceptionCaptureCallback(null));
+  store.get("id", callback);
+  expect(await caught).toBe(error);
+  expect(callback.mock.calls).toEqual([[null, null]]);
+});
+
+it("calls back with an error where a session has what JSON cannot write", async () => {
+  const [{ store }] = await start({});
+  await store.sessions.create("id", { visits: 1n });
+  await expect(promisify(store.get.bind(store))("id")).rejects.toThrow("BigInt");
 });

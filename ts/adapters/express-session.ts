@@ -64,14 +64,15 @@ export class SessionStore extends Store {
 
   /** Loads a session. */
   override get(sid: string, callback: Callback<SessionData | null>): void {
-    const found = this.sessions.get(sid).then((fields) => {
-      if (fields === undefined) return null;
-      const session = sessionOf(fields);
-      this.known.set(session, knownOf(session));
-      return session;
-    });
-    answer(found, callback);
+    answer(this.sessions.get(sid), callback, this.loaded);
   }
+
+  private readonly loaded = (fields: Fields | undefined): SessionData | null => {
+    if (fields === undefined) return null;
+    const session = sessionOf(fields);
+    this.known.set(session, knownOf(session));
+    return session;
+  };
 
   /** Makes what `get` gave the session of a request. */
   override createSession(
@@ -86,39 +87,34 @@ export class SessionStore extends Store {
 
   /** Saves what a request has changed; nothing, if the session was destroyed or has ended. */
   override set(sid: string, session: SessionData, callback?: Callback): void {
-    answer(
-      rejecting(() => this.save(sid, session)),
-      callback,
-    );
+    const saved = rejecting(() => this.save(sid, session));
+    answer(saved, callback, nothing);
   }
 
   /** Has a session live on that a request did not change. */
   override touch(sid: string, session: SessionData, callback?: Callback): void {
-    answer(
-      this.disableTouch ? Promise.resolve() : rejecting(() => this.keep(sid, session)),
-      callback,
-    );
+    const kept = this.disableTouch ? Promise.resolve() : rejecting(() => this.keep(sid, session));
+    answer(kept, callback, nothing);
   }
 
   /** Ends a session for good. */
   override destroy(sid: string, callback?: Callback): void {
-    answer(this.sessions.destroy(sid), callback);
+    answer(this.sessions.destroy(sid), callback, (wasThere) => wasThere);
   }
 
   /** All sessions, each with its `id`. */
   override all(callback: Callback<(SessionData & { readonly id: string })[]>): void {
-    answer(this.list(), callback);
+    answer(this.list(), callback, (sessions) => sessions);
   }
 
   /** How many sessions there are. */
   override length(callback: Callback<number>): void {
-    const count = this.list().then((sessions) => sessions.length);
-    answer(count, callback);
+    answer(this.list(), callback, (sessions) => sessions.length);
   }
 
   /** Ends all sessions for good. */
   override clear(callback?: Callback): void {
-    answer(this.sessions.clear(), callback);
+    answer(this.sessions.clear(), callback, nothing);
   }
 
   private async list(): Promise<(SessionData & { readonly id: string })[]> {
@@ -127,7 +123,7 @@ export class SessionStore extends Store {
     return all;
   }
 
-  private save(sid: string, session: SessionData): Promise<void> {
+  private save(sid: string, session: SessionData): Promise<unknown> {
     const now = knownOf(session);
     const lifetime = this.lifetimeOf(session);
     // A request may save several times without waiting: each time what has changed since.
@@ -140,7 +136,7 @@ export class SessionStore extends Store {
         () => before,
       ),
     );
-    return saved.then(nothing);
+    return saved;
   }
 
   private write(
@@ -166,14 +162,13 @@ export class SessionStore extends Store {
     if (there !== undefined) await this.write(sid, knownOf(sessionOf(there)), now, lifetime);
   }
 
-  private keep(sid: string, session: SessionData): Promise<void> {
+  private keep(sid: string, session: SessionData): Promise<unknown> {
     const cookie = cookieOf(session);
-    const kept = onceKnown(this.known.get(session), (known) => {
+    return onceKnown(this.known.get(session), (known) => {
       const lifetime = this.lifetimeOf(session);
       if (lifetime <= 0) return this.sessions.destroy(sid);
-      return this.update(sid, {}, known?.cookie, cookie, lifetime);
+      return this.update(sid, undefined, known?.cookie, cookie, lifetime);
     });
-    return kept.then(nothing);
   }
 
   private async create(sid: string, now: Known, lifetime: number): Promise<boolean> {
@@ -191,13 +186,15 @@ export class SessionStore extends Store {
   /** A request that has left the cookie alone keeps what another one may have made of it. */
   private update(
     sid: string,
-    changes: Fields,
+    changes: Fields | undefined,
     before: StoredCookie | undefined,
     cookie: StoredCookie,
     lifetime: number,
   ): Promise<unknown> {
-    if (before !== undefined && isSame(before, cookie)) return this.sessions.update(sid, changes);
-    return this.sessions.update(sid, { cookie, ...changes }, { lifetime });
+    if (before === undefined || !isSame(before, cookie)) {
+      return this.sessions.update(sid, { cookie, ...changes }, { lifetime });
+    }
+    return changes === undefined ? this.sessions.touch(sid) : this.sessions.update(sid, changes);
   }
 
   private lifetimeOf({ cookie }: SessionData): number {
@@ -291,7 +288,9 @@ function isSame(one: StoredCookie, other: StoredCookie): boolean {
   const { originalMaxAge: b } = other;
   const names = Object.keys(one);
   const isSameIn = (name: string) =>
-    name === "originalMaxAge" || isDeepStrictEqual(one[name], other[name]);
+    name === "originalMaxAge" ||
+    one[name] === other[name] ||
+    isDeepStrictEqual(one[name], other[name]);
   return (
     (a === null || b === null ? a === b : Math.abs(a - b) < DRIFT_MS) &&
     names.length === Object.keys(other).length &&
@@ -299,10 +298,31 @@ function isSame(one: StoredCookie, other: StoredCookie): boolean {
   );
 }
 
-/** Calls back as Node.js does: what the callback throws is the program's, and no rejection. */
-function answer<Found>(work: Promise<Found>, callback: Callback<Found> | undefined): void {
-  work.then(
-    (found) => process.nextTick(() => callback?.(null, found)),
-    (error: unknown) => process.nextTick(() => callback?.(error)),
-  );
+/** Calls back with what is made of the outcome. */
+function answer<Outcome, Found>(
+  work: Promise<Outcome>,
+  callback: Callback<Found> | undefined,
+  make: (outcome: Outcome) => Found,
+): void {
+  const failed = (error: unknown) => process.nextTick(() => callback?.(error));
+  work.then((outcome) => {
+    let found: Found;
+    try {
+      found = make(outcome);
+    } catch (error) {
+      return failed(error);
+    }
+    callBack(callback, found);
+  }, failed);
+}
+
+/** As Node.js does: what the callback throws is the program's, and no rejection. */
+function callBack<Found>(callback: Callback<Found> | undefined, found: Found): void {
+  try {
+    callback?.(null, found);
+  } catch (thrown) {
+    process.nextTick(() => {
+      throw thrown;
+    });
+  }
 }
