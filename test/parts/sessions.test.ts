@@ -1,8 +1,10 @@
 /** Sessions that several processes change at once, and that end: by themselves, or for good. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { openSessions, type Sessions } from "../../ts/parts/index.ts";
 import { createTestCluster, type TestCluster } from "../../ts/testing/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { openNode } from "../node/support/nodes.ts";
 import { collect } from "../node/support/waiting.ts";
 
 type Fields = { user?: string; cart?: string[]; theme?: string; since?: Date };
@@ -130,4 +132,19 @@ it("refuse what they cannot use", async () => {
   await expectCode(() => sessions.touch(id, { ttl: 1 } as object), "INVALID_OPTION");
   await expectCode(() => sessions.update(id, { user: (() => 1) as never }), "DATA_CLONE");
   expect(await sessions.get(id)).toEqual({ user: "ada" });
+});
+
+it("are not written again by what changes nothing in them", async () => {
+  const node = await openNode();
+  const sessions = await openSessions("logins", { kv: node.kv, lifetime: 60_000 });
+  const text = "a".repeat(500);
+  await sessions.create("id", { text, visits: 1 });
+  const propose = vi.spyOn(coreOf(node).engine, "propose");
+  const written = () => propose.mock.calls.reduce((sum, [, , , length]) => sum + length, 0);
+  await sessions.touch("id");
+  await sessions.update("id", { visits: 1, absent: undefined });
+  await expect(sessions.create("id", {})).rejects.toThrow("has the id");
+  expect(written()).toBeLessThan(text.length);
+  await sessions.update("id", { visits: 2 });
+  expect(written()).toBeGreaterThan(text.length);
 });

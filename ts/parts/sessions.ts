@@ -74,17 +74,18 @@ const module: ValuePerKey<
       context.endsAt = context.now + change.mark;
       return [before !== undefined, 1, DESTROYED, 1];
     }
+    context.unchanged = true;
     if ((before === undefined) !== (change.type === "create")) return [false, 1, before, 1];
     const fields = before?.fields ?? new Map<string, unknown>();
-    const names = Object.keys(change.fields);
-    for (const name of names) {
+    for (const name of Object.keys(change.fields)) {
       const value = (change.fields as Record<string, unknown>)[name];
+      if (Object.is(value, fields.get(name))) continue;
+      context.unchanged = false;
       if (value === undefined) fields.delete(name);
       else fields.set(name, value);
     }
     const lifetime = change.lifetime ?? before?.lifetime ?? 0;
     context.endsAt = context.now + lifetime;
-    context.unchanged = names.length === 0;
     return [true, 1, lifetime === before?.lifetime ? before : { lifetime, fields }, 1];
   },
   query: (session) => [session === DESTROYED ? undefined : objectOf(session.fields), 1],
