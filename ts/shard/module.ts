@@ -60,7 +60,7 @@ export interface ValuePerKey<
   /**
    * `false`: the object that a command returns stays the key's value, and is not made anew for the next call. It has to be
    * plain data then that nobody else has: no other key, and no variable of the program. An argument that its caller has frozen with
-   * all its parts may come frozen.
+   * all its parts may come frozen, and as the same object each time.
    */
   readonly copies?: boolean | undefined;
   /**
