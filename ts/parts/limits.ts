@@ -158,7 +158,7 @@ export function judge(
   }
   const isTaken = takes && retryAfter === 0;
   let endsAt = isTaken ? resetAfter : 0;
-  for (const name in counts) {
+  for (const name of Object.keys(counts)) {
     const count = counts[name] as Count;
     if (isTaken && next[name] !== undefined) continue;
     // Other limits may still count for processes of another version.
