@@ -143,9 +143,16 @@ it("takes a value whose getter makes a call", async () => {
   };
   const keyspace = await kv.openKeyspace("getters", module, null, { maxShards: 1 });
   const keys = Array.from({ length: 500 }, (_, at) => at + 1);
-  await Promise.all(keys.map((key) => keyspace.command(key, key)));
-  await Promise.all(calls);
-  expect(await Promise.all(keys.map((key) => keyspace.query(-key, null)))).toEqual(keys);
+  // The first object of a key is copied all the same; later ones are read while their entry is written.
+  for (const more of [0, 1_000]) {
+    await Promise.all(keys.map((key) => keyspace.command(key, key + more)));
+    await Promise.all(calls);
+    const expected = keys.map((key) => key + more);
+    for (const sign of [1, -1]) {
+      const found = keys.map((key) => keyspace.query(sign * key, null));
+      expect(await Promise.all(found)).toEqual(expected);
+    }
+  }
 });
 
 it("refuses a promise as the next value, and leaves no rejection", async () => {
