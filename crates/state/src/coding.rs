@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
 
     /// The next number.
     ///
-    /// What reads a line is inlined all the way: handed back through memory, its parts take three times as long.
+    /// What reads a line is inlined all the way: handed back through memory, its parts take longer.
     #[inline(always)]
     pub(crate) fn number(&mut self) -> Result<u64, Malformed> {
         let (number, length) = match *self.rest {
