@@ -93,8 +93,8 @@ export class RaftKVFunctions {
    * what every node of a service calls at its start. The policy, `replicas`, `durability` and
    * `electionTimeout` count at registration only; later `setKeyspacePolicy` and `setKeyspaceOptions` change them.
    *
-   * Resolves when all shards serve, after a restart once their log is applied again. Rejects with
-   * `NO_LEADER` when one had no leader for 30 s: the majority of its nodes is down.
+   * Resolves when all shards serve, after a restart once their log is applied again. A shard that has no leader, since the
+   * majority of its nodes is down, is waited for 30 s. Then it resolves with a `warning`, or rejects with `NO_LEADER` if no shard serves.
    *
    * Code that is bound again replaces this node's former code from the next command on. The same
    * `module` with `null` as hook changes nothing.

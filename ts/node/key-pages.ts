@@ -1,7 +1,6 @@
 /** Reads the keys of a keyspace in the order of their hashes, from whichever shard owns them by then. */
 import { callError, DEFAULT_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
-import { pauseLonger } from "../client/pause.ts";
 import { type Miss, missError, ReadAttempts } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
@@ -57,14 +56,22 @@ export class KeyPages {
     from: number,
     limit: number = KEYS_PAGE,
   ): Promise<KeysReply | undefined> {
-    const { core } = this;
     // Pages of this node's shards come at once.
     await turnDue();
-    const since = performance.now();
-    const end = since + PAGE_WAIT_MS;
+    const late = new ReadAttempts();
+    return this.core.reads.counted(this.seek(late, keyspace, from, limit), late);
+  }
+
+  private async seek(
+    late: ReadAttempts,
+    keyspace: KeyspaceEntry,
+    from: number,
+    limit: number,
+  ): Promise<KeysReply | undefined> {
+    const { core } = this;
+    const end = performance.now() + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };
-    const late = new ReadAttempts();
     let group = core.engine.findGroup(keyspace.number, from);
     for (;;) {
       if (this.isGone(keyspace)) return undefined;
@@ -81,11 +88,15 @@ export class KeyPages {
       }
       core.checkOpen();
       // An attempt with next to no time would blame a leader that had no time to answer.
-      if (performance.now() + DEFAULT_CALL.timeout > end) {
+      const left = end - DEFAULT_CALL.timeout - performance.now();
+      if (left < 0) {
+        late.giveUp();
         if (miss !== undefined) throw missError(miss, target);
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
-      await pauseLonger(SHARD_POLL_MS, since);
+      const name = `keys ${keyspace.number} ${group}`;
+      await core.reads.lines.wait(late, { name, group, interval: SHARD_POLL_MS }, left, undefined);
+      core.checkOpen();
       group = core.engine.findGroup(keyspace.number, from);
     }
   }

@@ -134,7 +134,7 @@ export class KeyspaceService {
     await divided(this.core, () => this.known(name)).catch(afterEffect);
   }
 
-  /** Registers a keyspace unless it is; resolves when all its shards serve. */
+  /** Registers a keyspace unless it is; resolves when its shards serve. */
   async registerIfMissing(
     name: string,
     policy: SplitMergePolicyFields,

@@ -4,7 +4,8 @@ import { pause, pauseLonger } from "../client/pause.ts";
 import { ReadAttempts } from "../client/reads.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
-import type { KeyspaceEntry } from "../directory/state.ts";
+import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
+import { RaftKVError } from "../errors.ts";
 import { GROUP_WAIT_MS_MAX } from "../limits.ts";
 import { shardRead } from "../shard/requests.ts";
 
@@ -15,7 +16,8 @@ const NEXT_SHARD_WAIT_MS = 5_000;
 
 /**
  * Waits until a leader answers for every shard of a keyspace. The shards without one have
- * `GROUP_WAIT_MS_MAX` from the last entry that was applied here: a long log takes its time.
+ * `GROUP_WAIT_MS_MAX` from the last entry that was applied here: a long log takes its time. Then those that serve
+ * will do, or a shard that has lost its nodes would keep every program from starting, and with it all other shards.
  */
 export async function served(core: Core, known: () => KeyspaceEntry): Promise<void> {
   const { reads, host } = core;
@@ -40,10 +42,21 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
     if (applied !== appliedBefore) end = performance.now() + GROUP_WAIT_MS_MAX;
     appliedBefore = applied;
-    if (performance.now() > end) throw callError("NO_LEADER", "not applied", target);
+    if (performance.now() > end) {
+      if (silent.length < entry.shards.length) return core.tell(warningOfShards(entry, silent));
+      throw callError("NO_LEADER", "not applied", target);
+    }
     // To ask many takes time that their opening needs.
     await pauseLonger(POLL_MS * silent.length, since);
   }
+}
+
+function warningOfShards({ name, shards }: KeyspaceEntry, silent: ShardEntry[]): RaftKVError {
+  const shard = silent[0]?.name;
+  const message =
+    `keyspace ${name} is open, but ${silent.length} of its ${shards.length} shards, such as ${shard}, have no leader: ` +
+    "calls on their keys fail until a majority of their nodes is back. `npx raft-kv status` says which these are";
+  return new RaftKVError("NO_LEADER", message, { keyspace: name, shard });
 }
 
 /** Waits until a new keyspace has its `minShards`, as long as they keep coming: it serves with fewer as well. */

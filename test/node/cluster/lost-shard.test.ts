@@ -1,0 +1,61 @@
+/** A keyspace of which one shard has lost its nodes, while the others serve. */
+import { expect, it, vi } from "vitest";
+import type { RaftKVError } from "../../../ts/index.ts";
+import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
+import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { counterModule } from "../support/modules.ts";
+import { collect, sleep } from "../support/waiting.ts";
+
+const POLICY = { minShards: 3, maxShards: 3 };
+const WALKS = 500;
+const KEYS: string[] = Array.from({ length: 30 }, (_, at) => `key-${at}`);
+
+function open({ kv }: TestNode) {
+  return kv.openKeyspace("kv", counterModule, null, POLICY, { replicas: 1 });
+}
+
+/** Gives all keys a value, and kills the only node of the first shard. */
+async function loseFirstShard(cluster: TestCluster): Promise<{ lost: TestNode; other: TestNode }> {
+  const [counters] = await Promise.all(cluster.nodes.map(open));
+  await Promise.all(KEYS.map((key) => counters?.command(key, "add")));
+  await cluster.settled();
+  const lost = await cluster.leaderOf("kv_0");
+  await cluster.kill(lost);
+  return { lost, other: cluster.nodes.find((node) => node !== lost) as TestNode };
+}
+
+it("is opened by a program that starts, with a warning", {
+  timeout: 4 * GROUP_WAIT_MS_MAX,
+}, async () => {
+  await using cluster = await createTestCluster();
+  const { lost, other } = await loseFirstShard(cluster);
+  await cluster.kill(other);
+  await cluster.restart(other);
+  const warnings: RaftKVError[] = [];
+  other.kv.events.on("warning", (warning) => warnings.push(warning));
+
+  const counters = await open(other);
+  const message = expect.stringContaining("kv_0");
+  expect(warnings).toMatchObject([{ code: "NO_LEADER", keyspace: "kv", message }]);
+  const brief = { timeout: 1_000, retry: 0 };
+  const asked = KEYS.map((key) => counters.query(key, "get", brief).catch(() => "missed"));
+  expect(new Set(await Promise.all(asked))).toEqual(new Set([1, "missed"]));
+
+  await cluster.restart(lost);
+  await open(lost);
+  for (const key of KEYS) expect(await counters.query(key, "get")).toBe(1);
+});
+
+it("has two of the walks over its keys ask for all that wait", async () => {
+  await using cluster = await createTestCluster();
+  const { lost, other } = await loseFirstShard(cluster);
+  const attempt = vi.spyOn(coreOf(other).reads, "attempt");
+  const walks = Promise.all(Array.from({ length: WALKS }, () => collect(other.kv.keys("kv"))));
+  await sleep(1_000);
+  expect(attempt.mock.calls.length).toBeLessThan(2 * WALKS);
+
+  await cluster.restart(lost);
+  await open(lost);
+  for (const keys of await walks) expect(keys).toHaveLength(KEYS.length);
+});
