@@ -63,6 +63,7 @@ export interface LedShardOptions {
 export class LedShard extends KeptMachine implements HostedShard {
   readonly keyspace: string;
   readonly group: number;
+  isListed = true;
   readonly copying: Copying;
   readonly finding: Finding;
   readonly interests: Interests;
@@ -207,7 +208,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   has({ hash, epoch }: ShardEntry): boolean {
-    return epoch === this.keys.epoch && this.owns(hash);
+    return epoch === this.keys.epoch && this.isListed && this.owns(hash);
   }
 
   movedTo(hash: number): number | null {

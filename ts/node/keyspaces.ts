@@ -14,9 +14,7 @@ import {
   type KeyspaceEntry,
   type ShardEntry,
 } from "../directory/state.ts";
-import type { Workflow } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
-import { groupById, isRemoved } from "../fleet/state.ts";
 import { KnownState } from "../host/known-state.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -27,7 +25,6 @@ import type { KeptShardSettings } from "../native/kept-shards.ts";
 import { queryContext } from "../shard/answer.ts";
 import { describeKey } from "../shard/describe.ts";
 import { DeterminismCheck } from "../shard/determinism.ts";
-import type { KeyIndex } from "../shard/entry.ts";
 import { type HostedShard, isShard } from "../shard/hosted.ts";
 import { ShardMachine } from "../shard/machine.ts";
 import { caughtUp } from "./directory-commands.ts";
@@ -390,35 +387,18 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     }
   }
 
-  /** A keyspace that was registered again after its removal has another number. */
   private number(keyspace: LocalKeyspace): void {
-    const number = this.directory?.keyspaces.get(keyspace.name)?.number ?? -1;
-    if (keyspace.number === number) return;
-    if (keyspace.number >= 0) {
-      keyspace.index = new Map();
-      keyspace.formerNumber = keyspace.number;
-    }
-    this.byNumber.delete(keyspace.number);
-    keyspace.number = number;
-    if (number < 0) return;
-    this.byNumber.set(number, keyspace);
-    keyspace.isOutdated = false;
-  }
-
-  /** Is a shard about to be removed? Its name may be another keyspace's by now. */
-  private isLeftOver(group: number): boolean {
-    const { fleet } = this.core;
-    const token = groupById(fleet, group)?.token;
-    const removes = (workflow: Workflow) =>
-      workflow.kind === "deregister" && workflow.groups.some((one) => one.token === token);
-    return isRemoved(fleet, group) || [...(this.directory?.workflows.values() ?? [])].some(removes);
+    const before = keyspace.number;
+    keyspace.follow(this.directory?.keyspaces.get(keyspace.name));
+    if (keyspace.number === before) return;
+    this.byNumber.delete(before);
+    if (keyspace.number >= 0) this.byNumber.set(keyspace.number, keyspace);
   }
 
   private buildShard(keyspace: LocalKeyspace, group: HostedGroup, sessions: Sessions): HostedShard {
-    const { module, name } = keyspace;
+    const { module, name, index } = keyspace;
     if (module === undefined) throw new Error(`no code is bound to ${name}`);
     const { range, kept } = group.settings as unknown as ShardSettings;
-    const index: KeyIndex = this.isLeftOver(group.id) ? new Map() : keyspace.index;
     const common = { keyspace: name, group: group.id, module, index };
     let shard: HostedShard;
     if (kept === undefined) {

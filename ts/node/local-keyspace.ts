@@ -3,6 +3,7 @@ import { type KeyspaceReplica, Queries } from "../client/queries.ts";
 import { type Key, keyIdentity, writeKey } from "../codec/key.ts";
 import { Writer } from "../codec/writer.ts";
 import type { Core } from "../core/core.ts";
+import type { KeyspaceEntry } from "../directory/state.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { Tidying } from "../host/tidying.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -27,8 +28,7 @@ export interface BoundCode {
 /** A keyspace that this node's program has bound, or called. */
 export class LocalKeyspace implements KeyspaceReplica {
   readonly name: string;
-  /** Each registration of the name has its own: shards of a removed one may still be here. */
-  index: KeyIndex = new Map();
+  readonly index: KeyIndex = new Map();
   /** Machines of this node's shards, by group. */
   readonly shards = new Map<number, HostedShard>();
   readonly queries: Queries;
@@ -51,6 +51,9 @@ export class LocalKeyspace implements KeyspaceReplica {
   isOutdated = false;
   /** Why it cannot be called here, if so. */
   readonly absence: () => RaftKVError | undefined;
+  private entry: KeyspaceEntry | undefined;
+  /** The groups of its shards. */
+  private listed: ReadonlySet<number> = new Set();
   private readonly engine: NativeEngine;
   private readonly tidying: Tidying;
   private readonly writer = new Writer();
@@ -67,6 +70,19 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.queries = new Queries(core.host, core.engine, core.reads, this);
   }
 
+  /** Follows the directory. A keyspace that was registered again after its removal has another number. */
+  follow(entry: KeyspaceEntry | undefined): void {
+    if (entry === this.entry) return;
+    const { number = -1, shards = [] } = entry ?? {};
+    this.entry = entry;
+    this.listed = new Set(shards.map(({ group }) => group));
+    for (const shard of this.shards.values()) shard.isListed = this.listed.has(shard.group);
+    if (number === this.number) return;
+    if (this.number >= 0) this.formerNumber = this.number;
+    if (number >= 0) this.isOutdated = false;
+    this.number = number;
+  }
+
   /** Ends the machine that this node had of a shard, if any: calls find none of its keys any more. */
   retire(group: number): void {
     const shard = this.shards.get(group);
@@ -80,6 +96,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   add(shard: HostedShard): void {
     this.retire(shard.group);
     this.shards.set(shard.group, shard);
+    shard.isListed = this.listed.has(shard.group);
     this.hasKeptShard ||= shard instanceof LedShard;
   }
 

@@ -25,6 +25,11 @@ export interface HostedShard extends StateMachine, Shard {
   /** Says whether this node may answer queries now; `null` before the shard has its replica. */
   gate: ReadGate | null;
   readonly keyspace: string;
+  /**
+   * Has this node's directory it among its keyspace's shards? Others may be of a former or a later keyspace of that name: none of
+   * their entries counts.
+   */
+  isListed: boolean;
   /** The owned range; empty when nothing is owned. */
   readonly range: HashRange;
   /** What the shard is in, by name. */

@@ -22,7 +22,7 @@ import { answerQuery, QUERY_CONTEXT } from "./answer.ts";
 import { ShardChecksum } from "./checksum.ts";
 import type { CommandCheck } from "./command.ts";
 import { describeThrown } from "./describe.ts";
-import { findEntry, type KeyIdentity, type KeyIndex, type ShardEntry } from "./entry.ts";
+import type { KeyIdentity, KeyIndex, ShardEntry } from "./entry.ts";
 import { commandLength, Executor } from "./execute.ts";
 import type { HostedShard, SoughtKey } from "./hosted.ts";
 import { applyKeyless } from "./keyless.ts";
@@ -58,6 +58,7 @@ export class ShardMachine implements HostedShard {
   readonly group: number;
   /** What a query to a missing key counts: the keyspace's policy says so. */
   loadPerQueryToMissingKey = 0;
+  isListed = true;
   queryContext = QUERY_CONTEXT;
   expiry = null;
   gate: ReadGate | null = null;
@@ -101,7 +102,7 @@ export class ShardMachine implements HostedShard {
   }
 
   has({ hash }: ShardEntry): boolean {
-    return this.owns(hash);
+    return this.isListed && this.owns(hash);
   }
 
   /** Does the shard own the hash now? */
@@ -173,9 +174,8 @@ export class ShardMachine implements HostedShard {
     return entry === undefined || entry.value === undefined ? undefined : entry;
   }
 
-  lookUp({ identity }: SoughtKey): ShardEntry | undefined {
-    const entry = findEntry(this.state.index, identity);
-    return entry?.shard === this ? entry : undefined;
+  lookUp({ hash, fingerprint, identity }: SoughtKey): ShardEntry | undefined {
+    return this.find(hash, fingerprint, identity);
   }
 
   /** The load counted on this node since this was last called. */

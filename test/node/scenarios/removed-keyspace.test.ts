@@ -2,6 +2,7 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
+import { LocalKeyspace } from "../../../ts/node/local-keyspace.ts";
 import { NodePorts } from "../../../ts/node/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
@@ -208,4 +209,22 @@ it("a shard that is opened while it waits for its removal shows no key in the ne
   const counters = await node.kv.openKeyspace("kv", counterModule, null, POLICY);
   await coreOf(node).groups.ready(coreOf(node).group("kv_67108864")!);
   for (const key of keys) expect(await counters.query(key, "get")).toBeUndefined();
+});
+
+it("a shard that is opened before its node has heard of the next keyspace has its keys at hand", async () => {
+  const node = await openNode();
+  const { kv } = node;
+  await (await kv.openKeyspace("kv", counterModule, null, POLICY)).command("old", "add");
+  // The fleet and the directory are two groups: a node may hear of either first.
+  const hearing = vi.spyOn(LocalKeyspace.prototype, "follow").mockReturnValue();
+  await kv.deregisterKeyspace("kv");
+  const counters = await kv.openKeyspace("kv", counterModule, null, POLICY);
+  hearing.mockRestore();
+  await kv.setKeyspacePolicy("kv", POLICY);
+
+  await counters.command("new", "add");
+  const crossing = vi.spyOn(coreOf(node).engine, "hashKey");
+  expect(await counters.query("new", "get")).toBe(1);
+  expect(crossing).not.toHaveBeenCalled();
+  expect(await counters.query("old", "get")).toBeUndefined();
 });
