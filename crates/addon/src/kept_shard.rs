@@ -255,7 +255,6 @@ fn unreadable(error: impl std::error::Error) -> Failure {
     invalid(error.to_string())
 }
 
-fn checksum_of(mut state: Snapshot) -> String {
-    while state.next_piece().is_some() {}
-    format!("{:016x}", state.checksum())
+fn checksum_of(state: Snapshot) -> String {
+    format!("{:016x}", state.compare())
 }

@@ -146,3 +146,38 @@ it("are repeated for the commands of a consensus group, one after the other", as
     "INVALID_MODULE",
   );
 });
+
+/** Each command sets its number, which lives for a moment; on its way an alarm adds a half. */
+const brief: ValuePerKey<number, string, number, null, null, number> = {
+  command: (_before, _size, _key, number, context) => {
+    context.alarms = { half: context.now };
+    context.endsAt = context.now + 20;
+    return [null, 1, number, 1];
+  },
+  alarm: (value) => [null, 1, (value as number) + 0.5, 1],
+  query: (value) => [value, 1],
+};
+
+it.each([
+  ["onCommandCommitted", [undefined, undefined, undefined]],
+  ["onAlarm", [1, 2, 3]],
+  ["onValueExpired", [1.5, 2.5, 3.5]],
+])("with %s alone are shown values that came by other changes", async (name, expected) => {
+  let isDown = true;
+  const shown: unknown[] = [];
+  const hear = (before: unknown) => {
+    if (isDown) throw new Error("the mail server is down");
+    shown.push(before);
+  };
+  const hook = { [name]: hear, untilDone: true };
+  const start = ({ kv }: TestNode) => kv.openKeyspace("kv", brief, hook, { maxShards: 2 });
+  await using cluster = await createTestCluster({ nodes: 1, start });
+  const [{ kv }] = cluster.nodes as [TestNode];
+  for (const number of [1, 2, 3]) {
+    await kv.command("kv", "key", number);
+    await eventually("its end", async () => (await kv.query("kv", "key", null)) === undefined);
+  }
+  await cluster.split("kv");
+  isDown = false;
+  await expect.poll(() => shown, { timeout: 10_000 }).toEqual(expected);
+});

@@ -48,16 +48,12 @@ impl Checks {
         let mut applied = self.index.subscribe();
         let arrived = applied.wait_for(|latest| *latest >= index);
         drop(timeout(CHECKSUM_WAIT_MAX, arrived).await.ok()?.ok()?);
-        let mut state = match self.latest.lock().clone() {
+        let state = match self.latest.lock().clone() {
             (at, Known::State(state)) if at == index => state,
             (at, Known::Checksum(checksum)) if at == index => return Some(checksum),
             _ => return None,
         };
-        let reading = world::blocking(move || {
-            while state.next_piece().is_some() {}
-            state.checksum()
-        });
-        let checksum = reading.await.ok()?;
+        let checksum = world::blocking(move || state.compare()).await.ok()?;
         let mut latest = self.latest.lock();
         if latest.0 == index {
             latest.1 = Known::Checksum(checksum);

@@ -54,14 +54,13 @@ pub fn descriptor(group: u32, passes: bool) -> Bytes {
 /// The state of a group as this node's engine has it. Members may have equal ones behind different
 /// entries, so it has no index.
 pub fn state(engine: &Engine, group: u32) -> Option<Machine> {
-    let (_, mut snapshot) = engine.shard_state(group)?;
-    while snapshot.next_piece().is_some() {}
+    let (_, snapshot) = engine.shard_state(group)?;
     let records = engine.records(group, HashRange::FULL.start(), 0)?.walk;
     let lasting = records.filter(|record| !lives::is_mortal(word(&record.key, 0)));
     let keys = lasting.map(|record| (word(&record.key, 0), list_of(&record.value)));
     Some(Machine {
         index: 0,
-        chain: snapshot.checksum(),
+        chain: snapshot.compare(),
         keys: keys.collect(),
     })
 }

@@ -3,7 +3,8 @@
 //! from there.
 //!
 //! Of a key only the value before the first of its commands is kept, and what each of them changed: many
-//! changes of a large value cost little more than one.
+//! changes of a large value cost little more than one. A hook may not hear of every change: behind such a *gap* the
+//! value before is kept once more.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -31,6 +32,10 @@ pub(crate) struct Hooks {
 struct Beginning {
     /// Its value before the first of them.
     held: Option<Held>,
+    /// What the last of them left.
+    latest: Option<Held>,
+    /// Is that what the next one runs on, though none of them left it?
+    has_gap: bool,
     count: usize,
     last: Weak<Hooked>,
 }
@@ -52,6 +57,8 @@ pub(super) struct Hooked {
     /// `None` for one on all keys: what it gives is dropped.
     outcome: Option<Outcome<Arc<[u8]>>>,
     pub(super) left: Left,
+    /// What it ran on, if that is not what the one before it left.
+    pub(super) gap: Option<Before>,
     /// By how many bytes it made the value shorter, as by removing it: these are kept for the hook alone.
     freed: usize,
     /// The one before it on the key, which may have been told of since.
@@ -74,6 +81,8 @@ pub(crate) struct HookPart {
     /// The last key whose value before it has.
     key: Option<Arc<[u8]>>,
     commands: usize,
+    /// Has it the gap before the next command?
+    has_gap: bool,
 }
 
 impl Left {
@@ -102,7 +111,7 @@ impl Left {
     }
 
     /// The value behind the command.
-    pub(super) fn of_value(&self, before: Option<Held>) -> Option<Held> {
+    fn of_value(&self, before: Option<Held>) -> Option<Held> {
         match self {
             Self::Same => before,
             Self::Nothing => None,
@@ -121,6 +130,7 @@ impl Left {
 }
 
 /// What is kept of a key before a line on it that the hook is to be told of.
+#[derive(Debug)]
 pub(super) struct Before(Option<Held>);
 
 impl Before {
@@ -148,33 +158,44 @@ impl Hooks {
             argument: Arc::from(argument),
             outcome: command.map(|command| command.outcome.map(Arc::from)),
             left: Left::of(&line.change),
+            gap: None,
             freed: 0,
             earlier: Weak::new(),
         };
-        self.push(hooked, held);
+        self.runs_on(Arc::clone(&hooked.key), held);
+        self.push(hooked);
     }
 
-    fn push(&mut self, mut hooked: Hooked, held: Option<Held>) {
-        let given = held.as_ref().map(|held| held.value.length());
-        let beginning = self.beginning(Arc::clone(&hooked.key), held);
-        let first = beginning.held.as_ref().filter(|_| beginning.count == 0);
-        let before = given.or(first.map(|held| held.value.length()));
-        hooked.freed = hooked.left.freed(before.unwrap_or(0));
+    /// The next command on a key runs on this value.
+    fn runs_on(&mut self, key: Arc<[u8]>, held: Option<Held>) {
+        let new = || Beginning {
+            held: held.clone(),
+            latest: held.clone(),
+            ..Beginning::default()
+        };
+        let beginning = Arc::make_mut(&mut self.before)
+            .entry(key)
+            .or_insert_with(new);
+        beginning.has_gap = beginning.latest != held;
+        beginning.latest = held;
+    }
+
+    fn push(&mut self, mut hooked: Hooked) {
+        let before = Arc::make_mut(&mut self.before);
+        let beginning = before.entry(Arc::clone(&hooked.key)).or_default();
+        let held = beginning.latest.take();
+        if std::mem::take(&mut beginning.has_gap) {
+            hooked.gap = Some(Before(held.clone()));
+        } else {
+            hooked.freed = hooked.left.freed(length(held.as_ref()));
+        }
+        beginning.latest = hooked.after(held);
         hooked.earlier = std::mem::take(&mut beginning.last);
         let hooked = Arc::new(hooked);
         beginning.last = Arc::downgrade(&hooked);
         beginning.count += 1;
         self.bytes += hooked.kept();
         Arc::make_mut(&mut self.waiting).push(hooked);
-    }
-
-    /// That of a key; a new one has this value.
-    fn beginning(&mut self, key: Arc<[u8]>, held: Option<Held>) -> &mut Beginning {
-        let new = Beginning {
-            held,
-            ..Beginning::default()
-        };
-        Arc::make_mut(&mut self.before).entry(key).or_insert(new)
     }
 
     /// The hook was told of all up to an entry.
@@ -193,7 +214,7 @@ impl Hooks {
             if *count == 0 {
                 before.remove(&hooked.key);
             } else {
-                *held = hooked.left.of_value(held.take());
+                *held = hooked.after(held.take());
             }
         }
     }
@@ -206,6 +227,7 @@ impl Hooks {
             put_before(&mut out, key, held.as_ref());
         }
         for hooked in self.waiting.iter().filter(|hooked| moves(&hooked.key)) {
+            hooked.put_gap(&mut out);
             hooked.put(&mut out);
             self.bytes -= hooked.kept();
         }
@@ -220,9 +242,7 @@ impl Hooks {
     pub(super) fn bytes_within(&self, range: HashRange, hasher: KeyspaceHasher) -> u64 {
         let moves = |key: &[u8]| range.contains(hasher.hash(key).hash);
         let before = self.before.iter().filter(|(key, _)| moves(key));
-        let before = before.map(|(key, Beginning { held, .. })| {
-            key.len() + held.as_ref().map_or(0, |held| held.value.length())
-        });
+        let before = before.map(|(key, Beginning { held, .. })| key.len() + length(held.as_ref()));
         let waiting = self.waiting.iter().filter(|hooked| moves(&hooked.key));
         before
             .chain(waiting.map(|hooked| hooked.bytes()))
@@ -238,8 +258,8 @@ impl Hooks {
         self.settle()
     }
 
-    /// Appends the next part, for snapshots; whether there is one.
-    pub(crate) fn put_part(&self, part: &mut HookPart, out: &mut Vec<u8>) -> bool {
+    /// Appends the next part, for snapshots, which may be a gap if these are `with_gaps`; whether there is one.
+    pub(crate) fn put_part(&self, part: &mut HookPart, with_gaps: bool, out: &mut Vec<u8>) -> bool {
         let behind = part
             .key
             .as_deref()
@@ -250,9 +270,17 @@ impl Hooks {
             part.key = Some(Arc::clone(key));
             return true;
         }
-        let hooked = self.waiting.get(part.commands);
-        part.commands += 1;
-        hooked.inspect(|hooked| hooked.put(out)).is_some()
+        let Some(hooked) = self.waiting.get(part.commands) else {
+            return false;
+        };
+        part.has_gap = with_gaps && !part.has_gap && hooked.gap.is_some();
+        if part.has_gap {
+            hooked.put_gap(out);
+        } else {
+            hooked.put(out);
+            part.commands += 1;
+        }
+        true
     }
 
     /// Reads a part back. The value before a command comes before the command.
@@ -265,7 +293,7 @@ impl Hooks {
         let key = reader.bytes()?;
         check_key(key)?;
         if kind == BEFORE {
-            self.beginning(Arc::from(key), read_held(reader)?);
+            self.runs_on(Arc::from(key), read_held(reader)?);
             return Ok(());
         }
         let mut hooked = Hooked::read(kind, key, reader)?;
@@ -278,13 +306,14 @@ impl Hooks {
         if !is_known || !is_next {
             return Err(Malformed("a command for the hook is not where it can be"));
         }
-        self.push(hooked, None);
+        self.push(hooked);
         Ok(())
     }
 
     /// All parts were read.
     pub(crate) fn settle(&self) -> Result<(), Malformed> {
-        match self.before.values().any(|beginning| beginning.count == 0) {
+        let is_spare = |beginning: &Beginning| beginning.count == 0 || beginning.has_gap;
+        match self.before.values().any(is_spare) {
             true => Err(Malformed("a value is kept for no command")),
             false => Ok(()),
         }
@@ -300,18 +329,21 @@ impl Hooks {
 
     /// The value that a command ran on.
     pub(super) fn before(&self, hooked: &Hooked) -> Option<Held> {
+        if let Some(Before(held)) = &hooked.gap {
+            return held.clone();
+        }
         let first = self.waiting.first()?.index;
         // A clone may keep those alive that were told of.
         let earlier = |hooked: &Hooked| hooked.earlier.upgrade().filter(|it| it.index >= first);
-        let builds_on = |it: &&Arc<Hooked>| matches!(it.left, Left::Same | Left::Pieces(false, ..));
+        let builds_on = |it: &&Arc<Hooked>| {
+            it.gap.is_none() && matches!(it.left, Left::Same | Left::Pieces(false, ..))
+        };
         let needed = std::iter::successors(earlier(hooked), |it| {
             Some(it).filter(builds_on).and_then(|it| earlier(it))
         });
         let beginning = self.before.get(&hooked.key)?.held.clone();
         let needed: Vec<_> = needed.collect();
-        needed
-            .iter()
-            .rfold(beginning, |held, it| it.left.of_value(held))
+        needed.iter().rfold(beginning, |held, it| it.after(held))
     }
 }
 
@@ -338,6 +370,16 @@ fn read_held(reader: &mut Reader<'_>) -> Result<Option<Held>, Malformed> {
     }
 }
 
+fn length(held: Option<&Held>) -> usize {
+    held.map_or(0, |held| held.value.length())
+}
+
+impl PartialEq for Held {
+    fn eq(&self, other: &Self) -> bool {
+        self.size == other.size && self.value.changes_since(&other.value).is_empty()
+    }
+}
+
 impl Held {
     fn put(&self, out: &mut Vec<u8>) {
         self.size.put(out);
@@ -353,12 +395,18 @@ impl Held {
 }
 
 impl Hooked {
+    /// The value behind it; `before` is what the one before it left.
+    pub(super) fn after(&self, before: Option<Held>) -> Option<Held> {
+        let gap = self.gap.as_ref().map(|Before(held)| held.clone());
+        self.left.of_value(gap.unwrap_or(before))
+    }
+
     /// About how much memory is kept for it.
     fn kept(&self) -> usize {
         self.bytes() + self.freed
     }
 
-    /// The same without the value before.
+    /// The same without what it has freed.
     fn bytes(&self) -> usize {
         let left = match &self.left {
             Left::Same | Left::Nothing => 0,
@@ -366,7 +414,14 @@ impl Hooked {
             Left::Pieces(_, bytes, _) => bytes.len(),
         };
         let outcome = self.outcome.as_ref().map_or(0, |it| it.bytes().len());
-        HOOKED_SPARE_BYTES + self.key.len() + self.argument.len() + outcome + left
+        let gap = length(self.gap.as_ref().and_then(|Before(held)| held.as_ref()));
+        HOOKED_SPARE_BYTES + self.key.len() + self.argument.len() + outcome + left + gap
+    }
+
+    fn put_gap(&self, out: &mut Vec<u8>) {
+        if let Some(Before(held)) = &self.gap {
+            put_before(out, &self.key, held.as_ref());
+        }
     }
 
     /// Appends whether it has one, and that.
@@ -425,6 +480,7 @@ impl Hooked {
             argument,
             outcome,
             left,
+            gap: None,
             freed: 0,
             earlier: Weak::new(),
         })

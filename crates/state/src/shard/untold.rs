@@ -53,6 +53,7 @@ impl Shard {
         for hooked in behind.iter().skip(wanted.from) {
             let (before, is_seen) = values
                 .remove(&*hooked.key)
+                .filter(|_| hooked.gap.is_none())
                 .unwrap_or_else(|| (self.hooks.before(hooked), false));
             let pieces = pieces_of(hooked, before.as_ref()).filter(|_| wanted.has_views);
             let needs_view = pieces.is_some() && !is_seen;
@@ -69,12 +70,12 @@ impl Shard {
                 put_number(&mut out, IN_PIECES);
                 view_bytes += put_view(&mut out, before.as_ref().filter(|_| needs_view));
                 put_bytes(&mut out, pieces);
-                let left = hooked.left.of_value(before);
+                let left = hooked.after(before);
                 left.iter().for_each(|left| left.size.put(&mut out));
                 left
             } else {
                 put_whole(&mut out, before.as_ref());
-                let left = hooked.left.of_value(before);
+                let left = hooked.after(before);
                 put_whole(&mut out, left.as_ref());
                 left
             };

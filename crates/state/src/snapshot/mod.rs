@@ -99,6 +99,8 @@ pub struct Snapshot {
     /// How much of the stream was given.
     given: usize,
     checksum: u64,
+    /// Is it written only to be [compared](Self::compare)?
+    is_compared: bool,
 }
 
 impl Snapshot {
@@ -138,6 +140,7 @@ impl Snapshot {
             stream: vec![0; CHECKSUM_BYTES],
             given: 0,
             checksum: 0,
+            is_compared: false,
         }
     }
 
@@ -189,9 +192,12 @@ impl Snapshot {
         &self.shard
     }
 
-    /// The checksum of the state once all pieces were given: equal on equal replicas.
+    /// Reads all of it for the checksum of the state, which is equal on equal replicas. That leaves out the gaps in
+    /// what the hook is to be told: earlier releases keep none.
     #[must_use]
-    pub fn checksum(&self) -> u64 {
+    pub fn compare(mut self) -> u64 {
+        self.is_compared = true;
+        while self.next_piece().is_some() {}
         self.checksum
     }
 
@@ -272,7 +278,7 @@ impl Snapshot {
                 self.next = Next::Hook(HookPart::default());
             }
             Next::Hook(part) => {
-                if hooks.put_part(part, content) {
+                if hooks.put_part(part, !self.is_compared, content) {
                     return Some(unit::HOOK);
                 }
                 self.next = match self.keys.take() {

@@ -10,7 +10,7 @@ use raft_kv_routing::HashRange;
 use crate::coding::Reader;
 use crate::{
     Amount, Answer, Change, Command, Effect, Entry, LINE_BEFORE, Line, Outcome, Pieces, Reply,
-    Section, SessionMark, Shard, Step, Transfer, UntoldWanted, put_piece,
+    Section, SessionMark, Shard, Snapshot, Step, Transfer, UntoldWanted, put_piece,
 };
 
 use super::program::KEYSPACE;
@@ -134,6 +134,13 @@ fn entry(base: u64, key: u8, acts: &[Act], request: u64) -> Vec<u8> {
     .unwrap()
 }
 
+/// The same, of which the hook is not to be told.
+fn unheard(entry: &[u8]) -> Vec<u8> {
+    let mut entry = Entry::decode(entry).unwrap();
+    entry.sections.retain(|it| matches!(it, Section::Line(_)));
+    entry.encode().unwrap()
+}
+
 fn section(section: Section<'_>) -> Vec<u8> {
     Entry {
         leader: 1,
@@ -166,6 +173,8 @@ proptest! {
     #[test]
     fn each_command_waits_with_its_values_until_it_was_told(
         lines in vec((0..3_u8, vec(act(), 1..5), proptest::option::weighted(0.3, 0..12_u64)), 1..12),
+        are_heard in vec(proptest::bool::weighted(0.7), 12),
+        are_restored in vec(any::<bool>(), 12),
     ) {
         let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
         let mut values = [(); 3].map(|()| BTreeMap::new());
@@ -174,6 +183,7 @@ proptest! {
         for (at, (key, acts, told)) in lines.iter().enumerate() {
             let index = at as u64 * 2 + 1;
             let entry = entry(version(&shard, *key), *key, acts, request);
+            let entry = if are_heard[at] { entry } else { unheard(&entry) };
             request += acts.len() as u64;
             let applied = shard.apply(index, &entry).unwrap();
             prop_assert!(applied.effects.iter().all(|effect| *effect == Effect::Taken));
@@ -182,18 +192,40 @@ proptest! {
                 let before = bytes(value);
                 apply_act(value, act);
                 let result = Some(b"result".to_vec());
-                expected.push((index, *key, argument as u8, result, before, bytes(value)));
+                if are_heard[at] {
+                    expected.push((index, *key, argument as u8, result, before, bytes(value)));
+                }
             }
             if let Some(told) = told {
                 shard.apply(index + 1, &section(Section::Told { index: *told })).unwrap();
                 expected.retain(|(index, ..)| index > told);
             }
             prop_assert_eq!(&untold(&shard, 0), &expected);
-            shard = restore(&snapshot(&shard)).unwrap();
+            let restored = restore(&snapshot(&shard)).unwrap();
+            prop_assert!(snapshot(&restored) == snapshot(&shard));
+            if are_restored[at] {
+                shard = restored;
+            }
         }
         let later = expected.iter().filter(|(index, ..)| *index > 3).cloned();
         prop_assert_eq!(untold(&shard, 3), later.collect::<Vec<_>>());
     }
+}
+
+#[test]
+fn replicas_are_not_compared_by_values_that_the_hook_did_not_see_come() {
+    let after = |value| {
+        let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+        shard.apply(1, &entry(0, 5, &[Act::Set(1)], 1)).unwrap();
+        let between = unheard(&entry(1, 5, &[Act::Set(value)], 2));
+        shard.apply(2, &between).unwrap();
+        shard.apply(3, &entry(2, 5, &[Act::Set(3)], 3)).unwrap();
+        (untold(&shard, 0), Snapshot::of(&shard).compare())
+    };
+    // The first is what earlier releases made of both.
+    let (same, other) = (after(1), after(2));
+    assert_ne!(same.0, other.0);
+    assert_eq!(same.1, other.1);
 }
 
 /// What comes of lines that are refused, each with a section for the hook behind it.
@@ -262,13 +294,12 @@ fn what_waits_goes_with_its_keys() {
     let mut sender = Shard::new(KEYSPACE, Some(HashRange::FULL));
     let mut receiver = Shard::new(KEYSPACE, None);
     for key in 0..4 {
-        let acts = [Act::Set(key), Act::Piece(3, 1)];
-        sender
-            .apply(
-                u64::from(key) + 1,
-                &entry(0, key, &acts, u64::from(key) * 10),
-            )
-            .unwrap();
+        for (at, act) in (0..).zip([Act::Set(key), Act::Piece(2, 1), Act::Piece(3, 1)]) {
+            let index = u64::from(key) * 3 + at + 1;
+            let entry = entry(version(&sender, key), key, &[act], index);
+            let entry = if at == 1 { unheard(&entry) } else { entry };
+            sender.apply(index, &entry).unwrap();
+        }
     }
     let before = untold(&sender, 0);
     let transfer = |peer| Transfer {
@@ -287,7 +318,7 @@ fn what_waits_goes_with_its_keys() {
         }
     };
     step(&mut receiver, 1, Step::Expect(transfer(1)));
-    step(&mut sender, 10, Step::Begin(transfer(2)));
+    step(&mut sender, 20, Step::Begin(transfer(2)));
     let keys = sender.copy(1, 0, 0, usize::MAX).unwrap().keys;
     step(
         &mut receiver,
@@ -297,7 +328,7 @@ fn what_waits_goes_with_its_keys() {
             keys: &keys,
         },
     );
-    let Reply::HandedOver(certificate) = step(&mut sender, 11, Step::HandOver { transfer: 1 })
+    let Reply::HandedOver(certificate) = step(&mut sender, 21, Step::HandOver { transfer: 1 })
     else {
         panic!("it was not handed over");
     };

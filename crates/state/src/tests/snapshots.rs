@@ -100,11 +100,7 @@ fn pieces_are_bounded_and_hold_the_state_of_their_beginning() {
 
 #[test]
 fn the_checksum_is_that_of_the_whole_state() {
-    let checksum = |shard: &Shard| {
-        let mut snapshot = Snapshot::of(shard);
-        while snapshot.next_piece().is_some() {}
-        snapshot.checksum()
-    };
+    let checksum = |shard: &Shard| Snapshot::of(shard).compare();
     let mut shard = filled();
     let before = checksum(&shard);
     assert_eq!(checksum(&restore(&snapshot(&shard)).unwrap()), before);
