@@ -8,6 +8,7 @@ import { inTurn, turnDue } from "../client/event-loop.ts";
 import { afterEffect, noIdsYet, queryError } from "../client/failure.ts";
 import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
+import { mayBeServed } from "../core/group-absence.ts";
 import type { GroupWithoutLeader } from "../core/group-survey.ts";
 import { tellHookFailure } from "../core/hook-failures.ts";
 import { HookedMachine, isOfProgram } from "../core/hooked-machine.ts";
@@ -287,7 +288,9 @@ export class RaftFleetFunctions {
       const found = findGroup(core, group);
       if (call.id !== undefined && !needsNoCode(found)) throw noIdsYet({ group });
       // A node that is to become a member goes on asking the others until it is one.
-      const isElsewhere = !core.groups.isHere(found) && core.reads.isElsewhere(found.id);
+      const isElsewhere = core.groups.isBound(found.module)
+        ? !core.groups.isHere(found) && core.reads.isElsewhere(found.id)
+        : mayBeServed(core, found);
       if (!isElsewhere) await opened(core, found, call);
       // Not awaited here: the client counts what fails from now on.
       return commandGroup(core, found, taken, call);
@@ -312,9 +315,7 @@ export class RaftFleetFunctions {
     const core = await this.gatewayInTurn();
     if (call.signal?.aborted) throw callError("ABORTED", "not applied", { group });
     const found = findGroup(core, group);
-    if (!core.groups.isBound(found.module) && !core.reads.isElsewhere(found.id)) {
-      throw callError("MODULE_NOT_BOUND", "not applied", { group });
-    }
+    if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
     const result = await readGroup(core, found, request, call);
     if (result instanceof Refusal) throw queryError(result, { group });
     return resultValue(result);

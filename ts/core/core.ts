@@ -491,7 +491,6 @@ export class Core implements CoreView, HostListener {
     if ((route & ROUTE_GROUP) === 0) return this.keyspaces?.absence(route);
     const id = (route & ~ROUTE_GROUP) >>> 0;
     if (id === FLEET_GROUP) return this.cluster.absenceOfFleet();
-    const { fleet, groups, reads } = this;
-    return absenceOfGroup(fleet, id, (it) => groups.isBound(it.module) || reads.isElsewhere(id));
+    return absenceOfGroup(this, id);
   }
 }

@@ -162,6 +162,11 @@ export function hasModule({ modules }: FleetNode, module: string): boolean {
   return bound.has(module);
 }
 
+/** Has any node's program this code, whether or not it is reached? */
+export function isBoundAnywhere({ nodes }: FleetState, module: string): boolean {
+  return [...nodes.values()].some((node) => hasModule(node, module));
+}
+
 /** May this node lead a group now, as far as the fleet knows? */
 export function canLead(state: FleetState, group: FleetGroup, id: number): boolean {
   const node = state.nodes.get(id);

@@ -15,6 +15,7 @@ import {
   type ShardEntry,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
+import { isBoundAnywhere } from "../fleet/state.ts";
 import { KnownState } from "../host/known-state.ts";
 import type { Replica } from "../host/replica.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -279,7 +280,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
         details,
       );
     }
-    const serves = !this.holdsShards || keyspace.module !== undefined || this.isBeingMade(entry);
+    const serves = !this.holdsShards || keyspace.module !== undefined || this.mayGetCode(entry);
     if (serves) return undefined;
     return new RaftKVError(
       "MODULE_NOT_BOUND",
@@ -289,10 +290,14 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     );
   }
 
-  /** Has another node registered it just now, so that it is not known here yet who serves it? */
-  private isBeingMade({ shards }: KeyspaceEntry): boolean {
+  /**
+   * Will another node serve it, wherever its shards are now? They get to one that has the code; of a keyspace that was
+   * registered just now it is not known here yet which one that is.
+   */
+  private mayGetCode({ name, settings, shards }: KeyspaceEntry): boolean {
     const { fleet } = this.core;
     if (fleet.nodes.size < 2) return false;
+    if (settings.isKept === true && isBoundAnywhere(fleet, keyspaceModule(name))) return true;
     return shards.length === 0 || shards.some(({ group }) => group >= fleet.nextGroup);
   }
 

@@ -318,3 +318,30 @@ it("status warns of shards that gather in one zone, where their code is", async 
   for (const at of [1, 2]) await open(nodes[at]!);
   await eventually("no warning", async () => (await admin.status()).warnings.length === 0);
 });
+
+it("a node without the code that alone holds a replica waits for a node that has it", async () => {
+  const nodes = await cluster(2);
+  await Promise.all(nodes.map((node) => open(node, 1, 1)));
+  await Promise.all(nodes.map(({ fleet }) => fleet.bindGroupModule("sum", sumModule)));
+  await nodes[0].fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  const patient = { retry: 30 };
+  const calls = {
+    kv_0: ({ kv }: RaftKVNode) => [
+      kv.command("kv", "key", { set: 1 }, patient),
+      kv.query("kv", "other", "get", patient),
+    ],
+    sum: ({ fleet }: RaftKVNode) => [
+      fleet.command("sum", "add", patient),
+      fleet.query("sum", "get", patient),
+    ],
+  };
+  for (const [name, call] of Object.entries(calls)) {
+    await inPlace(nodes);
+    const [id] = fleetOf(nodes[0]).groups.get(name)?.members ?? [];
+    const holder = nodes.find((node) => coreOf(node).nodeId === id) as RaftKVNode;
+    await restart(holder, "a");
+    await expect(Promise.all(call(holder))).resolves.toHaveLength(2);
+    await open(holder, 1, 1);
+    await holder.fleet.bindGroupModule("sum", sumModule);
+  }
+});
