@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c8889b3e396a9ca2) by `npm run build`. Private.
+// Generated from crates/addon/src (d21937f6061bf049) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

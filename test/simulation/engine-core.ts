@@ -221,7 +221,7 @@ export abstract class EngineCore {
   private tell(group: number, open: Open, leader: number, term: number): void {
     open.leader = leader;
     open.term = term;
-    if (open.bound) this.push(made.leader(group, leader, term));
+    if (open.bound || open.shard !== null) this.push(made.leader(group, leader, term));
   }
 
   /** Other nodes may know from now on that the entry is committed. */

@@ -249,13 +249,16 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   ): Promise<void> {
     await this.takes(1, 8);
     const group = this.led(id);
-    if (!voters.includes(this.node)) {
-      const able = voters.filter((node) => this.world.engine(node)?.isBound(id));
-      group.depose(true, this.world.time.pick(able));
-      throw refusal("NO_LEADER", "it hands over first");
-    }
-    if (voters.filter((node) => this.world.engine(node)?.follows(id)).length * 2 <= voters.length) {
+    const answering = voters.filter((node) => this.world.engine(node)?.follows(id));
+    if (answering.length * 2 <= voters.length) {
       throw refusal("TIMEOUT", "most of these voters do not answer");
+    }
+    if (!voters.includes(this.node)) {
+      const all = group.members;
+      group.voters = [...voters, this.node];
+      group.learners = all.filter((node) => !group.voters.includes(node));
+      await this.transferLeader(id, this.world.time.pick(answering)!);
+      throw refusal("NO_LEADER", "it hands over first");
     }
     const before = group.members;
     group.voters = [...voters];
@@ -269,9 +272,9 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   async transferLeader(id: number, to: number): Promise<void> {
     await this.takes(0.5, 5);
     const group = this.led(id);
-    if (!group.voters.includes(to) || !this.world.engine(to)?.isBound(id)) {
-      throw refusal("NO_LEADER", "it cannot lead");
-    }
+    // Any voter is as good as a leader without the code.
+    const heirs = this.isBound(id) ? group.able : group.standing;
+    if (!heirs.includes(to)) throw refusal("NO_LEADER", "it cannot lead");
     group.depose(true, to);
     await this.takes(2, 10);
   }
@@ -394,7 +397,9 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
 
   private led(id: number): SimulatedGroup {
     const group = this.groupHere(id);
-    if (!this.leads(group)) throw refusal("NO_LEADER", `this node does not lead group ${id}`);
+    const isUnbound = group.leader === this.node && this.open.get(id)?.bound === false;
+    if (!this.leads(group) && !isUnbound)
+      throw refusal("NO_LEADER", `this node does not lead group ${id}`);
     return group;
   }
 }

@@ -30,6 +30,10 @@ export interface Snapshot {
 
 /** How long a lease lasts, in milliseconds. */
 const LEASE_MS = 120;
+/** How often a leader without the code looks for a voter that has it, in milliseconds. */
+const HEIR_LOOK_MS = 500;
+/** How often a voter without the code is elected although another has it: it waits twice as long. */
+const UNBOUND_ELECTED = 0.1;
 
 /** See the head of this file. */
 export class SimulatedGroup {
@@ -69,6 +73,12 @@ export class SimulatedGroup {
   /** The voters that have its code. */
   get able(): number[] {
     return this.voters.filter((node) => this.world.engine(node)?.isBound(this.id));
+  }
+
+  /** The voters that may be elected: those that apply its log. */
+  get standing(): number[] {
+    if (!this.isKept) return this.able;
+    return this.voters.filter((node) => this.world.engine(node)?.follows(this.id));
   }
 
   /** Can its leader commit: does a majority of the voters answer? */
@@ -141,10 +151,26 @@ export class SimulatedGroup {
     time.schedule(undefined, wait, () => {
       this.electing = false;
       if (this.leader !== 0 || this.removed) return;
-      const { able } = this;
-      const next = heir !== undefined && able.includes(heir) ? heir : time.pick(able);
+      const next = heir !== undefined && this.standing.includes(heir) ? heir : this.winner();
       if (next === undefined || !this.hasMajority) this.elect(time.between(20, 100));
       else this.lead(next);
+    });
+  }
+
+  private winner(): number | undefined {
+    const { able, standing, world } = this;
+    const isAny =
+      able.length < standing.length && (able.length === 0 || world.time.chance(UNBOUND_ELECTED));
+    return world.time.pick(isAny ? standing : able);
+  }
+
+  /** A leader without the code gives way to a voter that has it. */
+  private seekHeir(): void {
+    const { term, world } = this;
+    world.time.schedule(undefined, world.time.between(0, HEIR_LOOK_MS), () => {
+      if (this.term !== term || this.leader === 0 || this.removed) return;
+      if (this.able.length === 0) this.seekHeir();
+      else this.depose(true, world.time.pick(this.able));
     });
   }
 
@@ -156,6 +182,7 @@ export class SimulatedGroup {
     this.push({ term: this.term, body: null });
     this.world.trace("leads", node, this.id);
     this.world.engine(node)?.becomeLeader(this);
+    if (!this.able.includes(node)) this.seekHeir();
     for (const member of this.members) {
       const { term } = this;
       const engine = this.world.engine(member);

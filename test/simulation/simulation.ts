@@ -363,7 +363,8 @@ class Simulation {
     const id = node?.lifecycle?.core().nodeId;
     if (node === undefined || id === undefined) return;
     // Once: a group that lost a second replica too early would be gone.
-    const isLost = !this.hasLost && this.world.canLose(id) && this.time.chance(0.5);
+    const isLost =
+      !this.hasLost && this.world.canLose(id, this.witness.fleet!) && this.time.chance(0.5);
     if (!isEverybody && !isLost) return;
     for (const one of isEverybody ? up : [node]) this.crash(one, this.time.between(50, 2_500));
     if (isEverybody) this.errands.loseMemory();
@@ -463,7 +464,7 @@ class Simulation {
     this.time.schedule(undefined, LOOK_MS, () => {
       const groups = [...this.world.groups.values()];
       const wanted = groups.filter(({ id }) => this.witness.isWanted(id));
-      this.served.look(wanted, this.time.now);
+      this.served.look(wanted, this.time.now, (id) => this.errands.mayLackCode(id));
       this.watchGroups();
     });
   }

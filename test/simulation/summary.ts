@@ -9,7 +9,8 @@ export type ErrandKind =
   | "moves"
   | "looks"
   | "restarts"
-  | "schedules";
+  | "schedules"
+  | "workers";
 
 /** How a run goes; what is left out is as usual. */
 export interface RunOptions {

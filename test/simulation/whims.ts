@@ -25,6 +25,10 @@ const LIFE_MS = 300;
 /** How many functions fail: one of these. */
 const FAILED: readonly number[] = [0.03, 0.1, 0.3];
 const REMOVE = "remove";
+/** What a hook has where the others have none. */
+const ALONE = ["onAlarm", "onValueExpired", "onCommandCommitted", undefined] as const;
+/** How many calls of such a hook fail, if they are made until they succeed. */
+const ALONE_FAILED = 0.5;
 
 type Module = ValuePerKey<unknown, string, string, unknown, "get", unknown>;
 type Hook = LeaderHook<unknown, string, string, unknown, "get", unknown>;
@@ -49,7 +53,7 @@ export class Whims {
   /** Keys whose last alarm has failed: the next one does not, or it would come ever later. */
   private readonly failing = new Set<string>();
   private readonly failed: number;
-  private readonly alone: "onAlarm" | "onValueExpired" | undefined;
+  private readonly alone: (typeof ALONE)[number];
   private readonly isAloneUntilDone: boolean;
   private count = 0;
 
@@ -59,7 +63,7 @@ export class Whims {
     const isExpiring = chance.chance(0.4);
     this.time = time;
     this.failed = chance.pick(FAILED)!;
-    this.alone = chance.pick(["onAlarm", "onValueExpired", undefined] as const);
+    this.alone = chance.pick(ALONE);
     this.isAloneUntilDone = chance.chance(0.5);
     this.options = isExpiring ? { expiry: { after: LIFE_MS, since: "use" } } : {};
     this.explained = new Explained((key) => (isExpiring && key !== GROUP ? LIFE_MS : 0));
@@ -118,7 +122,13 @@ export class Whims {
       },
     };
     if (given !== null) return hook as Others;
-    return (alone === undefined ? null : { ...others, [alone]: hook[alone] }) as Others;
+    if (alone === undefined) return null as Others;
+    const hear = (...heard: never[]) => {
+      const fails = others.untilDone && !this.isQuiet && this.time.chance(ALONE_FAILED);
+      if (fails) throw new Error("this call fails");
+      (hook[alone] as (...heard: never[]) => void)(...heard);
+    };
+    return { ...others, [alone]: hear } as Others;
   }
 
   /** Adds the group, or binds its code, with a hook like that of the keyspace. */

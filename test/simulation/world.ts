@@ -3,7 +3,7 @@
  * who watches them. Everything that happens in it is put into a trace, of which a hash is kept.
  */
 import { RaftKVError } from "../../ts/errors.ts";
-import { FLEET_GROUP } from "../../ts/fleet/state.ts";
+import { FLEET_GROUP, type FleetState } from "../../ts/fleet/state.ts";
 import type { EngineOptions, NativeEngine, OnEvents } from "../../ts/native/engine.ts";
 import { SimulatedEngine } from "./engine.ts";
 import type { Disk, EngineCore } from "./engine-core.ts";
@@ -114,11 +114,13 @@ export class World {
     });
   }
 
-  /** Could all groups go on without what a node stores? */
-  canLose(node: number): boolean {
-    const needed = ({ voters }: SimulatedGroup) =>
+  /** Could all groups go on without what a node stores, and those begin that the fleet has planned? */
+  canLose(node: number, fleet: FleetState): boolean {
+    const needed = (voters: readonly number[]) =>
       voters.filter((voter) => voter !== node).length * 2 <= voters.length;
-    return ![...this.groups.values()].some(needed);
+    const planned = fleet.groups.values().filter(({ created }) => !created);
+    if (planned.some(({ members }) => needed(members))) return false;
+    return ![...this.groups.values()].some(({ voters }) => needed(voters));
   }
 
   /** The directory of a process that has ended is gone: whoever opens it next is a new node. */

@@ -10,11 +10,12 @@ import type { Owner } from "../virtual-time.ts";
 import type { Witness } from "../witness.ts";
 import type { World } from "../world.ts";
 import { Backups, RESTORED, restoredModule } from "./backups.ts";
-import { type AnyNode, type Errand, Errands, type Site } from "./errands.ts";
+import { type AnyNode, type Errand, Errands } from "./errands.ts";
 import { Jobs } from "./jobs.ts";
 import { Operator } from "./operator.ts";
 import { guestsModule, PASSING_GROUP, PassingGroup } from "./passing-group.ts";
 import { PASSING, PassingKeyspace } from "./passing-keyspace.ts";
+import { type Program, Workers } from "./workers.ts";
 
 /** How many runs have each kind. */
 const CHOSEN = 0.5;
@@ -43,6 +44,7 @@ export class AllErrands {
   private readonly groups: Registrations;
   private readonly group: PassingGroup;
   private readonly jobs: Jobs;
+  private readonly workers: Workers;
   private readonly kinds: readonly ErrandKind[];
   private readonly chosen: readonly Errand[];
 
@@ -55,7 +57,11 @@ export class AllErrands {
     this.errands = errands;
     this.saved = new Saved(calls, shown, keys);
     this.keyspaces = new Registrations(present);
-    this.passing = new PassingKeyspace(world.time, errands, this.keyspaces, isKept);
+    this.workers = new Workers(errands, async (program) => {
+      await program.fleet.bindGroupModule(PASSING_GROUP, guestsModule);
+      await this.passing.bind(program);
+    });
+    this.passing = new PassingKeyspace(world.time, errands, this.keyspaces, this.workers, isKept);
     const { backup, restore } = new Backups(errands, this.saved);
     this.jobs = new Jobs(world.time, errands);
     const operator = new Operator(errands, calls, keys, isKept);
@@ -64,7 +70,7 @@ export class AllErrands {
       return found?.state === "active" ? found.id : -1;
     };
     this.groups = new Registrations(group);
-    this.group = new PassingGroup(errands, this.groups, isKept);
+    this.group = new PassingGroup(errands, this.groups, this.workers, isKept);
     const kinds: Record<ErrandKind, Errand[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -74,10 +80,19 @@ export class AllErrands {
       looks: operator.looks(),
       restarts: [{ name: "restart", pause: 3_000, work: ({ owner }) => run.restart(owner) }],
       schedules: isKept ? this.jobs.all() : [],
+      workers: isKept ? [this.workers.late] : [],
     };
     const drawn = (Object.keys(kinds) as ErrandKind[]).filter(() => errands.chance.chance(CHOSEN));
     this.kinds = options.errands ?? drawn;
     this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
+    this.workers.areFew = this.chosen.includes(this.workers.late);
+  }
+
+  /** May no voter of a group have its code for long? */
+  mayLackCode(group: number): boolean {
+    const found = this.run.witness.fleet?.groups.byId(group);
+    const passes = found?.name === PASSING_GROUP || found?.settings.keyspace === PASSING;
+    return passes && this.workers.areFew;
   }
 
   /** How often each kind came to what. */
@@ -86,11 +101,10 @@ export class AllErrands {
   }
 
   /** Gives a process that begins the code which they need. */
-  async bind(site: Pick<Site, "fleet" | "kv" | "owner">): Promise<void> {
+  async bind(site: Program): Promise<void> {
     if (this.chosen.length === 0) return;
     await site.kv.bindKeyspace(RESTORED, restoredModule);
-    await site.fleet.bindGroupModule(PASSING_GROUP, guestsModule);
-    await this.passing.bind(site);
+    await this.workers.begin(site);
     await this.jobs.bind(site);
   }
 

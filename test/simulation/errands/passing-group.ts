@@ -1,12 +1,14 @@
 /** A consensus group that is removed and added again under its name, as the keyspace of `passing-keyspace.ts` is. */
+import { groupModule } from "../../../ts/api/program-groups.ts";
 import type { DataModule } from "../../../ts/index.ts";
 import type { Ids } from "../calls.ts";
 import type { Registrations } from "../invariants/registrations.ts";
 import { type Errand, type Errands, hasCode, type Site } from "./errands.ts";
+import type { Workers } from "./workers.ts";
 
 /** Its name. */
 export const PASSING_GROUP = "guests";
-const CODES: readonly string[] = ["NOT_FOUND", "ALREADY_ADDED"];
+const CODES: readonly string[] = ["NOT_FOUND", "ALREADY_ADDED", "MODULE_NOT_BOUND"];
 
 /** Keeps the ids of its commands. */
 export const guestsModule: DataModule<Ids, string, null, null, Ids> = {
@@ -20,9 +22,11 @@ export class PassingGroup {
   private readonly errands: Errands;
   private readonly isKept: boolean;
   private readonly registrations: Registrations;
+  private readonly workers: Workers;
   private count = 0;
 
-  constructor(errands: Errands, registrations: Registrations, isKept: boolean) {
+  constructor(errands: Errands, registrations: Registrations, workers: Workers, isKept: boolean) {
+    this.workers = workers;
     this.errands = errands;
     this.isKept = isKept;
     this.registrations = registrations;
@@ -30,6 +34,7 @@ export class PassingGroup {
 
   /** Adds it unless it is there, and calls it. */
   readonly use: Errand = this.errand("use", 0, async (site) => {
+    await this.workers.needOne(site);
     if (numberAt(site) < 0) await this.add(site);
     await this.command(site);
   });
@@ -49,14 +54,16 @@ export class PassingGroup {
     const judged = async (site: Site) => {
       const isTrue = this.registrations.mayMiss(site.owner, numberAt(site));
       await work(site).catch((error: unknown) => {
-        if (!hasCode(error, "NOT_FOUND") || isTrue()) throw error;
-        throw new Error(`"${error.message}", and it is there`, { cause: error });
+        const isWrong = this.workers.isWronglyRefused(site, groupModule(PASSING_GROUP), error);
+        if (hasCode(error, "NOT_FOUND") ? isTrue() : !isWrong) throw error;
+        throw new Error(`"${error}", and it is there`, { cause: error });
       });
     };
     return { name: `${name} (${PASSING_GROUP})`, pause, codes: CODES, work: judged };
   }
 
   private async add(site: Site): Promise<void> {
+    if (!this.workers.has(site)) return;
     const durability = this.isKept && this.errands.chance.chance(0.5) ? "memory" : "fsync";
     await site.fleet.addConsensusGroup(PASSING_GROUP, 3, { module: guestsModule, durability });
     this.registrations.opened(site.owner, numberAt(site));

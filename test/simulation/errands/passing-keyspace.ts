@@ -2,12 +2,14 @@
  * A keyspace that is removed and opened again under its name, from any node, while it is called and watched.
  * `invariants/registrations.ts` judges what is seen of it.
  */
-import type { Keyspace } from "../../../ts/index.ts";
+import { Keyspace } from "../../../ts/api/keyspace.ts";
+import { keyspaceModule } from "../../../ts/node/keyspaces.ts";
 import type { GroupOptions } from "../../../ts/options/raft-options.ts";
 import { type Ids, idModule } from "../calls.ts";
 import type { Registrations } from "../invariants/registrations.ts";
 import type { VirtualTime } from "../virtual-time.ts";
 import { type Errand, type Errands, hasCode, type Site } from "./errands.ts";
+import type { Program, Workers } from "./workers.ts";
 
 /** Its name. */
 export const PASSING = "passing";
@@ -29,13 +31,21 @@ export class PassingKeyspace {
   private readonly time: VirtualTime;
   private readonly errands: Errands;
   private readonly registrations: Registrations;
+  private readonly workers: Workers;
   private readonly isKept: boolean;
   private readonly handles = new WeakMap<object, Passing>();
   /** Where the last watch was, and the registration that it was shown. */
   private left = { token: "", number: 0 };
   private count = 0;
 
-  constructor(time: VirtualTime, errands: Errands, registrations: Registrations, isKept: boolean) {
+  constructor(
+    time: VirtualTime,
+    errands: Errands,
+    registrations: Registrations,
+    workers: Workers,
+    isKept: boolean,
+  ) {
+    this.workers = workers;
     this.isKept = isKept;
     this.time = time;
     this.errands = errands;
@@ -43,12 +53,13 @@ export class PassingKeyspace {
   }
 
   /** A process has its handle, and keeps that whatever becomes of the keyspace. */
-  async bind({ kv, owner }: Pick<Site, "kv" | "owner">): Promise<void> {
+  async bind({ kv, owner }: Program): Promise<void> {
     this.handles.set(owner, await kv.bindKeyspace(PASSING, idModule()));
   }
 
   /** Opens it, and calls every key. */
   readonly use: Errand = this.errand("use", 0, async (site) => {
+    await this.workers.needOne(site);
     await this.open(site);
     await Promise.all(KEYS.map((key) => this.at(site).command(key, "last")));
   });
@@ -75,17 +86,23 @@ export class PassingKeyspace {
       try {
         await work(site);
       } catch (error) {
-        if (hasCode(error, "NO_SUCH_KEYSPACE") && !isTrue()) {
-          throw new Error(`"${error.message}", and it is there`, { cause: error });
+        const isWrong = this.workers.isWronglyRefused(site, keyspaceModule(PASSING), error);
+        if (hasCode(error, "NO_SUCH_KEYSPACE") ? !isTrue() : isWrong) {
+          throw new Error(`"${error}", and it is there`, { cause: error });
         }
         throw error;
       }
     };
-    const codes = ["NO_SUCH_KEYSPACE", ...(name === "watch" ? ["HISTORY_GONE"] : [])];
+    const codes = [
+      "NO_SUCH_KEYSPACE",
+      "MODULE_NOT_BOUND",
+      ...(name === "watch" ? ["HISTORY_GONE"] : []),
+    ];
     return { name: `${name} (${PASSING})`, pause, codes, work: judged };
   }
 
   private async open(site: Site): Promise<void> {
+    if (!this.workers.has(site)) return;
     const { chance } = this.errands;
     await site.kv.openKeyspace(
       PASSING,
@@ -179,8 +196,8 @@ export class PassingKeyspace {
     leaving.abort();
   }
 
-  private at({ owner }: Site): Passing {
-    return this.handles.get(owner)!;
+  private at({ owner, lifecycle }: Site): Passing {
+    return this.handles.get(owner) ?? new Keyspace(PASSING, lifecycle);
   }
 }
 

@@ -14,14 +14,15 @@ export class Served {
   longest = 0;
   private readonly last = new Map<SimulatedGroup, number>();
 
-  look(groups: readonly SimulatedGroup[], now: number): void {
+  look(groups: readonly SimulatedGroup[], now: number, mayLackCode: (id: number) => boolean): void {
     // No program gets to its code before the fleet and the directory have their majorities.
     const canStart = groups.every(
       ({ id, majoritySince }) => id > DIRECTORY || majoritySince <= now,
     );
     for (const group of groups) {
       // Other voters, who were alive all the time, say nothing of the time before they were voters.
-      const isExcused = group.majoritySince > now || (!canStart && group.able.length === 0);
+      const lacksCode = group.able.length === 0 && (!canStart || mayLackCode(group.id));
+      const isExcused = group.majoritySince > now || lacksCode;
       if (group.isServed || isExcused || !this.last.has(group)) this.last.set(group, now);
       const since = Math.max(this.last.get(group) ?? now, group.majoritySince);
       const outage = Math.round(now - since);
