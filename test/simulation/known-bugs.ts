@@ -22,6 +22,7 @@ import { ReplicaContext } from "../../ts/machine/context.ts";
 import type { Command } from "../../ts/machine/machine.ts";
 import { isFinal, Sessions } from "../../ts/machine/sessions.ts";
 import { ShardOptions } from "../../ts/node/shard-options.ts";
+import { Lock } from "../../ts/parts/lock.ts";
 import { ShardMachine } from "../../ts/shard/machine.ts";
 import type { ShardCommand } from "../../ts/shard/requests.ts";
 import type { ShardState } from "../../ts/shard/state.ts";
@@ -44,6 +45,10 @@ export interface KnownBug {
   readonly errands?: readonly ErrandKind[];
   /** A seed that found it soon when this was written; later ones are tried too. */
   readonly seed: number;
+}
+
+function renewUnasked(this: { keep(askedAt: number): void }): void {
+  this.keep(performance.now());
 }
 
 /** Opens with whatever the buffer holds: the certificate is made to say the same. */
@@ -298,5 +303,13 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     put: () => patch(Leases.prototype, "missing", () => () => 0),
     breach: /missed .*, which was acknowledged/,
     seed: 1,
+  },
+  {
+    name: "a lock is taken for renewed, and nobody is asked",
+    put: () => patch(Lock.prototype, "renew", () => renewUnasked),
+    breach: /goes on with (till|door)/,
+    isKept: true,
+    errands: ["parts"],
+    seed: 3,
   },
 ];

@@ -6,6 +6,7 @@ import type { LiveKey } from "../../ts/leader/live-key.ts";
 import type { LiveKeys } from "../../ts/leader/live-keys.ts";
 import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
 import { Gathering } from "../../ts/native/gathering.ts";
+import { CloseDelays } from "../../ts/node/close-delays.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
 
@@ -20,10 +21,25 @@ export function patch(owner: object, name: string, patched: (real: never) => unk
   };
 }
 
-/** Has turns of the event loop end by the simulation's time; in long ones much happens while calls wait for that. */
+/**
+ * Has turns of the event loop end by the simulation's time, and the waits of a node that closes. In long turns much happens while
+ * calls wait for their end.
+ */
 export function simulateTurns(areLong: boolean): () => void {
   const atEnd = (ended: () => void) => (areLong ? setTimeout(ended, 3) : setImmediate(ended));
-  return patch(Gathering.prototype, "atTurnEnd", () => atEnd);
+  function wait(this: { goOn(): void }, milliseconds: number): Promise<void> {
+    return new Promise((resolve) => {
+      this.goOn = resolve;
+      setTimeout(resolve, milliseconds);
+    });
+  }
+  const patches = [
+    patch(Gathering.prototype, "atTurnEnd", () => atEnd),
+    patch(CloseDelays.prototype, "wait", () => wait),
+  ];
+  return () => {
+    for (const takeBack of patches) takeBack();
+  };
 }
 
 /** Has each entry count as a crowd, so that a few shards wait for their turns as hundreds do. */

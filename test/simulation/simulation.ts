@@ -420,6 +420,7 @@ class Simulation {
   private moveClock(): void {
     const { name, owner } = this.time.pick(this.nodes)!;
     owner.ahead = this.time.pick([0, 1, -1])! * this.time.between(0, CLOCK_JUMP_MS_MAX);
+    this.world.wasClockMoved ||= owner.ahead !== 0;
     this.world.trace(`moves the clock of ${name}`, owner.ahead);
   }
 

@@ -10,7 +10,8 @@ export type ErrandKind =
   | "looks"
   | "restarts"
   | "schedules"
-  | "workers";
+  | "workers"
+  | "parts";
 
 /** How a run goes; what is left out is as usual. */
 export interface RunOptions {

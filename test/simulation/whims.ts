@@ -55,6 +55,8 @@ export class Whims {
   private readonly failed: number;
   private readonly alone: (typeof ALONE)[number];
   private readonly isAloneUntilDone: boolean;
+  /** Has each process another such hook, as in a deployment? Then none hears of everything. */
+  private readonly isMixed: boolean;
   private count = 0;
 
   constructor(time: VirtualTime, seed: number) {
@@ -65,6 +67,7 @@ export class Whims {
     this.failed = chance.pick(FAILED)!;
     this.alone = chance.pick(ALONE);
     this.isAloneUntilDone = chance.chance(0.5);
+    this.isMixed = chance.chance(0.3);
     this.options = isExpiring ? { expiry: { after: LIFE_MS, since: "use" } } : {};
     this.explained = new Explained((key) => (isExpiring && key !== GROUP ? LIFE_MS : 0));
     this.shown = new Shown(this.explained, (problem) => time.fail(new Error(problem)));
@@ -102,8 +105,10 @@ export class Whims {
 
   /** The hook of all keys. Where the others have none, it may have one function alone. */
   hook<Others>(given: Others): Others {
-    const { shown, alone } = this;
-    const others = (given as Hook | null) ?? { untilDone: this.isAloneUntilDone };
+    const { shown, time, isMixed } = this;
+    const alone = isMixed ? time.pick(ALONE) : this.alone;
+    const untilDone = isMixed ? time.chance(0.5) : this.isAloneUntilDone;
+    const others = (given as Hook | null) ?? { untilDone };
     const hook: Hook = {
       ...others,
       onCommandCommitted: (...command) => {
@@ -124,7 +129,7 @@ export class Whims {
     if (given !== null) return hook as Others;
     if (alone === undefined) return null as Others;
     const hear = (...heard: never[]) => {
-      const fails = others.untilDone && !this.isQuiet && this.time.chance(ALONE_FAILED);
+      const fails = others.untilDone && !this.isQuiet && time.chance(ALONE_FAILED);
       if (fails) throw new Error("this call fails");
       (hook[alone] as (...heard: never[]) => void)(...heard);
     };
@@ -178,9 +183,10 @@ export class Whims {
     const applied = this.notApplied.find((id) => this.explained.counted.has(id));
     if (applied !== undefined) throw new Error(`${applied} was said to be not applied`);
     const { counted, rung, ended } = this.explained;
+    const alone = this.isMixed ? undefined : this.alone;
     if (isTold) this.shown.checkTold(counted.keys());
-    if (isTold || this.alone === "onAlarm") this.shown.checkTold(rung);
-    if (isTold || this.alone === "onValueExpired") this.shown.checkTold(ended);
+    if (isTold || alone === "onAlarm") this.shown.checkTold(rung);
+    if (isTold || alone === "onValueExpired") this.shown.checkTold(ended);
     for (const key of WHIM_KEYS) {
       const { ends, alarms } = this.explained.of(key).at(-1)!;
       if (ends !== 0 || Object.keys(alarms).length > 0) {
@@ -214,6 +220,9 @@ export class Whims {
     if (mayFail && time.chance(this.failed)) {
       if (kind === "alarm") failing.add(key);
       next = spoil(time, next);
+    }
+    if (context !== null && next === value && describe(next) === run.given.value) {
+      context.unchanged = time.chance(0.5);
     }
     const nextSize = context === null ? 0 : time.pick([size, size, 1, 2])!;
     run.left = next === undefined ? ABSENT : stageOf(next, nextSize, context);

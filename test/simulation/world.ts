@@ -39,6 +39,8 @@ export class World {
   /** The last things that happened, for people. */
   readonly recent: string[] = [];
   hash = 0x811c9dc5;
+  /** Was any wall clock ever off? */
+  wasClockMoved = false;
   /** Is all that happens written to the output? */
   isTold = process.env.RAFT_KV_TRACE !== undefined;
   private readonly disks = new Map<string, Disk>();

@@ -1,6 +1,5 @@
 /** Locks that one process of the cluster has at a time. */
 import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 import type { Keyspace } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
 import { isPassing, Lock } from "./lock.ts";
@@ -142,7 +141,7 @@ export class Locks {
       return !answer;
     };
     const turn = async (signal: AbortSignal) => {
-      if (failingSince !== undefined) await sleep(RETRY_MS, null, { signal });
+      if (failingSince !== undefined) await beforeRetry();
       await keyspace.waitFor(key, { process }, isTurn, { signal, interval: Number });
     };
     while (!waiter.isOver) {
@@ -193,7 +192,7 @@ export class Locks {
       } catch (error) {
         if (!isPassing(error)) return;
       }
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+      await beforeRetry();
     } while (performance.now() < until);
   }
 }
@@ -204,6 +203,10 @@ export async function openLocks(name: string, options: LocksOptions = {}): Promi
   const { lease = LEASE_MS_DEFAULT } = options;
   checkLease(lease, LEASE_MS_MIN);
   return new Locks(await openPart(name, lockModule, options, ["lease"]), lease);
+}
+
+function beforeRetry(): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 }
 
 function checkAcquireOptions(options: AcquireOptions): void {

@@ -5,6 +5,11 @@ import { Registrations } from "../invariants/registrations.ts";
 import { Saved } from "../invariants/saved.ts";
 import type { Shown } from "../invariants/shown.ts";
 import { untidy } from "../invariants/tidy.ts";
+import { CacheErrands } from "../parts/cache.ts";
+import { LockErrands } from "../parts/locks.ts";
+import type { Part } from "../parts/part.ts";
+import { PresenceErrands } from "../parts/presence.ts";
+import { QueueErrands } from "../parts/queue.ts";
 import type { ErrandKind, RunOptions } from "../summary.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { Witness } from "../witness.ts";
@@ -44,6 +49,7 @@ export class AllErrands {
   private readonly groups: Registrations;
   private readonly group: PassingGroup;
   private readonly jobs: Jobs;
+  private readonly parts: readonly Part<unknown>[];
   private readonly workers: Workers;
   private readonly kinds: readonly ErrandKind[];
   private readonly chosen: readonly Errand[];
@@ -71,6 +77,8 @@ export class AllErrands {
     };
     this.groups = new Registrations(group);
     this.group = new PassingGroup(errands, this.groups, this.workers, isKept);
+    const parts = isKept ? [LockErrands, QueueErrands, CacheErrands, PresenceErrands] : [];
+    this.parts = parts.map((Kind) => new Kind(world.time, errands));
     const kinds: Record<ErrandKind, Errand[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -81,6 +89,7 @@ export class AllErrands {
       restarts: [{ name: "restart", pause: 3_000, work: ({ owner }) => run.restart(owner) }],
       schedules: isKept ? this.jobs.all() : [],
       workers: isKept ? [this.workers.late] : [],
+      parts: this.parts.flatMap((part) => part.all()),
     };
     const drawn = (Object.keys(kinds) as ErrandKind[]).filter(() => errands.chance.chance(CHOSEN));
     this.kinds = options.errands ?? drawn;
@@ -92,7 +101,8 @@ export class AllErrands {
   mayLackCode(group: number): boolean {
     const found = this.run.witness.fleet?.groups.byId(group);
     const passes = found?.name === PASSING_GROUP || found?.settings.keyspace === PASSING;
-    return passes && this.workers.areFew;
+    const isPart = this.parts.some(({ name }) => name === found?.settings.keyspace);
+    return isPart || (passes && this.workers.areFew);
   }
 
   /** How often each kind came to what. */
@@ -134,6 +144,7 @@ export class AllErrands {
     const { world, witness } = this.run;
     await world.time.until("end of all errands", () => this.errands.underWay === 0);
     await this.jobs.finish();
+    if (this.kinds.includes("parts")) for (const part of this.parts) await part.finish();
     if (this.kinds.includes("removals")) await this.errands.succeed(this.passing.use);
     if (this.kinds.includes("groups")) await this.errands.succeed(this.group.use);
     const problem = () => untidy(world, witness.fleet!, witness.directory!);

@@ -65,6 +65,11 @@ export class Errands {
     this.chance = new VirtualTime(seed ^ 0x55555555);
   }
 
+  /** A leader whose clock is ahead ends leases early. */
+  get haveClocksAgreed(): boolean {
+    return !this.world.wasClockMoved;
+  }
+
   /** Has it done again and again, one after the other. */
   async repeat(errand: Errand): Promise<void> {
     for (;;) {

@@ -23,8 +23,6 @@ export class Jobs {
   private readonly opened = new Map<Owner, Schedules>();
   private readonly tokens = new Set<number>();
   private latest = 0;
-  /** A leader whose clock is ahead ends leases early. */
-  private haveClocksAgreed = true;
 
   constructor(time: VirtualTime, errands: Errands) {
     this.time = time;
@@ -85,8 +83,7 @@ export class Jobs {
       // A process that has stood still gets a step in which to hear its signal.
       const isOvertaken = this.latest > token;
       await time.pause(site.owner, STEP_MS);
-      this.haveClocksAgreed &&= this.errands.nodes.every(({ owner }) => !owner.ahead);
-      if (isOvertaken && this.haveClocksAgreed && !signal.aborted) {
+      if (isOvertaken && this.errands.haveClocksAgreed && !signal.aborted) {
         time.fail(new Error(`run ${token} at ${site.name} goes on beside ${this.latest}`));
       }
     }

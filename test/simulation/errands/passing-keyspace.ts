@@ -115,7 +115,10 @@ export class PassingKeyspace {
   }
 
   private someOptions(): GroupOptions {
-    return { durability: this.isKept && this.errands.chance.chance(0.5) ? "memory" : "fsync" };
+    const { chance } = this.errands;
+    const durability = this.isKept && chance.chance(0.5) ? "memory" : "fsync";
+    // With three nearly always some voter has the code.
+    return { durability, replicas: this.workers.areFew ? chance.pick([1, 1, 3])! : 3 };
   }
 
   private async remove(site: Site): Promise<void> {

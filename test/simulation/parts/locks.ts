@@ -1,0 +1,47 @@
+/** Locks are one process's at a time, later holders have greater tokens, and each is to be had in the end (docs/locks-and-limits.md). */
+import { type Locks, openLocks } from "../../../ts/parts/index.ts";
+import type { Errand, Site } from "../errands/errands.ts";
+import { LEASE_MS, type Leased, Part } from "./part.ts";
+
+const KEYS: readonly string[] = ["till", "door"];
+const WAITS_MS: readonly number[] = [50, 1_000, 10_000];
+
+/** See the head of this file. */
+export class LockErrands extends Part<Locks> {
+  readonly name = "locks";
+
+  all(): Errand[] {
+    const { chance } = this.errands;
+    const run = this.errand("run", 300, (locks, site) =>
+      this.run(locks, site, chance.pick(KEYS)!, chance.pick(WAITS_MS)!),
+    );
+    return [run, run, run, this.errand("try", 500, (locks, site) => this.attempt(locks, site))];
+  }
+
+  async finish(): Promise<void> {
+    for (const key of KEYS) {
+      await this.errands.succeed(
+        this.errand("last run", 0, (locks, site) => this.run(locks, site, key, 1_000)),
+      );
+    }
+  }
+
+  protected open({ kv }: Site): Promise<Locks> {
+    return openLocks(this.name, { kv, lease: LEASE_MS, policy: { minShards: 2, maxShards: 2 } });
+  }
+
+  private run(locks: Locks, site: Site, key: string, wait: number): Promise<void> {
+    const before = this.latest(key);
+    const work = (lock: Leased) => {
+      if (lock.token <= before) throw new Error(`${key} is given by ${lock.token} after ${before}`);
+      return this.hold(site, key, lock);
+    };
+    return locks.run(key, work, { wait });
+  }
+
+  private async attempt(locks: Locks, site: Site): Promise<void> {
+    const key = this.errands.chance.pick(KEYS)!;
+    const lock = await locks.tryAcquire(key);
+    if (lock !== null) await this.hold(site, key, lock).finally(() => lock.release());
+  }
+}

@@ -1,0 +1,107 @@
+/**
+ * Each job that was added is done, or dead, in the end; it is one process's at a time, is not added again by its id, and none is worked on
+ * that was not added (docs/queues.md).
+ */
+import { type Job, openQueue, type Queue, type QueueWorker } from "../../../ts/parts/index.ts";
+import type { Errand, Site } from "../errands/errands.ts";
+import type { Owner } from "../virtual-time.ts";
+import { LEASE_MS, Part } from "./part.ts";
+
+const FAILED = 0.2;
+/** How long the last jobs may take, in milliseconds. */
+const LAST_MS_MAX = 80_000;
+
+/** See the head of this file. */
+export class QueueErrands extends Part<Queue<string>> {
+  readonly name = "queue";
+  private readonly added = new Set<string>();
+  private readonly notAdded = new Set<string>();
+  private readonly begun = new Set<string>();
+  private readonly done = new Set<string>();
+  private readonly workers = new Map<Owner, QueueWorker<string>>();
+  private count = 0;
+
+  private readonly work: Errand = this.errand("work", 1_000, async (queue, site) => {
+    if (this.workers.has(site.owner)) return;
+    const concurrency = this.errands.chance.pick([1, 4, 20])!;
+    const worker = queue.work((job) => this.handle(site, job), { concurrency });
+    this.workers.set(site.owner, worker);
+  });
+
+  all(): Errand[] {
+    return [
+      this.work,
+      this.errand("add", 300, (queue) => this.add(queue)),
+      this.errand("add again", 1_000, (queue) => this.addAgain(queue)),
+      this.errand("close a worker", 4_000, (_queue, { owner }) => this.close(owner)),
+      this.errand("retry", 3_000, async (queue) => {
+        for (const { id } of await queue.dead(2)) await queue.retry(id);
+      }),
+    ];
+  }
+
+  async finish(): Promise<void> {
+    const { errands, time } = this;
+    await errands.succeed(this.work);
+    await errands.succeed(this.errand("last look", 0, (queue, site) => this.check(queue, site)));
+    for (const owner of this.workers.keys()) void time.as(owner, () => this.close(owner));
+  }
+
+  protected open({ kv }: Site): Promise<Queue<string>> {
+    return openQueue(this.name, { kv, lease: LEASE_MS });
+  }
+
+  private async add(queue: Queue<string>): Promise<void> {
+    const { chance } = this.errands;
+    const jobs = Array.from({ length: chance.pick([1, 1, 3])! }, () => {
+      const id = `job ${++this.count}`;
+      const options = chance.pick([{}, { delay: 500 }, { priority: 1 }, { attempts: 1 }])!;
+      return { data: id, id, backoff: 100, ...options };
+    });
+    try {
+      const answers = await queue.addMany(jobs);
+      if (answers.some(({ added }) => !added))
+        throw new Error(`${jobs[0]?.id} is said to be there`);
+      for (const { id } of jobs) this.added.add(id);
+    } catch (error) {
+      const isRefused = (error as { outcome?: string }).outcome === "not applied";
+      if (isRefused) for (const { id } of jobs) this.notAdded.add(id);
+      throw error;
+    }
+  }
+
+  private async addAgain(queue: Queue<string>): Promise<void> {
+    const id = this.errands.chance.pick([...this.added]);
+    if (id === undefined || !(await queue.add(id, { id })).added) return;
+    // An id is remembered for an hour, by a clock that may jump.
+    if (this.errands.haveClocksAgreed) throw new Error(`${id} is added twice`);
+  }
+
+  private async close(owner: Owner): Promise<void> {
+    const worker = this.workers.get(owner);
+    this.workers.delete(owner);
+    await worker?.close();
+  }
+
+  private async handle(site: Site, job: Job<string>): Promise<void> {
+    const { id, data, signal } = job;
+    if (data !== id) this.time.fail(new Error(`${id} has the data of ${data}`));
+    this.begun.add(id);
+    await this.hold(site, id, job);
+    if (this.errands.goOn && this.errands.chance.chance(FAILED)) throw new Error("this job fails");
+    if (!signal.aborted) this.done.add(id);
+  }
+
+  private async check(queue: Queue<string>, { owner }: Site): Promise<void> {
+    for (const end = this.time.now + LAST_MS_MAX; ; await this.time.pause(owner, 500)) {
+      const counts = await queue.counts();
+      if (counts.waiting + counts.delayed + counts.active === 0) break;
+      if (this.time.now > end) throw new Error(`jobs are left: ${JSON.stringify(counts)}`);
+    }
+    const dead = (await queue.dead(10_000)).map(({ id }) => id);
+    const lost = [...this.added].find((id) => !this.done.has(id) && !dead.includes(id));
+    if (lost !== undefined) throw new Error(`${lost} is neither done nor dead`);
+    const stray = [...this.notAdded].find((id) => this.begun.has(id));
+    if (stray !== undefined) throw new Error(`${stray} was said to be not added`);
+  }
+}
