@@ -111,6 +111,8 @@ export const RESULTS_AHEAD_MS = 5_000;
 export const CALL_ROOM_PAUSE_MS = 20;
 /** Reads of this node's callers that other nodes are asked for, at a time. */
 export const REMOTE_READS_MAX = 100_000;
+/** So many commands on one key find out whether there is a leader again: each one's end would have thousands sent in vain. */
+export const LANE_SCOUTS_MAX = 64;
 /** Groups whose leader a node without a replica keeps in mind. */
 export const LEADER_HINTS_MAX = 100_000;
 

@@ -9,10 +9,8 @@
  * - one is sent while an earlier one of its lane is under way only if both are in one frame and go
  *   by the same route: a group keeps the order of a frame, and nothing keeps that of two routes.
  */
+import { LANE_SCOUTS_MAX } from "../limits.ts";
 import { holdKey, homeOf, type SlowRequest } from "./slow-request.ts";
-
-/** So many of a lane find out whether there is a leader again: each one's end would have thousands sent in vain. */
-const SCOUTS_MAX = 64;
 
 interface Lane {
   /** Was the last that was heard of its requests that no leader took one? */
@@ -117,7 +115,7 @@ export class Lanes {
     let count = 0;
     for (const one of waiting) {
       if (!one.behind || one.route !== route || isAnyBefore(one, underWay)) break;
-      if (++count === SCOUTS_MAX && lane.isLeaderless) break;
+      if (++count === LANE_SCOUTS_MAX && lane.isLeaderless) break;
     }
     const sent = waiting.splice(0, count);
     // What is called next goes by the caller's route, and could pass one that takes another.

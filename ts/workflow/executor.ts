@@ -148,13 +148,14 @@ export class WorkflowExecutor {
     this.wake();
   }
 
-  /** Have so many workflows been running for long that they may hold all places of transfers but the last? */
+  /** Have transfers been running for long in all places but the last? */
   private isStill(): boolean {
     const before = this.ports.elapsed() - LAST_TRANSFER_AFTER_MS;
-    return (
-      [...this.tasks.values()].filter(({ since }) => since <= before).length >=
-      TRANSFERS_AT_ONCE - 1
+    const transfers = [...this.ports.directory().workflows.values()].filter(isTransfer);
+    const old = transfers.filter(
+      ({ id }) => (this.tasks.get(id)?.since ?? Number.POSITIVE_INFINITY) <= before,
     );
+    return old.length >= TRANSFERS_AT_ONCE - 1;
   }
 
   private get ineligiblePeriod(): number {
