@@ -7,6 +7,7 @@
  * a leader makes its members ("member wanted") and dismisses them ("member removed"); only a new
  * group's first member creates it, or one that stands in for that.
  */
+import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
@@ -182,13 +183,20 @@ export class LocalGroups {
     });
   }
 
-  /** Waits until a group can be called: it is led, as this node's replica or the fleet says. */
+  /**
+   * Waits until a group can be called: it is led, as this node's replica or the fleet says. Of one in memory the fleet has to
+   * know: or it would be made again once its nodes have ended, and nobody would hear that it is empty.
+   */
   async ready(group: FleetGroup): Promise<void> {
+    const { id, name } = group;
+    const isUnknown = () =>
+      isInMemory(group) && groupById(this.context.fleet(), id)?.created === false;
     // Without its code the replica here says nothing.
-    const isLed = this.isHere(group) ? (await this.open(group)).isServed : group.created;
-    if (isLed) return;
-    if (isRemoved(this.context.fleet(), group.id)) throw removedEarly(group.name);
-    await this.awaitingLeader.wait(group.id, GROUP_WAIT_MS_MAX, () => noLeader(group));
+    let isLed = this.isHere(group) ? (await this.open(group)).isServed : group.created;
+    for (; !isLed || isUnknown(); isLed = true) {
+      if (isRemoved(this.context.fleet(), id)) throw removedEarly(name);
+      await this.awaitingLeader.wait(id, GROUP_WAIT_MS_MAX, () => noLeader(group));
+    }
   }
 
   /** A group has another leader, or none. */

@@ -1,7 +1,8 @@
 /** Keyspaces and groups that are on no disk, in a cluster that is: `durability: "memory"`. */
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { Confirmations } from "../../../ts/cluster/confirmations.ts";
 import type { NodeOptions, RaftKVError, RaftKVNode } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { counterModule, mapModule, registerModule } from "../support/modules.ts";
@@ -136,4 +137,20 @@ it("are on no disk, and move between memory and disks while they serve", async (
   await again.kv.setKeyspaceOptions("texts", MEMORY);
   await eventually("the shard in memory", async () => (await shardOf(again)) === "texts_0");
   expect(await again.kv.query("texts", "key", "get")).toBe("nobody finds this");
+});
+
+it("gets a shard only once the fleet knows that its group was made", async () => {
+  const { kv } = await openNode();
+  const { confirm } = Confirmations.prototype;
+  let isHeard = false;
+  using _ = vi.spyOn(Confirmations.prototype, "confirm").mockImplementation(async function (
+    this: Confirmations,
+    target,
+  ) {
+    await sleep(300);
+    isHeard = true;
+    return confirm.call(this, target);
+  });
+  await kv.openKeyspace("kv", counterModule, null, { maxShards: 1 }, MEMORY);
+  expect(isHeard).toBe(true);
 });
