@@ -40,14 +40,13 @@ export abstract class Part<Opened> {
     name: string,
     pause: number,
     work: (opened: Opened, site: Site) => Promise<unknown>,
-    codes: readonly string[] = [],
   ): Errand {
     const open = async (site: Site) => {
       const opened = this.opened.get(site.owner) ?? (await this.open(site));
       if (!this.opened.has(site.owner)) this.opened.set(site.owner, opened);
       await work(this.opened.get(site.owner)!, site);
     };
-    return { name: `${name} (${this.name})`, pause, codes, work: open };
+    return { name: `${name} (${this.name})`, pause, work: open };
   }
 
   /** Works on something for a while. Nobody had it by this token, and it is told to stop before a later one has it. */
