@@ -109,9 +109,6 @@ pub const ENTRIES_KEPT_BELOW_SNAPSHOT: u64 = 16;
 pub const FEED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 pub const FEED_BYTES_MIN: u64 = 256 * 1024;
 
-/// Ring of each group in which openraft notes how long its stages took.
-pub const LOG_STAGES: u64 = 8;
-
 /// Bytes of entries that one message to another member carries.
 pub const REPLICATION_BYTES_MAX: u64 = 128 * 1024;
 

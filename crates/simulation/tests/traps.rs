@@ -46,9 +46,7 @@ fn a_lease_that_is_kept_through_a_transfer() {
 
 #[test]
 fn a_lease_that_is_kept_through_the_removal_of_the_leader() {
-    // Nobody leads any more, or the former leader answers on.
-    let breaches = ["progress", "linearizable"];
-    is_found_from(56, Trap::RemovesLeader, STEPS, &breaches);
+    is_found(Trap::RemovesLeader, STEPS, &["linearizable"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Requests of other nodes to the groups of this one.
 //!
 //! What is guarded here, before openraft sees it: a member that was opened within a lease after it
-//! may have acknowledged one gives no votes, since openraft forgets leases at a restart; a group
+//! may have acknowledged one gives no votes, since openraft knows of none from before; a group
 //! whose code is not bound stores entries and hears of no commit; nodes that were removed from a
 //! group are told so, and nothing of nodes that were given up for lost is taken.
 

@@ -122,6 +122,7 @@ pub(crate) async fn add_learner(
     let replica = &group.replica;
     wake_group(&group).await;
     let _changing = group.changing.lock().await;
+    wait_for_first_commit(replica, &raft).await?;
     let node = BasicNode::new(member.address);
     let added = raft.add_learner(member.node, node, false).await;
     added.map_err(|error| write_error(replica, &error))?;
@@ -203,7 +204,7 @@ pub(crate) async fn change_members(
     let membership = replica.membership();
     let left = before
         .iter()
-        .filter(|member| leaving.contains(&member.node));
+        .filter(|member| member.node != replica.node && leaving.contains(&member.node));
     left.for_each(|member| shared.links.tell_left_out(id, member, membership));
     Ok(())
 }
@@ -259,12 +260,29 @@ async fn wait_for_majority(
     Ok(())
 }
 
+/// A new leader changes no members before an entry of its term is committed.
+async fn wait_for_first_commit(replica: &Replica, raft: &Raft) -> Result<(), EngineError> {
+    let end = Instant::now() + MEMBERSHIP_WAIT;
+    while replica.lease.leading_term().is_some() && Instant::now() < end {
+        let has_committed = raft.with_raft_state(|state| {
+            let committed = state.cluster_committed();
+            committed.is_some_and(|it| it.leader_id == *state.vote_ref().leader_id())
+        });
+        if has_committed.await.map_err(|error| stopped(&error))? {
+            return Ok(());
+        }
+        sleep(PROGRESS_INTERVAL).await;
+    }
+    Err(not_leader(replica))
+}
+
 /// Nodes that no longer vote stay as learners, unless they are removed by name.
 async fn change(
     replica: &Replica,
     raft: &Raft,
     change: ChangeMembers<u64, BasicNode>,
 ) -> Result<(), EngineError> {
+    wait_for_first_commit(replica, raft).await?;
     let changed = raft.change_membership(change, true).await;
     changed.map_err(|error| write_error(replica, &error))?;
     Ok(())

@@ -158,7 +158,7 @@ pub(crate) async fn bind(shared: Arc<Shared>, id: u32) -> Result<u32, EngineErro
     open_held(&shared, id, log, Opening::Stored { bound: true }).await
 }
 
-/// Until when the member gives no votes: openraft forgets, whenever a group is opened, which lease
+/// Until when the member gives no votes: openraft does not know, when a group is opened, which lease
 /// it acknowledged. One that was open in this process says until when that may run; what a former
 /// process acknowledged was before this one had the directory.
 fn guarded_until(shared: &Shared, id: u32, log: &GroupLog) -> Result<Instant, EngineError> {

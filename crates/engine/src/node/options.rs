@@ -6,9 +6,8 @@ pub use raft_kv_journal::{Durability, Location};
 use crate::error::EngineError;
 use crate::host::LogLevel;
 use crate::limits::{
-    CLUSTER_NAME_BYTES_MAX, ENTRIES_KEPT_BELOW_SNAPSHOT, EVENT_QUEUE_BYTES_MAX, LOG_STAGES,
-    PENDING_BYTES_MAX, PENDING_COMMANDS_MAX, SLEEP_AFTER, SNAPSHOT_LOG_BYTES_MIN,
-    SNAPSHOT_SEND_WAIT,
+    CLUSTER_NAME_BYTES_MAX, ENTRIES_KEPT_BELOW_SNAPSHOT, EVENT_QUEUE_BYTES_MAX, PENDING_BYTES_MAX,
+    PENDING_COMMANDS_MAX, SLEEP_AFTER, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_SEND_WAIT,
 };
 use crate::world::World;
 
@@ -83,8 +82,8 @@ impl EngineOptions {
             election_timeout_max: self.election_timeout_ms,
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: ENTRIES_KEPT_BELOW_SNAPSHOT,
-            log_stage_capacity: Some(LOG_STAGES),
             enable_tick: false,
+            enable_elect: false,
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(false),

@@ -39,6 +39,11 @@ fn purged(log: &GroupLog) -> io::Result<Option<LogId>> {
     Ok(log_id.flatten())
 }
 
+fn stored_vote(log: &GroupLog) -> io::Result<Option<Vote>> {
+    let record = log.state().vote.map(MemberRecord::decode).transpose()?;
+    Ok(record.map(|record| record.vote))
+}
+
 /// The last entry of a log, whether it is still there or was purged.
 pub(crate) async fn last_log_id(log: &GroupLog) -> io::Result<Option<LogId>> {
     let state = log.state();
@@ -109,14 +114,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.read_all(start, end).await
     }
 
+    /// Without word that it has won. openraft would honour that leader for a whole lease from each opening on, however long
+    /// ago it was heard. The engine knows for how long it has to be (`guarded_until`).
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        let record = self
-            .log
-            .state()
-            .vote
-            .map(MemberRecord::decode)
-            .transpose()?;
-        Ok(record.map(|record| record.vote))
+        let given = |vote: Vote| Vote::new(vote.leader_id().term, vote.leader_id().node_id);
+        Ok(stored_vote(&self.log)?.map(given))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -173,6 +175,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let leads = vote.is_committed() && vote.leader_id().node_id == self.replica.node;
+        if !leads && stored_vote(&self.log)? == Some(*vote) {
+            // It is news to openraft alone, see `read_vote`.
+            return Ok(());
+        }
         if !leads {
             // A vote for another may let it lead from the moment it is given.
             self.replica.follow(vote);

@@ -2,6 +2,9 @@
 //!
 //! Appends are queued in the order in which openraft gives them, many before the first answer.
 //! What a leader hears back is noted for its lease with the time at which it was *sent*.
+//!
+//! openraft gives no request up by itself, and sends a member no heartbeat before the last one has its answer. So all but
+//! entries are given up here when their time is over: else one lost answer would cost the leader its place.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,13 +15,14 @@ use futures::future::{Either, select};
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
 use crate::network::{Answer, AppendResponse, Links, Member, PeerError, Request, Response};
@@ -31,7 +35,7 @@ use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::raft::wire::{append_out, appended_in, candidate_out, transfer_out, voted_in};
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnapshot>;
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Appending<'s> =
     futures::future::BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>;
 
@@ -70,6 +74,14 @@ impl RaftNetworkFactory<TypeConfig> for Ways {
             links: self.links.clone(),
             silent: self.silent.clone(),
             member,
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Way {
+        Way {
+            is_for_heartbeats: true,
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -81,6 +93,7 @@ pub(crate) struct Way {
     links: Arc<Links>,
     silent: Silent,
     member: Member,
+    is_for_heartbeats: bool,
 }
 
 /// An append that was queued.
@@ -100,6 +113,15 @@ struct About {
 fn unreachable(what: impl Into<String>) -> RPCError<TypeConfig> {
     let error = io::Error::new(io::ErrorKind::HostUnreachable, what.into());
     RPCError::Unreachable(Unreachable::new(&error))
+}
+
+/// Waits for an answer as long as openraft has a use for it.
+async fn in_time<T>(
+    option: &RPCOption,
+    answer: impl Future<Output = T>,
+) -> Result<T, RPCError<TypeConfig>> {
+    let answered = timeout(option.hard_ttl(), answer).await;
+    answered.map_err(|_| unreachable("no answer came in time"))
 }
 
 impl Way {
@@ -153,11 +175,7 @@ impl Way {
         Sent { answer, about }
     }
 
-    async fn receive(
-        &self,
-        answer: Answer<Response>,
-        about: &About,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    async fn receive(&self, Sent { answer, about }: Sent) -> Appended {
         let response = match answer.await {
             Ok(Response::Append(response)) => response,
             other => {
@@ -174,28 +192,18 @@ impl Way {
             let lease = &self.replica.lease;
             lease.acknowledged(about.term, self.member.node, about.at);
         }
-        Ok(appended_in(response))
+        appended_in(response, about.previous, about.last).ok_or_else(|| {
+            let what = io::Error::other("a conflict with nothing");
+            RPCError::Network(NetworkError::new(&what))
+        })
     }
 
     /// The answer, and whether what was sent behind it still says something.
     async fn receive_in_stream(&self, sent: Sent) -> (Appended, bool) {
-        let Sent { answer, about } = sent;
-        match self.receive(answer, &about).await {
-            Ok(AppendEntriesResponse::Conflict) if about.previous.is_none() => {
-                let what = io::Error::other("a conflict with nothing");
-                (Err(RPCError::Network(NetworkError::new(&what))), false)
-            }
-            Ok(response) => {
-                let whole = match &response {
-                    AppendEntriesResponse::Success => true,
-                    AppendEntriesResponse::PartialSuccess(last) => *last == about.last,
-                    _ => false,
-                };
-                let result = response.into_stream_result(about.previous, about.last);
-                (Ok(result), whole)
-            }
-            Err(error) => (Err(error), false),
-        }
+        let last = sent.about.last;
+        let answer = self.receive(sent).await;
+        let is_whole = matches!(answer, Ok(Ok(matching)) if matching == last);
+        (answer, is_whole)
     }
 }
 
@@ -205,16 +213,18 @@ impl RaftNetworkV2<TypeConfig> for Way {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let sent = self.send(rpc);
-        self.receive(sent.answer, &sent.about).await
+        option: RPCOption,
+    ) -> Appended {
+        in_time(&option, self.receive(self.send(rpc))).await?
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> Appending<'s>
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> Appending<'s>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        if self.is_for_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
         let way = &*self;
         let input = with_entries(input, way.member.node);
         // Queued where openraft's stream is read, in its order; only the answers are waited for
@@ -236,9 +246,9 @@ impl RaftNetworkV2<TypeConfig> for Way {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.ask(Request::Vote(candidate_out(&rpc))).await {
+        match in_time(&option, self.ask(Request::Vote(candidate_out(&rpc)))).await? {
             Ok(Response::Vote(response)) => Ok(voted_in(response)),
             other => Err(self.refusal(other)),
         }
@@ -247,9 +257,9 @@ impl RaftNetworkV2<TypeConfig> for Way {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.ask(Request::PreVote(candidate_out(&rpc))).await {
+        match in_time(&option, self.ask(Request::PreVote(candidate_out(&rpc)))).await? {
             Ok(Response::PreVote(response)) => Ok(voted_in(response)),
             other => Err(self.refusal(other)),
         }
@@ -275,12 +285,10 @@ impl RaftNetworkV2<TypeConfig> for Way {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self
-            .ask(Request::TransferLeader(transfer_out(&request)))
-            .await
-        {
+        let answer = self.ask(Request::TransferLeader(transfer_out(&request)));
+        match in_time(&option, answer).await? {
             Ok(Response::TransferLeader) => Ok(Ok(())),
             other => Err(self.refusal(other)),
         }

@@ -2,6 +2,7 @@
 
 use crate::network::{AppendRequest, Response, TransferRequest, VoteRequest};
 use crate::raft::handle::Raft;
+use crate::raft::types::Vote;
 use crate::raft::wire::{append_in, appended_out, candidate_in, transfer_in, voted_out};
 
 /// That a request was not answered, and why.
@@ -23,7 +24,8 @@ pub(crate) async fn append(raft: &Raft, request: AppendRequest, is_kept: bool) -
 
 /// Gives a vote; or only tells, if it is asked whether it `would`.
 pub(crate) async fn vote(raft: &Raft, request: VoteRequest, would: bool) -> Response {
-    let request = candidate_in(request);
+    let from = handing_over(raft, &request).await;
+    let request = candidate_in(request, from);
     let answered = if would {
         raft.pre_vote(request).await
     } else {
@@ -34,6 +36,15 @@ pub(crate) async fn vote(raft: &Raft, request: VoteRequest, would: bool) -> Resp
         Ok(response) => Response::Vote(voted_out(&response)),
         Err(error) => failed(error),
     }
+}
+
+/// The leader that has handed over to a candidate. Requests do not name it: it is that of the term before.
+async fn handing_over(raft: &Raft, request: &VoteRequest) -> Option<Vote> {
+    if !request.leadership_transfer {
+        return None;
+    }
+    let followed = raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+    (followed.leader_id().term + 1 == request.vote.term).then_some(followed)
 }
 
 /// Takes the leadership that this member is given, or hears that another one is.

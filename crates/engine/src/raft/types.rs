@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch, leader_id_adv};
 use openraft::raft::responder::Responder;
-use openraft::{BasicNode, EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{BasicNode, ChangeMembers, EntryPayload, OptionalSend, RaftTypeConfig};
 
 use crate::entries::{ENTRY_HEADER_BYTES, STORED_HEADER_BYTES};
 use crate::raft::runtime::EngineRuntime;
@@ -23,7 +23,9 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Commands, u64, BasicNode>;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<u64, BasicNode>;
+    type Payload = EntryPayload<Commands, Membership>;
     type Entry = openraft::Entry<Self::LeaderId, Self::Payload>;
     type AsyncRuntime = EngineRuntime;
     type Responder<T>

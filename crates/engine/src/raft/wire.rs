@@ -4,7 +4,8 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 
 use crate::entries::{STORED_HEADER_BYTES, is_whole};
@@ -12,7 +13,7 @@ use crate::limits::{ENTRY_COPIED_BYTES_MAX, NUMBER_END};
 use crate::network;
 use crate::raft::codec::{damaged, decode_entry, encode_entry};
 use crate::raft::ids::{log_id_in, log_id_out, vote_in, vote_out};
-use crate::raft::types::{Commands, Entry, Payload, TypeConfig};
+use crate::raft::types::{Commands, Entry, LogId, Payload, TypeConfig, Vote};
 use crate::shards::is_written;
 
 /// An append to send. Entries that were stored before are not copied.
@@ -91,33 +92,29 @@ pub(crate) fn append_in(
 }
 
 /// An append's answer to send.
-pub(crate) fn appended_out(
-    response: &AppendEntriesResponse<TypeConfig>,
-) -> network::AppendResponse {
-    match response {
-        AppendEntriesResponse::Success => network::AppendResponse::Success,
-        AppendEntriesResponse::PartialSuccess(last) => {
-            network::AppendResponse::Partial(last.as_ref().map(log_id_out))
-        }
-        AppendEntriesResponse::Conflict => network::AppendResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => {
-            network::AppendResponse::HigherVote(vote_out(vote))
-        }
+pub(crate) fn appended_out(result: &AppendResult<TypeConfig>) -> network::AppendResponse {
+    match result {
+        Ok(_) => network::AppendResponse::Success,
+        Err(AppendError::Conflict { .. }) => network::AppendResponse::Conflict,
+        Err(AppendError::HigherVote(vote)) => network::AppendResponse::HigherVote(vote_out(vote)),
     }
 }
 
-/// A received answer to an append.
-pub(crate) fn appended_in(response: network::AppendResponse) -> AppendEntriesResponse<TypeConfig> {
-    match response {
-        network::AppendResponse::Success => AppendEntriesResponse::Success,
-        network::AppendResponse::Partial(last) => {
-            AppendEntriesResponse::PartialSuccess(last.map(log_id_in))
-        }
-        network::AppendResponse::Conflict => AppendEntriesResponse::Conflict,
-        network::AppendResponse::HigherVote(vote) => {
-            AppendEntriesResponse::HigherVote(vote_in(vote))
-        }
-    }
+/// A received answer to an append of what follows `previous`, up to `last`; `None`: it cannot be one.
+pub(crate) fn appended_in(
+    response: network::AppendResponse,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+) -> Option<AppendResult<TypeConfig>> {
+    Some(match response {
+        network::AppendResponse::Success => Ok(last),
+        network::AppendResponse::Partial(matching) => Ok(matching.map(log_id_in)),
+        network::AppendResponse::Conflict => Err(AppendError::Conflict {
+            log_id: previous?,
+            hint: None,
+        }),
+        network::AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote_in(vote))),
+    })
 }
 
 /// A vote request to send.
@@ -125,14 +122,17 @@ pub(crate) fn candidate_out(request: &VoteRequest<TypeConfig>) -> network::VoteR
     network::VoteRequest {
         vote: vote_out(&request.vote),
         last_log: request.last_log_id.as_ref().map(log_id_out),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-/// A received vote request.
-pub(crate) fn candidate_in(request: network::VoteRequest) -> VoteRequest<TypeConfig> {
+/// A received vote request; `from`: the leader that handed over to the candidate.
+pub(crate) fn candidate_in(
+    request: network::VoteRequest,
+    from: Option<Vote>,
+) -> VoteRequest<TypeConfig> {
     let mut received = VoteRequest::new(vote_in(request.vote), request.last_log.map(log_id_in));
-    received.leadership_transfer = request.leadership_transfer;
+    received.leadership_transfer_from = from;
     received
 }
 
