@@ -92,6 +92,14 @@ pub const APPLIED_BESIDE_MAX: usize = 32;
 /// Up to so many of them are applied on openraft's thread, as far as their keys are at hand.
 pub const APPLIED_AT_HAND_MAX: usize = 4;
 
+/// About what a group takes by itself: openraft's tasks and channels, and its place in the journal.
+pub const GROUP_BYTES: u64 = 100 * 1024;
+
+/// Whatever else shards take, their keys have this part of the memory before they rest,
+pub const KEYS_ROOM_PART: u64 = 8;
+/// and so many bytes, up to half of it: what the logs bring until they ask for snapshots anyway.
+pub const KEYS_ROOM_BYTES_MIN: u64 = 2 * LOGS_BYTES_MAX;
+
 /// Bytes in a second that shards take in when they are first slowed down, however little memory they may have.
 pub const SLOWED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 

@@ -1,9 +1,13 @@
 //! How much memory the shards take whose state this node's engine keeps, and may take.
+//!
+//! Their *upkeep* is what they take even where all keys rest. It grows with the data, and leaves the keys less room.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::{FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX};
+use crate::limits::{
+    FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX, KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART,
+};
 use crate::shards::loans::Loans;
 use crate::shards::slowing::{Slowing, pace};
 
@@ -12,6 +16,7 @@ use crate::shards::slowing::{Slowing, pace};
 pub(crate) struct Memory {
     limit: u64,
     used: AtomicU64,
+    upkeep: AtomicU64,
     shards: AtomicU64,
     slowing: Slowing,
     /// For the latest changes of shards that are followed.
@@ -38,6 +43,7 @@ impl Memory {
         Self {
             limit,
             used: AtomicU64::new(0),
+            upkeep: AtomicU64::new(0),
             shards: AtomicU64::new(0),
             slowing: Slowing::default(),
             feed_loans: Arc::new(Loans::new(FEED_BYTES_MAX)),
@@ -46,7 +52,7 @@ impl Memory {
         }
     }
 
-    /// About how many bytes all shards take.
+    /// About how many bytes the keys of all shards take.
     pub(crate) fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
@@ -57,7 +63,7 @@ impl Memory {
         let bytes = stored.saturating_mul(9) / 4;
         let with_it = |used: u64| {
             let all = used.saturating_add(bytes);
-            (all < self.limit / 8 * 3).then_some(all)
+            (all < self.keys_room() / 4 * 3).then_some(all)
         };
         let relaxed = Ordering::Relaxed;
         let taken = self.used.fetch_update(relaxed, relaxed, with_it);
@@ -66,7 +72,14 @@ impl Memory {
 
     /// Whether keys are to rest on disk. Half of the memory is for what changes until they do.
     pub(crate) fn is_short(&self) -> bool {
-        self.used() > self.limit / 2
+        self.used() > self.keys_room()
+    }
+
+    fn keys_room(&self) -> u64 {
+        let half = self.limit / 2;
+        let least = KEYS_ROOM_BYTES_MIN.clamp(self.limit / KEYS_ROOM_PART, half);
+        half.saturating_sub(self.upkeep.load(Ordering::Relaxed))
+            .max(least)
     }
 
     /// Whether so little is left for that, that entries are to wait.
@@ -96,9 +109,15 @@ impl Memory {
         self.shards.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn closed(&self, bytes: u64) {
+    pub(super) fn closed(&self, bytes: u64, upkeep: u64) {
         self.shards.fetch_sub(1, Ordering::Relaxed);
         self.changed(bytes, 0);
+        self.upkeep_changed(upkeep, 0);
+    }
+
+    pub(super) fn upkeep_changed(&self, before: u64, now: u64) {
+        self.upkeep
+            .fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     pub(super) fn changed(&self, before: u64, now: u64) {

@@ -28,6 +28,7 @@ use raft_kv_state::{
     Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
+use crate::limits::{FEED_BYTES_MIN, GROUP_BYTES};
 use crate::world;
 
 use checks::Checks;
@@ -51,8 +52,9 @@ pub(crate) struct KeptShard {
     checks: Checks,
     feed: Feed,
     pub(crate) memory: Arc<Memory>,
-    /// Bytes of it that are counted for the state.
+    /// Bytes of it that are counted for the keys, and beside them.
     bytes: AtomicU64,
+    upkeep: AtomicU64,
     pub(crate) shrinking: Shrinking,
     /// A snapshot is being written.
     pub(crate) is_written: AtomicBool,
@@ -133,6 +135,7 @@ impl KeptShard {
             feed: Feed::new(state.shard.range()).borrowing(memory.feed_loans.clone()),
             memory: memory.clone(),
             bytes: AtomicU64::new(0),
+            upkeep: AtomicU64::new(0),
             shrinking: Shrinking::default(),
             is_written: AtomicBool::new(false),
             rests: AtomicBool::new(false),
@@ -214,6 +217,11 @@ impl KeptShard {
         let bytes = state.shard.bytes();
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         self.memory.changed(before, bytes);
+        // What its feed has beyond that is part of an amount that does not grow with the shards.
+        let feed = self.feed.bytes().min(FEED_BYTES_MIN);
+        let upkeep = GROUP_BYTES + feed + state.shard.index_bytes();
+        let before = self.upkeep.swap(upkeep, Ordering::Relaxed);
+        self.memory.upkeep_changed(before, upkeep);
         self.shrinking.changed(state.shard.weight());
         self.rests.store(state.shard.rests(), Ordering::Relaxed);
         *self.standing.lock() = state.standing();
@@ -452,7 +460,7 @@ impl KeptShard {
 
 impl Drop for KeptShard {
     fn drop(&mut self) {
-        self.memory.closed(self.bytes());
+        self.memory.closed(self.bytes(), *self.upkeep.get_mut());
         // The files of keys that rest are to be closed with their group.
         if !self.rests() {
             let empty = Shard::new(&self.keyspace, None);

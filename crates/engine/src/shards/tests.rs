@@ -45,7 +45,7 @@ fn encoded(index: u64, sessions: Vec<SessionMark>, section: Section<'_>) -> Vec<
 }
 
 /// The entry at an index, which gives a key of its own a value.
-fn entry(index: u64) -> Vec<u8> {
+pub(super) fn entry(index: u64) -> Vec<u8> {
     let key = index.to_le_bytes();
     let command = Command {
         session: 0,
@@ -97,6 +97,30 @@ fn rebuild(member: &KeptShard, leader: &KeptShard) -> bool {
     };
     let state = copied.state().clone();
     member.rebuild(index, state, follow).unwrap()
+}
+
+#[test]
+fn many_shards_leave_keys_less_memory_until_they_are_closed() {
+    let memory = Arc::new(Memory::new(512 << 20));
+    memory.changed(0, 200 << 20);
+    let open = |_| KeptShard::of(&descriptor(0, 1 << 27), true, &memory).unwrap();
+    let shards: Vec<_> = (0..1_000).map(open).collect();
+    shards.iter().for_each(|shard| apply(shard, [1]));
+    assert!(memory.is_short());
+    drop(shards);
+    assert!(!memory.is_short());
+}
+
+#[test]
+fn what_shards_take_anyway_leaves_some_memory_for_changes_and_slows_nobody_down() {
+    for (limit_mib, left_mib) in [(16, 8), (512, 64), (4_096, 512)] {
+        let memory = Memory::new(limit_mib << 20);
+        memory.upkeep_changed(0, limit_mib << 21);
+        memory.changed(0, left_mib << 20);
+        assert!(!memory.is_short());
+        memory.changed(0, 1);
+        assert!(memory.is_short() && !memory.is_full());
+    }
 }
 
 #[test]

@@ -220,6 +220,12 @@ impl Shard {
         self.table.bytes() + self.unsaved.as_ref().map_or(0, Unsaved::bytes)
     }
 
+    /// About how many it takes to find the others.
+    #[must_use]
+    pub fn index_bytes(&self) -> u64 {
+        self.table.index_bytes()
+    }
+
     /// About how many bytes of memory all keys would take.
     #[must_use]
     pub fn weight(&self) -> u64 {

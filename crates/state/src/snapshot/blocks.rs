@@ -72,9 +72,13 @@ impl Blocks {
 
     /// No further key comes.
     pub(super) fn finish(&mut self) {
-        self.lasts.shrink_to_fit();
-        self.blocks.shrink_to_fit();
-        self.marks.shrink_to_fit();
+        // Asked to shrink them, the allocator would keep up to twice as much.
+        *self = self.clone();
+    }
+
+    /// How many bytes of memory they take.
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.lasts[..]) + size_of_val(&self.blocks[..]) + size_of_val(&self.marks[..])
     }
 
     /// The block that may have a key.

@@ -60,6 +60,11 @@ impl Shelf for SnapshotShelf {
         });
         places.sum::<u64>() > RESTING_BYTES_MAX
     }
+
+    fn bytes(&self) -> usize {
+        let layers = self.layers.iter().map(|layer| layer.blocks.bytes());
+        self.above.bytes() + layers.sum::<usize>()
+    }
 }
 
 impl SnapshotShelf {

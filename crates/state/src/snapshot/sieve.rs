@@ -47,6 +47,11 @@ impl Sieve {
         part.is_some_and(|part| part[byte] & bit != 0)
     }
 
+    /// How many bytes of memory it takes.
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(&self.parts[..])
+    }
+
     fn part_of(&self, hash: u32) -> usize {
         let (lowest, highest) = self.hashes;
         let width = u64::from(highest.saturating_sub(lowest)) + 1;

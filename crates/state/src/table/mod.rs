@@ -157,8 +157,8 @@ impl Record {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
     root: Node,
-    /// Whether any records may rest.
-    rests: bool,
+    /// What it takes to find records that rest; `None`: none does.
+    index_bytes: Option<u64>,
     /// The records that were last asked for of keys that rest, each until it changes.
     read: Vec<Record>,
 }
@@ -246,7 +246,12 @@ impl Table {
 
     /// Whether any records may rest.
     pub(crate) fn rests(&self) -> bool {
-        self.rests
+        self.index_bytes.is_some()
+    }
+
+    /// About how many bytes of memory it takes to find them.
+    pub(crate) fn index_bytes(&self) -> u64 {
+        self.index_bytes.unwrap_or(0)
     }
 
     /// Puts a record in place of the one that its key had.
@@ -290,7 +295,7 @@ impl Table {
         self.read.clear();
         Self {
             root: self.root.cut(Span::ALL, range),
-            rests: self.rests,
+            index_bytes: self.index_bytes,
             read: Vec::new(),
         }
     }

@@ -51,6 +51,9 @@ pub(crate) trait Shelf: Debug + Send + Sync {
 
     /// Whether that would be more than is to be in memory at once.
     fn has_much(&self, hashes: (u32, u32)) -> bool;
+
+    /// How many bytes of memory it takes.
+    fn bytes(&self) -> usize;
 }
 
 /// Records in order, as changes in that order leave them: each is a record, and whether its key is gone.

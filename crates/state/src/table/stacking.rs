@@ -16,9 +16,10 @@ impl Table {
             runs_on(&**shelf, Span::ALL, &mut runs);
             runs
         });
+        let root = node_of(&runs, Span::ALL, shelf);
         Self {
-            root: node_of(&runs, Span::ALL, shelf),
-            rests: true,
+            index_bytes: Some((shelf.bytes() + bytes_of(&root)) as u64),
+            root,
             read: Vec::new(),
         }
     }
@@ -28,6 +29,17 @@ impl Table {
         let mut runs = Vec::new();
         runs_below(&self.root, Span::ALL, &mut runs);
         runs
+    }
+}
+
+/// What a node takes without its records.
+fn bytes_of(node: &Node) -> usize {
+    match node {
+        Node::Empty | Node::Leaf(_) => 0,
+        Node::Resting(_) => size_of::<Resting>(),
+        Node::Branch(branch) => {
+            size_of_val(&**branch) + branch.children.iter().map(bytes_of).sum::<usize>()
+        }
     }
 }
 

@@ -83,6 +83,15 @@ pub(super) fn filled(keys: u16) -> Shard {
     shard
 }
 
+#[test]
+fn take_a_few_bytes_each_which_their_shard_knows() {
+    let mut awake = filled(0);
+    (0..10_000).for_each(|key| set_ending(&mut awake, key, 100, 0));
+    assert_eq!(awake.index_bytes(), 0);
+    let bytes = by_index(&awake).index_bytes();
+    assert!((30_000..80_000).contains(&bytes), "{bytes}");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(20))]
 

@@ -14,7 +14,9 @@ const TOOK: u8 = 2;
 const CHANGE_HEAD_BYTES: usize = 27;
 const VALUE_HEAD_BYTES: usize = 12;
 
-/// What an item takes beside its keys and values.
+/// What an item takes among the others.
+const PLACE_BYTES: u64 = size_of::<(u64, Item)>() as u64;
+/// What one with a large value takes beside its keys and values.
 const ITEM_BYTES: u64 = 400;
 /// What of a value in pieces is taken to be its own: most of them are shared with the next ones.
 const PARTED_BYTES: u64 = 4096;
@@ -23,7 +25,7 @@ const PARTED_BYTES: u64 = 4096;
 const COPIED_BYTES_MAX: usize = 256;
 /// How many times what an entry takes its changes of small values mostly take so, and for how many bytes there is
 /// room before they come.
-const ENCODED_FACTOR: usize = 2;
+const ENCODED_FACTOR: usize = 3;
 const ENCODED_BYTES_AT_FIRST: usize = 32 * 1024;
 
 /// What a reader asks for.
@@ -41,9 +43,9 @@ pub struct Wanted {
 
 pub(super) enum Item {
     /// Some of an entry's changes, as readers get them.
-    Encoded(Vec<u8>),
+    Encoded(Box<[u8]>),
     /// One with a large value, which is shared with the table.
-    Large(Large),
+    Large(Box<Large>),
 }
 
 #[derive(Clone)]
@@ -99,7 +101,7 @@ impl Large {
 impl Item {
     pub(super) fn bytes(&self) -> u64 {
         let large = match self {
-            Self::Encoded(bytes) => return bytes.capacity() as u64,
+            Self::Encoded(bytes) => return PLACE_BYTES + bytes.len() as u64,
             Self::Large(large) => large,
         };
         let of = |record: &Record| {
@@ -137,7 +139,7 @@ impl Batch {
             Item::Encoded(bytes) => out.extend_from_slice(bytes),
             Item::Large(large) if large.is_for(wanted) => {
                 self.large_bytes += large.length();
-                self.large.push((out.len(), index, large.clone()));
+                self.large.push((out.len(), index, Large::clone(large)));
             }
             Item::Large(large) => {
                 put_head(out, CHANGED, index, large.version);
@@ -183,7 +185,7 @@ impl Changes {
             return;
         }
         self.take_encoded();
-        self.items.push(Item::Large(Large::of(changed)));
+        self.items.push(Item::Large(Box::new(Large::of(changed))));
     }
 
     /// There is no more. `before` is what the shard owned until then, and in what transfer it was.
@@ -208,8 +210,8 @@ impl Changes {
 
     fn take_encoded(&mut self) {
         if !self.encoded.is_empty() {
-            let encoded = std::mem::take(&mut self.encoded);
-            self.items.push(Item::Encoded(encoded));
+            self.items.push(Item::Encoded(self.encoded[..].into()));
+            self.encoded.clear();
         }
     }
 }

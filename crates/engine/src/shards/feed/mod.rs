@@ -8,6 +8,8 @@
 //! their place. So shards that have had a reader borrow room for each entry, and keep as much as the larger of both.
 
 mod items;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -119,6 +121,11 @@ impl Feed {
         }
         self.upto.send_replace(index);
         Ok(applied)
+    }
+
+    /// About how many bytes of memory it takes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.kept.lock().bytes
     }
 
     /// The state is another, which has everything up to this entry.
@@ -234,12 +241,16 @@ impl Kept {
         while let Some((oldest, item)) = self.items.front() {
             let is_spared = oldest + ENTRIES_SPARED > self.upto;
             if self.bytes + if is_spared { 0 } else { self.pieces_bytes } <= bytes_max {
-                return;
+                break;
             }
             self.bytes -= item.bytes();
             self.pieces_bytes -= item.pieces_bytes();
             self.since = *oldest;
             self.items.pop_front();
+        }
+        // The share shrinks with each further shard.
+        if self.items.capacity() > 4 * self.items.len() {
+            self.items.shrink_to(2 * self.items.len());
         }
     }
 }
