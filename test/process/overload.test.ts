@@ -94,7 +94,7 @@ it("an event loop that stands still for a moment loses no leader, and calls wait
   const add = () => other.call<number>("kv.command", "counts", "key-0", { ballast: "" }, PATIENT);
   expect(await add()).toBe(1);
   const before = await leadersAtRest(other);
-  // After two seconds it would hand leadership over by itself.
+  // After a second and a half it would hand leadership over by itself.
   await busy.call("block", electionTimeout + 100);
   const stale = { ...PATIENT, consistency: "stale" };
   expect(await other.call<number>("kv.query", "counts", "key-0", "get", stale)).toBe(1);

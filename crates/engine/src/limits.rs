@@ -134,7 +134,7 @@ pub const HAND_OVER_WAIT: Duration = Duration::from_millis(500);
 
 /// How long a host may leave events alone before others are to lead in its place. Reads try again
 /// for longer than this and a transfer take, so callers of other nodes notice a wait and no error.
-pub const HOST_STANDSTILL_MAX: Duration = Duration::from_secs(2);
+pub const HOST_STANDSTILL_MAX: Duration = Duration::from_millis(1_500);
 
 /// How long the disk may take for as much as may wait for it, before others are to lead in the node's place.
 pub const DISK_BEHIND_MAX: Duration = Duration::from_secs(2);

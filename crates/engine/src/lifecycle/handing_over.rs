@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::groups::{Group, wake_group};
 use crate::lifecycle::disk_watch::DiskWatch;
 use crate::lifecycle::transfer::{check_could_lead, voters_by_progress};
-use crate::limits::{HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL};
+use crate::limits::{HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX};
 use crate::node::Shared;
 
 /// Hands all groups that this node leads to a voter that answers, has the log and the code; side by
@@ -33,8 +33,9 @@ pub(crate) async fn hand_over(shared: &Shared, groups: &[Arc<Group>], why: &str)
 pub(crate) async fn watch_host(shared: Weak<Shared>) {
     let mut stood = Duration::ZERO;
     let mut disk = DiskWatch::default();
+    let mut pause = HOST_LOOK_INTERVAL;
     loop {
-        sleep(HOST_LOOK_INTERVAL).await;
+        sleep(pause).await;
         let Some(shared) = shared.upgrade() else {
             return;
         };
@@ -63,6 +64,10 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             );
             stood = Duration::ZERO;
         }
+        pause = match HOST_STANDSTILL_MAX.saturating_sub(shared.events.untouched()) {
+            Duration::ZERO => HOST_LOOK_INTERVAL,
+            left => left.min(HOST_LOOK_INTERVAL),
+        };
     }
 }
 
