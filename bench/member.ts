@@ -9,6 +9,7 @@ import { buildIn } from "./against.ts";
 import { registers } from "./contenders/raft-kv.ts";
 import { counter, groupNames, inTurns } from "./idle-groups.ts";
 import { type LargeStep, takeStep } from "./large-node.ts";
+import { type SlowStep, takeSlowStep } from "./slow-node.ts";
 import { type Callers, runCallers } from "./spread.ts";
 
 /** What a member can be asked. */
@@ -25,6 +26,8 @@ export interface MemberRequest {
   readonly callers?: Callers;
   /** What is to be done with much data. */
   readonly large?: LargeStep;
+  /** What is to be done with slow commands. */
+  readonly slow?: SlowStep;
 }
 
 const POLL_MS = 50;
@@ -47,7 +50,7 @@ async function addGroups(names: readonly string[]): Promise<void> {
 }
 
 async function answer(request: MemberRequest): Promise<string> {
-  const { call, keyspaces = [], groups = 0, callers, large } = request;
+  const { call, keyspaces = [], groups = 0, callers, large, slow } = request;
   const names = groupNames(groups);
   if (call === "memory") return String(process.memoryUsage().rss);
   if (call === "bindGroups") for (const name of names) node.fleet.bindGroupModule(name, counter);
@@ -55,6 +58,7 @@ async function answer(request: MemberRequest): Promise<string> {
   if (call === "useGroups") await inTurns(names, (name) => node.fleet.command(name, 1));
   if (callers !== undefined) return JSON.stringify(await runCallers(node, callers));
   if (large !== undefined) return JSON.stringify(await takeStep(node, large));
+  if (slow !== undefined) return String(await takeSlowStep(node, slow));
   if (call === "cpu") {
     const { user, system } = process.cpuUsage();
     return String(user + system);

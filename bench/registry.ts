@@ -1,6 +1,7 @@
 /** Every workload of the suite, in the order in which they run. */
 import type { Workload } from "./suite.ts";
 import { alarms } from "./workloads/alarms.ts";
+import { bursts } from "./workloads/bursts.ts";
 import { cluster, failover } from "./workloads/cluster.ts";
 import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
@@ -27,7 +28,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, outage, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, outage, bursts, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (fa2b1704f65375f9) by `npm run build`. Private.
+// Generated from crates/addon/src (d21937f6061bf049) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

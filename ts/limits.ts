@@ -2,6 +2,7 @@
 
 export * from "./admin-limits.ts";
 export * from "./change-limits.ts";
+export * from "./pace-limits.ts";
 
 // Keys and values
 
@@ -146,26 +147,6 @@ export const PARKED_COMMANDS_MAX = 10_000;
 /** Bytes of the commands that a shard holds while it waits for a range to arrive. */
 export const PARKED_BYTES_MAX = 4 * 1024 * 1024;
 
-/** Keys that have changed are written without waiting for others once there are so many, */
-export const ENTRY_LINES_MAX = 512;
-/** or so many, and no more are on their way: else the log would rest while the event loop works. */
-export const ENTRY_LINES_MIN = 16;
-/** Where a turn of the event loop changes fewer, they go together: another entry costs more CPU than it brings speed. */
-export const TURN_LINES_MIN = 128;
-/** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
-export const ADMITTED_BYTES_MIN: number = 256 * 1024;
-/** A value of up to so many bytes stays in the heap while its key waits for room there. */
-export const LIGHT_VALUE_BYTES_MAX = 1024;
-/** For so many keys on disk threads wait at once, as many as the engine has for that. */
-export const FETCHING_THREADS_MAX = 8;
-/** So many queries whose keys have come from the disk go on in one turn of the event loop, */
-export const FETCHED_PER_TURN_MIN = 32;
-/** or this share of all that wait. */
-export const FETCHED_PER_TURN_SHARE = 0.25;
-/** With so many entries of a node's leaders on their way, further ones wait for their turn, */
-export const CROWD_ENTRIES_MAX = 48;
-/** but only those count that were written within so many milliseconds. */
-export const CROWD_ROUND_MS = 4;
 /**
  * Bytes that a key's change and the results of its commands may take in the log: there is room for the
  * largest argument and for the one that it replaces.

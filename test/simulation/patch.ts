@@ -4,6 +4,8 @@ import { Crowd } from "../../ts/leader/crowd.ts";
 import { LiveHeap } from "../../ts/leader/live-heap.ts";
 import type { LiveKey } from "../../ts/leader/live-key.ts";
 import type { LiveKeys } from "../../ts/leader/live-keys.ts";
+import { Shares } from "../../ts/leader/shares.ts";
+import { Slice } from "../../ts/leader/slice.ts";
 import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
 import { Gathering } from "../../ts/native/gathering.ts";
 import { CloseDelays } from "../../ts/node/close-delays.ts";
@@ -33,13 +35,26 @@ export function simulateTurns(areLong: boolean): () => void {
       setTimeout(resolve, milliseconds);
     });
   }
-  const patches = [
+  return together([
     patch(Gathering.prototype, "atTurnEnd", () => atEnd),
+    patch(Shares.prototype, "atTurnEnd", () => atEnd),
     patch(CloseDelays.prototype, "wait", () => wait),
-  ];
+  ]);
+}
+
+function together(patches: readonly (() => void)[]): () => void {
   return () => {
     for (const takeBack of patches) takeBack();
   };
+}
+
+/** Has a leader's time be over at any command, as it is where they take long. */
+export function slowCommands(): () => void {
+  const byChance = () => () => Math.random() < 0.5;
+  return together([
+    patch(Slice.prototype, "isOver", byChance),
+    patch(Shares.prototype, "isBurstOver", byChance),
+  ]);
 }
 
 /** Has each entry count as a crowd, so that a few shards wait for their turns as hundreds do. */
@@ -48,10 +63,7 @@ export function crowdEntries(): () => void {
     function (this: Crowd, round: number) {
       return Array.from({ length: CROWD_ENTRIES_MAX }, () => real.call(this, round))[0];
     };
-  const patches = ["wrote", "arrived"].map((name) => patch(Crowd.prototype, name, often));
-  return () => {
-    for (const takeBack of patches) takeBack();
-  };
+  return together(["wrote", "arrived"].map((name) => patch(Crowd.prototype, name, often)));
 }
 
 /** Has the heap be overfull and each value heavy, so that keys wait for room as those with large values do. */

@@ -24,7 +24,7 @@ import { Served } from "./invariants/served.ts";
 import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
-import { crowdEntries, fillHeaps, simulateTurns } from "./patch.ts";
+import { crowdEntries, fillHeaps, simulateTurns, slowCommands } from "./patch.ts";
 import { changePolicies, FEW } from "./policies.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { Sweeps } from "./sweeps.ts";
@@ -72,6 +72,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   makeEarlierShards(!options.isKept);
   const uncrowd = seed % 3 === 0 ? crowdEntries() : undefined;
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
+  const hasten = seed % 26 > 12 ? slowCommands() : undefined;
   const realTurns = simulateTurns(seed % 5 < 2);
   const unhandled = (reason: unknown) =>
     simulation.time.fail(new Error(`unhandled: ${String(reason)}`, { cause: reason }));
@@ -93,6 +94,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
     makeEarlierShards(false);
     uncrowd?.();
     unfill?.();
+    hasten?.();
     realTurns();
     uninstall();
   }

@@ -6,12 +6,9 @@
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import type { ReplicaContext } from "../machine/context.ts";
-import type { EventBytes } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
-import { readLong } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
-import { BATCH, ENTRY, FLAG_HOST, RECORD, RUN } from "../native/frames.ts";
 import type { CommandRunner } from "../shard/command.ts";
 import type { Expiry } from "../shard/expiry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
@@ -21,6 +18,7 @@ import { unreadable } from "../shard/unreadable.ts";
 import type { CommittedKey } from "./committed.ts";
 import type { Crowd } from "./crowd.ts";
 import { Endings } from "./endings.ts";
+import { Intake } from "./intake.ts";
 import type { Interests } from "./interests.ts";
 import { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
@@ -33,18 +31,11 @@ import { beingMoved } from "./reads.ts";
 import { Ringing } from "./ringing.ts";
 import { type Sender, Senders } from "./senders.ts";
 import { ShardClock } from "./shard-clock.ts";
+import type { Shares } from "./shares.ts";
 import { isStep, noLeader, type StepCommand } from "./steps.ts";
 import { Sweeps } from "./sweeps.ts";
 import type { SendResults } from "./ticket-results.ts";
-import {
-  type Call,
-  type Callers,
-  encodedKey,
-  parkedArgument,
-  readArgument,
-  readCall,
-  Ticket,
-} from "./tickets.ts";
+import { type Call, type Callers, encodedKey, parkedArgument, readArgument } from "./tickets.ts";
 import { type Answer, PARKED, RUN_AGAIN, readTold } from "./told.ts";
 
 /** What a leader acts through. */
@@ -60,6 +51,7 @@ export interface LeadershipContext {
   readonly keys: LiveKeys;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
+  readonly shares: Shares;
   readonly interests: Interests;
   /** That of commands without a key, if these are no commands to the shard. */
   readonly onlyKey: LiveKey | null;
@@ -81,6 +73,7 @@ export interface LeadershipContext {
 /** See the head of this file. */
 export class Leadership {
   readonly clock: ShardClock;
+  readonly intake: Intake;
   private readonly context: LeadershipContext;
   private readonly lines: Lines;
   private readonly sweeps: Sweeps;
@@ -98,7 +91,7 @@ export class Leadership {
     this.context = context;
     this.clock = new ShardClock(context);
     this.tickets = new OpenTickets(context.sendResults);
-    const { engine, group, node, runner, ringer, time, shard, keys } = context;
+    const { engine, group, node, runner, ringer, time, shard, keys, callers, shares } = context;
     this.lines = new Lines({
       observer: () => shard.observer,
       ...{ engine, group, node, runner, ringer, time, crowd: context.crowd, heap: context.heap },
@@ -118,14 +111,16 @@ export class Leadership {
         this.flush();
         this.sweeps.advance();
       },
-      failed: (error) => {
-        context.failed(error);
-        this.giveUp();
-      },
+      failed: (error) => this.fail(error),
       alarmFailed: ({ message, thrown }) =>
         context.failed(
           new RaftKVError("COMMAND_FAILED", `an alarm: ${message}`, { cause: thrown }),
         ),
+    });
+    this.intake = new Intake({
+      take: (call, isForHost) => this.takeSent(call, isForHost),
+      resume: (take) => this.resume(take),
+      ...{ engine, time, callers, shares, senders: this.senders, tickets: this.tickets },
     });
     this.endings = new Endings({
       isTold: () => shard.observer?.expired !== undefined,
@@ -218,46 +213,10 @@ export class Leadership {
     this.endings.start();
   }
 
-  /** Takes the commands of an event whose rest begins at word `at`, unless this node does not lead. */
-  run(from: EventBytes, at: number, isLeading: boolean): void {
-    const { words, floats, bytes } = from;
-    const { engine, callers, time } = this.context;
-    const waiting = words[at + RUN.results] === 1 ? null : callers;
-    const ticket = new Ticket(readLong(words, at), bytes, engine, waiting);
-    const entry = at + RUN.entry;
-    let batch = entry + ENTRY.headerBytes / 4;
-    const sender = isLeading
-      ? this.senders.take(
-          readLong(words, batch + BATCH.node),
-          words[batch + BATCH.incarnation] as number,
-          readLong(words, batch + BATCH.number),
-          readLong(words, at + RUN.follows),
-        )
-      : null;
-    if (sender === null) {
-      ticket.giveUp();
-      return;
-    }
-    this.tickets.add(ticket);
-    const seed = entry + ENTRY.seed;
-    const now = floats.getFloat64((entry + ENTRY.now) * 4, true);
-    time.enter(0, now, words[seed] as number, words[seed + 1] as number);
-    const batches = words[entry + ENTRY.batches] as number;
-    // Some may have their outcome at once.
-    for (let left = batches, at = batch; left > 0; left--) {
-      ticket.add(words[at + BATCH.records] as number);
-      at += (words[at + BATCH.length] as number) >> 2;
-    }
-    for (let left = batches; left > 0; left--) {
-      this.runBatch(ticket, sender, words, batch);
-      batch += (words[batch + BATCH.length] as number) >> 2;
-    }
-  }
-
   /** Runs a command of a caller of this node, which came without an entry. */
   runHere(call: Call): void {
     call.sender = this.own ??= this.beginHere();
-    this.take(call);
+    this.takeOfBurst(call);
     if (this.lines.isFull) this.writeNow();
   }
 
@@ -360,10 +319,17 @@ export class Leadership {
   /** The engine is not to be asked for anything any more. */
   close(): void {
     for (const step of this.steps) step();
+    this.intake.clear();
     this.lines.effects.stop();
     this.lines.clear();
     this.ringing.clear();
     this.endings.stop();
+  }
+
+  /** Something failed that should not have. */
+  fail(error: unknown): void {
+    this.context.failed(error);
+    this.giveUp();
   }
 
   /** This node does not lead any more. */
@@ -381,6 +347,7 @@ export class Leadership {
     const { callers, keys, interests } = this.context;
     const here = keys.clear(busy);
     interests.tellAll();
+    this.intake.clear();
     this.parked.clear();
     this.lines.clear();
     this.sweeps.clear();
@@ -394,20 +361,31 @@ export class Leadership {
     for (const { request, isWritten } of here) callers.givenBack(request, isWritten);
   }
 
-  private runBatch(ticket: Ticket, sender: Sender, words: Int32Array, at: number): void {
-    const settled = readLong(words, at + BATCH.acknowledged);
-    sender.settled = Math.max(sender.settled, settled);
-    let record = at + BATCH.headerBytes / 4;
-    for (let left = words[at + BATCH.records] as number; left > 0; left--) {
-      const call = readCall(ticket, sender, settled, words, record);
-      if (((words[record + RECORD.key] as number) & FLAG_HOST) !== 0) this.sendCheck(call);
-      else if (call.keyEnd === call.keyStart) this.takeKeyless(call);
-      else if (this.isHolding) this.onceFree(() => this.take(call));
-      else this.take(call);
-      // The engine takes them in while the next ones run.
-      if (this.lines.isFull) this.writeNow();
-      record += (words[record + RECORD.length] as number) >> 2;
+  private takeSent(call: Call, isForHost: boolean): void {
+    if (isForHost) this.sendCheck(call);
+    else if (call.keyEnd === call.keyStart) this.takeKeyless(call);
+    else if (this.isHolding) this.onceFree(() => this.takeOfBurst(call));
+    else this.take(call);
+    // The engine takes them in while the next ones run.
+    if (this.lines.isFull) this.writeNow();
+  }
+
+  private resume(take: () => void): void {
+    try {
+      this.clock.tick();
+      take();
+      this.flush();
+      this.context.heap.trim();
+    } catch (error) {
+      this.fail(error);
     }
+  }
+
+  /** Takes one of any number that come without a pause. */
+  private takeOfBurst(call: Call): void {
+    const { shares, shard, keys } = this.context;
+    if (shares.isBurstOver() && shard.owns(call.hash)) this.lines.overtime.putOff(keys.get(call));
+    this.take(call);
   }
 
   /** One that has waited goes on although a sweep has come since: that holds later ones on its key. */

@@ -92,7 +92,6 @@ export class LedShard extends KeptMachine implements HostedShard {
   private ownedTo = 0;
   private readonly onlyKey: LiveKey | null;
   private readonly callers: Callers;
-  private readonly failed: (error: unknown) => void;
   /** Commands of this node's callers that run once the present turn is over. */
   private called: Call[] = [];
   /** Is `endTurn` to come? */
@@ -108,7 +107,6 @@ export class LedShard extends KeptMachine implements HostedShard {
     const { engine, node, incarnation, callers, heap, crowd } = place;
     this.heap = heap;
     this.callers = callers;
-    this.failed = place.failed;
     this.keyspace = keyspace;
     this.group = group;
     this.module = module;
@@ -135,6 +133,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       outside: (hash) => this.outside(hash),
       moved: () => this.moved(),
       missed: () => this.tellHook(),
+      shares: place.shares,
       failed: place.failed,
       sendResults: place.sendResults,
     });
@@ -304,7 +303,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   handle(type: number, from: EventBytes, at: number): void {
     const { leadership } = this;
     if (type === EVENT_TYPE.run) {
-      const run = () => leadership.run(from, at, this.known !== null);
+      const run = () => leadership.intake.take(from, at, this.known !== null);
       if (this.known === null && this.isElected) this.early.push(run);
       else run();
     } else if (type === EVENT_TYPE.taken) {
@@ -327,8 +326,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   giveUp(error: unknown): void {
-    this.failed(error);
-    this.leadership.giveUp();
+    this.leadership.fail(error);
   }
 
   finish(): Promise<void> {

@@ -7,24 +7,26 @@
  */
 import { ENTRY_BYTES_MAX, ENTRY_LINES_MIN, SWEPT_BYTES_MAX } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
-import type { NativeEngine, Unsettled } from "../native/engine-types.ts";
+import type { Unsettled } from "../native/engine-types.ts";
 import { nextOf } from "../shard/alarms.ts";
 import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
-import { Admission, type AdmissionContext } from "./admission.ts";
+import { Admission } from "./admission.ts";
 import { type AlarmContext, ring } from "./alarm.ts";
 import { forgetIds } from "./command-id.ts";
 import { type Committed, type CommittedKey, readCommitted } from "./committed.ts";
-import type { Crowd, Member } from "./crowd.ts";
+import type { Member } from "./crowd.ts";
 import { Effects } from "./effects.ts";
 import { EntryWriter } from "./entry-writer.ts";
 import { HookMark } from "./hook-mark.ts";
 import { isLate, writeLine } from "./line.ts";
+import type { LinesContext } from "./lines-context.ts";
 import { LiveKey } from "./live-key.ts";
-import { Lookups, type LookupsContext } from "./lookups.ts";
+import { Lookups } from "./lookups.ts";
+import { Overtime } from "./overtime.ts";
 import { Pace } from "./pace.ts";
 import { settleRefused } from "./refused-line.ts";
-import { Running, type RunningContext } from "./running.ts";
+import { Running } from "./running.ts";
 import { type Sender, sessionIn } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
 import type { Call } from "./tickets.ts";
@@ -33,34 +35,6 @@ import { tellUntold } from "./untold.ts";
 import { decodedWeight } from "./weight.ts";
 import { type Sent, Written } from "./written.ts";
 
-/** What lines are run and written with. */
-export interface LinesContext
-  extends Omit<RunningContext, "refresh" | "committed" | "known" | "overfull"> {
-  readonly engine: LookupsContext["engine"] &
-    Pick<NativeEngine, "findRecord" | "idStanding" | "propose" | "untold">;
-  readonly group: number;
-  readonly crowd: Crowd;
-  readonly heap: AdmissionContext["heap"];
-  /** This node's id. */
-  readonly node: number;
-  /** A value is committed whose life ends then, or that has an alarm. */
-  endComes(due: number, isAlarm: boolean): void;
-  /** A key's line is committed. */
-  took(key: LiveKey, isChanged: boolean): void;
-  /** A command has its outcome. */
-  settled(call: Call, result: Result): void;
-  /** A command is to run now, wherever its key is by now. */
-  take(call: Call): void;
-  /** Nothing runs or waits on a key any more. */
-  rested(key: LiveKey): void;
-  /** A key's value counts for so many bytes, see `weight.ts`. */
-  weighed(key: LiveKey, bytes: number): void;
-  /** Commands ran that had waited for the values of their keys. */
-  wentOn(): void;
-  failed(error: unknown): void;
-  readonly alarmFailed: AlarmContext["alarmFailed"];
-}
-
 const NOTHING: readonly Call[] = [];
 
 /** See the head of this file. */
@@ -68,6 +42,7 @@ export class Lines {
   private readonly context: LinesContext;
   private readonly lookups: Lookups;
   private readonly admission: Admission;
+  readonly overtime: Overtime;
   /** Keys whose lines are to be written. */
   private open: LiveKey[] = [];
   private sent: Sent[] = [];
@@ -87,6 +62,7 @@ export class Lines {
     this.context = context;
     const { engine, group, failed, heap, weighed } = context;
     const found = (keys: readonly LiveKey[], committed: readonly Committed[]) => {
+      this.overtime.begin();
       for (const [at, key] of keys.entries()) {
         if (!key.isFresh && at < committed.length) this.found(key, committed[at] as Committed);
         this.goOn(key, NOTHING);
@@ -95,7 +71,10 @@ export class Lines {
       context.wentOn();
     };
     this.lookups = new Lookups({ engine, group, found, failed });
-    this.admission = new Admission({ heap, weighed, goOn: (key) => this.goOn(key, NOTHING) });
+    const goOn = (key: LiveKey) => this.goOn(key, NOTHING);
+    this.admission = new Admission({ heap, weighed, goOn });
+    const expectsCommit = () => this.open.length + this.written.size > 0;
+    this.overtime = new Overtime({ expectsCommit, take: context.take, goOn });
     const refresh = (key: LiveKey) => this.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({
@@ -200,13 +179,14 @@ export class Lines {
   /** Is nothing to be written, or on its way? */
   get isIdle(): boolean {
     const isWritten = this.open.length + this.sent.length + this.written.size === 0;
-    return isWritten && this.lookups.isIdle && this.admission.isIdle;
+    return isWritten && this.lookups.isIdle && this.admission.isIdle && this.overtime.isIdle;
   }
 
   /** The keys on which something runs or waits. */
   busy(): LiveKey[] {
     const written = this.written.parts.filter((part) => part instanceof LiveKey);
-    return [...this.open, ...written, ...this.lookups.sought, ...this.admission.waiting];
+    const { open, lookups, admission, overtime } = this;
+    return [...open, ...written, ...lookups.sought, ...admission.waiting, ...overtime.waiting];
   }
 
   /** Calls back once the entry that was written last has been applied; `false`: that was before. */
@@ -233,9 +213,12 @@ export class Lines {
     const done: LiveKey[] = [];
     let next: number | undefined;
     let bytes = 0;
+    const { admission, overtime } = this;
+    overtime.begin();
     for (const key of keys) {
       // Only commands that have run here can have used the heap's room up: none before the first key.
-      const isMuch = bytes > SWEPT_BYTES_MAX || this.admission.isTight;
+      const isMuch =
+        bytes > SWEPT_BYTES_MAX || admission.isTight || overtime.isOverBehind(done.length);
       if (isMuch && change === undefined && key.hash !== done.at(-1)?.hash) {
         next = key.hash;
         break;
@@ -334,6 +317,7 @@ export class Lines {
     const { parts, first, round, onTold } = this.written.take(number);
     this.context.crowd.arrived(round);
     this.pace.arrived(parts.length);
+    this.overtime.begin();
     let version = since;
     let place = first;
     for (const part of parts) {
@@ -349,6 +333,7 @@ export class Lines {
       place = end;
     }
     this.admission.committed();
+    this.overtime.committed();
     onTold?.();
     this.tellIdle();
   }
@@ -365,6 +350,7 @@ export class Lines {
     this.idle = [];
     this.lookups.clear();
     this.admission.clear();
+    this.overtime.clear();
     this.written.clear();
     this.pace.clear();
     this.mark.clear();
@@ -409,14 +395,15 @@ export class Lines {
 
   /** Begins the key's next line. */
   private goOn(key: LiveKey, first: readonly Call[]): void {
-    const waiting = key.takeWaiting();
     key.begin();
+    if (first.length === 0 && this.overtime.defers(key)) return;
+    const waiting = key.takeWaiting();
     for (const call of first) {
       this.context.take(call);
       // What is against a line may be against one command behind others: the first comes alone.
       if (key.isOpen) key.isClosed = true;
     }
-    for (const call of waiting) this.context.take(call);
+    this.overtime.take(key, waiting);
     if (key.isIdle) this.context.rested(key);
   }
 

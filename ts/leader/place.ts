@@ -4,6 +4,7 @@ import type { WhyAlarmless, WhyEndless } from "../shard/command.ts";
 import type { Crowd } from "./crowd.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { Making } from "./making.ts";
+import type { Shares } from "./shares.ts";
 import type { SendResults } from "./ticket-results.ts";
 import type { Callers } from "./tickets.ts";
 
@@ -21,6 +22,7 @@ export interface LeaderPlace {
   readonly tellOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: LiveHeap;
   readonly crowd: Crowd;
+  readonly shares: Shares;
   readonly making: Making;
   /** Something failed that should not have. */
   readonly failed: (error: unknown) => void;

@@ -12,6 +12,7 @@ import { Crowd } from "../leader/crowd.ts";
 import { LiveHeap } from "../leader/live-heap.ts";
 import { Making } from "../leader/making.ts";
 import type { LeaderPlace } from "../leader/place.ts";
+import { Shares } from "../leader/shares.ts";
 import { FEED_WAIT_MS } from "../limits.ts";
 import { sendResults } from "./large-calls.ts";
 
@@ -26,6 +27,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
     crowd: crowdOf(core),
+    shares: sharesOf(core),
     making: makingOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     tellChanged: (to, keyspace, hashes) => core.reads.waits.tell(to, keyspace, hashes),
@@ -50,6 +52,7 @@ export const heapOf: (core: Core) => LiveHeap = perNode(
   ({ settings }) => new LiveHeap(settings.memory),
 );
 const crowdOf = perNode(() => new Crowd());
+const sharesOf = perNode(() => new Shares());
 const makingOf = perNode(() => new Making());
 
 const ENDLESS = "no value can get an end yet (context.endsAt, or the option expiry)";

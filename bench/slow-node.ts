@@ -1,0 +1,41 @@
+/** What a node does that has commands which take long. */
+import type { RaftKVNode, ValuePerKey } from "raft-kv";
+
+const PATIENT = { timeout: 30_000 };
+
+function holdEventLoop(milliseconds: number): void {
+  const end = performance.now() + milliseconds;
+  while (performance.now() < end);
+}
+
+const slow: ValuePerKey<number, number, number, number, null, number> = {
+  command(count = 0, _size, _key, milliseconds) {
+    holdEventLoop(milliseconds);
+    return [count + 1, 1, count + 1, 1];
+  },
+  query: (count) => [count, 1],
+};
+
+/** Holds the event loop, or makes commands of a millisecond at once, on so many keys from a first one on. */
+export type SlowStep =
+  | { readonly holdMs: number }
+  | {
+      readonly keyspace: string;
+      readonly commands: number;
+      readonly first: number;
+      readonly keys: number;
+    };
+
+/** Takes a step, and says how many milliseconds that took. */
+export async function takeSlowStep({ kv }: RaftKVNode, step: SlowStep): Promise<number> {
+  if ("holdMs" in step) {
+    holdEventLoop(step.holdMs);
+    return step.holdMs;
+  }
+  const keyspace = await kv.bindKeyspace(step.keyspace, slow);
+  const begun = performance.now();
+  const command = (_: unknown, at: number) =>
+    keyspace.command(step.first + (at % step.keys), 1, PATIENT);
+  await Promise.all(Array.from({ length: step.commands }, command));
+  return performance.now() - begun;
+}

@@ -1,0 +1,82 @@
+/** However many commands come at once, and however long they take together, others have their turns at the leader. */
+import { expect, it, vi } from "vitest";
+import type { RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { startCluster } from "../node/support/cluster.ts";
+import { inPlace } from "../node/support/placement.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+const PATIENT = { timeout: 60_000 };
+/** Each takes a millisecond at least, so a slower machine has fewer in a turn. */
+const IN_A_TURN_MAX = 400;
+
+/** Three nodes with one shard of counters, whose commands are slow until one says otherwise. */
+async function start() {
+  const seen = { isSlow: true, slowRuns: 0, inTurn: 0, mostInTurn: 0 };
+  const counters: ValuePerKey<number, number, "add" | "hurry", number, null, number> = {
+    command(count = 0, _size, _key, what) {
+      seen.isSlow &&= what === "add";
+      if (seen.isSlow) {
+        if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
+        seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
+        seen.slowRuns++;
+        for (const end = performance.now() + 1; performance.now() < end; );
+      }
+      return [count + 1, 1, count + 1, 1];
+    },
+    query: (count) => [count, 1],
+  };
+  const { nodes } = await startCluster(3, { electionTimeout: 3_000 });
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  for (const { kv } of nodes) await kv.openKeyspace("kv", counters, null, { maxShards: 1 });
+  await inPlace(nodes);
+  const group = coreOf(nodes[0]!).group("kv_0")!.id;
+  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
+  await eventually("one to lead", () => nodes.some(leads));
+  const [follower, other] = nodes.filter((node) => !leads(node)) as [RaftKVNode, RaftKVNode];
+  return { leader: nodes.find(leads)!, follower, other, group, seen, counters };
+}
+
+/** Adds to new keys, all at once: each command counts once, and in its order. */
+async function burst({ kv }: RaftKVNode, length: number, keys: number): Promise<void> {
+  const calls = Array.from({ length }, (_, at) => kv.command("kv", at % keys, "add", PATIENT));
+  expect(await Promise.all(calls)).toEqual(calls.map((_, at) => Math.floor(at / keys) + 1));
+}
+
+it.each([
+  { from: "follower", keys: 5_000 },
+  { from: "follower", keys: 1 },
+  { from: "leader", keys: 5_000 },
+  { from: "leader", keys: 1 },
+] as const)("a burst of the $from on $keys keys lets another node's command pass", async (it) => {
+  const { seen, other, [it.from]: node } = await start();
+  const all = burst(node, 5_000, it.keys);
+  await eventually("some to have run", () => seen.slowRuns > 2 * IN_A_TURN_MAX);
+  expect(await other.kv.command("kv", -1, "hurry", PATIENT)).toBe(1);
+  await all;
+  expect(seen.slowRuns).toBeLessThan(4_000);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+});
+
+it("commands whose keys had to be waited for, and one on all keys, leave the event loop its turns", async () => {
+  const { seen, leader, counters } = await start();
+  using _ = vi.spyOn(coreOf(leader).engine, "findRecordNow").mockReturnValue(false);
+  await burst(leader, 500, 500);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+  await (await leader.kv.bindKeyspace("kv", counters)).commandOnAllKeys("add", PATIENT);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+  const counts = Array.from({ length: 500 }, (_, key) => leader.kv.query("kv", key, null, PATIENT));
+  expect(new Set(await Promise.all(counts))).toEqual(new Set([2]));
+});
+
+it.each(["follower", "leader"] as const)(
+  "the rest of a %s's burst goes to the next leader",
+  async (from) => {
+    const { seen, leader, other, group, [from]: node } = await start();
+    const all = burst(node, 5_000, 1_000);
+    await eventually("some to have run", () => seen.slowRuns > IN_A_TURN_MAX);
+    await coreOf(leader).engine.transferLeader(group, coreOf(other).nodeId);
+    seen.isSlow = false;
+    await all;
+  },
+);

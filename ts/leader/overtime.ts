@@ -1,0 +1,89 @@
+/**
+ * Bounds how long commands that have waited hold the event loop when they go on: for their key's line, its value, or
+ * room. To wait costs them no time, so there may be thousands. Those for which none is left go on behind the shard's next commit.
+ */
+import { COMMANDS_PER_LOOK, GOING_ON_MS_MAX } from "../limits.ts";
+import type { LiveKey } from "./live-key.ts";
+import { Slice } from "./slice.ts";
+import type { Call } from "./tickets.ts";
+
+/** Whose keys wait. */
+export interface OvertimeContext {
+  /** Is an entry of the shard on its way, or to be written? */
+  expectsCommit(): boolean;
+  take(call: Call): void;
+  /** What waits on a key is to run. */
+  goOn(key: LiveKey): void;
+}
+
+/** See the head of this file. */
+export class Overtime {
+  private readonly context: OvertimeContext;
+  /** Of all keys that go on together, and of one line. */
+  private readonly slice = new Slice();
+  private readonly lineSlice = new Slice();
+  /** The keys that wait for a commit. */
+  waiting: LiveKey[] = [];
+
+  constructor(context: OvertimeContext) {
+    this.context = context;
+  }
+
+  /** Does no key wait? */
+  get isIdle(): boolean {
+    return this.waiting.length === 0;
+  }
+
+  /** Some keys are about to go on. */
+  begin(): void {
+    this.slice.renew(GOING_ON_MS_MAX);
+  }
+
+  /** Is their time over, behind so many of them with one command each? */
+  isOverBehind(count: number): boolean {
+    return count % COMMANDS_PER_LOOK === 1 && this.slice.isOver();
+  }
+
+  /** Has one of them wait, if their time is over. Whether it does. */
+  defers(key: LiveKey): boolean {
+    if (key.waiting.length > 0 && this.slice.isOver()) this.putOff(key);
+    return key.isClosed;
+  }
+
+  /** Has further commands on a key wait for a commit, if one is to come. */
+  putOff(key: LiveKey): void {
+    if (key.isClosed || !this.context.expectsCommit()) return;
+    if (!key.isOpen) this.waiting.push(key);
+    key.isClosed = true;
+  }
+
+  /** Takes what has waited on a key. The first ones do not count: a line pays for making its value however short it is. */
+  take(key: LiveKey, calls: readonly Call[]): void {
+    if (calls.length === 0) return;
+    const slice = this.lineSlice.renew(GOING_ON_MS_MAX);
+    let count = 0;
+    for (const call of calls) {
+      this.context.take(call);
+      if (++count % COMMANDS_PER_LOOK === 0 && key.isOpen) key.isClosed ||= slice.isOver();
+    }
+  }
+
+  /** An entry was committed, and its keys have gone on. */
+  committed(): void {
+    const { waiting, context } = this;
+    if (waiting.length === 0) return;
+    this.begin();
+    let gone = 0;
+    for (const key of waiting) {
+      if (this.slice.isOver() && context.expectsCommit()) break;
+      context.goOn(key);
+      gone++;
+    }
+    waiting.splice(0, gone);
+  }
+
+  /** Forgets all. */
+  clear(): void {
+    this.waiting = [];
+  }
+}

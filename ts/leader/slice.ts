@@ -1,0 +1,19 @@
+/** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
+export class Slice {
+  private length = 0;
+  private begun = -1;
+
+  /** The next one has so many milliseconds; from this moment on, if one is given. */
+  renew(length: number, begun = -1): this {
+    this.length = length;
+    this.begun = begun;
+    return this;
+  }
+
+  /** Is further work to wait? */
+  isOver(): boolean {
+    const now = performance.now();
+    if (this.begun < 0) this.begun = now;
+    return now - this.begun >= this.length;
+  }
+}

@@ -1,0 +1,32 @@
+/** The limits by which a leader runs commands and writes entries; `limits.ts` gives them on. */
+
+/** Keys that have changed are written without waiting for others once there are so many, */
+export const ENTRY_LINES_MAX = 512;
+/** or so many, and no more are on their way: else the log would rest while the event loop works. */
+export const ENTRY_LINES_MIN = 16;
+/** Where a turn of the event loop changes fewer, they go together: another entry costs more CPU than it brings speed. */
+export const TURN_LINES_MIN = 128;
+/** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
+export const ADMITTED_BYTES_MIN: number = 256 * 1024;
+/** A value of up to so many bytes stays in the heap while its key waits for room there. */
+export const LIGHT_VALUE_BYTES_MAX = 1024;
+/** For so many keys on disk threads wait at once, as many as the engine has for that. */
+export const FETCHING_THREADS_MAX = 8;
+/** So many queries whose keys have come from the disk go on in one turn of the event loop, */
+export const FETCHED_PER_TURN_MIN = 32;
+/** or this share of all that wait. */
+export const FETCHED_PER_TURN_SHARE = 0.25;
+/** With so many entries of a node's leaders on their way, further ones wait for their turn, */
+export const CROWD_ENTRIES_MAX = 48;
+/** but only those count that were written within so many milliseconds. */
+export const CROWD_ROUND_MS = 4;
+/** Milliseconds for which the commands that one node has sent run before others have their turn. */
+export const SHARE_MS = 4;
+/** The same for those that the leader's own program makes without a pause, and for others' beside such a program. */
+export const BURST_MS_MAX = 100;
+/** The same for those that have waited in a shard. The rest waits for a commit, so it is longer than most of these take. */
+export const GOING_ON_MS_MAX = 25;
+/** Commands between two looks at the clock, where one takes as long as a look or little more. */
+export const COMMANDS_PER_LOOK = 16;
+/** Entries of one node that wait at a shard's leader. Its engine has eight under way, and further ones once it has given these up. */
+export const BACKLOG_ENTRIES_MAX = 16;
