@@ -9,13 +9,15 @@ import { Leadership } from "../../ts/leader/leadership.ts";
 import { Lines } from "../../ts/leader/lines.ts";
 import { Sweeps } from "../../ts/leader/sweeps.ts";
 import { HASH_END } from "../../ts/limits.ts";
-import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+import { drained } from "../../ts/native/drained.ts";
+import { COMMAND_REFUSAL, EVENT, EVENT_TYPE } from "../../ts/native/frames.ts";
 import { shardCommand } from "../../ts/shard/requests.ts";
 import { createTestCluster } from "../../ts/testing/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { sendSome } from "../node/support/sending.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
+import { made } from "../simulation/frames.ts";
 
 const REMOVE = "-";
 
@@ -107,6 +109,22 @@ it("say that there are no keys only once the log has shown that the node leads",
   await eventually("an entry", () => late.length > 0);
   for (const write of late) write();
   await called;
+});
+
+it("let no command that they held up overtake one whose entry did not come into the log", async () => {
+  const { keyspace, core, values, sweep } = await start(["key"]);
+  const late = keepBack(core);
+  const first = keyspace.command("key", "1");
+  await eventually("its line to be written", () => late.length > 0);
+  using added = vi.spyOn(Sweeps.prototype, "add");
+  const swept = sweep("");
+  await eventually("the command on all keys to wait", () => added.mock.calls.length > 0);
+  const second = keyspace.command("key", "2");
+  await sleep(0);
+  const { kept, group } = [...core.host.all()].find((it) => it.kept !== null) as Replica;
+  kept?.handle(EVENT_TYPE.notTaken, drained(made.notTaken(group, 2, false)), EVENT.rest);
+  await Promise.all([first, swept, second]);
+  expect(await values()).toEqual(["a12"]);
 });
 
 /** Has the leader give up an entry that adds a "b" to a key, and read the key anew. Returns what proposes it. */

@@ -64,6 +64,8 @@ export interface LeadershipContext {
   outside(hash: number): Refusal | null;
   /** A step of a transfer was applied, or may have been. */
   moved(): void;
+  /** Commands were given back: so are those that were called later, and have yet to come here. */
+  gaveUp(): void;
   /** An entry was taken after all that had been given up: the leader hook has not heard of it. */
   missed(): void;
   /** Something failed that should not have. */
@@ -359,6 +361,7 @@ export class Leadership {
     for (const step of this.steps) step();
     this.steps.clear();
     for (const { request, isWritten } of here) callers.givenBack(request, isWritten);
+    this.context.gaveUp();
   }
 
   private takeSent(call: Call, isForHost: boolean): void {

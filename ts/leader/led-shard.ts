@@ -93,7 +93,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   private readonly onlyKey: LiveKey | null;
   private readonly callers: Callers;
   /** Commands of this node's callers that run once the present turn is over. */
-  private called: Call[] = [];
+  private readonly called: Call[] = [];
   /** Is `endTurn` to come? */
   private isTurnWatched = false;
   /** Does this node lead, or will it as soon as it has applied what former leaders wrote? */
@@ -132,6 +132,7 @@ export class LedShard extends KeptMachine implements HostedShard {
       expiry: () => this.expiry,
       outside: (hash) => this.outside(hash),
       moved: () => this.moved(),
+      gaveUp: () => this.giveBack(),
       missed: () => this.tellHook(),
       shares: place.shares,
       failed: place.failed,
@@ -279,13 +280,14 @@ export class LedShard extends KeptMachine implements HostedShard {
       leadership.onceFree(this.endTurn);
       return;
     }
-    this.called = [];
-    for (const call of called) {
-      if (this.known !== null) this.runHere(call);
-      else this.callers.givenBack(call.request, false);
-    }
+    if (this.known === null) this.giveBack();
+    for (const call of called.splice(0)) this.runHere(call);
     this.runHere(null);
   };
+
+  private giveBack(): void {
+    for (const { request } of this.called.splice(0)) this.callers.givenBack(request, false);
+  }
 
   /** Runs a command of a caller of this node; `null`: writes what came of those that did. */
   private runHere(call: Call | null): void {
@@ -312,7 +314,6 @@ export class LedShard extends KeptMachine implements HostedShard {
       leadership.taken(number as number, index as number, since as number, readBytes(from, at + 6));
     } else {
       leadership.notTaken();
-      this.endTurn();
     }
   }
 
