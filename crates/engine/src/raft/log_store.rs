@@ -64,6 +64,7 @@ pub(crate) struct LogReader {
     log: GroupLog,
     /// Entries below were there when the group was opened: they may have to be read from disk.
     stored_end: u64,
+    is_vote_old: bool,
 }
 
 impl LogReader {
@@ -114,11 +115,16 @@ impl RaftLogReader<TypeConfig> for LogReader {
         self.read_all(start, end).await
     }
 
-    /// Without word that it has won. openraft would honour that leader for a whole lease from each opening on, however long
+    /// An old one without word that it has won. openraft would honour that leader for a whole lease from each opening on, however long
     /// ago it was heard. The engine knows for how long it has to be (`guarded_until`).
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let given = |vote: Vote| Vote::new(vote.leader_id().term, vote.leader_id().node_id);
-        Ok(stored_vote(&self.log)?.map(given))
+        let stored = stored_vote(&self.log)?;
+        Ok(if self.is_vote_old {
+            stored.map(given)
+        } else {
+            stored
+        })
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -132,6 +138,8 @@ pub(crate) struct LogStore {
     log: GroupLog,
     replica: Arc<Replica>,
     stored_end: u64,
+    /// No vote was given, or heard of, since the group was opened.
+    is_vote_old: bool,
     last_entries: LastEntries,
 }
 
@@ -144,6 +152,7 @@ impl LogStore {
             log,
             replica,
             stored_end,
+            is_vote_old: true,
             last_entries: LastEntries::default(),
         }
     }
@@ -170,12 +179,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         LogReader {
             log: self.log.clone(),
             stored_end: self.stored_end,
+            is_vote_old: self.is_vote_old,
         }
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let leads = vote.is_committed() && vote.leader_id().node_id == self.replica.node;
-        if !leads && stored_vote(&self.log)? == Some(*vote) {
+        let was_old = std::mem::take(&mut self.is_vote_old);
+        if was_old && !leads && stored_vote(&self.log)? == Some(*vote) {
             // It is news to openraft alone, see `read_vote`.
             return Ok(());
         }
