@@ -174,7 +174,7 @@ export const PARTED_MAP_ENTRIES_MIN = 64;
 export const PARTED_MAPS_MAX = 1_000;
 /** Bytes that the rest of such a value may have before Maps are parted that have grown large since. */
 export const PARTED_REST_BYTES_MAX: number = 16 * 1024;
-/** Milliseconds that a closing node waits for its groups' logs at most. */
+/** Milliseconds that a closing node waits for its groups' logs, unless a command is settled in them. */
 export const FINISH_MS_MAX = 500;
 /** Milliseconds for which the log may lack that the leader hook was told of a command. */
 export const HOOK_TOLD_MS_MAX = 500;

@@ -26,7 +26,7 @@ export const SHARE_MS = 4;
 export const BURST_MS_MAX = 100;
 /** The same for those that have waited in a shard. The rest waits for a commit, so it is longer than most of these take. */
 export const GOING_ON_MS_MAX = 25;
-/** Commands between two looks at the clock, where one takes as long as a look or little more. */
+/** Commands between two looks at the clock: quick ones would feel one each. */
 export const COMMANDS_PER_LOOK = 16;
 /** Entries of one node that wait at a shard's leader. Its engine has eight under way, and further ones once it has given these up. */
 export const BACKLOG_ENTRIES_MAX = 16;

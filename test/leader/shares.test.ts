@@ -27,10 +27,10 @@ it("gives a node with many busy shards no more than one with a single one", asyn
   const { shares, work, ran } = start();
   shares.take(1, work("a", 7));
   shares.take(1, work("b", 4));
-  shares.take(2, work("X", 9));
+  shares.take(2, work("Z", 9));
   const turns = [ran()];
   while (turns.at(-1) !== "") turns.push(await nextTurn().then(ran));
-  expect(turns).toEqual(["aaaXXX", "aaa", "XXX", "bbb", "XXX", "ab", ""]);
+  expect(turns).toEqual(["aaaZZZ", "aaa", "ZZZ", "bbb", "ZZZ", "ab", ""]);
 });
 
 it("counts what a node sends in a row together, and forgets it after a pause", async () => {

@@ -58,6 +58,15 @@ it.each([
   expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
 });
 
+it.each([1_000, 1])(
+  "a burst on %i keys is finished although its node is closed at once",
+  async (keys) => {
+    const { leader } = await start();
+    await leader.kv.query("kv", 0, null, PATIENT);
+    await Promise.all([burst(leader, 1_000, keys), leader.close()]);
+  },
+);
+
 it("commands whose keys had to be waited for, and one on all keys, leave the event loop its turns", async () => {
   const { seen, leader, counters } = await start();
   using _ = vi.spyOn(coreOf(leader).engine, "findRecordNow").mockReturnValue(false);

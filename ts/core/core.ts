@@ -343,7 +343,7 @@ export class Core implements CoreView, HostListener {
     this.cluster.close(closed);
     this.client.refuseNew(closed);
     this.reads.waits.wakeAll();
-    await this.host.finish();
+    await this.host.finish(() => this.client.inFlight);
     try {
       // What is in flight is answered while the engine closes.
       await this.engine.close();

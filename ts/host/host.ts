@@ -173,12 +173,16 @@ export class Host {
     this.work();
   }
 
-  /** The engine is about to close: has the logs say what is to be known at the next start, if they can. */
-  async finish(): Promise<void> {
+  /**
+   * The engine is about to close: has the logs say what is to be known at the next start, if they can.
+   * They get more time as long as the commands become fewer that `unsettled` counts.
+   */
+  async finish(unsettled: () => number): Promise<void> {
     const finishing = Array.from(this.all(), ({ kept }) => kept?.finish());
     let timer: NodeJS.Timeout | undefined;
-    const time = new Promise((resolve) => {
-      timer = setTimeout(resolve, FINISH_MS_MAX);
+    const time = new Promise<void>(function wait(resolve) {
+      const before = unsettled();
+      timer = setTimeout(() => (unsettled() < before ? wait(resolve) : resolve()), FINISH_MS_MAX);
     });
     await Promise.race([Promise.allSettled(finishing), time]);
     clearTimeout(timer);

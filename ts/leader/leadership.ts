@@ -88,6 +88,7 @@ export class Leadership {
   private readonly steps = new Set<() => void>();
   /** This node, once a caller of it has made a command since the last entry. */
   private own: Sender | null = null;
+  private onFlushed: (() => void) | null = null;
 
   constructor(context: LeadershipContext) {
     this.context = context;
@@ -207,6 +208,7 @@ export class Leadership {
   flush(): void {
     this.own = null;
     this.lines.endTurn();
+    this.onFlushed?.();
   }
 
   /** This node leads from now on. */
@@ -313,8 +315,14 @@ export class Leadership {
     return this.lines.effects.waiting;
   }
 
-  /** Resolves once the log has what has run, and up to where the leader hook was told. */
-  finish(): Promise<void> {
+  /** Resolves once the log has what this node's program has called here, and up to where the leader hook was told. */
+  async finish(): Promise<void> {
+    const hasOwn = ({ waiting }: LiveKey) => waiting.some(({ ticket }) => ticket === null);
+    while (this.lines.busy().some(hasOwn)) {
+      await new Promise<void>((resolve) => {
+        this.onFlushed = resolve;
+      });
+    }
     return this.lines.finish();
   }
 
