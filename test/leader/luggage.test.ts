@@ -2,6 +2,7 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
+import { Slice } from "../../ts/leader/slice.ts";
 import { EFFECTS_WAITING_BYTES_MAX, UNSETTLED_RESULTS_MS } from "../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -80,6 +81,8 @@ it.each([
 ])("gives a split up at the last moment for results that %s", async (_what, isAwaited) => {
   const { node, commandAll, split, warned, sizes } = await open(null);
   await commandAll({});
+  // On busy cores the last ones would not have run by then, and would follow their keys.
+  using _ = vi.spyOn(Slice.prototype, "isOver").mockReturnValue(false);
   let commanded: Promise<unknown> | undefined;
   const { step } = LedShard.prototype;
   const spy = vi.spyOn(LedShard.prototype, "step");

@@ -1,4 +1,5 @@
 /** Metrics as Prometheus reads them: well formed, counted right, and without keys; probes. */
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import { CallMetrics } from "../../ts/metrics/call-metrics.ts";
 import { Exposition } from "../../ts/metrics/exposition.ts";
@@ -76,7 +77,11 @@ describe("a node's metrics", () => {
     const { kv, fleet } = node;
     await kv.registerKeyspace("counts", counterModule, null, { maxShards: 4 });
     for (let at = 0; at < 30; at++) await kv.command("counts", `key-of-${at}`, "add");
-    for (let at = 0; at < 128; at++) await kv.query("counts", `key-of-${at % 30}`, "get");
+    for (let at = 0; at < 128; at++) {
+      // One that has to wait for the event loop's turn is not timed.
+      await nextTurn();
+      await kv.query("counts", `key-of-${at % 30}`, "get");
+    }
     const failing = { command: () => [], query: () => [] } as unknown as typeof counterModule;
     await kv.registerKeyspace("failing", failing, null, { maxShards: 1 });
     await expectCode(() => kv.command("failing", "k", "add"), "COMMAND_FAILED");
