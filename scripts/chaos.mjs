@@ -1,8 +1,10 @@
 /**
- * `npm run test:chaos [-- --seconds N] [--seed N] [--nodes N] [--rounds N] [--faults "kill,leave"]`:
+ * `npm run test:chaos [-- --seconds N] [--seed N] [--nodes N] [--rounds N] [--faults "kill,leave"] [--against FOLDER]`:
  * real processes under chaos, one run after another with the seeds from `--seed` on, until one
- * fails. test/chaos/ has how.
+ * fails. With `--against`, nodes begin with the build of an earlier checkout, and are upgraded
+ * as they are restarted. test/chaos/ has how.
  */
+import { resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { build } from "./build.mjs";
 import { ROOT, run, script, step } from "./steps.mjs";
@@ -13,6 +15,7 @@ const { values } = parseArgs({
     seed: { type: "string", default: String(Math.floor(Math.random() * 1_000_000)) },
     nodes: { type: "string" },
     faults: { type: "string" },
+    against: { type: "string" },
     rounds: { type: "string", default: "1" },
   },
 });
@@ -27,12 +30,13 @@ await script(async () => {
 
 /** @param {number} seed */
 function chaos(seed) {
-  const { seconds, nodes, faults } = values;
+  const { seconds, nodes, faults, against } = values;
   const env = {
     ...process.env,
     RAFT_KV_TEST_SEED: String(seed),
     RAFT_KV_CHAOS_SECONDS: seconds,
     ...(faults !== undefined && { RAFT_KV_CHAOS_FAULTS: faults }),
+    ...(against !== undefined && { RAFT_KV_CHAOS_AGAINST: resolve(against) }),
     ...(nodes !== undefined && { RAFT_KV_CHAOS_NODES: nodes }),
   };
   const vitest = `${ROOT}node_modules/.bin/vitest`;

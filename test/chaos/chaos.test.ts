@@ -7,6 +7,7 @@
  */
 import { afterEach, expect, it } from "vitest";
 import { endRuns, runChaos } from "./run.ts";
+import { EARLIER } from "./support/chaos-node.ts";
 
 const SECONDS = Number(process.env.RAFT_KV_CHAOS_SECONDS ?? 15);
 /** The gate has one of these each day, with three nodes or four; `npm run test:chaos` draws others. */
@@ -23,7 +24,8 @@ it.each(SEEDS)(
   "answers linearizably under chaos, seed %i",
   async (seed) => {
     const nodes = Number(RAFT_KV_CHAOS_NODES ?? 3 + (seed % 2));
-    const repeat = `npm run test:chaos -- --seconds ${SECONDS} --seed ${seed} --nodes ${nodes}`;
+    const against = EARLIER === undefined ? "" : ` --against ${EARLIER}`;
+    const repeat = `npm run test:chaos -- --seconds ${SECONDS} --seed ${seed} --nodes ${nodes}${against}`;
     console.log(`repeat with: ${repeat}`);
     const settings = { seed, seconds: SECONDS, nodes, only: ONLY, say: console.log };
     expect(await runChaos(settings), `repeat with: ${repeat}`).toEqual([]);

@@ -7,13 +7,13 @@
  * "call" is a query that may be behind. Times are nanoseconds of the machine's monotonic clock.
  */
 import { openSync, writeSync } from "node:fs";
-import { createNode } from "raft-kv";
 import { argument } from "../../process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../process/programs/serving.mjs";
 import { untilServed } from "./service.mjs";
 
 const options = JSON.parse(argument(0));
-const { history, clockShift } = JSON.parse(argument(1));
+const { history, build, clockShift } = JSON.parse(argument(1));
+const { createNode } = await import(build === undefined ? "raft-kv" : `${build}/dist/index.mjs`);
 const node = createNode({ ...options, logger: loggerOf() });
 const file = openSync(history, "a");
 let nextId = 0;

@@ -9,6 +9,9 @@ const PROGRAM = fileURLToPath(new URL("../programs/chaos-node.mjs", import.meta.
 /** How much of what a node wrote to its standard error output is shown. */
 const SHOWN_CHARACTERS = 2_000;
 
+/** A built checkout of an earlier release. Node 0 never runs it, and each further node for two starts more. */
+export const EARLIER: string | undefined = process.env.RAFT_KV_CHAOS_AGAINST;
+
 /** What a node lives in. */
 export interface Habitat {
   readonly address: string;
@@ -33,6 +36,7 @@ export class ChaosNode extends ProcessNode {
   hasSeenPurge = false;
   private readonly habitat: Habitat;
   private pid: number | undefined;
+  private starts = 0;
 
   constructor(index: number, zone: string, habitat: Habitat, options: ProcessOptions) {
     super(habitat.address, zone, options, habitat.directory);
@@ -47,7 +51,8 @@ export class ChaosNode extends ProcessNode {
 
   protected override launch(options: string): Running {
     const { history, wrapper, environment } = this.habitat;
-    const own = JSON.stringify({ history, clockShift: this.clockShift });
+    const build = this.starts++ < 2 * this.index ? EARLIER : undefined;
+    const own = JSON.stringify({ history, build, clockShift: this.clockShift });
     const program = [process.execPath, PROGRAM, options, own];
     const [command, ...args] = [...wrapper, ...shiftedBy(this.clockShift), ...program];
     const spoken = { ...environment, RAFT_KV_TEST_LOG: "1" };
