@@ -33,6 +33,17 @@ test("the time in which the event loop is held up does not count", () => {
   clock.stop();
 });
 
+test("nor does it for who looks before the next tick", () => {
+  const { clock, tick } = clockInHand();
+  clock.start();
+  const begun = clock.now();
+  for (const look of [() => clock.now(), () => clock.now(), tick]) {
+    vi.advanceTimersByTime(2_000);
+    expect(look() - begun).toBe(50);
+  }
+  clock.stop();
+});
+
 test("time before the ticks begin is not taken for a held-up loop", () => {
   const { clock, tick } = clockInHand();
   vi.advanceTimersByTime(10_000);

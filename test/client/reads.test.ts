@@ -176,7 +176,7 @@ test("a leader that waits in vain to be confirmed blames nobody who had no time 
   three.lease(GROUP, false);
   two.state = "silent";
   const call = { ...SHORT, timeout: 100 };
-  const until = performance.now() + call.timeout + 10;
+  const until = three.reads.clock.now() + call.timeout + 10;
   expect(await three.reads.attempt(GROUP, encodeValue(0), call, until, {})).toBe("no leader");
 });
 

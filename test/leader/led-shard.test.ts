@@ -72,6 +72,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     forgot: ignore,
     settled: ignore,
     givenBack: ignore,
+    workedOff: ignore,
   };
   const place = {
     engine,

@@ -43,6 +43,7 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
       alarmFailed: ignore,
       weighed: ignore,
       wentOn: ignore,
+      workedOff: ignore,
       failed: ignore,
       expiry: () => null,
       endComes: ignore,

@@ -7,6 +7,7 @@ import { inPlace } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 const PATIENT = { timeout: 60_000 };
+const HASTY = { timeout: 1_000, retry: 0 };
 /** Each takes a millisecond at least, so a slower machine has fewer in a turn. */
 const IN_A_TURN_MAX = 400;
 
@@ -38,8 +39,13 @@ async function start() {
 }
 
 /** Adds to new keys, all at once: each command counts once, and in its order. */
-async function burst({ kv }: RaftKVNode, length: number, keys: number): Promise<void> {
-  const calls = Array.from({ length }, (_, at) => kv.command("kv", at % keys, "add", PATIENT));
+async function burst(
+  { kv }: RaftKVNode,
+  length: number,
+  keys: number,
+  options: object = PATIENT,
+): Promise<void> {
+  const calls = Array.from({ length }, (_, at) => kv.command("kv", at % keys, "add", options));
   expect(await Promise.all(calls)).toEqual(calls.map((_, at) => Math.floor(at / keys) + 1));
 }
 
@@ -56,6 +62,31 @@ it.each([
   await all;
   expect(seen.slowRuns).toBeLessThan(4_000);
   expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+});
+
+it.each([
+  { length: 6_000, keys: 6_000, options: {}, isSent: false },
+  { length: 2_000, keys: 1, options: HASTY, isSent: false },
+  { length: 2_000, keys: 2_000, options: HASTY, isSent: true },
+])("the leader's own burst may take longer than its calls have: %j", async (it) => {
+  const { leader } = await start();
+  await leader.kv.query("kv", 0, null, PATIENT);
+  using here = vi.spyOn(coreOf(leader).client.here, "command");
+  if (it.isSent) here.mockReturnValue(null);
+  await burst(leader, it.length, it.keys, it.options);
+});
+
+it("the rest of it fails once the shard commits no more", async () => {
+  const { leader, follower, other, seen } = await start();
+  await leader.kv.query("kv", 0, null, PATIENT);
+  const calls = Array.from({ length: 20_000 }, (_, key) =>
+    leader.kv.command("kv", key, "add", HASTY),
+  );
+  const ends = Promise.allSettled(calls);
+  await eventually("their time to be over", () => seen.slowRuns > 1.5 * HASTY.timeout);
+  await Promise.all([follower, other].map((node) => coreOf(node).close()));
+  const reason = { code: expect.stringMatching(/TIMEOUT|NO_LEADER/) };
+  expect((await ends).at(-1)).toMatchObject({ reason });
 });
 
 it.each([1_000, 1])(

@@ -8,7 +8,7 @@ import type { Refusal } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { CallMetrics } from "../metrics/call-metrics.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
-import { type ClientContext, callError } from "./call.ts";
+import { type ClientContext, callError, leaderLimit } from "./call.ts";
 import type { CallClock } from "./call-clock.ts";
 import { commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
 import type { Lanes } from "./lanes.ts";
@@ -45,6 +45,8 @@ export class Attempts {
   private readonly clock: CallClock;
   private readonly metrics: CallMetrics;
   private readonly context: ClientContext;
+  /** When shards that this node leads have last committed while they put commands off, by group. */
+  readonly workedOffAt: Map<number | null, number> = new Map();
 
   constructor(shared: Shared, context: ClientContext) {
     this.requests = shared.requests;
@@ -82,6 +84,7 @@ export class Attempts {
   checkTimeLimits(now: number): void {
     for (const state of [...this.requests.slow.values()]) {
       if (state.deadline > now) continue;
+      if ((state.behind || !state.waiting) && this.prolong(state, now)) continue;
       if (state.behind) {
         this.giveUp(state, this.lanes.isLeaderless(state) ? "NO_LEADER" : "TIMEOUT");
       } else if (state.waiting) {
@@ -90,6 +93,19 @@ export class Attempts {
         this.attemptTimedOut(state, now);
       }
     }
+  }
+
+  /**
+   * A request's time counts from when this node has last got on with a burst on its shard: run in one go, that would
+   * hold the event loop, and the clock with it. Whether it has time left for that reason.
+   */
+  prolong(state: SlowRequest, now: number): boolean {
+    if (this.workedOffAt.size === 0 || state.until > now) return false;
+    const at = this.workedOffAt.get(this.underWay.destination(state));
+    if (at === undefined) return false;
+    state.until = at + leaderLimit(state.call);
+    state.deadline = state.until;
+    return state.until > now;
   }
 
   /** Makes a request of a lane wait for its turn. */
@@ -212,7 +228,9 @@ export class Attempts {
 
   private retryLater(state: SlowRequest): void {
     this.metrics.retried("no_leader", state.call.trace);
-    const pause = pauseAfterRefusal(state, this.clock.now(), this.requests.slow.size);
+    const now = this.clock.now();
+    this.prolong(state, now);
+    const pause = pauseAfterRefusal(state, now, this.requests.slow.size);
     if (pause !== null) this.wait(state, pause);
     this.lanes.heard(state, true);
     if (pause === null) this.giveUp(state, "NO_LEADER");

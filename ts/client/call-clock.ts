@@ -23,9 +23,10 @@ export class CallClock {
     this.ticked = ticked;
   }
 
-  /** Milliseconds, never going back. */
+  /** Milliseconds. */
   now(): number {
-    return performance.now() - this.heldUp;
+    const now = performance.now();
+    return now - this.heldUp - this.heldUpSinceTick(now);
   }
 
   /** Begins to tick, unless it does; the time before is not looked at. */
@@ -42,10 +43,14 @@ export class CallClock {
     this.timer = undefined;
   }
 
+  private heldUpSinceTick(now: number): number {
+    const late = now - this.last - this.interval;
+    return late > HELD_UP_MS && this.timer !== undefined ? late : 0;
+  }
+
   private tick(): void {
     const now = performance.now();
-    const late = now - this.last - this.interval;
-    if (late > HELD_UP_MS) this.heldUp += late;
+    this.heldUp += this.heldUpSinceTick(now);
     this.last = now;
     this.ticked(now - this.heldUp);
   }

@@ -84,6 +84,7 @@ export class Client {
       add: (call, settings) => this.addHere(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
+      workedOff: (group) => this.attempts.workedOffAt.set(group, this.clock.now()),
     });
     this.retries = new Retries(engine, {
       acknowledged: () => this.requests.acknowledged(),
@@ -350,11 +351,13 @@ export class Client {
   private checkTimeLimits(now: number): void {
     this.underWay.slowDown(now);
     for (const state of this.underWay.sentBefore(now - DEFAULT_CALL_MS)) {
-      this.attempts.giveUp(state, "TIMEOUT", "unknown");
+      if (!this.attempts.prolong(state, now)) this.attempts.giveUp(state, "TIMEOUT", "unknown");
     }
     this.outbox.reclaim(this.requests.ringTail);
     this.retries.givenUp.forget(this.requests.acknowledged(), this.requests.next);
     this.attempts.checkTimeLimits(now);
-    if (this.inFlight === 0) this.clock.stop();
+    if (this.inFlight > 0) return;
+    this.clock.stop();
+    this.attempts.workedOffAt.clear();
   }
 }

@@ -30,6 +30,7 @@ export interface HereContext {
   add(call: Call, settings: CallSettings): Promise<unknown>;
   settled(request: number, result: Result): void;
   refused(request: number, reason: number, unknown: boolean): void;
+  workedOff(group: number): void;
   /** All requests that the engine has, or is to get, have lower numbers, but for those that keys note. */
   openFrom(): number;
 }
@@ -74,6 +75,10 @@ export class HereCalls implements Callers {
 
   givenBack(request: number, unknown: boolean): void {
     this.context.refused(request, COMMAND_REFUSAL.notLeader, unknown);
+  }
+
+  workedOff(group: number): void {
+    this.context.workedOff(group);
   }
 
   /** Makes a command; `null`: it has to be sent, or refused. @throws `DATA_CLONE` */

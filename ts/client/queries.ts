@@ -214,17 +214,16 @@ export class Queries {
     call: CallSettings,
   ): Promise<unknown> {
     const [ownKey, ownArgument] = copyValue([key, argument]) as [unknown, unknown];
-    const until = performance.now() + leaderLimit(call);
+    const until = this.reads.clock.now() + leaderLimit(call);
     const place = new Place();
-    try {
+    const routed = async () => {
       do {
         const absence = this.keyspace.absence();
         if (absence !== undefined) throw absence;
         await this.reads.wait(place, null, until, call, "no leader", this.target);
       } while (this.engine.findGroup(this.keyspace.number, 0) === null);
-    } finally {
-      this.reads.lines.leave(place);
-    }
+    };
+    await this.reads.counted(routed(), place);
     return this.find(ownKey, ownArgument, call);
   }
 
@@ -257,7 +256,7 @@ export class Queries {
     first: number | null,
   ): Promise<unknown> {
     const { reads, target } = this;
-    const until = performance.now() + leaderLimit(call);
+    const until = reads.clock.now() + leaderLimit(call);
     const transferLimit = call.timeout + call.shardLockRetry * call.shardLockRetryInterval;
     let settings = call;
     let transferSince: number | undefined;
@@ -288,7 +287,7 @@ export class Queries {
       } else if (call.signal?.aborted) {
         throw callError("ABORTED", "not applied", target);
       }
-      const now = performance.now();
+      const now = reads.clock.now();
       if (miss !== "transfer") {
         transferSince = undefined;
         await reads.wait(attempts, group, until, call, miss, target);

@@ -9,9 +9,15 @@
 import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { ANSWER_BYTES_MAX, LEADER_HINTS_MAX, REMOTE_READS_MAX } from "../limits.ts";
+import {
+  ANSWER_BYTES_MAX,
+  LEADER_HINTS_MAX,
+  REMOTE_READS_MAX,
+  TIME_LIMIT_CHECK_MS,
+} from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
+import { CallClock } from "./call-clock.ts";
 import { withOutcome } from "./failure.ts";
 import {
   answerReads,
@@ -79,6 +85,10 @@ function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
 
 /** See the head of this file. */
 export class Reads {
+  /** What the time of reads goes by. */
+  readonly clock: CallClock = new CallClock(TIME_LIMIT_CHECK_MS, () => {
+    if (this.waiting === 0) this.clock.stop();
+  });
   readonly waits: Waits;
   readonly lines: ReadLines;
   private readonly host: Host;
@@ -107,6 +117,7 @@ export class Reads {
   /** Counts a read among those under way until it ends; then it leaves its place. */
   async counted<T>(read: Promise<T>, place: Place): Promise<T> {
     this.waiting++;
+    this.clock.start();
     try {
       return await read;
     } finally {
@@ -158,7 +169,7 @@ export class Reads {
     target: CallTarget,
     check?: () => void,
   ): Promise<Result> {
-    const until = performance.now() + leaderLimit(call);
+    const until = this.clock.now() + leaderLimit(call);
     for (;;) {
       const attempt = await this.attempt(group, request, call, until, target, attempts);
       if (typeof attempt === "object") return attempt.result;
@@ -170,7 +181,7 @@ export class Reads {
 
   /**
    * Looks for an answer once: here, then at the leader as far as it is known, then at each member.
-   * `until` is a reading of `performance.now()`. @throws `ABORTED`, `OVERLOADED`, and the error of
+   * `until` is a reading of `clock`. @throws `ABORTED`, `OVERLOADED`, and the error of
    * this node's storage when that failed and nobody else answered
    */
   async attempt(
@@ -189,15 +200,15 @@ export class Reads {
     let isHere = replica?.canRead() || (isStale && replica !== undefined && isServing(replica));
     let isTimeSpent = false;
     if (!isHere && !isStale && replica?.leading) {
-      const time = Math.min(call.timeout, until - performance.now());
+      const time = Math.min(call.timeout, until - this.clock.now());
       isHere = await this.isConfirmed(replica, time, signal);
-      isTimeSpent = until - performance.now() < LEADER_POLL_MS;
+      isTimeSpent = until - this.clock.now() < LEADER_POLL_MS;
     }
     if (isHere && replica !== undefined) {
       // With very many that wait, further ones hold their callers up.
       const result = queried(replica, request, isFetched || this.waiting > REMOTE_READS_MAX);
       if (!(result instanceof Promise)) return { result };
-      const fetched = await within(result, Math.max(1, until - performance.now()), signal);
+      const fetched = await within(result, Math.max(1, until - this.clock.now()), signal);
       this.checkOpen();
       return fetched === ENDED
         ? "no answer"
@@ -258,12 +269,12 @@ export class Reads {
   ): Promise<void> {
     this.context.missed();
     const { signal, consistency } = call;
-    const left = until - performance.now();
+    const left = until - this.clock.now();
     const name = `${consistency} ${group} ${target.keyspace}`;
     await this.lines.wait(place, { name, group, interval: LEADER_POLL_MS }, left, signal);
     this.context.checkOpen();
     // An attempt with next to no time would say that a node is silent which had no time to answer.
-    if (!signal?.aborted && until - performance.now() >= LEADER_POLL_MS) return;
+    if (!signal?.aborted && until - this.clock.now() >= LEADER_POLL_MS) return;
     place.giveUp();
     throw signal?.aborted ? callError("ABORTED", "not applied", target) : missError(miss, target);
   }
@@ -296,7 +307,7 @@ export class Reads {
     this.remote++;
     try {
       for (;;) {
-        const time = Math.min(call.timeout, until - performance.now());
+        const time = Math.min(call.timeout, until - this.clock.now());
         let node: number | undefined = hint;
         // Nearly always the first hint is right, and nobody else need be thought of.
         if (asked !== undefined || hint === 0 || this.silentUntil.has(hint)) {

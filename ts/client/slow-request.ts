@@ -23,7 +23,7 @@ export interface SlowRequest {
   readonly resolve: Resolve;
   readonly call: CallSettings;
   /** Until when a leader and its answer are waited for, by the client's clock. */
-  readonly until: number;
+  until: number;
   /** Refusals since the last long pause. */
   refusals: number;
   lockAttempts: number;

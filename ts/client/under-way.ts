@@ -19,6 +19,10 @@ interface Routed {
   readonly fenced: boolean;
 }
 
+function routedOf({ home, route, record, fenced }: SlowRequest): Routed {
+  return { home, route, key: recordKey(record), fenced };
+}
+
 /** See the head of this file. */
 export class UnderWay {
   private readonly engine: Pick<NativeEngine, "hashKey">;
@@ -81,6 +85,11 @@ export class UnderWay {
     return this.matching(() => true);
   }
 
+  /** The group that one goes to. */
+  destination(state: SlowRequest): number | null {
+    return this.groupOf(routedOf(state));
+  }
+
   /** Those that a group may have got: one whose routes have changed may have gone by the old ones. */
   sentTo(group: number): SlowRequest[] {
     return this.matching((state) => state.fenced || this.groupOf(state) === group);
@@ -120,9 +129,7 @@ export class UnderWay {
         if (isMeant(routed)) this.slow(request);
       }
     }
-    return [...this.requests.slow.values()].filter(({ home, route, record, fenced }) =>
-      isMeant({ home, route, key: recordKey(record), fenced }),
-    );
+    return [...this.requests.slow.values()].filter((state) => isMeant(routedOf(state)));
   }
 
   /** Where a request goes now, as far as the routes know. */

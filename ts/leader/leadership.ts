@@ -106,6 +106,7 @@ export class Leadership {
       },
       settled: (call, result) => this.settled(call, result),
       take: (call) => this.take(call),
+      workedOff: () => callers.workedOff(group),
       rested: (key) => {
         if (key.value === undefined || !shard.owns(key.hash)) keys.drop(key);
       },
@@ -384,6 +385,7 @@ export class Leadership {
   private resume(take: () => void): void {
     try {
       this.clock.tick();
+      this.lines.overtime.isShort = true;
       take();
       this.flush();
       this.context.heap.trim();

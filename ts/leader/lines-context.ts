@@ -27,6 +27,8 @@ export interface LinesContext
   settled(call: Call, result: Result): void;
   /** A command is to run now, wherever its key is by now. */
   take(call: Call): void;
+  /** An entry was committed, and commands have had to wait for time. */
+  workedOff(): void;
   /** Nothing runs or waits on a key any more. */
   rested(key: LiveKey): void;
   /** A key's value counts for so many bytes, see `weight.ts`. */

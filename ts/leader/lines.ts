@@ -60,7 +60,7 @@ export class Lines {
 
   constructor(context: LinesContext) {
     this.context = context;
-    const { engine, group, failed, heap, weighed } = context;
+    const { engine, group, failed, heap, weighed, take, workedOff } = context;
     const found = (keys: readonly LiveKey[], committed: readonly Committed[]) => {
       this.overtime.begin();
       for (const [at, key] of keys.entries()) {
@@ -74,7 +74,7 @@ export class Lines {
     const goOn = (key: LiveKey) => this.goOn(key, NOTHING);
     this.admission = new Admission({ heap, weighed, goOn });
     const expectsCommit = () => this.open.length + this.written.size > 0;
-    this.overtime = new Overtime({ expectsCommit, take: context.take, goOn });
+    this.overtime = new Overtime({ expectsCommit, take, workedOff, goOn });
     const refresh = (key: LiveKey) => this.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({

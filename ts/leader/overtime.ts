@@ -12,6 +12,8 @@ export interface OvertimeContext {
   /** Is an entry of the shard on its way, or to be written? */
   expectsCommit(): boolean;
   take(call: Call): void;
+  /** The shard gets on, though commands have had to wait for time. */
+  workedOff(): void;
   /** What waits on a key is to run. */
   goOn(key: LiveKey): void;
 }
@@ -24,6 +26,8 @@ export class Overtime {
   private readonly lineSlice = new Slice();
   /** The keys that wait for a commit. */
   waiting: LiveKey[] = [];
+  /** Has a command had to wait for time since the last commit? */
+  isShort = false;
 
   constructor(context: OvertimeContext) {
     this.context = context;
@@ -54,7 +58,7 @@ export class Overtime {
   putOff(key: LiveKey): void {
     if (key.isClosed || !this.context.expectsCommit()) return;
     if (!key.isOpen) this.waiting.push(key);
-    key.isClosed = true;
+    key.isClosed = this.isShort = true;
   }
 
   /** Takes what has waited on a key. The first ones do not count: a line pays for making its value however short it is. */
@@ -64,13 +68,16 @@ export class Overtime {
     let count = 0;
     for (const call of calls) {
       this.context.take(call);
-      if (++count % COMMANDS_PER_LOOK === 0 && key.isOpen) key.isClosed ||= slice.isOver();
+      if (++count % COMMANDS_PER_LOOK === 0 && key.isOpen && !key.isClosed && slice.isOver())
+        this.putOff(key);
     }
   }
 
   /** An entry was committed, and its keys have gone on. */
   committed(): void {
     const { waiting, context } = this;
+    if (this.isShort || waiting.length > 0) context.workedOff();
+    this.isShort = false;
     if (waiting.length === 0) return;
     this.begin();
     let gone = 0;

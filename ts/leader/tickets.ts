@@ -29,6 +29,8 @@ export interface Callers {
   settled(request: number, result: Result): void;
   /** A command has no outcome here, since this node does not lead; `unknown`: it may have had an effect. */
   givenBack(request: number, unknown: boolean): void;
+  /** A shard has committed, and has more commands than it runs at once. */
+  workedOff(group: number): void;
 }
 
 /** A command that is to run, and what came of it when it last did. */

@@ -76,7 +76,7 @@ export class ClusterView implements GroupFinder {
     // Where it is led by a node that is not known yet, what any other says of it helps as well.
     for (const consistency of ["linearizable", "stale"] as const) {
       const call = { ...DEFAULT_CALL, consistency };
-      const until = performance.now() + call.timeout;
+      const until = reads.clock.now() + call.timeout;
       const reading = reads.attempt(id, STATE, call, until, { group });
       const attempt = await reading.catch(() => undefined);
       const state = typeof attempt === "object" ? attempt.result : undefined;

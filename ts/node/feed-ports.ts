@@ -170,7 +170,7 @@ class NodeFeeds {
     if (isForgotten(fleet, group)) return null;
     const request = encodeValue(read);
     const once = async () => {
-      const until = performance.now() + READ_CALL.timeout;
+      const until = reads.clock.now() + READ_CALL.timeout;
       const attempt = await reads.attempt(group, request, DEFAULT_CALL, until, {});
       return typeof attempt === "string" ? null : attempt.result;
     };

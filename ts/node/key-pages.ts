@@ -69,7 +69,7 @@ export class KeyPages {
     limit: number,
   ): Promise<KeysReply | undefined> {
     const { core } = this;
-    const end = performance.now() + PAGE_WAIT_MS;
+    const end = core.reads.clock.now() + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
     const target = { keyspace: keyspace.name };
     let group = core.engine.findGroup(keyspace.number, from);
@@ -88,7 +88,7 @@ export class KeyPages {
       }
       core.checkOpen();
       // An attempt with next to no time would blame a leader that had no time to answer.
-      const left = end - DEFAULT_CALL.timeout - performance.now();
+      const left = end - DEFAULT_CALL.timeout - core.reads.clock.now();
       if (left < 0) {
         late.giveUp();
         if (miss !== undefined) throw missError(miss, target);

@@ -56,7 +56,7 @@ export class NodeScheduleReads implements ScheduleReads {
   }
 
   private async read<T>(keyspace: string, group: number, read: ShardRead): Promise<T> {
-    const until = performance.now() + NEAREST.timeout;
+    const until = this.core.reads.clock.now() + NEAREST.timeout;
     const target = { keyspace };
     const attempt = await this.core.reads.attempt(group, encodeValue(read), NEAREST, until, target);
     const result = typeof attempt === "object" ? attempt.result : undefined;

@@ -24,7 +24,7 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
   const request = encodeValue(shardRead.status());
   const target = { keyspace: known().name };
   const since = performance.now();
-  let end = since + GROUP_WAIT_MS_MAX;
+  let end = reads.clock.now() + GROUP_WAIT_MS_MAX;
   let appliedBefore = 0;
   const late = new ReadAttempts();
   const serving = new Set<number>();
@@ -40,9 +40,9 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     if (entry.shards.length > 0 && silent.length === 0) return;
     core.checkFollows();
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
-    if (applied !== appliedBefore) end = performance.now() + GROUP_WAIT_MS_MAX;
+    if (applied !== appliedBefore) end = reads.clock.now() + GROUP_WAIT_MS_MAX;
     appliedBefore = applied;
-    if (performance.now() > end) {
+    if (reads.clock.now() > end) {
       if (silent.length < entry.shards.length) return core.tell(warningOfShards(entry, silent));
       throw callError("NO_LEADER", "not applied", target);
     }
