@@ -293,6 +293,14 @@ it("looks ever more seldom at a shard that is not there when a watch begins", as
   expect(head.mock.calls.length).toBeLessThan(50);
 });
 
+it("ends where a shard falls silent before it has given what is present", async () => {
+  const got = collect(watch(new Shard().node(), { present: true }));
+  await vi.advanceTimersByTimeAsync(9_000);
+  expect(got.code).toBe("");
+  await vi.advanceTimersByTimeAsync(2_000);
+  expect(got.code).toBe("NO_LEADER");
+});
+
 it("reads nothing more for a watch whose signal is aborted while its reader does not ask", async () => {
   const shard = new Shard();
   shard.apply(1);

@@ -327,7 +327,8 @@ export function historyGone(): RaftKVError {
   );
 }
 
-function outOfReach(): RaftKVError {
+/** The error of one that can go on later. */
+export function outOfReach(): RaftKVError {
   return new RaftKVError(
     "NO_LEADER",
     "a shard of the keyspace cannot be read; the majority of its nodes may be down. Go on later from the token",

@@ -17,7 +17,7 @@ import { FEED_BATCH_BYTES } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
 import { Patience } from "./patience.ts";
-import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS } from "./tail.ts";
+import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS, outOfReach } from "./tail.ts";
 import type { Tails } from "./tails.ts";
 import { type Given, type Place, tokenOf } from "./token.ts";
 
@@ -274,7 +274,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const sought =
       hashes !== null && hashes.size <= KEYS_SOUGHT_MAX ? [...hashes].sort((a, b) => a - b) : null;
     const pageBytes = sought === null ? FEED_BATCH_BYTES : 1;
-    let missedAt: number | undefined;
+    let patience: Patience | undefined;
     while (this.presentFrom < HASHES) {
       if (this.failure !== undefined) throw this.failure;
       const start =
@@ -290,11 +290,12 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         break;
       }
       if (found === undefined) {
-        missedAt ??= performance.now();
-        await beforeAnotherLook(performance.now() - missedAt);
+        patience ??= new Patience();
+        if (patience.isOver()) throw outOfReach();
+        await beforeAnotherLook(patience.spent);
         continue;
       }
-      missedAt = undefined;
+      patience = undefined;
       const { group, page } = found;
       const given = { group, index: page.index, start, end: start, heirs: new Set<number>() };
       this.pages.push(given);
