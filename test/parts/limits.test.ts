@@ -9,7 +9,7 @@ const START = Date.UTC(2030, 0, 1);
 /** A key with its limits. */
 class Key {
   now = START;
-  private counts: Counts = {};
+  private readonly counts: Counts = {};
   private readonly limits: readonly Limit[];
 
   constructor(...limits: readonly Limit[]) {
@@ -18,7 +18,6 @@ class Key {
 
   take(points = 1) {
     const verdict = judge(this.counts, { points, limits: this.limits }, this.now, true);
-    this.counts = verdict.counts;
     return inFull(briefly(verdict));
   }
 

@@ -24,10 +24,10 @@ export interface Limit {
 }
 
 /** Until when the count of one limit matters, and what else its algorithm needs. */
-type Count = readonly [endsAt: number, ...others: number[]];
+type Count = [endsAt: number, ...others: number[]];
 
 /** The counts of a key, by algorithm and time. */
-export type Counts = Readonly<Record<string, Count>>;
+export type Counts = Record<string, Count>;
 
 /** What is asked of a key. */
 export interface LimitCall {
@@ -35,14 +35,6 @@ export interface LimitCall {
   readonly limits: readonly Limit[];
   /** The caller takes the short form. Earlier releases neither say so nor give it. */
   readonly brief?: true;
-}
-
-/** What all limits find together. */
-interface Verdict extends Figures {
-  /** Those from then on: the very same if nothing was taken. */
-  readonly counts: Counts;
-  /** When the last of them ends; 0: there is none. */
-  readonly endsAt: number;
 }
 
 /** What one limit finds. */
@@ -132,46 +124,56 @@ export function nameOf({ algorithm = "fixed window", per }: Limit): string {
   return name;
 }
 
-/** How a key stands by all limits together. If `takes`, the points are taken, where all limits allow it. */
+/** How a key stands by all limits together. If `takes`, the points are taken of its counts, where all limits allow it. */
 export function judge(
   counts: Counts,
   { points, limits }: LimitCall,
   now: number,
   takes: boolean,
-): Verdict {
-  const next: Record<string, Count> = {};
+): Figures {
+  const next = new Array<Count>(limits.length);
   let left = Number.POSITIVE_INFINITY;
   let retryAfter = 0;
   let resetAt = 0;
   let resetAfter = 0;
-  for (const limit of limits) {
-    const name = nameOf(limit);
-    const count = counts[name];
+  // They are frozen, and V8 has no quick `for of` for such.
+  for (let at = 0; at < limits.length; at++) {
+    const limit = limits[at] as Limit;
+    const count = counts[nameOf(limit)];
     const isOver = count === undefined || count[0] <= now;
     const algorithm = ALGORITHMS[limit.algorithm ?? "fixed window"];
     const found = algorithm(limit, points, now, isOver ? undefined : count);
-    next[name] = found.next;
+    next[at] = found.next;
     left = Math.min(left, found.left);
     retryAfter = Math.max(retryAfter, found.wait);
     resetAt = Math.max(resetAt, found.endsAt);
     resetAfter = Math.max(resetAfter, found.next[0]);
   }
-  const isTaken = takes && retryAfter === 0;
-  let endsAt = isTaken ? resetAfter : 0;
+  if (!takes || retryAfter > 0) return { remaining: Math.max(0, left), retryAfter, resetAt };
+  for (let at = 0; at < next.length; at++) put(counts, limits[at] as Limit, next[at] as Count);
+  return { remaining: Math.max(0, left - points), retryAfter, resetAt: resetAfter };
+}
+
+/** Writes over a limit's count: a new one would live until the key's next command, and grow old for V8. */
+function put(counts: Counts, limit: Limit, next: Count): void {
+  const name = nameOf(limit);
+  const count = counts[name];
+  if (count === undefined) counts[name] = next.slice() as Count;
+  else for (let at = 0; at < next.length; at++) count[at] = next[at] as number;
+}
+
+/**
+ * When the last count ends; 0: there is none. Those of other limits may count for processes of another version: they go
+ * only if they have ended by a time.
+ */
+function prune(counts: Counts, endedBy: number): number {
+  let endsAt = 0;
   for (const name of Object.keys(counts)) {
-    const count = counts[name] as Count;
-    if (isTaken && next[name] !== undefined) continue;
-    // Other limits may still count for processes of another version.
-    if (isTaken && count[0] > now) next[name] = count;
-    if (count[0] > endsAt) endsAt = count[0];
+    const end = (counts[name] as Count)[0];
+    if (end <= endedBy) delete counts[name];
+    else endsAt = Math.max(endsAt, end);
   }
-  return {
-    remaining: Math.max(0, left - (isTaken ? points : 0)),
-    retryAfter,
-    resetAt: isTaken ? resetAfter : resetAt,
-    counts: isTaken ? next : counts,
-    endsAt,
-  };
+  return endsAt;
 }
 
 /** The code of a keyspace of limits. */
@@ -185,15 +187,17 @@ export const limitModule: ValuePerKey<
 > = {
   kind: "limits",
   copies: false,
-  command: (before, _size, _key, call, context) => {
+  command: (counts = {}, _size, _key, call, context) => {
     if (call === "reset") return [null, 1, undefined, 0];
-    const verdict = judge(before ?? {}, call, context.now, true);
-    const standing = call.brief ? briefly(verdict) : standingOf(verdict);
+    const figures = judge(counts, call, context.now, true);
+    const standing = call.brief ? briefly(figures) : standingOf(figures);
+    const isTaken = figures.retryAfter === 0;
+    const endsAt = prune(counts, isTaken ? context.now : 0);
     // Nothing is kept where nothing was taken.
-    if (verdict.endsAt === 0) return [standing, 1, undefined, 0];
-    context.endsAt = verdict.endsAt;
-    context.unchanged = verdict.counts === before;
-    return [standing, 1, verdict.counts, 1];
+    if (endsAt === 0) return [standing, 1, undefined, 0];
+    context.endsAt = endsAt;
+    context.unchanged = !isTaken;
+    return [standing, 1, counts, 1];
   },
   query: (counts, _size, _key, call, { now }) => [standingOf(judge(counts, call, now, false)), 1],
 };
