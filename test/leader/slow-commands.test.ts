@@ -14,18 +14,35 @@ const IN_A_TURN_MAX = 400;
 /** Three nodes with one shard of counters, whose commands are slow until one says otherwise. */
 async function start() {
   const seen = { isSlow: true, slowRuns: 0, inTurn: 0, mostInTurn: 0 };
-  const counters: ValuePerKey<number, number, "add" | "hurry", number, null, number> = {
-    command(count = 0, _size, _key, what) {
+  const work = () => {
+    if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
+    seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
+    seen.slowRuns++;
+    for (const end = performance.now() + 1; performance.now() < end; );
+  };
+  // A number is the time of an alarm, or how many milliseconds a query takes.
+  const counters: ValuePerKey<
+    number,
+    number,
+    "add" | "hurry" | number,
+    number,
+    number | null,
+    number
+  > = {
+    command(count = 0, _size, _key, what, context) {
       seen.isSlow &&= what === "add";
-      if (seen.isSlow) {
-        if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
-        seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
-        seen.slowRuns++;
-        for (const end = performance.now() + 1; performance.now() < end; );
-      }
+      if (seen.isSlow) work();
+      if (typeof what === "number") context.alarms = { due: what };
       return [count + 1, 1, count + 1, 1];
     },
-    query: (count) => [count, 1],
+    alarm(count) {
+      work();
+      return [count, 1, count, 1];
+    },
+    query(count, _size, _key, milliseconds) {
+      for (let left = milliseconds ?? 0; left > 0; left--) work();
+      return [count, 1];
+    },
   };
   const { nodes } = await startCluster(3, { electionTimeout: 3_000 });
   await Promise.all(nodes.map(({ kv }) => kv.init()));
@@ -107,6 +124,23 @@ it("commands whose keys had to be waited for, and one on all keys, leave the eve
   expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
   const counts = Array.from({ length: 500 }, (_, key) => leader.kv.query("kv", key, null, PATIENT));
   expect(new Set(await Promise.all(counts))).toEqual(new Set([2]));
+});
+
+it("so do alarms that are due together", async () => {
+  const { seen, leader } = await start();
+  const due = Date.now() + 500;
+  await Promise.all(Array.from({ length: 1_000 }, (_, key) => leader.kv.command("kv", key, due)));
+  await eventually("all to have rung", () => seen.slowRuns >= 1_000);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+});
+
+it("and queries that another node sends together, each of which runs once", async () => {
+  const { seen, follower } = await start();
+  await follower.kv.command("kv", 0, "hurry", PATIENT);
+  const counts = Array.from({ length: 200 }, () => follower.kv.query("kv", 0, 4, PATIENT));
+  expect(new Set(await Promise.all(counts))).toEqual(new Set([1]));
+  expect(seen.slowRuns).toBe(800);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
 });
 
 it.each(["follower", "leader"] as const)(

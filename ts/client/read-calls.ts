@@ -7,9 +7,11 @@ import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
+import { Slice } from "../leader/slice.ts";
 import {
   ANSWER_BYTES,
   ANSWER_BYTES_MAX,
+  BURST_MS_MAX,
   READ_BYTES_PER_CALL,
   READS_HELD_UP_MS_MAX,
   READS_PER_CALL_MAX,
@@ -41,9 +43,18 @@ type WireRead = readonly [number, ReadKind, Uint8Array];
 /** A result, a leader, or put off. */
 type WireAnswer = readonly [0, PackedAnswer] | readonly [1, number] | readonly [2];
 
-/** How many bytes of results the answer to a call may still take. */
-interface Room {
-  left: number;
+/** What the answer to a call may still take: bytes of results, and time. */
+class Room {
+  isUsedUp = false;
+  private bytes = 0;
+  private count = 0;
+  private readonly slice = new Slice().renew(BURST_MS_MAX);
+
+  /** A read was answered with so many bytes. */
+  take(bytes: number): void {
+    this.bytes += bytes;
+    this.isUsedUp ||= this.bytes >= ANSWER_BYTES || this.slice.isOverBehind(++this.count);
+  }
 }
 
 /** The calls between hosts, as far as reads need them. */
@@ -203,10 +214,12 @@ export async function answerReads(host: Host, message: object): Promise<Rows> {
     throw new RaftKVError("INVALID_ARGUMENT", "the reads cannot be read");
   }
   // Earlier releases would take it for an answer of a node that does not lead.
-  const room = { left: mayPutOff === true ? ANSWER_BYTES : Number.POSITIVE_INFINITY };
+  const room = mayPutOff === true ? new Room() : null;
   const answers = reads.map((read) => answerRead(host, read, room));
   if (answers.every(Array.isArray)) return new Rows(answers);
-  return new Rows(await (mayHurry === true ? hurried(answers, room) : Promise.all(answers)));
+  return new Rows(
+    await (room && mayHurry === true ? hurried(answers, room) : Promise.all(answers)),
+  );
 }
 
 /** Puts off what has no answer soon after the first has one: a group without its majority may take seconds. */
@@ -221,7 +234,7 @@ async function hurried(
   await Promise.race(noted);
   await within(Promise.all(noted), READS_HELD_UP_MS_MAX, undefined);
   // Their queries are not to run for nobody.
-  room.left = 0;
+  room.isUsedUp = true;
   return answers;
 }
 
@@ -246,7 +259,7 @@ export function queried(
 function answerRead(
   host: Host,
   read: WireRead,
-  room: Room,
+  room: Room | null,
   isFetched = false,
 ): WireAnswer | Promise<WireAnswer> {
   const [group, kind, request] = read;
@@ -254,14 +267,14 @@ function answerRead(
   if (replica === undefined) return [1, 0];
   if (kind === READ_KIND.leader) return [1, replica.leader];
   const answer = (): WireAnswer | Promise<WireAnswer> => {
-    if (room.left <= 0) return [2];
+    if (room?.isUsedUp) return [2];
     const result = queried(replica, request, isFetched);
     if (result instanceof Promise) {
       const again = () => answerRead(host, read, room, true);
       return result.then(again, again);
     }
     const bytes = bytesOf(result);
-    room.left -= bytes;
+    room?.take(bytes);
     return [0, packAnswer(bytes > ANSWER_BYTES_MAX ? tooLong(bytes) : result)];
   };
   if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);

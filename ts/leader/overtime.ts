@@ -45,7 +45,7 @@ export class Overtime {
 
   /** Is their time over, behind so many of them with one command each? */
   isOverBehind(count: number): boolean {
-    return count % COMMANDS_PER_LOOK === 1 && this.slice.isOver();
+    return this.slice.isOverBehind(count);
   }
 
   /** Has one of them wait, if their time is over. Whether it does. */

@@ -2,11 +2,12 @@
  * Has alarms do what they do, of keys that the engine found. Very many may be due at one moment: between some of
  * them and the next, everything else has its turn.
  */
-import { ENDINGS_LOOK_MS_MIN, KEYS_RUNG_AT_ONCE } from "../limits.ts";
+import { ENDINGS_LOOK_MS_MIN, GOING_ON_MS_MAX, KEYS_RUNG_AT_ONCE } from "../limits.ts";
 import type { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
 import type { LiveKeys } from "./live-keys.ts";
+import { Slice } from "./slice.ts";
 import type { Sweeps } from "./sweeps.ts";
 
 /** What it acts through. */
@@ -51,7 +52,8 @@ export class Ringing {
     }
     tick();
     let isDone = false;
-    for (let left = KEYS_RUNG_AT_ONCE; left > 0 && !isDone; left--) {
+    const slice = new Slice().renew(GOING_ON_MS_MAX);
+    for (let rung = 0; rung < KEYS_RUNG_AT_ONCE && !isDone && !slice.isOverBehind(rung); rung++) {
       const { value: key } = due.next();
       if (key) lines.catchUp(key);
       else isDone = true;

@@ -1,3 +1,5 @@
+import { COMMANDS_PER_LOOK } from "../limits.ts";
+
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
 export class Slice {
   private length = 0;
@@ -8,6 +10,11 @@ export class Slice {
     this.length = length;
     this.begun = begun;
     return this;
+  }
+
+  /** Is it over behind so many calls of the program's functions, of which only some look at the clock? */
+  isOverBehind(count: number): boolean {
+    return count % COMMANDS_PER_LOOK === 1 && this.isOver();
   }
 
   /** Is further work to wait? */
