@@ -75,6 +75,8 @@ export const DRAIN_SLICE_MS_MAX = 4;
 export const SNAPSHOT_SLICE_MS_MAX = 2;
 /** Milliseconds of the event loop that tidying machines takes at a time. */
 export const TIDY_SLICE_MS_MAX = 1;
+/** Those between two such slices: a command takes several turns, and would wait for one in each. */
+export const TIDY_PAUSE_MS = 4;
 /** Bytes of one piece of a snapshot that the host asks a machine for. */
 export const SNAPSHOT_PIECE_BYTES_MAX = 64 * 1024;
 

@@ -3,7 +3,10 @@ import { afterEach, expect, it, vi } from "vitest";
 import { HereCalls } from "../../ts/client/here-calls.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKeys } from "../../ts/leader/live-keys.ts";
+import type { StepCommand } from "../../ts/leader/steps.ts";
+import { TRANSFER_CHUNK_BYTES } from "../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { CopyPace } from "../../ts/workflow/copy-pace.ts";
 import { keysInUse } from "../node/support/checksums.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";
@@ -22,13 +25,53 @@ async function filled() {
   return { kv, admin: fleet.admin, counters, addToAll };
 }
 
+/** Has something done in place of the steps of a type. */
+function aroundSteps(type: StepCommand["type"], around: <T>(step: () => Promise<T>) => Promise<T>) {
+  const { step } = LedShard.prototype;
+  vi.spyOn(LedShard.prototype, "step").mockImplementation(function (this: LedShard, taken) {
+    const real = () => step.call(this, taken);
+    return taken.type === type ? around(real) : real();
+  });
+}
+
+it("has two chunks on their way at most, however short keys are", async () => {
+  const { admin } = await filled();
+  vi.spyOn(CopyPace.prototype, "window", "get").mockReturnValue(TRANSFER_CHUNK_BYTES);
+  const { next } = CopyPace.prototype;
+  vi.spyOn(CopyPace.prototype, "next").mockImplementation(function (this: CopyPace) {
+    return next.call(this, TRANSFER_CHUNK_BYTES);
+  });
+  let [underWay, most] = [0, 0];
+  aroundSteps("install", (step) => {
+    most = Math.max(most, ++underWay);
+    return step().finally(() => underWay--);
+  });
+  await admin.split("kv_0");
+  expect([1, 2]).toContain(most);
+});
+
+it("has no look at those that stay while the keys of a merge wait", async () => {
+  const { admin } = await filled();
+  await admin.split("kv_0");
+  const tidy = vi.spyOn(LiveKeys.prototype, "tidy");
+  aroundSteps("open", (step) => {
+    for (const keys of new Set(tidy.mock.contexts as LiveKeys[])) while (keys.tidy());
+    return step();
+  });
+  await admin.merge(UPPER);
+  expect(tidy.mock.calls.flat()).toEqual([0]);
+});
+
 it("forgets none of them while keys wait, and all of them later", async () => {
   const { kv, admin, counters } = await filled();
   const drop = vi.spyOn(LiveKeys.prototype, "drop");
-  const tidy = vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(true);
+  let early = Number.NaN;
+  aroundSteps("finish", (step) => {
+    early = drop.mock.calls.length;
+    return step();
+  });
   await admin.split("kv_0");
-  expect(drop.mock.calls.length).toBe(0);
-  tidy.mockRestore();
+  expect(early).toBe(0);
   const [, upper] = await kv.shards("kv");
   await vi.waitFor(() => expect(drop.mock.calls.length).toBe(upper?.keys), 10_000);
   expect(await counters.command(0, "add")).toBe(2);
@@ -44,18 +87,32 @@ it("does not answer from them when their range comes back before that", async ()
   expect(new Set(answers)).toEqual(new Set([2]));
 });
 
+it("nor from one that was taken into use again meanwhile, as by an alarm that was found before", async () => {
+  const { admin, counters, addToAll } = await filled();
+  const drop = vi.spyOn(LiveKeys.prototype, "drop");
+  await admin.split("kv_0");
+  await vi.waitFor(() => expect(drop).toHaveBeenCalled());
+  const [keys, [key]] = [drop.mock.contexts[0] as LiveKeys, drop.mock.calls[0]!];
+  await addToAll();
+  aroundSteps("open", (step) => {
+    while (keys.tidy());
+    keys.add(key);
+    return step();
+  });
+  await admin.merge(UPPER);
+  expect(await counters.query(key.key as number, "get")).toBe(2);
+});
+
 it("has commands at the new shard wait for those that were sent on them", async () => {
   const { admin, counters } = await filled();
   vi.spyOn(LedShard.prototype, "tidy").mockReturnValue(false);
   const command = vi.spyOn(HereCalls.prototype, "command");
-  const step = LedShard.prototype.step;
   let openAfterSent = Number.NaN;
-  vi.spyOn(LedShard.prototype, "step").mockImplementation(async function (this: LedShard, taken) {
-    if (taken.type !== "handOver") return step.call(this, taken);
+  aroundSteps("handOver", async (step) => {
     // By the engine, as one with a large argument goes.
     command.mockReturnValueOnce(null);
     await counters.command(0, "add");
-    const reply = await step.call(this, taken);
+    const reply = await step();
     const lastSent = command.mock.lastCall?.[1].lastSent ?? Number.NaN;
     openAfterSent = (command.mock.contexts[0] as HereCalls).openFrom - lastSent;
     return reply;

@@ -323,7 +323,8 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   tidy(): boolean {
-    return this.keys.tidy();
+    // Keys wait for several turns of the event loop, each of which it would make longer.
+    return this.known?.status !== "handed over" && this.keys.tidy();
   }
 
   giveUp(error: unknown): void {

@@ -26,6 +26,8 @@ export class LiveKeys implements KeyHolder {
   private readonly heap: LiveHeap;
   /** The first so many keys have yet to be looked at by `tidy`. */
   private untidy = 0;
+  /** May one of the others have a hash that the shard does not own? */
+  private hasStrays = false;
   /** Was any added in this epoch? */
   private hasAny = false;
 
@@ -127,6 +129,7 @@ export class LiveKeys implements KeyHolder {
     key.holder = this;
     key.epoch = this.epoch;
     this.hasAny = true;
+    this.hasStrays ||= !this.shard.owns(key.hash);
     link(this.index, key);
     key.slot = this.keys.push(key) - 1;
     this.heap.add(key);
@@ -192,6 +195,7 @@ export class LiveKeys implements KeyHolder {
   /** The shard may have given hashes up: `tidy` is to forget their keys. Nobody finds these meanwhile. */
   moved(): void {
     this.untidy = this.keys.length;
+    this.hasStrays = false;
   }
 
   /** Looks at some, and forgets those that the shard does not have and on which nothing runs or waits. Are more left? */
@@ -201,14 +205,16 @@ export class LiveKeys implements KeyHolder {
     // From the end, for the last one takes the place of one that leaves.
     for (let at = from - 1; at >= this.untidy; at--) {
       const key = this.keys[at] as LiveKey;
-      if (!this.shard.has(key) && key.isIdle) this.drop(key);
+      if (this.shard.has(key)) continue;
+      if (key.isIdle) this.drop(key);
+      else this.hasStrays = true;
     }
     return this.untidy > 0;
   }
 
   /** The same with all, before the shard gets further hashes: what it once knew of their keys is out of date. */
   dropMoved(): void {
-    this.moved();
+    if (this.hasStrays) this.moved();
     this.tidy(this.untidy);
   }
 

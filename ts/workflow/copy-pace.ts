@@ -6,6 +6,7 @@ import {
   TRANSFER_ARRIVAL_MS,
   TRANSFER_BYTES_PER_MS,
   TRANSFER_CHUNK_BYTES,
+  TRANSFER_CHUNK_ENTRIES,
   TRANSFER_CHUNK_KEYS_MAX,
   TRANSFER_FIRST_CHUNK_BYTES,
   TRANSFER_INSTALLS_AT_ONCE,
@@ -17,6 +18,11 @@ import type { Capacity, Passage } from "./capacity.ts";
 
 /** Callers write in bursts, of which so much is still counted with each further chunk. */
 const FADING = 0.75;
+
+/** For how many bytes a chunk counts: a short key takes as long to move as one of those that fill a chunk. */
+export function weightOf(bytes: number, keys: number): number {
+  return Math.max(bytes, (keys * TRANSFER_CHUNK_BYTES) / TRANSFER_CHUNK_ENTRIES);
+}
 
 /** A chunk that is asked for. */
 export interface AskedChunk extends Passage {
@@ -70,7 +76,7 @@ export class CopyPace {
     return {
       bytes,
       given: (length, keys, changes) => {
-        if (keys > 0) this.keyBytes = length / keys;
+        if (keys > 0) this.keyBytes = weightOf(length, keys) / keys;
         this.readMs = this.elapsed() - asked;
         this.changes = changes;
       },

@@ -29,7 +29,7 @@ import type {
 import { shardCommand, shardRead } from "../shard/requests.ts";
 import { type Trail, trailAfter } from "../shard/trail.ts";
 import type { Capacity, Passage } from "./capacity.ts";
-import { type AskedChunk, CopyPace } from "./copy-pace.ts";
+import { type AskedChunk, CopyPace, weightOf } from "./copy-pace.ts";
 
 /** The two shards of a transfer can't go on with it: it has to be given up. */
 export class CannotGoOn extends Error {
@@ -339,11 +339,11 @@ class Installs {
   /** Has the receiver take keys in, beside some that it has yet to answer for: their order means nothing. */
   async send(keys: Keys): Promise<void> {
     const { sent } = this;
-    const { length } = keys.entries;
-    const installed = this.install(keys).then(() => length);
+    const weight = weightOf(keys.entries.length, keys.count);
+    const installed = this.install(keys).then(() => weight);
     installed.catch(() => undefined); // `this.arrived` tells of it, or the next one to be sent
     sent.push(installed);
-    this.bytes += length;
+    this.bytes += weight;
     while (sent.length >= TRANSFER_INSTALLS_AT_ONCE || this.bytes >= this.pace.window) {
       this.bytes -= await (sent.shift() as Promise<number>);
     }
