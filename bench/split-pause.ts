@@ -5,19 +5,43 @@ import { registers } from "./contenders/raft-kv.ts";
 
 /** Clients go on for so long behind a move, in which the sender drops its keys. */
 const AFTER_MS = 300;
+/** What filling or a move has left to do is not to count as calm. */
+const SETTLING_MS = 1_000;
 const WAIT_MS_MAX = 60_000;
 
+/** One split or merge. Times are milliseconds. */
+export interface Move {
+  /** For how long the range was closed. */
+  readonly pause: number;
+  readonly took: number;
+  /** The longest wait of a call, and that in as long a time behind it. */
+  readonly wait: number;
+  readonly calm: number;
+}
+
+/** What is split, under whom, and how often. */
+export interface SplitLoad {
+  readonly keys: number;
+  readonly clients: number;
+  readonly turns: number;
+}
+
+type Moves = Record<"split" | "merge", Move[]>;
+
 /** Fills one shard, lets it split and merge under clients, and records the longest waits. */
-export async function measureSplit(dataDir: string, keys: number, clients: number) {
+export async function measureSplit(dataDir: string, load: SplitLoad): Promise<Moves> {
   const node = createNode({ dataDir });
   try {
-    return await splitAndMerge(node, keys, clients);
+    return await splitAndMerge(node, load);
   } finally {
     await node.close();
   }
 }
 
-async function splitAndMerge(node: RaftKVNode, keys: number, clients: number) {
+async function splitAndMerge(
+  node: RaftKVNode,
+  { keys, clients, turns }: SplitLoad,
+): Promise<Moves> {
   await node.fleet.activate("bench");
   await node.kv.init();
   const still = new SplitMergePolicy({ maxShards: 1 });
@@ -26,15 +50,18 @@ async function splitAndMerge(node: RaftKVNode, keys: number, clients: number) {
     const some = Array.from({ length: 1000 }, (_, next) => `key-${at + next}`);
     await Promise.all(some.map((key) => keyspace.command(key, { set: "filled" })));
   }
-  const calm = await longestWait(500);
+  await longestWait(SETTLING_MS);
   const splitPolicy = new SplitMergePolicy({ maxShards: 2, maxKeysPerShard: keys * 0.75 });
-  const split = await moved("split", splitPolicy);
   // Without a threshold nothing is ever merged.
   const mergePolicy = new SplitMergePolicy({ maxShards: 2, maxKeysPerShard: keys * 10 });
-  const merge = await moved("merge", mergePolicy);
-  return { figures: { keys, calm, split, merge } };
+  const moves: Moves = { split: [], merge: [] };
+  while (moves.split.length < turns) {
+    moves.split.push(await moved("split", splitPolicy));
+    moves.merge.push(await moved("merge", mergePolicy));
+  }
+  return moves;
 
-  async function moved(kind: "split" | "merge", policy: SplitMergePolicy) {
+  async function moved(kind: "split" | "merge", policy: SplitMergePolicy): Promise<Move> {
     const done = new Promise<{ pause: number }>((resolve) => node.kv.events.once(kind, resolve));
     let over = false;
     const during = longestWait(Number.POSITIVE_INFINITY, () => over);
@@ -44,10 +71,12 @@ async function splitAndMerge(node: RaftKVNode, keys: number, clients: number) {
       const late = sleep(WAIT_MS_MAX, null, { ref: false });
       const move = await Promise.race([done, late]);
       if (move === null) throw new Error(`no ${kind} within ${WAIT_MS_MAX} ms`);
-      const seconds = (performance.now() - started) / 1000;
+      const took = performance.now() - started;
       await sleep(AFTER_MS);
       over = true;
-      return { pause: move.pause, seconds, wait: await during };
+      const wait = await during;
+      await longestWait(SETTLING_MS);
+      return { pause: move.pause, took, wait, calm: await longestWait(took + AFTER_MS) };
     } finally {
       over = true;
     }
