@@ -42,7 +42,7 @@ impl Engine {
     pub fn inspect(&self, group: u32, from: u64) -> Option<Inspection> {
         let group = self.0.find(group)?;
         let state = group.replica.log.state();
-        let record = state.vote.map(MemberRecord::decode).transpose().ok()?;
+        let record = MemberRecord::of(&state).ok()?;
         let purged = state.purged.map(|(index, _)| index);
         let range = from.max(state.first_index)..state.next_index;
         let stored = group.replica.log.entries(range, usize::MAX).ok()?;

@@ -58,8 +58,8 @@ impl Opening {
 /// Whether this node has had no entry of the group, nor acknowledged one.
 pub(crate) fn is_empty(log: &GroupLog) -> Result<bool, EngineError> {
     let state = log.state();
-    let record = state.vote.map(MemberRecord::decode).transpose();
-    let promised = record.map_err(damaged)?.and_then(|it| it.promised_log_end);
+    let record = MemberRecord::of(&state).map_err(damaged)?;
+    let promised = record.and_then(|it| it.promised_log_end);
     let empty = state.next_index == 0 && state.purged.is_none() && state.snapshot.is_none();
     Ok(empty && promised.is_none())
 }

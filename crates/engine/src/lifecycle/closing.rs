@@ -132,8 +132,7 @@ pub(crate) async fn delete(
     let log = shared.log(id);
     let state = log.state();
     let failed = |error: std::io::Error| shared.not_stored(error);
-    let record = state.vote.map(MemberRecord::decode).transpose();
-    let record = record.map_err(damaged)?;
+    let record = MemberRecord::of(&state).map_err(damaged)?;
     let vote = record
         .as_ref()
         .map_or_else(|| Vote::new(0, 0), |it| it.vote);

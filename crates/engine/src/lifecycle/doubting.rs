@@ -93,8 +93,8 @@ pub(crate) async fn answer_doubt(shared: Arc<Shared>, id: u32) -> Result<Bytes, 
     let log_end = match &open {
         Some(group) => group.replica.promised_log_end(),
         None => {
-            let record = state.vote.map(MemberRecord::decode).transpose();
-            record.map_err(damaged)?.and_then(|it| it.promised_log_end)
+            let record = MemberRecord::of(&state).map_err(damaged)?;
+            record.and_then(|it| it.promised_log_end)
         }
     };
     let leads = open.and_then(|group| group.replica.lease.leading_term());

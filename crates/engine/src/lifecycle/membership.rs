@@ -202,6 +202,7 @@ pub(crate) async fn change_members(
     change(replica, &raft, ChangeMembers::RemoveNodes(leaving.clone())).await?;
     tracing::info!(group = id, members = ?leaving, "removed members");
     let membership = replica.membership();
+    // This node is among them only under the trap `removes_leader`.
     let left = before
         .iter()
         .filter(|member| member.node != replica.node && leaving.contains(&member.node));

@@ -162,8 +162,7 @@ pub(crate) async fn bind(shared: Arc<Shared>, id: u32) -> Result<u32, EngineErro
 /// it acknowledged. One that was open in this process says until when that may run; what a former
 /// process acknowledged was before this one had the directory.
 fn guarded_until(shared: &Shared, id: u32, log: &GroupLog) -> Result<Instant, EngineError> {
-    let record = log.state().vote.map(MemberRecord::decode).transpose();
-    let record = record.map_err(damaged)?;
+    let record = MemberRecord::of(&log.state()).map_err(damaged)?;
     let unguarded = shared.options.world.traps().forgets_vote_lease;
     if unguarded || record.is_none_or(|record| record.vote.leader_id().term == 0) {
         return Ok(Instant::now());
@@ -274,8 +273,8 @@ fn removal_of(log: &GroupLog) -> Result<Option<Removal>, EngineError> {
     if state.descriptor.is_some() {
         return Ok(None);
     }
-    let record = state.vote.map(MemberRecord::decode).transpose();
-    Ok(record.map_err(damaged)?.and_then(|record| record.removal))
+    let record = MemberRecord::of(&state).map_err(damaged)?;
+    Ok(record.and_then(|record| record.removal))
 }
 
 /// What to answer for a group that is not open here.

@@ -38,8 +38,7 @@ pub(crate) async fn recover(
     shared.check_open()?;
     let node = shared.identity.node;
     let state = log.state();
-    let record = state.vote.map(MemberRecord::decode).transpose();
-    let record = record.map_err(damaged)?;
+    let record = MemberRecord::of(&state).map_err(damaged)?;
     let voted = record.as_ref().map_or(0, |it| it.vote.leader_id().term);
     let last = last_log_id(&log).await.map_err(damaged)?;
     let logged = last.map_or(0, |last| last.leader_id.term);

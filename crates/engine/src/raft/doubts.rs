@@ -71,10 +71,9 @@ fn put_in_doubt(
     let (sender, receiver) = std::sync::mpsc::channel();
     for group in groups {
         let log = journal.group(group);
-        let Some(stored) = log.state().vote else {
+        let Some(record) = MemberRecord::of(&log.state()).map_err(damaged)? else {
             continue;
         };
-        let record = MemberRecord::decode(stored).map_err(damaged)?;
         if record.removal.is_none() && record.vote.leader_id().term > 0 {
             let sender = sender.clone();
             let doubted = MemberRecord {

@@ -40,7 +40,7 @@ fn purged(log: &GroupLog) -> io::Result<Option<LogId>> {
 }
 
 fn stored_vote(log: &GroupLog) -> io::Result<Option<Vote>> {
-    let record = log.state().vote.map(MemberRecord::decode).transpose()?;
+    let record = MemberRecord::of(&log.state())?;
     Ok(record.map(|record| record.vote))
 }
 

@@ -7,6 +7,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raft_kv_journal::GroupState;
 
 use crate::network;
 use crate::network::log_ids::{PADDED_LOG_ID_BYTES, get_padded, put_padded};
@@ -98,6 +99,11 @@ impl MemberRecord {
             }
         }
         bytes.freeze()
+    }
+
+    /// That of a group, if it has one.
+    pub(crate) fn of(state: &GroupState) -> io::Result<Option<Self>> {
+        state.vote.clone().map(Self::decode).transpose()
     }
 
     /// As it was stored.

@@ -88,8 +88,7 @@ pub(crate) struct ReplicaParts {
 impl Replica {
     /// A member that has no openraft yet.
     pub(crate) fn new(parts: ReplicaParts) -> Self {
-        let stored = parts.log.state().vote;
-        let record = stored.and_then(|stored| MemberRecord::decode(stored).ok());
+        let record = MemberRecord::of(&parts.log.state()).ok().flatten();
         let term = record
             .as_ref()
             .map_or(0, |record| record.vote.leader_id().term);
