@@ -133,8 +133,11 @@ pub const INDEX_END: u64 = 1 << 53;
 /// keeps. What was written again because rounds were removed comes late.
 pub const ENTRY_GAP_MAX: u64 = 1 << 24;
 
-/// So many bytes of a snapshot are synced together while the next ones are written.
-pub const UNSYNCED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// So many bytes of a snapshot are synced together while the next ones are written. The log waits behind them.
+pub const UNSYNCED_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// A shorter file is freed in about the time that a thread takes to begin.
+pub const FREED_APART_BYTES_MIN: u64 = 512 * 1024;
 
 /// Room on the disk that no snapshot takes: without snapshots the log goes on, without room for the
 /// log the node ends.

@@ -230,10 +230,13 @@ impl ChunkFiles {
     /// Deletes the files that hold no round from `oldest` on. One that cannot be deleted is in nobody's way,
     /// and goes after the next opening.
     pub(super) fn retire(&self, oldest: u64) {
-        let mut files = self.files.lock();
-        while files.keys().nth(1).is_some_and(|next| *next <= oldest)
-            && let Some(number) = files.pop_first().map(|(number, _)| number)
-        {
+        // Not under the lock, for which the log would wait.
+        let take_first = || {
+            let mut files = self.files.lock();
+            files.keys().nth(1).filter(|next| **next <= oldest)?;
+            files.pop_first().map(|(number, _)| number)
+        };
+        while let Some(number) = take_first() {
             if let Err(error) = fs::remove_file(self.path(number)) {
                 tracing::warn!(%error, number, "an old file of the log stays");
             }

@@ -6,6 +6,7 @@ mod directory;
 mod directory_format;
 mod files;
 mod front;
+mod held_file;
 mod mark_file;
 mod memory;
 mod notes;

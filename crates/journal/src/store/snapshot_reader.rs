@@ -13,6 +13,7 @@ use crate::format::{
 };
 
 use super::files::{read_at, read_cached};
+use super::held_file::HeldFile;
 
 /// Length and checksum.
 const PIECE_HEADER_BYTES: usize = 8;
@@ -79,7 +80,7 @@ pub enum SnapshotPieces {
     /// Of a journal in memory.
     Memory(Vec<Bytes>),
     /// All pieces but the last have this length.
-    File(File, usize),
+    File(HeldFile, usize),
 }
 
 impl SnapshotPieces {
@@ -97,7 +98,7 @@ impl SnapshotPieces {
                 let before = piece * (PIECE_HEADER_BYTES + length) as u64;
                 let start = (SNAPSHOT_HEADER_BYTES + PIECE_HEADER_BYTES + from) as u64;
                 let read = if waits { read_at } else { read_cached };
-                read(file, start + before, into)
+                read(file.file()?, start + before, into)
             }
         }
     }
@@ -108,7 +109,9 @@ impl SnapshotFileReader {
     pub fn pieces(&self, length: usize) -> io::Result<SnapshotPieces> {
         Ok(match &self.source {
             Source::Memory(pieces, _) => SnapshotPieces::Memory(pieces.as_slice().to_vec()),
-            Source::File(reader, _) => SnapshotPieces::File(reader.get_ref().try_clone()?, length),
+            Source::File(reader, _) => {
+                SnapshotPieces::File(HeldFile::new(reader.get_ref().try_clone()?), length)
+            }
         })
     }
 

@@ -15,6 +15,7 @@ use crate::format::{
 };
 
 use super::files::make_folder;
+use super::held_file;
 use super::memory::{Kept, MemorySnapshots};
 use super::snapshot_reader::{
     OpenSnapshot, SnapshotFileReader, damaged, index_of, open_error, read_error,
@@ -66,7 +67,7 @@ impl SnapshotHome {
                 snapshots.lock().snapshots.remove(&name);
             }
             SnapshotHome::Directory(folder) => {
-                if let Err(error) = fs::remove_file(folder.join(name.file())) {
+                if let Err(error) = held_file::delete(&folder.join(name.file())) {
                     tracing::warn!(%error, file = name.file(), "an old snapshot stays");
                 }
             }
