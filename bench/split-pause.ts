@@ -3,10 +3,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createNode, type RaftKVNode, SplitMergePolicy } from "raft-kv";
 import { registers } from "./contenders/raft-kv.ts";
 
-/** Clients go on for so long behind a move, in which the sender drops its keys. */
-const AFTER_MS = 300;
-/** What filling or a move has left to do is not to count as calm. */
-const SETTLING_MS = 1_000;
+/** Clients go on for so long behind a move, in which the sender drops its keys, and snapshots are written and deleted. */
+const AFTER_MS = 2_500;
+/** With few keys that is over sooner. */
+const SETTLED_KEYS_PER_MS = 40;
 const WAIT_MS_MAX = 60_000;
 
 /** One split or merge. Times are milliseconds. */
@@ -42,6 +42,7 @@ async function splitAndMerge(
   node: RaftKVNode,
   { keys, clients, turns }: SplitLoad,
 ): Promise<Moves> {
+  const after = Math.min(AFTER_MS, keys / SETTLED_KEYS_PER_MS);
   await node.fleet.activate("bench");
   await node.kv.init();
   const still = new SplitMergePolicy({ maxShards: 1 });
@@ -50,7 +51,7 @@ async function splitAndMerge(
     const some = Array.from({ length: 1000 }, (_, next) => `key-${at + next}`);
     await Promise.all(some.map((key) => keyspace.command(key, { set: "filled" })));
   }
-  await longestWait(SETTLING_MS);
+  await longestWait(after);
   const splitPolicy = new SplitMergePolicy({ maxShards: 2, maxKeysPerShard: keys * 0.75 });
   // Without a threshold nothing is ever merged.
   const mergePolicy = new SplitMergePolicy({ maxShards: 2, maxKeysPerShard: keys * 10 });
@@ -72,11 +73,10 @@ async function splitAndMerge(
       const move = await Promise.race([done, late]);
       if (move === null) throw new Error(`no ${kind} within ${WAIT_MS_MAX} ms`);
       const took = performance.now() - started;
-      await sleep(AFTER_MS);
+      await sleep(after);
       over = true;
       const wait = await during;
-      await longestWait(SETTLING_MS);
-      return { pause: move.pause, took, wait, calm: await longestWait(took + AFTER_MS) };
+      return { pause: move.pause, took, wait, calm: await longestWait(took + after) };
     } finally {
       over = true;
     }
