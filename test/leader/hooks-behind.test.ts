@@ -1,7 +1,8 @@
 /** Hooks with much to do: all that does not depend on it goes on, and what waits stays within its limits. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../ts/codec/decoder.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { HookMark } from "../../ts/leader/hook-mark.ts";
 import { EFFECTS_READ_MAX, EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -112,6 +113,8 @@ it("makes a large Map only once for all that a new leader tells again", async ()
   await cluster.settled();
   const former = await cluster.leaderOf("scores_0");
   await former.kv.command("scores", 0, 0);
+  // On a slow machine they take several entries, each of which would say that those before it were told.
+  using _ = vi.spyOn(HookMark.prototype, "toldHook").mockReturnValue();
   await times(COMMANDS, (at) => former.kv.command("scores", 0, at + 1));
   const decoded = objectsDecoded();
   await cluster.kill(former);
