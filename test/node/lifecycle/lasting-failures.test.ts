@@ -40,7 +40,8 @@ it("warns once of a group that cannot be opened, and opens it when it can", asyn
 it("asks less and less often for the leader of a keyspace that a program opens", async () => {
   vi.useFakeTimers();
   const attempt = vi.fn(async () => "no leader");
-  const core = { reads: { attempt }, host: { replica: () => undefined }, checkFollows() {} };
+  const reads = { attempt, clock: performance };
+  const core = { reads, host: { replica: () => undefined }, checkFollows() {} };
   const entry = { name: "k", shards: [{ group: 3 }] } as unknown as KeyspaceEntry;
   const waiting = served(core as never, () => entry).catch((error: unknown) => error);
   await vi.advanceTimersByTimeAsync(GROUP_WAIT_MS_MAX + 1_000);
