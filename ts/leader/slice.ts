@@ -1,3 +1,4 @@
+/** How long the functions of a program run before others have their turn. */
 import { COMMANDS_PER_LOOK } from "../limits.ts";
 
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
