@@ -20,6 +20,8 @@ export const FEED_HEAVY_BYTES_MIN = 16 * 1024;
 export const FEED_HEAVY_KEYS_MAX = 1024;
 /** Milliseconds after which a shard is read again without word of an entry. */
 export const FEED_WAIT_MS = 1_000;
+/** How long a watch waits for a shard that cannot be read, in milliseconds. */
+export const FEED_SETTLE_MS = 10_000;
 /** Milliseconds between two reads at word of entries, at least. */
 export const FEED_WORD_MS_MIN = 10;
 /** Milliseconds before another node is asked again that had no changes, and promised no word. */

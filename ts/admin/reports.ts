@@ -2,7 +2,9 @@
  * What each node says of itself to whoever administers the cluster, through any node: which groups
  * it leads, how its process does, and how far the members of its groups have caught up.
  */
+
 import { isEstablished } from "../client/established.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { HostCalls } from "../cluster/calls.ts";
 import type { Host } from "../host/host.ts";
@@ -177,10 +179,10 @@ export class NodeReports {
     const { host, engine } = this.context;
     // Without its program's code the host has no part in it, but the engine may keep the state.
     if (host.replica(group) === undefined) return engine.shardChecksum(group, index);
-    const end = performance.now() + VERIFY_CALL_MS;
+    const patience = new Patience(VERIFY_CALL_MS);
     for (;;) {
       const replica = host.replica(group);
-      if (replica === undefined || performance.now() > end) return null;
+      if (replica === undefined || patience.isOver()) return null;
       if (replica.reached >= index) {
         const result = await host.checks.result(replica, index);
         return result?.checksum ?? null;

@@ -1,6 +1,8 @@
 /** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
+
 import { type CallSettings, callError } from "../client/call.ts";
-import { ENDED, within } from "../client/within.ts";
+import { withinPatience } from "../client/patience.ts";
+import { ENDED } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -62,7 +64,7 @@ export async function opened(core: Core, group: FleetGroup, call: CallSettings):
   }
   if (core.host.replica(id) !== undefined && core.groups.isOpen(id)) return;
   const time = call.timeout + call.retry * call.retryInterval;
-  if ((await within(core.groups.open(group), time, call.signal)) !== ENDED) return;
+  if ((await withinPatience(core.groups.open(group), time, call.signal)) !== ENDED) return;
   throw callError(call.signal?.aborted ? "ABORTED" : "NO_LEADER", "not applied", { group: name });
 }
 

@@ -2,7 +2,9 @@
  * This node among the others: listens, joins the cluster, keeps the fleet's replica, and knows where
  * the other nodes are reached. How it leaves: `leaving.ts`.
  */
+
 import { withOutcome } from "../client/failure.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Caller, HostCalls } from "../cluster/calls.ts";
 import {
@@ -232,10 +234,10 @@ export class ClusterOfNode {
 
   /** Resolves once this node follows the fleet, or that is waited for in vain. @throws `TIMEOUT` */
   async joinedAgain(isInVain = () => false): Promise<void> {
-    const end = performance.now() + REJOIN_WAIT_MS;
+    const patience = new Patience(REJOIN_WAIT_MS);
     while (!this.joined && !isInVain()) {
       this.core.checkOpen();
-      if (performance.now() >= end) {
+      if (patience.isOver()) {
         const message = "the fleet has not taken this node in again yet; call again once it has";
         throw new RaftKVError("TIMEOUT", message);
       }

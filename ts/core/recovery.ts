@@ -10,6 +10,7 @@
 
 import type { RecoveredGroup, RecoveryResult } from "../admin/types.ts";
 import { isEstablished } from "../client/established.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import {
   type GroupFacts,
@@ -116,13 +117,13 @@ export class GroupRecovery {
 
   /** A node that was just opened has its log yet to read before it knows of the others. */
   private async resolveSoon(names: readonly string[]): Promise<ReadonlySet<number>> {
-    const end = performance.now() + LOST_NAMES_MS;
+    const patience = new Patience(LOST_NAMES_MS);
     for (;;) {
       this.core.checkOpen();
       try {
         return this.resolve(names);
       } catch (error) {
-        if (this.cluster.isJoined || performance.now() > end) throw error;
+        if (this.cluster.isJoined || patience.isOver()) throw error;
         await pause(LOST_NAMES_POLL_MS);
       }
     }
@@ -206,11 +207,11 @@ export class GroupRecovery {
     lost: ReadonlySet<number>,
     groups: () => readonly number[],
   ): Promise<RecoveredGroup[]> {
-    const end = performance.now() + RECOVERY_WAIT_MS;
+    const patience = new Patience(RECOVERY_WAIT_MS);
     const results = new Map<number, RecoveredGroup>();
     for (;;) {
       const survey = await this.survey(lost);
-      const late = performance.now() >= end;
+      const late = patience.isOver();
       const open = groups().filter((id) => !results.has(id));
       const one = async (id: number) => {
         const result = await this.treat(id, lost, survey, late);

@@ -1,9 +1,10 @@
 /** Promises that wait for something to become true of a group, within a time limit. */
+import { withinPatience } from "../client/patience.ts";
+import { ENDED } from "../client/within.ts";
 
 interface Waiter<T> {
   readonly resolve: (value: T) => void;
   readonly reject: (error: unknown) => void;
-  readonly timer: NodeJS.Timeout;
 }
 
 /** See the head of this file. */
@@ -17,19 +18,20 @@ export class Waiters<T> {
   }
 
   /** Resolves by `resolve(group, ...)`; rejects with `late()` after so many milliseconds. */
-  wait(group: number, limit: number, late: () => unknown): Promise<T> {
-    if (this.ended !== undefined) return Promise.reject(this.ended);
-    return new Promise<T>((resolve, reject) => {
-      const waiters = this.waiting.get(group) ?? new Set();
-      this.waiting.set(group, waiters);
-      const timer = setTimeout(() => {
-        waiters.delete(waiter);
-        if (waiters.size === 0 && this.waiting.get(group) === waiters) this.waiting.delete(group);
-        reject(late());
-      }, limit);
-      const waiter = { resolve, reject, timer };
-      waiters.add(waiter);
+  async wait(group: number, limit: number, late: () => unknown): Promise<T> {
+    if (this.ended !== undefined) throw this.ended;
+    const waiters = this.waiting.get(group) ?? new Set();
+    this.waiting.set(group, waiters);
+    let waiter!: Waiter<T>;
+    const comes = new Promise<T>((resolve, reject) => {
+      waiter = { resolve, reject };
     });
+    waiters.add(waiter);
+    const outcome = await withinPatience(comes, limit);
+    if (outcome !== ENDED) return outcome;
+    waiters.delete(waiter);
+    if (waiters.size === 0 && this.waiting.get(group) === waiters) this.waiting.delete(group);
+    throw late();
   }
 
   /** It is true of the group now. */
@@ -51,7 +53,6 @@ export class Waiters<T> {
   private take(group: number): Iterable<Waiter<T>> {
     const waiters = this.waiting.get(group) ?? new Set();
     this.waiting.delete(group);
-    for (const { timer } of waiters) clearTimeout(timer);
     return waiters;
   }
 }

@@ -5,6 +5,8 @@
  * not touched until a batch has one of its hashes or a move of keys, and stands wherever the front does. One that is
  * behind goes on through the recent spans, or else by a few reads that all such cursors share.
  */
+
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
 import {
@@ -12,12 +14,12 @@ import {
   FEED_BATCH_BYTES_MAX,
   FEED_GROWTH_MS_MAX,
   FEED_LATE_READS_MAX,
+  FEED_SETTLE_MS,
   FEED_TURN_BYTES,
 } from "../limits.ts";
 import type { WantedChanges } from "../shard/requests.ts";
 import { HeavyKeys, lackingIn } from "./heavy-keys.ts";
 import type { FeedBatch } from "./items.ts";
-import { Patience } from "./patience.ts";
 import { covers, isBefore, type Reached, type RecentSpans, type Span, spanOf } from "./spans.ts";
 import { Word } from "./word.ts";
 
@@ -300,7 +302,7 @@ export class Tail {
 
   /** Asks until somebody says: the group's members may be on their way. @throws `HISTORY_GONE`, `NO_LEADER` */
   private async patiently(ask: () => Promise<FeedBatch | null>): Promise<FeedBatch> {
-    for (const patience = new Patience(); ; await pause(LOOK_AGAIN_MS)) {
+    for (const patience = new Patience(FEED_SETTLE_MS); ; await pause(LOOK_AGAIN_MS)) {
       const batch = await ask();
       if (batch !== null) return batch;
       const { ports } = this.common;

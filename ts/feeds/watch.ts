@@ -9,14 +9,14 @@
 
 import { forgetAborted, onceAborted } from "../client/abort-signals.ts";
 import { turnDue } from "../client/event-loop.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Key, KeyIdentity } from "../codec/key.ts";
 import { keyIdentity } from "../codec/key.ts";
 import { RaftKVError } from "../errors.ts";
-import { FEED_BATCH_BYTES } from "../limits.ts";
+import { FEED_BATCH_BYTES, FEED_SETTLE_MS } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
-import { Patience } from "./patience.ts";
 import { Cursor, type Follower, historyGone, LOOK_AGAIN_MS, outOfReach } from "./tail.ts";
 import type { Tails } from "./tails.ts";
 import { type Given, type Place, tokenOf } from "./token.ts";
@@ -233,7 +233,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 
   /** A token may come from a node that knows more than this one. */
   private async findKeyspace(): Promise<void> {
-    for (const patience = new Patience(); this.groups().length === 0; ) {
+    for (const patience = new Patience(FEED_SETTLE_MS); this.groups().length === 0; ) {
       if (this.failure !== undefined) throw this.failure;
       if (patience.isOver()) throw historyGone();
       await beforeAnotherLook(patience.spent);
@@ -242,7 +242,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 
   /** Finds a moment of each shard at which together they have every key once. */
   private async begin(): Promise<void> {
-    for (const patience = new Patience(); ; ) {
+    for (const patience = new Patience(FEED_SETTLE_MS); ; ) {
       if (this.failure !== undefined) throw this.failure;
       const groups = [...this.groups()];
       const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
@@ -290,7 +290,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         break;
       }
       if (found === undefined) {
-        patience ??= new Patience();
+        patience ??= new Patience(FEED_SETTLE_MS);
         if (patience.isOver()) throw outOfReach();
         await beforeAnotherLook(patience.spent);
         continue;

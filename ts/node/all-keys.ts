@@ -2,9 +2,11 @@
  * Runs a command on every key: once on each that exists throughout, also while shards split and merge. Each shard is
  * asked for its part of the hash space, step by step; what one does not own any more is asked of who does.
  */
+
 import { type CallSettings, callError } from "../client/call.ts";
 import { asError, withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
@@ -59,7 +61,7 @@ export class AllKeys {
     call: CallSettings,
   ): Promise<void> {
     const { engine, client } = this.core;
-    let wentOnAt = performance.now();
+    const patience = new Patience(EFFECTS_ROOM_WAIT_MS);
     for (let from = start; from < end; ) {
       const hash = from;
       const route = () => {
@@ -76,8 +78,9 @@ export class AllKeys {
         const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
         // Its hook is far behind.
-        if (reply.end === from) await waitForHook(keyspace.name, wentOnAt, call.signal);
-        else [from, wentOnAt] = [reply.end, performance.now()];
+        if (reply.end === from) await waitForHook(keyspace.name, patience, call.signal);
+        else patience.renew();
+        from = reply.end;
       } catch (error) {
         throw partly(asError(error), from > start);
       }
@@ -85,9 +88,9 @@ export class AllKeys {
   }
 }
 
-/** Gives a hook a moment, unless it has had long enough since a time. @throws `OVERLOADED` */
-function waitForHook(keyspace: string, since: number, signal?: AbortSignal): Promise<void> {
-  if (performance.now() - since < EFFECTS_ROOM_WAIT_MS) return pause(HOOK_POLL_MS, signal);
+/** Gives a hook a moment, unless it has had long enough. @throws `OVERLOADED` */
+function waitForHook(keyspace: string, patience: Patience, signal?: AbortSignal): Promise<void> {
+  if (!patience.isOver()) return pause(HOOK_POLL_MS, signal);
   const message = `too many calls of the hook of keyspace ${keyspace} wait: see the events "warning", and call again once they succeed`;
   throw new RaftKVError("OVERLOADED", message, { keyspace, outcome: "not applied" });
 }

@@ -2,11 +2,13 @@
  * What `RaftKV.init` starts on a node: the directory, the workflows and reports of the node that
  * leads it, and the calls that are about keyspaces and shards as a whole.
  */
+
 import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
 import { afterEffect, asError, withOutcome } from "../client/failure.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Key } from "../codec/key.ts";
 import type { Core } from "../core/core.ts";
@@ -158,9 +160,9 @@ export class KeyspaceService {
 
   /** A node that gets its replica of the directory anew is answered before its own state has the keyspace. */
   private async served(name: string): Promise<void> {
-    const end = performance.now() + GROUP_WAIT_MS_MAX;
+    const patience = new Patience(GROUP_WAIT_MS_MAX);
     while (this.entry(name) === undefined && (await this.ports.keyspace(name)) !== null) {
-      if (performance.now() > end) throw callError("NO_LEADER", "not applied", { keyspace: name });
+      if (patience.isOver()) throw callError("NO_LEADER", "not applied", { keyspace: name });
       await pause(DIRECTORY_POLL_MS);
     }
     await served(this.core, () => this.known(name));

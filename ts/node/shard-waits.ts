@@ -1,5 +1,7 @@
 /** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
+
 import { callError, DEFAULT_CALL } from "../client/call.ts";
+import { Patience } from "../client/patience.ts";
 import { pause, pauseLonger } from "../client/pause.ts";
 import { ReadAttempts } from "../client/reads.ts";
 import { encodeValue } from "../codec/value.ts";
@@ -24,13 +26,14 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
   const request = encodeValue(shardRead.status());
   const target = { keyspace: known().name };
   const since = performance.now();
-  let end = reads.clock.now() + GROUP_WAIT_MS_MAX;
+  const patience = new Patience(GROUP_WAIT_MS_MAX);
   let appliedBefore = 0;
   const late = new ReadAttempts();
   const serving = new Set<number>();
   for (;;) {
     const entry = known();
     const asked = entry.shards.filter(({ group }) => !serving.has(group));
+    const end = reads.clock.now() + GROUP_WAIT_MS_MAX - patience.spent;
     const attempts = asked.map(async ({ group }) => {
       const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target, late);
       if (typeof answer === "object") serving.add(group);
@@ -40,9 +43,9 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     if (entry.shards.length > 0 && silent.length === 0) return;
     core.checkFollows();
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
-    if (applied !== appliedBefore) end = reads.clock.now() + GROUP_WAIT_MS_MAX;
+    if (applied !== appliedBefore) patience.renew();
     appliedBefore = applied;
-    if (reads.clock.now() > end) {
+    if (patience.isOver()) {
       if (silent.length < entry.shards.length) return core.tell(warningOfShards(entry, silent));
       throw callError("NO_LEADER", "not applied", target);
     }
@@ -63,14 +66,14 @@ function warningOfShards({ name, shards }: KeyspaceEntry, silent: ShardEntry[]):
 export async function divided(core: Core, known: () => KeyspaceEntry): Promise<void> {
   let count = 0;
   for (
-    let end = performance.now() + NEXT_SHARD_WAIT_MS;
-    performance.now() < end;
+    const patience = new Patience(NEXT_SHARD_WAIT_MS);
+    !patience.isOver();
     await pause(POLL_MS)
   ) {
     core.checkFollows();
     const { shards, policy } = known();
     if (shards.length >= policy.minShards) return;
-    if (shards.length > count) end = performance.now() + NEXT_SHARD_WAIT_MS;
+    if (shards.length > count) patience.renew();
     count = shards.length;
   }
 }

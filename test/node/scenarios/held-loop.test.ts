@@ -1,7 +1,9 @@
 /** The time in which a program holds its own event loop is not taken from its calls. */
 import { expect, it } from "vitest";
+import { lifecycleOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { inPlace } from "../support/placement.ts";
+import { eventually } from "../support/waiting.ts";
 
 const HASTY = { timeout: 1_000, retry: 0 };
 const numbers = {
@@ -22,4 +24,31 @@ it("commands and queries of all nodes are answered behind it", async () => {
   await new Promise(setImmediate);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1.2 * HASTY.timeout);
   expect(await Promise.all(calls)).toEqual([1, 2, 1, 2, 1, 2]);
+});
+
+/** What a call gives whose process seems to stand still for an hour, soon after it has begun to wait. */
+async function behindAnHour<T>(call: Promise<T>, waits: () => boolean): Promise<T> {
+  const now = performance.now.bind(performance);
+  const ended = call.then(() => true);
+  const turn = () => Promise.race([ended, new Promise(setImmediate)]);
+  for (let isOver = false; !isOver && !waits(); ) isOver = (await turn()) === true;
+  await turn();
+  performance.now = () => now() + 3_600_000;
+  return call;
+}
+
+it("a keyspace gets its first shard and its `minShards` behind it, and a split ends", async () => {
+  const node = (await startCluster(1)).nodes[0]!;
+  await node.kv.init();
+  const workflows = () => [...lifecycleOf(node).keyspaces().directory!.workflows.values()];
+  const runs = (kind: string) => () => workflows().some((it) => it.kind === kind);
+  const first = node.kv.openKeyspace("first", numbers, null, { maxShards: 1 });
+  await behindAnHour(first, runs("register"));
+  const opening = node.kv.openKeyspace("kv", numbers, null, { minShards: 8, maxShards: 9 });
+  const keyspace = await behindAnHour(opening, () => workflows().length > 2);
+  expect(await node.kv.shards("kv")).toHaveLength(8);
+  await Promise.all(Array.from({ length: 100 }, (_, at) => keyspace.command(`${at}`, at)));
+  await eventually("the last split's end", () => workflows().length === 0);
+  await behindAnHour(node.fleet.admin.split("kv_0"), runs("split"));
+  expect(await node.kv.shards("kv")).toHaveLength(9);
 });

@@ -17,7 +17,8 @@ export function keysInUse(node: RaftKVNode, keyspace: string): unknown[] {
   return Array.from(index.values(), ({ key }) => key);
 }
 
-function lifecycleOf(node: RaftKVNode): NodeLifecycle {
+/** What is behind the API of a node. */
+export function lifecycleOf(node: RaftKVNode): NodeLifecycle {
   return (node.fleet as unknown as { lifecycle: NodeLifecycle }).lifecycle;
 }
 

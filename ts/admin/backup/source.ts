@@ -1,4 +1,5 @@
 /** The cluster that a backup is made of, seen from one of its nodes. */
+
 import type {
   BackupSource,
   ClusterDescription,
@@ -6,6 +7,7 @@ import type {
   OpenedRange,
   Registration,
 } from "../../backup/ports.ts";
+import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
@@ -41,7 +43,7 @@ export class ClusterSource implements BackupSource {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is no hash`);
     }
     const { ports } = this;
-    const end = performance.now() + BACKUP_OWNER_WAIT_MS;
+    const patience = new Patience(BACKUP_OWNER_WAIT_MS);
     for (;;) {
       ports.checkFollows();
       const { shards } = findRegistered(ports, keyspace, "backup");
@@ -58,7 +60,7 @@ export class ClusterSource implements BackupSource {
       } catch (error) {
         const passes = error instanceof RaftKVError && error.action === "retry";
         if (!passes) throw error;
-        if (performance.now() > end) throw ports.isBound(keyspace.name) ? error : noCode(keyspace);
+        if (patience.isOver()) throw ports.isBound(keyspace.name) ? error : noCode(keyspace);
       }
       await pause(BACKUP_OWNER_POLL_MS);
     }

@@ -2,12 +2,14 @@
  * The cluster that a backup is restored into, seen from one of its nodes. Entries are sent to the
  * shards that own them; those whose range moved meanwhile are sent again, to the new owner.
  */
+
 import type {
   KeyspaceDescription,
   PlacedEntries,
   Registration,
   RestoreTarget,
 } from "../../backup/ports.ts";
+import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
 import { Reader, Writer, writeKey } from "../../codec/index.ts";
 import { emptyReport } from "../../directory/commands.ts";
@@ -59,7 +61,7 @@ export class ClusterTarget implements RestoreTarget {
     overwrite: boolean,
   ): Promise<PlacedEntries> {
     const { ports } = this;
-    const end = performance.now() + BACKUP_OWNER_WAIT_MS;
+    const patience = new Patience(BACKUP_OWNER_WAIT_MS);
     const total = { placed: 0, equal: 0, differing: 0, example: "" };
     let left = this.placeables(keyspace, entries);
     for (;;) {
@@ -80,7 +82,7 @@ export class ClusterTarget implements RestoreTarget {
       if (failure !== undefined) throw failure;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
       ports.checkFollows();
-      if (performance.now() > end) throw nobody(keyspace.name);
+      if (patience.isOver()) throw nobody(keyspace.name);
       await pause(BACKUP_OWNER_POLL_MS);
     }
   }
