@@ -4,7 +4,7 @@
 //! megabyte. That would be who writes the log, or the program's event loop.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read, Write};
 use std::path::Path;
 use std::thread::{Builder, JoinHandle};
 
@@ -33,6 +33,22 @@ impl HeldFile {
         }
         let thread = Builder::new().name("raft-kv-freer".into());
         thread.spawn(move || drop(file)).ok()
+    }
+}
+
+impl Read for HeldFile {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.file()?.read(into)
+    }
+}
+
+impl Write for HeldFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file()?.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file()?.flush()
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) fn index_of(snapshot: &Path) -> PathBuf {
 enum Source {
     /// The pieces, and the index.
     Memory(std::vec::IntoIter<Bytes>, Option<Bytes>),
-    File(BufReader<File>, PathBuf),
+    File(BufReader<HeldFile>, PathBuf),
 }
 
 /// The snapshot that counts, to be read.
@@ -110,7 +110,7 @@ impl SnapshotFileReader {
         Ok(match &self.source {
             Source::Memory(pieces, _) => SnapshotPieces::Memory(pieces.as_slice().to_vec()),
             Source::File(reader, _) => {
-                SnapshotPieces::File(HeldFile::new(reader.get_ref().try_clone()?), length)
+                SnapshotPieces::File(HeldFile::new(reader.get_ref().file()?.try_clone()?), length)
             }
         })
     }
@@ -138,7 +138,7 @@ impl SnapshotFileReader {
             let place = path.to_string_lossy();
             return Err(damaged("does not begin as it should", &place));
         }
-        let source = Source::File(BufReader::new(file), path);
+        let source = Source::File(BufReader::new(HeldFile::new(file)), path);
         Ok(SnapshotFileReader::new(bytes_all, source))
     }
 
@@ -189,7 +189,7 @@ impl SnapshotFileReader {
 }
 
 fn read_piece(
-    reader: &mut BufReader<File>,
+    reader: &mut BufReader<HeldFile>,
     path: &Path,
     pieces: u64,
     bytes: u64,

@@ -15,6 +15,7 @@ use crate::format::{SnapshotName, piece_checksum, snapshot_end};
 use crate::limits::{LOG_ROOM_BYTES, SNAPSHOT_PIECE_BYTES_MAX};
 
 use super::files::{rename, sync_directory};
+use super::held_file::HeldFile;
 use super::memory::MemorySnapshots;
 use super::snapshot_reader::{SnapshotFileReader, index_of};
 use super::syncing::Syncing;
@@ -36,7 +37,7 @@ pub(super) fn leave_room(folder: &Path, bytes: usize) -> Result<(), JournalError
 enum Sink {
     Memory(MemorySnapshots, Vec<Bytes>),
     /// The file, where it is, and where it is to be in the end.
-    File(BufWriter<File>, PathBuf, PathBuf),
+    File(BufWriter<HeldFile>, PathBuf, PathBuf),
 }
 
 /// See the module.
@@ -61,7 +62,7 @@ impl UnfinishedSnapshot {
         let count = BEGUN.fetch_add(1, Ordering::Relaxed);
         let path = folder.join(format!("{}.{count}.writing", name.file()));
         let file = File::create(&path).map_err(|error| write_error(&error))?;
-        let mut writer = BufWriter::new(file);
+        let mut writer = BufWriter::new(HeldFile::new(file));
         let begun = writer.write_all(&name.header());
         begun.map_err(|error| write_error(&error))?;
         let sink = Sink::File(writer, path, folder.join(name.file()));
@@ -108,7 +109,7 @@ impl UnfinishedSnapshot {
                     .write_all(&(piece.len() as u32).to_le_bytes())
                     .and_then(|()| writer.write_all(&checksum.to_le_bytes()))
                     .and_then(|()| writer.write_all(piece))
-                    .and_then(|()| self.syncing.wrote(writer.get_ref(), piece.len()))
+                    .and_then(|()| self.syncing.wrote(writer.get_ref().file()?, piece.len()))
                     .map_err(|error| write_error(&error))?;
             }
         }
@@ -122,7 +123,10 @@ impl UnfinishedSnapshot {
         self.end()?;
         match &self.sink {
             Sink::Memory(..) => Ok(()),
-            Sink::File(writer, ..) => writer.get_ref().sync_all().map_err(|it| finish_error(&it)),
+            Sink::File(writer, ..) => {
+                let synced = writer.get_ref().file().and_then(File::sync_all);
+                synced.map_err(|error| finish_error(&error))
+            }
         }
     }
 
