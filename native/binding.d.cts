@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (d21937f6061bf049) by `npm run build`. Private.
+// Generated from crates/addon/src (a6f77cc670af6fdc) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -470,7 +470,7 @@ export interface NativeShardStanding {
   /** The hash behind the last owned one; that of the start where none is owned. */
   end: number
   /** What it is in. */
-  status: string
+  status: 'uninitialised' | 'serving' | 'copying' | 'handed over' | 'drained' | 'awaiting' | 'extending'
   /** The number of the transfer that runs here, or 0. */
   transfer: number
   /** The first hash that moves. */

@@ -13,7 +13,7 @@ export const NO_STANDING: KeptShardStanding = {
 
 /** What the shard is in, by the name that programs see. */
 export function statusOf({ status }: KeptShardStanding): ShardStatus["type"] {
-  return status === "handed over" ? "handedOver" : (status as ShardStatus["type"]);
+  return status === "handed over" ? "handedOver" : status;
 }
 
 /** Whose the hashes are. */

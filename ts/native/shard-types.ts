@@ -20,7 +20,14 @@ export interface KeptShardStanding {
   /** The owned range; `start` = `end` when nothing is owned. */
   readonly start: number;
   readonly end: number;
-  readonly status: string;
+  readonly status:
+    | "uninitialised"
+    | "serving"
+    | "copying"
+    | "handed over"
+    | "drained"
+    | "awaiting"
+    | "extending";
   readonly keys: number;
   readonly size: number;
   /** The transfer that runs here, or 0; what moves; and the group of the other shard, or 0. */

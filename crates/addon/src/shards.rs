@@ -391,6 +391,9 @@ pub struct NativeShardStanding {
     /// The hash behind the last owned one; that of the start where none is owned.
     pub end: u32,
     /// What it is in.
+    #[napi(
+        ts_type = "'uninitialised' | 'serving' | 'copying' | 'handed over' | 'drained' | 'awaiting' | 'extending'"
+    )]
     pub status: String,
     /// The number of the transfer that runs here, or 0.
     pub transfer: f64,
