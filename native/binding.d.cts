@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (a6f77cc670af6fdc) by `npm run build`. Private.
+// Generated from crates/addon/src (246908c7001beea7) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -123,8 +123,8 @@ export declare class NativeEngine {
    * Resolves to the index of that membership; the group is closed then.
    */
   recoverGroup(group: number, knownTerm: number, members: Array<NativeMember>): Promise<number>
-  /** Hands leadership to another voter. */
-  transferLeader(group: number, to: number): Promise<void>
+  /** Hands leadership to another voter; `abandons`: also to one without the code. */
+  transferLeader(group: number, to: number, abandons?: boolean | undefined | null): Promise<void>
   /** Confirms that this node leads; the event "read ready" follows. */
   readIndex(group: number, number: number): Promise<void>
   /** Tells where a group lives that has no member here; no members: nowhere. */

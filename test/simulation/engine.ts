@@ -269,11 +269,11 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     await this.takes(1, 8);
   }
 
-  async transferLeader(id: number, to: number): Promise<void> {
+  async transferLeader(id: number, to: number, abandons = false): Promise<void> {
     await this.takes(0.5, 5);
     const group = this.led(id);
     // Any voter is as good as a leader without the code.
-    const heirs = this.isBound(id) ? group.able : group.standing;
+    const heirs = this.isBound(id) && !abandons ? group.able : group.standing;
     if (!heirs.includes(to)) throw refusal("NO_LEADER", "it cannot lead");
     group.depose(true, to);
     await this.takes(2, 10);

@@ -8,7 +8,7 @@
  * left half done by leaders that are gone.
  */
 
-import { type FleetGroup, isPartOf } from "../fleet/group.ts";
+import { type FleetGroup, isPartOf, needsNoCode } from "../fleet/group.ts";
 import { canLead, type FleetState } from "../fleet/state.ts";
 import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../fleet/targets.ts";
 import { MEMBER_LAG_MAX } from "../limits.ts";
@@ -31,7 +31,8 @@ export type MembershipStep =
   | { readonly type: "confirm" }
   /** The target cannot be reached: these voters stay. */
   | { readonly type: "keep"; readonly voters: readonly number[] }
-  | { readonly type: "transfer"; readonly to: number };
+  /** `abandons`: to a voter without the code. */
+  | { readonly type: "transfer"; readonly to: number; readonly abandons?: true };
 
 /** What a step goes by. */
 export interface StepInput {
@@ -185,7 +186,8 @@ function withoutVoter(now: Comparison): MembershipStep {
  * No node of the target can lead. It is given up if the fleet then plans a better one: from the voters that
  * are there, or, where it would only drop this node again, from all of them but another one.
  */
-function withoutHeir({ input, voters: all }: Comparison): MembershipStep {
+function withoutHeir(now: Comparison): MembershipStep {
+  const { input, voters: all } = now;
   const { node, fleet, group } = input;
   const others = all.filter((one) => one !== node);
   const choices = [all, ...others.map((other) => all.filter((one) => one !== other))];
@@ -194,8 +196,24 @@ function withoutHeir({ input, voters: all }: Comparison): MembershipStep {
     const able = wantedTarget(fleet, kept).members.filter((one) => canLead(fleet, group, one));
     return (nextTarget(fleet, kept) ?? kept).members.some((one) => able.includes(one));
   });
-  if (voters === undefined) return { type: "wait", why: "no other node can lead" };
-  return keep(input, voters);
+  if (voters !== undefined) return keep(input, voters);
+  return abandonment(now) ?? { type: "wait", why: "no other node can lead" };
+}
+
+/**
+ * The last node with the code leaves, and others store the group for the next one. It hands over only before the step
+ * that removes it: a leader without the code would soon hand back.
+ */
+function abandonment(now: Comparison): MembershipStep | null {
+  const { node, fleet, group, reachable } = now.input;
+  const own = fleet.nodes.get(node);
+  if (!needsNoCode(group) || own?.state !== "leaving" || own.purged) return null;
+  const step = addition(now) ?? change(now);
+  if (step?.type !== "changeMembers" || step.voters.includes(node)) return step;
+  const isVoter = (one: number) => now.voters.includes(one);
+  if (!step.voters.every(isVoter)) return changeTo(now, [...step.voters, node]);
+  const to = step.voters.find((one) => reachable(one) && now.hasCaughtUp(one));
+  return to === undefined ? null : { type: "transfer", to, abandons: true };
 }
 
 /**

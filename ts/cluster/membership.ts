@@ -237,7 +237,7 @@ export class GroupMembership {
           release();
         }
         if (step.type !== "transfer") await this.take(group, step);
-        else if (!(await this.handOver(id, step.to))) return true;
+        else if (!(await this.handOver(id, step.to, step.abandons))) return true;
         // It goes on with the next target, once that is here.
         if (step.type === "keep") return true;
       } finally {
@@ -248,8 +248,8 @@ export class GroupMembership {
   }
 
   /** False: the other one needs more time, and the group is led meanwhile. That is no failure. */
-  private handOver(id: number, to: number): Promise<boolean> {
-    return this.ports.engine.transferLeader(id, to).then(
+  private handOver(id: number, to: number, abandons?: boolean): Promise<boolean> {
+    return this.ports.engine.transferLeader(id, to, abandons).then(
       () => true,
       () => false,
     );

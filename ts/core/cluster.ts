@@ -79,7 +79,7 @@ export class ClusterOfNode {
   /** The nodes that the fleet gave up for lost, as the engine was told. */
   private lost: FleetState["lost"] | undefined;
   private readonly awaitingFleet = new Waiters<void>();
-  private readonly leaving: Leaving;
+  readonly leaving: Leaving;
   private unwatch: (() => void) | undefined;
 
   constructor(core: CoreView, groups: LocalGroups, context: ClusterContext) {
@@ -274,14 +274,6 @@ export class ClusterOfNode {
     this.core.engine.giveUpNodes(nodes).catch((error: unknown) => {
       if (this.core.isOpen) this.core.warn("could not give up the lost nodes", error);
     });
-  }
-
-  /**
-   * Lets other nodes take over everything that this one holds; resolves when they have, or when no
-   * node stays that could.
-   */
-  leave(): Promise<void> {
-    return this.leaving.leave();
   }
 
   /** Ends what waits here. */

@@ -241,11 +241,6 @@ export class Core implements CoreView, HostListener {
     return this.closed === undefined;
   }
 
-  /** Has the fleet a place for this node? Not once it has left. */
-  get isInFleet(): boolean {
-    return this.cluster.isInFleet;
-  }
-
   /** Takes the fleet's state as another node has it, in place of a replica's. */
   readFleet(image: Uint8Array): void {
     this.localFleet.read(image);

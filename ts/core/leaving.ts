@@ -1,11 +1,11 @@
 /**
  * How a node leaves its cluster: it says so to the fleet, goes on serving while other nodes take over
- * what it holds, and is done once the fleet has dropped it, or nobody stays that could take the rest.
+ * what it holds, and is done once the fleet has dropped it, or nobody stays that could take what is left.
  */
 import { afterEffect } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
-import type { FleetGroup } from "../fleet/group.ts";
+import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
 import {
   FLEET_GROUP,
   type FleetNode,
@@ -75,11 +75,16 @@ export class Leaving {
     await pause(core.settings.electionTimeout);
   }
 
+  /** Does the cluster go on without this node? */
+  get isOutlived(): boolean {
+    return !this.context.isInFleet() || this.staying().length > 0;
+  }
+
   /** The fleet's state here has changed. */
   fleetApplied(): void {
     if (!this.isUnderWay) return;
     const { fleet, nodeId } = this.core;
-    if (!fleet.nodes.has(nodeId) || this.groupThatNobodyTakes() !== undefined) this.end();
+    if (!fleet.nodes.has(nodeId) || this.isStuck()) this.end();
   }
 
   /** Nothing is left to wait for. */
@@ -96,7 +101,7 @@ export class Leaving {
   private async left(): Promise<void> {
     const late = new RaftKVError("TIMEOUT", "other nodes still take over groups");
     const { core, context } = this;
-    while (core.isOpen && context.isInFleet() && this.groupThatNobodyTakes() === undefined) {
+    while (core.isOpen && context.isInFleet() && !this.isStuck()) {
       try {
         await this.awaitingFleet.wait(FLEET_GROUP, LEAVE_SAY_MS, () => late);
       } catch (error) {
@@ -128,6 +133,24 @@ export class Leaving {
     const { fleet, nodeId } = this.core;
     const held = groupsOfNode(fleet, nodeId).filter((group) => needsHeir(fleet, group, nodeId));
     return held.find(({ module }) => !staying.some((node) => hasModule(node, module)));
+  }
+
+  /**
+   * Is nothing left here but what cannot move? Others with the same code may have gone since this node began to leave:
+   * to close at once would take the majority of all its groups along.
+   */
+  private isStuck(): boolean {
+    const staying = this.staying();
+    if (staying.length === 0) return true;
+    const { fleet, nodeId } = this.core;
+    // It follows the fleet and the directory for as long as it holds anything.
+    const isFollowed = ({ system, learners, confirmed, version }: FleetGroup) =>
+      system && learners.includes(nodeId) && confirmed === version;
+    const canMove = (group: FleetGroup) =>
+      (needsNoCode(group) && group.created) ||
+      staying.some((node) => hasModule(node, group.module));
+    const held = groupsOfNode(fleet, nodeId);
+    return !held.every(canMove) && held.filter(canMove).every(isFollowed);
   }
 
   /** What still has to move, and who is in the way: groups do not move past nodes that are away. */

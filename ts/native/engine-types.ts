@@ -233,8 +233,8 @@ export interface NativeGroups {
     knownTerm: number,
     members: readonly MemberAddress[],
   ): Promise<number>;
-  /** Hands leadership to another voter that answers, at the leader; resolves once it leads. */
-  transferLeader(group: number, to: number): Promise<void>;
+  /** Hands leadership to another voter that answers, at the leader; resolves once it leads. `abandons`: it need not have the code. */
+  transferLeader(group: number, to: number, abandons?: boolean): Promise<void>;
   /**
    * Confirms with a quorum that this node leads. The event "read ready" with `number` follows
    * everything that a linearizable read begun before this call must see.

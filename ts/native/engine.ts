@@ -159,8 +159,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.recoverGroup(group, knownTerm, [...members]));
   }
 
-  transferLeader(group: number, to: number): Promise<void> {
-    return typedAsync(() => this.#native.transferLeader(group, to));
+  transferLeader(group: number, to: number, abandons?: boolean): Promise<void> {
+    return typedAsync(() => this.#native.transferLeader(group, to, abandons));
   }
 
   readIndex(group: number, number: number): Promise<void> {

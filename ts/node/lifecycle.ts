@@ -410,12 +410,13 @@ export class NodeLifecycle implements AdministeredNode {
     try {
       if (state.name === "activating") await this.cancel(state);
       const core = this.activeCore();
-      await core?.cluster.leave().catch((error: unknown) => {
+      await core?.cluster.leaving.leave().catch((error: unknown) => {
         if (state.name !== "activating") throw error;
         // The program has given up the node before it had it, so the node must not stay open.
         core.warn("the node was closed without leaving its cluster", error);
       });
-      if (state.name === "active" && !state.active.core.isInFleet) return await this.replace(state);
+      if (state.name === "active" && state.active.core.cluster.leaving.isOutlived)
+        return await this.replace(state);
     } finally {
       this.leaving = undefined;
     }

@@ -257,19 +257,23 @@ impl NativeEngine {
         })
     }
 
-    /// Hands leadership to another voter.
+    /// Hands leadership to another voter; `abandons`: also to one without the code.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn transfer_leader<'env>(
         &self,
         env: &'env Env,
         group: f64,
         to: f64,
+        abandons: Option<bool>,
     ) -> Result<Object<'env>> {
         let (engine, group) = (self.delivery.engine()?, id("group", group)?);
         let to = node("to", to)?;
         let moving = engine.clone();
         promise(env, &engine, async move {
-            moving.transfer_leader(group, to).await
+            match abandons {
+                Some(true) => moving.abandon_lead(group, to).await,
+                _ => moving.transfer_leader(group, to).await,
+            }
         })
     }
 

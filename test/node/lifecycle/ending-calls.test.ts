@@ -213,7 +213,7 @@ it("ends commands to the fleet at once on a node that has left it", async () => 
   await using cluster = await createTestCluster({ nodes: 3 });
   const core = coreOf(cluster.nodes[2]!);
   await cluster.settled();
-  await core.cluster.leave();
+  await core.cluster.leaving.leave();
   core.memberRemoved(FLEET_GROUP);
   await core.engine.removeGroup(FLEET_GROUP);
   const command = { type: "bindModules", node: core.nodeId, modules: [] } as const;

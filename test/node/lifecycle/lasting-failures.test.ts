@@ -58,7 +58,7 @@ it("follows its cluster again once the fleet's group can be opened again", async
   await breakGroup(node, FLEET_NAME);
   await eventually("further attempts", () => opening.mock.calls.length >= 2);
   opening.mockRestore();
-  await eventually("its return", () => coreOf(node).isInFleet);
+  await eventually("its return", () => coreOf(node).cluster.isInFleet);
   await node.fleet.addConsensusGroup("g", 1, { module: registerModule });
   expect(warnings).toMatchObject([{ code: "STORAGE_FAILED", action: "retry", cause: failure }]);
 });

@@ -2,6 +2,7 @@
 import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule, sequenceModule } from "../support/modules.ts";
@@ -24,6 +25,20 @@ async function startCounting(count: number, options: NodeOptions = {}) {
   for (const node of nodes) await openCounts(node);
   await inPlace(nodes);
   return { nodes: nodes as [RaftKVNode, RaftKVNode, ...RaftKVNode[]], addresses };
+}
+
+/** None of them knows of the others when it says that it leaves. */
+async function leaveTogether(nodes: readonly RaftKVNode[]): Promise<void> {
+  let missing = nodes.length;
+  for (const core of nodes.map(coreOf)) {
+    const send = core.fleetCommand.bind(core);
+    core.fleetCommand = async (...given) => {
+      if (given[0].type === "leaveNode" && --missing > 0)
+        await eventually("all", () => missing === 0);
+      return send(...given);
+    };
+  }
+  await Promise.all(nodes.map(({ fleet }) => fleet.deactivate()));
 }
 
 it("gets an answer to each of its calls, while the node leaves and afterwards", async () => {
@@ -75,6 +90,41 @@ it("keeps calls on a key in order that nobody awaits, while it leaves and others
   for (const key of callers.keys()) {
     expect(await third.kv.query("numbers", key, "get")).toEqual({ next: count, firstWrong: null });
   }
+});
+
+it.each([{}, { replicas: 1 }, { durability: "memory" } as const])(
+  "takes no majority along where all leave at once that have the code of a keyspace: %j",
+  async (options) => {
+    const { nodes } = await startCounting(3);
+    const [staying, ...workers] = nodes;
+    const many = { minShards: 16, maxShards: 16 };
+    for (const { kv } of workers) await kv.openKeyspace("work", counterModule, null, many, options);
+    await inPlace(nodes);
+    await workers[0].kv.command("work", "key", "add");
+    await leaveTogether(workers);
+    const work = await staying.kv.openKeyspace("work", counterModule, null, many, options);
+    for (const { members } of await staying.kv.shards("work")) expect(members).toHaveLength(1);
+    expect(await work.query("key", "get")).toBe(1);
+    for (const [at, { kv }] of nodes.entries()) {
+      expect(await kv.command("counts", "key", "add")).toBe(at + 1);
+    }
+  },
+);
+
+it("hands the rest over, and goes on calling, where one group cannot do without them", async () => {
+  const { nodes } = await startCluster(3);
+  const workers = nodes.slice(1);
+  // The directory runs its code on every member.
+  for (const { kv } of workers) await kv.init();
+  const names = Array.from({ length: 16 }, (_, at) => `sum${at}`);
+  await addGroups(nodes, names);
+  await inPlace(nodes);
+  await leaveTogether(workers);
+  for (const name of names) {
+    for (const [at, { fleet }] of nodes.entries())
+      expect(await fleet.command(name, "add")).toBe(at + 1);
+  }
+  await addGroups(nodes.slice(0, 1), ["later"]);
 });
 
 it("calls consensus groups as well, and nothing else; close ends that", async () => {

@@ -12,7 +12,7 @@ use rustc_hash::FxHashSet;
 use crate::api::engine::Engine;
 use crate::error::EngineError;
 use crate::incoming::{answer_call, answer_request, receive_snapshot};
-use crate::lifecycle::{self, GroupStatus, Opening};
+use crate::lifecycle::{self, GroupStatus, Heir, Opening};
 use crate::network::{IncomingPieces, Member, Peers, Request, Response};
 use crate::node::Work;
 use crate::world::blocking;
@@ -143,8 +143,17 @@ impl Engine {
 
     /// Hands leadership to a voter that answers and has the log, at the leader.
     pub fn transfer_leader(&self, group: u32, to: u64) -> Work<()> {
+        self.transfer(group, to, Heir::WithCode)
+    }
+
+    /// The same, also where that voter has not the code: nobody serves the group then.
+    pub fn abandon_lead(&self, group: u32, to: u64) -> Work<()> {
+        self.transfer(group, to, Heir::Any)
+    }
+
+    fn transfer(&self, group: u32, to: u64, heir: Heir) -> Work<()> {
         self.0
-            .run(lifecycle::transfer_leader(self.0.clone(), group, to))
+            .run(lifecycle::transfer_leader(self.0.clone(), group, to, heir))
     }
 
     /// Confirms with a quorum that this node leads. The event "read ready" with `number` follows

@@ -13,7 +13,7 @@ use crate::error::EngineError;
 use crate::groups::wake_group;
 use crate::lifecycle::leader::{matching, not_leader, opened, stopped};
 use crate::lifecycle::reads::confirm_lead;
-use crate::lifecycle::transfer::{most_advanced, transfer_leader};
+use crate::lifecycle::transfer::{Heir, most_advanced, transfer_leader};
 use crate::limits::{LEARNER_LAG_MAX, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::Member;
 use crate::node::Shared;
@@ -184,7 +184,7 @@ pub(crate) async fn change_members(
         replace_voters(&shared, replica, &raft, with_leader).await?;
         let heir = most_advanced(replica, &raft, &voters).await?;
         drop(changing);
-        transfer_leader(shared, id, heir).await?;
+        transfer_leader(shared, id, heir, Heir::WithCode).await?;
         return Err(not_leader(replica));
     }
     let replaced = replace_voters(&shared, replica, &raft, voters.clone()).await?;

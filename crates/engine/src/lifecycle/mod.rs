@@ -26,4 +26,4 @@ pub(crate) use membership::{add_learner, change_members, status, wait_for_member
 pub(crate) use opening::{answer_unknown, bind, create, create_wanted, open};
 pub(crate) use reads::read_index;
 pub(crate) use recovery::recover;
-pub(crate) use transfer::{Readiness, readiness, transfer_leader};
+pub(crate) use transfer::{Heir, Readiness, readiness, transfer_leader};

@@ -26,6 +26,13 @@ pub(crate) enum Readiness {
     StandsStill = 2,
 }
 
+/// Who may take over from a leader that has the code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Heir {
+    WithCode,
+    Any,
+}
+
 /// The one of these voters that has most of the log.
 pub(super) async fn most_advanced(
     replica: &Replica,
@@ -44,6 +51,7 @@ pub(crate) async fn transfer_leader(
     shared: Arc<Shared>,
     id: u32,
     to: u64,
+    heir: Heir,
 ) -> Result<(), EngineError> {
     let (group, raft) = opened(&shared, id)?;
     let replica = &group.replica;
@@ -65,7 +73,7 @@ pub(crate) async fn transfer_leader(
     }
     wait_until_matching(replica, &raft, to).await?;
     // Any voter is as good as a leader without the code.
-    if replica.is_bound() {
+    if replica.is_bound() && heir == Heir::WithCode {
         check_could_lead(&shared, replica, to).await?;
     }
     tracing::info!(group = id, to, "hands leadership over");
