@@ -23,6 +23,7 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
   const ignore = () => undefined;
   const shard = { group: 1, gate: null, owns: () => true, has: () => true, answer: ignore };
   const key = new LiveKey(shard, "key", keyIdentity("key"), 0, 0, 0);
+  const workedOff = vi.fn();
   const lines: Lines = new Lines({
     engine: {
       findRecord: () => null,
@@ -43,13 +44,13 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
       alarmFailed: ignore,
       weighed: ignore,
       wentOn: ignore,
-      workedOff: ignore,
+      workedOff,
       failed: ignore,
       expiry: () => null,
       endComes: ignore,
     },
   });
-  return { lines, key };
+  return { lines, key, workedOff };
 }
 
 function callOf(sender: Sender, request: number): Call {
@@ -68,6 +69,23 @@ it("writes a command that the shard did not own before those that run once it do
   expect(written).toEqual(["earlier", "entry 1"]);
   lines.flush();
   expect(written).toEqual(["earlier", "entry 1", "entry 2"]);
+});
+
+it("takes the commands of a long queue twice at most, in their order, and says that it gets on", () => {
+  const told: string[] = [];
+  const { lines, key, workedOff } = linesOf([], told);
+  vi.spyOn(key, "isFull", "get").mockReturnValue(true);
+  const take = vi.spyOn(lines, "take");
+  const sender = new Senders().own(1, 1);
+  const requests = Array.from({ length: 100 }, (_, at) => at + 1);
+  for (const request of requests) lines.take(key, callOf(sender, request));
+  for (const entry of requests) {
+    lines.flush();
+    lines.committed(entry, entry, entry - 1, new Map());
+  }
+  expect(told).toEqual(requests.map((request) => `${request}: ${request}`));
+  expect(take.mock.calls.length).toBeLessThan(2 * requests.length);
+  expect(workedOff.mock.calls.length).toBeGreaterThanOrEqual(requests.length - 2);
 });
 
 it("has commands gather in a crowd, but writes them before anything that cannot wait", () => {

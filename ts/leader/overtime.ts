@@ -26,7 +26,7 @@ export class Overtime {
   private readonly lineSlice = new Slice();
   /** The keys that wait for a commit. */
   waiting: LiveKey[] = [];
-  /** Has a command had to wait for time since the last commit? */
+  /** Has a command had to wait for time, or for a further line, since the last commit? */
   isShort = false;
 
   constructor(context: OvertimeContext) {
@@ -67,10 +67,16 @@ export class Overtime {
     const slice = this.lineSlice.renew(GOING_ON_MS_MAX);
     let count = 0;
     for (const call of calls) {
+      // One by one, all of a long queue would be taken again for each line.
+      if (key.isClosed && key.awaited === null) break;
       this.context.take(call);
       if (++count % COMMANDS_PER_LOOK === 0 && key.isOpen && !key.isClosed && slice.isOver())
         this.putOff(key);
     }
+    if (count === calls.length) return;
+    const rest = calls.slice(count);
+    key.waiting = key.waiting.length === 0 ? rest : key.waiting.concat(rest);
+    this.isShort = true;
   }
 
   /** An entry was committed, and its keys have gone on. */
