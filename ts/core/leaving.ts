@@ -46,9 +46,9 @@ export class Leaving {
 
   /**
    * Lets other nodes take over everything that this one holds; resolves when they have, or when no
-   * node stays that could.
+   * node stays that could. `begun` is called once there is no way back.
    */
-  async leave(): Promise<void> {
+  async leave(begun?: () => void): Promise<void> {
     const { core, context } = this;
     // The fleet may have taken it in already, and would count on a node that is gone.
     if (!(await context.isBack()) || core.fleet.nodes.size <= 1) return;
@@ -68,6 +68,7 @@ export class Leaving {
     this.isUnderWay = true;
     const { incarnation } = core.engine.identity();
     await core.fleetCommand({ type: "leaveNode", node: core.nodeId, incarnation, now: Date.now() });
+    begun?.();
     await this.left().catch(afterEffect);
     if (!context.isInFleet()) return;
     core.log("info", "leaving: no node stays that could take over groups; closing with them");

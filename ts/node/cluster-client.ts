@@ -23,6 +23,11 @@ export interface Gateway {
   readonly keyspaces: LocalKeyspaces;
 }
 
+/** Has a node go on learning where groups are: one that leaves loses its replica of the directory long before it is done. */
+export function keepInformed({ core, keyspaces }: Gateway): void {
+  core.view ??= new ClusterView(core, keyspaces);
+}
+
 /**
  * Opens a client that knows of the cluster what a node knows that has left it. That node keeps on
  * learning where groups are, for as long as it has calls under way.
@@ -30,7 +35,7 @@ export interface Gateway {
 export async function openClient(node: Gateway, open: EngineOpener): Promise<Gateway> {
   const { zone, events, settings, engine, fleet } = node.core;
   const { directory, isJoined } = node.keyspaces;
-  node.core.view = new ClusterView(node.core, node.keyspaces);
+  keepInformed(node);
   const core = await Core.openAlone(zone, { ...settings, dataDir: ":memory:" }, events, [], open);
   try {
     await core.engine.setCluster(engine.identity().cluster);
@@ -40,7 +45,7 @@ export async function openClient(node: Gateway, open: EngineOpener): Promise<Gat
     const keyspaces = new LocalKeyspaces(core);
     core.readFleet(encodeValue(fleetImage.pack(fleet)));
     if (isJoined) keyspaces.readDirectory(encodeValue(directory));
-    core.view = new ClusterView(core, keyspaces);
+    keepInformed({ core, keyspaces });
     return { core, keyspaces };
   } catch (error) {
     await core.close();

@@ -1,7 +1,7 @@
 /**
- * What a node knows of a cluster that has no place for it: where groups are, and which keyspaces
+ * What a node knows of a cluster that has no place for it, or that it is leaving: where groups are, and which keyspaces
  * there are. It reads that from the members of the fleet and of the directory, again when a call did
- * not find its group, and now and then.
+ * not find its group, and now and then; unless it has a replica.
  */
 import { DEFAULT_CALL } from "../client/call.ts";
 import { readAt } from "../client/read-calls.ts";
@@ -56,12 +56,17 @@ export class ClusterView implements GroupFinder {
     try {
       // The fleet's comes last, so that it knows the groups of all shards that the other names.
       const directory = keyspaces.isJoined ? core.group(DIRECTORY_NAME) : undefined;
-      const shards = directory && (await this.read(directory.id, DIRECTORY_NAME));
-      const groups = (await this.read(FLEET_GROUP, FLEET_NAME)) ?? (await this.readAtSeeds());
+      const lacks = (group: number) => core.host.replica(group) === undefined;
+      const shards =
+        directory && lacks(directory.id) && (await this.read(directory.id, DIRECTORY_NAME));
+      const groups =
+        lacks(FLEET_GROUP) &&
+        ((await this.read(FLEET_GROUP, FLEET_NAME)) ?? (await this.readAtSeeds()));
       core.checkOpen();
-      if (groups !== undefined) core.readFleet(groups);
-      if (shards !== undefined) keyspaces.readDirectory(shards);
-      core.client.leaderAppeared();
+      // A replica that was being rebuilt may be back by now.
+      if (groups && lacks(FLEET_GROUP)) core.readFleet(groups);
+      if (shards && lacks(directory.id)) keyspaces.readDirectory(shards);
+      if (groups || shards) core.client.leaderAppeared();
     } catch (error) {
       if (core.isOpen) core.warn("what is known of the cluster could not be renewed", error);
     }

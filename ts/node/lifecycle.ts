@@ -32,7 +32,7 @@ import {
 import { NodeAdminPorts } from "./admin-ports.ts";
 import { type AdministeredNode, adminRoutes } from "./admin-routes.ts";
 import { CloseDelays } from "./close-delays.ts";
-import { type Gateway, openClient } from "./cluster-client.ts";
+import { type Gateway, keepInformed, openClient } from "./cluster-client.ts";
 import { dashboardSource } from "./dashboard.ts";
 import { KeyspaceService } from "./keyspace-service.ts";
 import { LocalKeyspaces } from "./keyspaces.ts";
@@ -410,7 +410,8 @@ export class NodeLifecycle implements AdministeredNode {
     try {
       if (state.name === "activating") await this.cancel(state);
       const core = this.activeCore();
-      await core?.cluster.leaving.leave().catch((error: unknown) => {
+      const begun = () => state.name === "active" && keepInformed(state.active);
+      await core?.cluster.leaving.leave(begun).catch((error: unknown) => {
         if (state.name !== "activating") throw error;
         // The program has given up the node before it had it, so the node must not stay open.
         core.warn("the node was closed without leaving its cluster", error);

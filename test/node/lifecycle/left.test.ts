@@ -127,6 +127,23 @@ it("hands the rest over, and goes on calling, where one group cannot do without 
   await addGroups(nodes.slice(0, 1), ["later"]);
 });
 
+it("finds shards that are split while it leaves, and hears no more of the directory", async () => {
+  const [first, second] = (await startCounting(2)).nodes;
+  const keys = Array.from({ length: 20 }, (_, key) => key);
+  const add = () => Promise.all(keys.map((key) => first.kv.command("counts", key, "add")));
+  await add();
+  const { leaving } = coreOf(first).cluster;
+  const leave = leaving.leave.bind(leaving);
+  leaving.leave = async (...given) => {
+    await leave(...given);
+    await second.kv.setKeyspacePolicy("counts", { minShards: 4, maxShards: 4 });
+    await shardsServing(second, "counts", 4);
+    await add();
+  };
+  await first.fleet.deactivate();
+  expect(await add()).toEqual(keys.map(() => 3));
+});
+
 it("calls consensus groups as well, and nothing else; close ends that", async () => {
   const { nodes } = await startCounting(2);
   await addGroups(nodes, ["sum"]);
