@@ -5,7 +5,7 @@
 import { afterEffect } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
-import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
+import { type FleetGroup, isPartOf, needsNoCode } from "../fleet/group.ts";
 import {
   FLEET_GROUP,
   type FleetNode,
@@ -57,7 +57,7 @@ export class Leaving {
     // That command may be how it hears that it was taken for lost.
     if (!(await context.isBack())) return;
     const group = this.groupThatNobodyTakes();
-    if (group !== undefined && this.staying().length > 0) {
+    if (group !== undefined) {
       throw new RaftKVError(
         "MODULE_NOT_BOUND",
         `no other node has bound the code of group ${group.name}, so none can take it over: call ` +
@@ -112,7 +112,7 @@ export class Leaving {
     }
   }
 
-  /** The other nodes that could take groups over. */
+  /** The other nodes that could take groups over, at least once they are back. */
   private staying(): FleetNode[] {
     const { nodeId, fleet, settings } = this.core;
     // Without a majority the fleet never replaces those that are gone.
@@ -122,15 +122,15 @@ export class Leaving {
       const window = replacedAfter(node, settings.nodePurgeFailureTimeWindow);
       return since !== undefined && Date.now() - since >= window;
     };
-    return [...fleet.nodes.values()].filter((node) => {
-      const { id, state, unreachableSince } = node;
-      return id !== nodeId && state === "active" && unreachableSince === null && !isGone(node);
-    });
+    return [...fleet.nodes.values()].filter(
+      (node) => node.id !== nodeId && node.state === "active" && !isGone(node),
+    );
   }
 
-  /** A group of this node that needs its code on a node that stays, and finds it on none. */
+  /** A group of this node that needs its code on a node that stays, and finds it on none of those that are there. */
   private groupThatNobodyTakes(): FleetGroup | undefined {
-    const staying = this.staying();
+    const staying = this.staying().filter(({ unreachableSince }) => unreachableSince === null);
+    if (staying.length === 0) return undefined;
     const { fleet, nodeId } = this.core;
     const held = groupsOfNode(fleet, nodeId).filter((group) => needsHeir(fleet, group, nodeId));
     return held.find(({ module }) => !staying.some((node) => hasModule(node, module)));
@@ -147,9 +147,11 @@ export class Leaving {
     // It follows the fleet and the directory for as long as it holds anything.
     const isFollowed = ({ system, learners, confirmed, version }: FleetGroup) =>
       system && learners.includes(nodeId) && confirmed === version;
+    // One that has just restarted has the directory, and has yet to call `init`.
+    const takes = (node: FleetNode, group: FleetGroup) =>
+      hasModule(node, group.module) || (group.system && isPartOf(group, node.id));
     const canMove = (group: FleetGroup) =>
-      (needsNoCode(group) && group.created) ||
-      staying.some((node) => hasModule(node, group.module));
+      (needsNoCode(group) && group.created) || staying.some((node) => takes(node, group));
     const held = groupsOfNode(fleet, nodeId);
     return !held.every(canMove) && held.filter(canMove).every(isFollowed);
   }

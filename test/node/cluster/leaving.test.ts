@@ -1,5 +1,8 @@
 /** A node that is deactivated hands everything over first, or says why it cannot. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it } from "vitest";
+import { isReachable } from "../../../ts/fleet/state.ts";
+import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
@@ -103,6 +106,30 @@ it("a node that leaves waits for one out of reach until that one is replaced", a
   expect(warnings).toEqual([expect.stringMatching(`out of reach: ${away}. Start what is missing`)]);
   // Closed any earlier, it would have taken the majority along.
   expect(await second.kv.command("counts", "key", "add")).toBe(1);
+});
+
+it("nodes that leave wait for the only one that stays while that restarts", async () => {
+  const { nodes } = await startCluster(3, {}, scratchDirectory);
+  const open = async ({ kv }: (typeof nodes)[0]) => {
+    await kv.init();
+    return kv.openKeyspace("counts", counterModule, null, policy);
+  };
+  for (const node of nodes) await open(node);
+  await inPlace(nodes);
+  const [first, second, third] = nodes as [(typeof nodes)[0], (typeof nodes)[0], (typeof nodes)[0]];
+  const away = coreOf(third).nodeId;
+  await third.close();
+  await first.kv.command("counts", "key", "add");
+  await eventually("the fleet to miss it", () => !isReachable(coreOf(first).fleet, away));
+  const waits = new Promise((resolve) => first.kv.events.on("warning", resolve));
+  const leaving = Promise.all([first.fleet.deactivate(), second.fleet.deactivate()]);
+  expect(await Promise.race([waits, leaving])).toMatchObject({ code: "TIMEOUT" });
+  await third.fleet.activate("c");
+  // Its program takes its time until it calls `init`.
+  expect(await Promise.race([leaving, sleep(3_000, "they wait")])).toBe("they wait");
+  const counts = await open(third);
+  await leaving;
+  expect(await counts.command("key", "add")).toBe(2);
 });
 
 it("a node that leaves closes when the others are gone for good, and no majority is left", async () => {
