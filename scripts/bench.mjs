@@ -11,11 +11,21 @@ const PROGRAMS = ["main", "member", "guard"];
 /** Without the paths of tsconfig.json "raft-kv" is the package itself, as its users have it. */
 const OPTIONS = { tsconfigRaw: "{}" };
 
-await script(async () => {
-  await build(AS_PACKED);
+/**
+ * Measures what is built.
+ * @param {readonly string[]} args
+ */
+export async function bench(args) {
   for (const name of PROGRAMS) {
     await bundleProgram(`bench/${name}.ts`, `bench/dist/${name}.mjs`, OPTIONS);
   }
   const program = join(ROOT, "bench/dist/main.mjs");
-  await step("bench", () => run(process.execPath, [program, ...process.argv.slice(2)]));
-});
+  await step("bench", () => run(process.execPath, [program, ...args]));
+}
+
+if (process.argv[1] === import.meta.filename) {
+  await script(async () => {
+    await build(AS_PACKED);
+    await bench(process.argv.slice(2));
+  });
+}

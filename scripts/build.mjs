@@ -3,7 +3,7 @@
  * date is left alone. `--typescript` bundles only, `--native` compiles only; what stands behind it
  * goes to the napi command, which compiles for other platforms: `--native --target TRIPLE`.
  */
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { bundle } from "./bundle.mjs";
 import { bindingHeader, engineFingerprint, filesUnder } from "./sources.mjs";
@@ -21,7 +21,7 @@ export const AS_PACKED = ["--profile", "packed"];
  * @param {readonly string[]} [further] arguments of the napi command
  */
 export async function buildNative(further = []) {
-  const stamp = engineFingerprint() + further.join(" ");
+  const stamp = stampOf(further);
   const built = ["binding.cjs", "binding.d.cts"].every((name) => existsSync(join(NATIVE, name)));
   const binary = existsSync(NATIVE) && filesUnder(NATIVE).some((name) => name.endsWith(".node"));
   // What users get does for everything else, too.
@@ -30,21 +30,41 @@ export async function buildNative(further = []) {
     console.log("native/ is up to date");
     return;
   }
+  await stamped(further, () => compile(further));
+}
+
+/**
+ * Has an addon made. What is there counts as up to date only once that has gone well.
+ * @param {readonly string[]} further arguments of the napi command
+ * @param {() => Promise<void>} make
+ */
+export async function stamped(further, make) {
+  const stamp = stampOf(further);
+  rmSync(STAMP, { force: true });
+  await make();
+  writeFileSync(STAMP, stamp);
+}
+
+/** @param {readonly string[]} further */
+function stampOf(further) {
+  return engineFingerprint() + further.join(" ");
+}
+
+/**
+ * Compiles the addon.
+ * @param {readonly string[]} further arguments of the napi command
+ * @param {string} [flag] one of the Rust compiler
+ */
+export async function compile(further, flag) {
   console.log(`compiling with ${await requireRust()}; the first time takes a few minutes`);
   const places = ["--manifest-path", "crates/addon/Cargo.toml", "--output-dir", "native"];
   const names = ["--js", "binding.cjs", "--dts", "binding.d.cts", "--no-const-enum"];
   const header = ["--dts-header", bindingHeader()];
   const profile = further.includes("--profile") ? [] : ["--release"];
-  await tool("napi", [
-    "build",
-    "--platform",
-    ...profile,
-    ...places,
-    ...names,
-    ...header,
-    ...further,
-  ]);
-  writeFileSync(STAMP, stamp);
+  const env = { ...process.env };
+  if (flag !== undefined) env.RUSTFLAGS = `${env.RUSTFLAGS ?? ""} ${flag}`;
+  const args = ["build", "--platform", ...profile, ...places, ...names, ...header, ...further];
+  await tool("napi", args, { env });
 }
 
 /**

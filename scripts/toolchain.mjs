@@ -3,7 +3,7 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { attempt, ROOT, ScriptError } from "./steps.mjs";
+import { attempt, ROOT, run, ScriptError } from "./steps.mjs";
 
 const INSTALL_RUST = `Install Rust (one minute, no root needed), open a new shell, and run the command again:
 
@@ -39,6 +39,28 @@ export async function requireRust() {
     }
   }
   throw new ScriptError("unreachable: rustc was not asked");
+}
+
+/**
+ * The tool that merges counts into a profile, of the compiler's own LLVM: no other reads them.
+ * @returns {Promise<string>}
+ */
+export async function requireProfdata() {
+  await requireRust();
+  const wanted = llvmOf(await run("rustc", ["--version", "--verbose"], { quiet: true }));
+  const libraries = await run("rustc", ["--print", "target-libdir"], { quiet: true });
+  for (const tool of [join(libraries.trim(), "../bin/llvm-profdata"), "llvm-profdata"]) {
+    const { output, code } = await attempt(tool, ["--version"], { quiet: true });
+    if (code === 0 && llvmOf(output) === wanted) return tool;
+  }
+  throw new ScriptError(
+    `Training needs llvm-profdata of LLVM ${wanted}: run \`rustup component add llvm-tools\`, or put one on PATH.`,
+  );
+}
+
+/** @param {string} about what a tool says of its version */
+function llvmOf(about) {
+  return /LLVM version:? (\d+)/.exec(about)?.[1];
 }
 
 /**

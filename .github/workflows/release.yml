@@ -26,7 +26,7 @@ jobs:
       matrix:
         include:
           # glibc 2.17 and newer.
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross, trained: true }
           - { target: aarch64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross }
           - { target: x86_64-unknown-linux-musl, runner: ubuntu-latest, options: -x }
           - { target: aarch64-unknown-linux-musl, runner: ubuntu-latest, options: -x }
@@ -40,14 +40,20 @@ jobs:
       - uses: actions/setup-node@v5
         with: { node-version: 22 }
       - uses: dtolnay/rust-toolchain@stable
-        with: { targets: "${{ matrix.target }}" }
+        with: { targets: "${{ matrix.target }}", components: llvm-tools }
+      # The GCC that comes with so old a glibc cannot compile mimalloc.
+      - if: contains(matrix.target, 'gnu')
+        run: echo TARGET_CC=clang >> "$GITHUB_ENV"
       - if: contains(matrix.target, 'musl')
         uses: mlugg/setup-zig@v2
       - if: contains(matrix.target, 'musl')
         uses: taiki-e/install-action@v2
         with: { tool: cargo-zigbuild }
       - run: npm ci
-      - run: node scripts/build.mjs --native --profile packed --target ${{ matrix.target }} ${{ matrix.options }}
+      - if: matrix.trained
+        run: node scripts/train.mjs --target ${{ matrix.target }} ${{ matrix.options }}
+      - if: ${{ !matrix.trained }}
+        run: node scripts/build.mjs --native --profile packed --target ${{ matrix.target }} ${{ matrix.options }}
       - uses: actions/upload-artifact@v5
         with:
           name: ${{ matrix.target }}
