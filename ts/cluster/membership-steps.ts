@@ -9,7 +9,7 @@
  */
 
 import { type FleetGroup, isPartOf, needsNoCode } from "../fleet/group.ts";
-import { canLead, type FleetState } from "../fleet/state.ts";
+import { canLead, FLEET_GROUP, type FleetState, groupsOfNode } from "../fleet/state.ts";
 import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../fleet/targets.ts";
 import { MEMBER_LAG_MAX } from "../limits.ts";
 import type { GroupStatus, MemberAddress } from "../native/engine.ts";
@@ -106,7 +106,7 @@ export function nextStep(input: StepInput): MembershipStep {
     const hasHeir = !status.bound || group.members.some((one) => canLead(fleet, group, one));
     if (!hasHeir) return withoutHeir(now);
   }
-  return addition(now) ?? change(now) ?? conclusion(now);
+  return addition(now) ?? retention(now) ?? change(now) ?? conclusion(now);
 }
 
 /** A member that is missing altogether. */
@@ -120,6 +120,23 @@ function addition(now: Comparison): MembershipStep | null {
     return { type: "wait", why: `the address of node ${added} is not known` };
   }
   return { type: "addLearner", member: { node: added, address } };
+}
+
+/**
+ * A node that leaves closes once it is out of the fleet's group. The fleet lets it go as soon as it is meant to be a mere
+ * learner of the directory, where it may still vote; nodes of all versions go by that rule.
+ */
+function retention({ input, all }: Comparison): MembershipStep | null {
+  const { fleet, group, status, reachable } = input;
+  if (group.id !== FLEET_GROUP || status.changing) return null;
+  const going = group.leaving.filter((node) => all.includes(node) && reachable(node));
+  const mayVote = (node: number) =>
+    groupsOfNode(fleet, node).some(
+      ({ id, learners, confirmed, version }) =>
+        id !== FLEET_GROUP && confirmed !== version && learners.includes(node),
+    );
+  if (!going.some(mayVote)) return null;
+  return { type: "wait", why: "a node that leaves may still vote in the directory" };
 }
 
 /** Voters that are not the right ones yet, or members that should be gone. */

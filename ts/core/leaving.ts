@@ -145,8 +145,9 @@ export class Leaving {
     if (staying.length === 0) return true;
     const { fleet, nodeId } = this.core;
     // It follows the fleet and the directory for as long as it holds anything.
-    const isFollowed = ({ system, learners, confirmed, version }: FleetGroup) =>
-      system && learners.includes(nodeId) && confirmed === version;
+    const isFollowed = ({ id, system, learners, leaving, confirmed, version }: FleetGroup) =>
+      (system && learners.includes(nodeId) && confirmed === version) ||
+      (id === FLEET_GROUP && leaving.includes(nodeId));
     // One that has just restarted has the directory, and has yet to call `init`.
     const takes = (node: FleetNode, group: FleetGroup) =>
       hasModule(node, group.module) || (group.system && isPartOf(group, node.id));
