@@ -26,7 +26,7 @@ jobs:
       matrix:
         include:
           # glibc 2.17 and newer.
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross, trained: true }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross }
           - { target: aarch64-unknown-linux-gnu, runner: ubuntu-latest, options: --use-napi-cross }
           - { target: x86_64-unknown-linux-musl, runner: ubuntu-latest, options: -x }
           - { target: aarch64-unknown-linux-musl, runner: ubuntu-latest, options: -x }
@@ -50,9 +50,9 @@ jobs:
         uses: taiki-e/install-action@v2
         with: { tool: cargo-zigbuild }
       - run: npm ci
-      - if: matrix.trained
+      - if: matrix.target == 'x86_64-unknown-linux-gnu'
         run: node scripts/train.mjs --target ${{ matrix.target }} ${{ matrix.options }}
-      - if: ${{ !matrix.trained }}
+      - if: matrix.target != 'x86_64-unknown-linux-gnu'
         run: node scripts/build.mjs --native --profile packed --target ${{ matrix.target }} ${{ matrix.options }}
       - uses: actions/upload-artifact@v5
         with:
