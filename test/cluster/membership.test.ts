@@ -3,7 +3,13 @@ import { describe, expect, test } from "vitest";
 import { nextStep, type StepInput } from "../../ts/cluster/membership-steps.ts";
 import type { FleetGroup } from "../../ts/fleet/group.ts";
 import { placeGroup } from "../../ts/fleet/placement.ts";
-import { FLEET_NAME, type FleetNode, groupById, withGroup } from "../../ts/fleet/state.ts";
+import {
+  FLEET_GROUP,
+  FLEET_NAME,
+  type FleetNode,
+  groupById,
+  withGroup,
+} from "../../ts/fleet/state.ts";
 import { nextTargets } from "../../ts/fleet/targets.ts";
 import { MEMBERSHIP_INTERVAL_MS } from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
@@ -231,6 +237,19 @@ describe("the next step", () => {
     expect(nextStep(input([1, 2, 4], [], { node: 4 }))).toEqual({ type: "transfer", to: 1 });
   });
 
+  test("keeps a node in the fleet's group that may still vote in the directory, if it answers", () => {
+    const given = input([1, 2, 3], [4]);
+    const group = { ...given.group, id: FLEET_GROUP, leaving: [4] };
+    const step = (confirmed: number, reachable = given.reachable) => {
+      const directory = { ...given.group, system: true, learners: [4], version: 2, confirmed };
+      return nextStep({ ...given, group, reachable, fleet: withGroup(given.fleet, directory) })
+        .type;
+    };
+    expect(step(1)).toBe("wait");
+    expect(step(2)).toBe("changeMembers");
+    expect(step(1, (node) => node !== 4)).toBe("changeMembers");
+  });
+
   test("has a node lead that is at no cut, and leaves it there", () => {
     const isCut = (node: number) => node <= 2;
     const step = (change: object) => nextStep(input([1, 2, 3], [], { isCut, ...change }));
@@ -294,10 +313,11 @@ describe.each([1, 3])(
       expect(world.fleet.nodes.has(leaver)).toBe(false);
     });
 
-    test("does not go to and fro while no other has it either", async () => {
+    test("goes straight to nodes without it where no other has it either", async () => {
       const { world, leaver } = await moving();
       for (const id of world.nodes.keys()) if (id !== leaver) restartWithoutCode(world, id);
-      await expect(settle(world)).rejects.toThrow("not settled");
+      await settle(world);
+      expect(world.fleet.nodes.has(leaver)).toBe(false);
       expect(world.counts.kept).toBe(0);
     });
   },
