@@ -302,7 +302,7 @@ it("leaves no timer that holds the process when a command has waited for its gro
   const bound = again.fleet.bindGroupModule("sum", sumModule);
   expect(await again.fleet.command("sum", "add", { timeout: 2 ** 31 - 1 })).toBe(1);
   await bound;
-  const long = set.mock.results.filter((_, at) => (set.mock.calls[at]?.[1] ?? 0) > 2 ** 30);
+  const long = set.mock.results.filter((_, at) => (set.mock.calls[at]?.[1] ?? 0) > 2 ** 22);
   expect(long).not.toEqual([]);
   for (const { value } of long) expect(cleared).toHaveBeenCalledWith(value);
 });
