@@ -396,6 +396,8 @@ export const CREATOR_WAIT_MS = 4_000;
 export const GROUP_WAIT_MS_MAX = 30_000;
 /** Milliseconds before a node that leaves says again how many groups it still holds. */
 export const LEAVE_SAY_MS = 5_000;
+/** Milliseconds between two of its looks at these. */
+export const LEAVE_LOOK_MS = 25;
 /** Bytes that a disk has to have before a node that it was too full for is opened again. */
 export const ROOM_BYTES_MIN: number = 32 * 1024 * 1024;
 /** Milliseconds until that is looked at, at first. */

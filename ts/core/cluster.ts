@@ -52,6 +52,8 @@ export interface ClusterContext {
   openFleet(open: () => Promise<number>): Promise<void>;
   /** This node is in the fleet, and is to follow its state from now on. */
   entered(): void;
+  /** Has the fleet's state read from other nodes, if there is no replica of it here. */
+  askOthers(): void;
   /** The nodes that do not answer this one, and since when. */
   unreachableNodes(): Map<number, Date>;
 }
@@ -90,6 +92,8 @@ export class ClusterOfNode {
     this.leaving = new Leaving(core, {
       isInFleet: () => this.isInFleet,
       isBack: () => this.joinedAgain(() => this.staysOut).then(() => this.joined),
+      comeBack: () => this.staysOut && this.enterSoon(),
+      askOthers: () => context.askOthers(),
       unreachableNodes: () => context.unreachableNodes(),
     });
     this.cluster = core.engine.identity().cluster;
@@ -164,7 +168,6 @@ export class ClusterOfNode {
     this.joined = false;
     if (this.leaving.isUnderWay) {
       this.staysOut = true;
-      this.leaving.end();
       return;
     }
     const message = "the cluster took this node for lost, as it did not answer; joining it again";
@@ -179,7 +182,7 @@ export class ClusterOfNode {
 
   /** Why commands to the fleet are not to be tried again, if so: `deactivate` would wait for them. */
   absenceOfFleet(): RaftKVError | undefined {
-    if (this.fleetStored || !this.leaving.isUnderWay) return undefined;
+    if (this.fleetStored || !this.isLeaving || !this.staysOut) return undefined;
     return new RaftKVError("CLOSED", "the node has left its cluster");
   }
 
@@ -256,7 +259,6 @@ export class ClusterOfNode {
       if (before === undefined && this.announced.has(id)) continue;
       engine.setNodeAddress(id, address);
     }
-    if (this.joined) this.leaving.fleetApplied();
     for (const id of this.addresses.keys()) {
       if (fleet.nodes.has(id) || !this.joined) continue;
       this.addresses.delete(id);
@@ -286,6 +288,7 @@ export class ClusterOfNode {
   private enterSoon(): void {
     this.enter().catch((error: unknown) => {
       this.staysOut = true;
+      if (refusesDirectory(error)) this.leaving.close(error);
       if (this.core.isOpen) this.core.warn("could not join the cluster again", error);
     });
   }

@@ -164,6 +164,7 @@ export class Core implements CoreView, HostListener {
         this.duties.start();
         this.divergence.start();
       },
+      askOthers: () => this.view?.missed(),
       unreachableNodes: () => this.duties.unreachableNodes(),
     });
     this.news = new GroupNews(this, this.groups.storedGroups());

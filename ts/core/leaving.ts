@@ -1,11 +1,12 @@
 /**
  * How a node leaves its cluster: it says so to the fleet, goes on serving while other nodes take over
  * what it holds, and is done once the fleet has dropped it, or nobody stays that could take what is left.
+ * A fleet that takes it for lost meanwhile forgets that it leaves, and is told again.
  */
 import { afterEffect } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
-import { type FleetGroup, isPartOf, needsNoCode } from "../fleet/group.ts";
+import { type FleetGroup, isLearner, needsNoCode } from "../fleet/group.ts";
 import {
   FLEET_GROUP,
   type FleetNode,
@@ -15,9 +16,8 @@ import {
   needsHeir,
   replacedAfter,
 } from "../fleet/state.ts";
-import { LEAVE_SAY_MS } from "../limits.ts";
+import { LEAVE_LOOK_MS, LEAVE_SAY_MS } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
-import { Waiters } from "./waiters.ts";
 
 /** What leaving depends on beside the fleet's state. */
 export interface LeavingContext {
@@ -25,6 +25,10 @@ export interface LeavingContext {
   isInFleet(): boolean;
   /** Waits for a node that joins again, as after it was taken for lost; false: it stays out. */
   isBack(): Promise<boolean>;
+  /** Has a node that was put out of the fleet's group join again. */
+  comeBack(): void;
+  /** Has such a node ask others for the fleet's state. */
+  askOthers(): void;
   /** The nodes that do not answer this one, and since when. */
   unreachableNodes(): Map<number, Date>;
 }
@@ -35,9 +39,9 @@ export class Leaving {
   isUnderWay = false;
   private readonly core: CoreView;
   private readonly context: LeavingContext;
-  /** The nodes that the program was told of: they keep this one from leaving. */
-  private saidWhoIsAway = "";
-  private readonly awaitingFleet = new Waiters<void>();
+  /** What the program was told last that keeps this node from leaving. */
+  private saidObstacle = "";
+  private readonly closed = new AbortController();
 
   constructor(core: CoreView, context: LeavingContext) {
     this.core = core;
@@ -66,14 +70,9 @@ export class Leaving {
       );
     }
     this.isUnderWay = true;
-    const { incarnation } = core.engine.identity();
-    await core.fleetCommand({ type: "leaveNode", node: core.nodeId, incarnation, now: Date.now() });
+    await this.announce();
     begun?.();
     await this.left().catch(afterEffect);
-    if (!context.isInFleet()) return;
-    core.log("info", "leaving: no node stays that could take over groups; closing with them");
-    // The others have to hear that all leave while there is a majority to tell them.
-    await pause(core.settings.electionTimeout);
   }
 
   /** Does the cluster go on without this node? */
@@ -81,34 +80,58 @@ export class Leaving {
     return !this.context.isInFleet() || this.staying().length > 0;
   }
 
-  /** The fleet's state here has changed. */
-  fleetApplied(): void {
-    if (!this.isUnderWay) return;
-    const { fleet, nodeId } = this.core;
-    if (!fleet.nodes.has(nodeId) || this.isStuck()) this.end();
-  }
-
-  /** Nothing is left to wait for. */
-  end(): void {
-    this.awaitingFleet.resolve(FLEET_GROUP);
-  }
-
   /** Ends what waits here. */
   close(error: RaftKVError): void {
-    this.awaitingFleet.rejectAll(error);
+    this.closed.abort(error);
+  }
+
+  private async announce(): Promise<void> {
+    const { core } = this;
+    const { incarnation } = core.engine.identity();
+    await core.fleetCommand({ type: "leaveNode", node: core.nodeId, incarnation, now: Date.now() });
   }
 
   /** Resolves once other nodes have everything, or none is left that could take it. */
   private async left(): Promise<void> {
-    const late = new RaftKVError("TIMEOUT", "other nodes still take over groups");
     const { core, context } = this;
-    while (core.isOpen && context.isInFleet() && !this.isStuck()) {
-      try {
-        await this.awaitingFleet.wait(FLEET_GROUP, LEAVE_SAY_MS, () => late);
-      } catch (error) {
-        if (error !== late) throw error;
-        this.sayWhatHolds();
+    const { signal } = this.closed;
+    let saidAt = performance.now();
+    while (context.isInFleet() || this.isCountedOn()) {
+      if (this.isStuck()) {
+        // The others have to hear that all leave while there is a majority to tell them.
+        await pause(core.settings.electionTimeout, signal);
+        if (!this.isStuck()) continue;
+        core.log("info", "leaving: no node stays that could take over groups; closing with them");
+        return;
       }
+      await this.insist();
+      await pause(LEAVE_LOOK_MS, signal);
+      signal.throwIfAborted();
+      if (performance.now() < saidAt + LEAVE_SAY_MS) continue;
+      saidAt = performance.now();
+      this.sayWhatHolds();
+    }
+  }
+
+  /** May a group need what is stored here? The fleet's own drops a node that does not answer, whatever else it holds. */
+  private isCountedOn(): boolean {
+    const { fleet, nodeId, engine } = this.core;
+    const stored = new Set(engine.storedGroups().map(({ group }) => group));
+    return groupsOfNode(fleet, nodeId).some(
+      (group) => stored.has(group.id) && !isLearner(group, nodeId),
+    );
+  }
+
+  /** Takes the next step back to leaving, if this node was taken for lost. */
+  private async insist(): Promise<void> {
+    const { core, context } = this;
+    const own = core.fleet.nodes.get(core.nodeId);
+    if (!context.isInFleet()) {
+      if (own?.purged || own?.state === "active") context.comeBack();
+      else context.askOthers();
+    } else if (own?.state === "active") {
+      // The next look shows what came of it.
+      await this.announce().catch(() => undefined);
     }
   }
 
@@ -145,36 +168,56 @@ export class Leaving {
     if (staying.length === 0) return true;
     const { fleet, nodeId } = this.core;
     // It follows the fleet and the directory for as long as it holds anything.
-    const isFollowed = ({ id, system, learners, leaving, confirmed, version }: FleetGroup) =>
-      (system && learners.includes(nodeId) && confirmed === version) ||
-      (id === FLEET_GROUP && leaving.includes(nodeId));
-    // One that has just restarted has the directory, and has yet to call `init`.
-    const takes = (node: FleetNode, group: FleetGroup) =>
-      hasModule(node, group.module) || (group.system && isPartOf(group, node.id));
+    const isFollowed = (group: FleetGroup) =>
+      (group.system && isLearner(group, nodeId)) ||
+      (group.id === FLEET_GROUP && group.leaving.includes(nodeId));
     const canMove = (group: FleetGroup) =>
-      (needsNoCode(group) && group.created) || staying.some((node) => takes(node, group));
+      (needsNoCode(group) && group.created) ||
+      staying.some((node) => hasModule(node, group.module) || (group.system && this.isNew(node)));
     const held = groupsOfNode(fleet, nodeId);
-    return !held.every(canMove) && held.filter(canMove).every(isFollowed);
+    const moving = held.filter(canMove);
+    return moving.length < held.length && moving.every(isFollowed);
   }
 
-  /** What still has to move, and who is in the way: groups do not move past nodes that are away. */
+  /** May a node's program be yet to call `init`? It has as long for that as one that is away has to come back. */
+  private isNew({ since }: FleetNode): boolean {
+    return Math.abs(Date.now() - since) < this.core.settings.nodePurgeFailureTimeWindow;
+  }
+
+  /** Says what still has to move, and warns of what is in the way. */
   private sayWhatHolds(): void {
-    const { core, context } = this;
+    const { core } = this;
     const held = groupsOfNode(core.fleet, core.nodeId);
     const waits = `leaving: waiting until other nodes have taken over ${held.length} groups`;
-    const away = inTheWayOf(core.fleet, core.nodeId, context.unreachableNodes().keys());
-    if (away.length === 0) {
+    const obstacle = this.obstacle(held);
+    if (obstacle === undefined) {
       core.log("info", waits);
       return;
     }
-    const names = away.map((node) => core.nameOf(node)).join(", ");
-    const seconds = core.settings.nodePurgeFailureTimeWindow / 1000;
-    const message =
-      `${waits}; out of reach: ${names}. Start what is missing again, or wait until it is ` +
-      `replaced, ${seconds} s after it went away`;
+    const message = `${waits}; ${obstacle}`;
     core.log("warn", message);
-    if (this.saidWhoIsAway === names) return;
-    this.saidWhoIsAway = names;
+    if (this.saidObstacle === obstacle) return;
+    this.saidObstacle = obstacle;
     core.events.emit("warning", new RaftKVError("TIMEOUT", message));
+  }
+
+  /** Groups do not move past nodes that are away, nor the directory to one that has not opened it. */
+  private obstacle(held: readonly FleetGroup[]): string | undefined {
+    const { core, context } = this;
+    const away = inTheWayOf(core.fleet, core.nodeId, context.unreachableNodes().keys());
+    if (away.length > 0) {
+      const names = away.map((node) => core.nameOf(node)).join(", ");
+      const seconds = core.settings.nodePurgeFailureTimeWindow / 1000;
+      return (
+        `out of reach: ${names}. Start what is missing again, or wait until it is ` +
+        `replaced, ${seconds} s after it went away`
+      );
+    }
+    const staying = this.staying();
+    const isUnopened = ({ system, module }: FleetGroup) =>
+      system && !staying.some((node) => hasModule(node, module));
+    if (staying.length === 0 || !held.some(isUnopened)) return undefined;
+    const names = staying.map(({ name }) => name).join(" or ");
+    return `no node that stays knows the keyspaces: call RaftKV.init() on ${names}`;
   }
 }

@@ -54,3 +54,8 @@ export function isPartOf(group: FleetGroup, node: number): boolean {
     group.members.includes(node) || group.learners.includes(node) || group.leaving.includes(node)
   );
 }
+
+/** Does a node follow a group, and is known to have no vote in it? */
+export function isLearner({ learners, confirmed, version }: FleetGroup, node: number): boolean {
+  return learners.includes(node) && confirmed === version;
+}

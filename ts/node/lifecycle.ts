@@ -135,6 +135,8 @@ export class NodeLifecycle implements AdministeredNode {
       if (this.state.name === "closing") await this.state.done;
       else await this.finish(this.state.client.core);
     }
+    // A leaving that `close` has overtaken ends by closing what is open then.
+    if (this.state.name === "inactive" && this.leaving) await this.leaving.catch(() => undefined);
     if (this.state.name !== "inactive") {
       throw new RaftKVError("NOT_INACTIVE", "this node is active already; deactivate it first");
     }

@@ -1,13 +1,15 @@
 /** A node that is deactivated hands everything over first, or says why it cannot. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it } from "vitest";
-import { isReachable } from "../../../ts/fleet/state.ts";
+import type { Core } from "../../../ts/core/core.ts";
+import { groupsOfNode, isReachable } from "../../../ts/fleet/state.ts";
+import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { newNode, scratchDirectory } from "../support/nodes.ts";
-import { inPlace } from "../support/placement.ts";
+import { cutOff, inPlace } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 const policy = { maxShards: 4, maxKeysPerShard: 1_000_000 };
@@ -20,7 +22,7 @@ it("a node that leaves loses no request of the others, and comes back when activ
       return node.kv.openKeyspace("counts", counterModule, null, policy);
     }),
   );
-  const [first, second, third] = nodes as [(typeof nodes)[0], (typeof nodes)[0], (typeof nodes)[0]];
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
   let counted = 0;
   let running = true;
   const counting = (async () => {
@@ -43,7 +45,7 @@ it("a node that leaves loses no request of the others, and comes back when activ
 
 it("a node whose code no other has bound says so and stays", async () => {
   const { nodes } = await startCluster(2);
-  const [first, second] = nodes as [(typeof nodes)[0], (typeof nodes)[0]];
+  const [first, second] = nodes as [RaftKVNode, RaftKVNode];
   await first.kv.init();
   await second.kv.init();
   await first.kv.openKeyspace("counts", counterModule, null, policy);
@@ -57,7 +59,7 @@ it("a node whose code no other has bound says so and stays", async () => {
 
 it("a node that is deactivated while it joins leaves nothing behind", async () => {
   const { nodes, addresses } = await startCluster(1);
-  const [first] = nodes as [(typeof nodes)[0]];
+  const [first] = nodes as [RaftKVNode];
   const [listen] = (await freeAddresses(1)) as [string];
   const joining = newNode({ ...QUICK_CLUSTER, listen, seeds: addresses });
   const activated = joining.fleet.activate("b");
@@ -97,7 +99,7 @@ it("a node that leaves waits for one out of reach until that one is replaced", a
     await node.kv.openKeyspace("counts", counterModule, null, policy);
   }
   await inPlace(nodes);
-  const [first, second, third] = nodes as [(typeof nodes)[0], (typeof nodes)[0], (typeof nodes)[0]];
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
   const away = await third.fleet.nodeName();
   const warnings: string[] = [];
   first.kv.events.on("warning", ({ message }) => warnings.push(message));
@@ -110,13 +112,13 @@ it("a node that leaves waits for one out of reach until that one is replaced", a
 
 it("nodes that leave wait for the only one that stays while that restarts", async () => {
   const { nodes } = await startCluster(3, {}, scratchDirectory);
-  const open = async ({ kv }: (typeof nodes)[0]) => {
+  const open = async ({ kv }: RaftKVNode) => {
     await kv.init();
     return kv.openKeyspace("counts", counterModule, null, policy);
   };
   for (const node of nodes) await open(node);
   await inPlace(nodes);
-  const [first, second, third] = nodes as [(typeof nodes)[0], (typeof nodes)[0], (typeof nodes)[0]];
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
   const away = coreOf(third).nodeId;
   await third.close();
   await first.kv.command("counts", "key", "add");
@@ -136,7 +138,7 @@ it("nodes that leave wait for the only one that stays while that restarts", asyn
 it("a node that leaves closes when the others are gone for good, and no majority is left", async () => {
   const { nodes } = await startCluster(3, { nodePurgeFailureTimeWindow: 6_000 });
   await inPlace(nodes);
-  const [first, second, third] = nodes as [(typeof nodes)[0], (typeof nodes)[0], (typeof nodes)[0]];
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
   await third.close();
   const leaving = first.fleet.deactivate();
   await eventually("a leaving node", async () => {
@@ -145,4 +147,105 @@ it("a node that leaves closes when the others are gone for good, and no majority
   });
   await second.close();
   await leaving;
+});
+
+/** Three nodes, of which the first alone holds some keys, and has begun to leave. Only the others soon take a node for lost. */
+async function leavingWithKeys() {
+  const seeds = await freeAddresses(3);
+  const nodes = seeds.map((listen, at) => {
+    const hasty = at > 0 && { nodePurgeFailureTimeWindow: 3_000 };
+    return newNode({ ...QUICK_CLUSTER, ...hasty, listen, seeds, dataDir: scratchDirectory() });
+  });
+  const [first, ...others] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  const shards = { minShards: 32, maxShards: 32 };
+  await Promise.all(
+    nodes.map(async ({ fleet, kv }) => {
+      await fleet.activate("zone");
+      await kv.init();
+      await kv.openKeyspace("counts", counterModule, null, shards, { replicas: 1 });
+    }),
+  );
+  await inPlace(nodes);
+  const addAll = () =>
+    Promise.all(Array.from({ length: 300 }, (_, at) => others[0].kv.command("counts", at, "add")));
+  await addAll();
+  const core = coreOf(first);
+  const leaving = first.fleet.deactivate();
+  while (core.fleet.nodes.get(core.nodeId)?.state !== "leaving") await sleep(0);
+  const leftAll = async () => {
+    await leaving;
+    expect(new Set(await addAll())).toEqual(new Set([2]));
+  };
+  return { first, others, node: core.nodeId, leftAll };
+}
+
+it("a node that is taken for lost while it leaves comes back with what it alone holds", async () => {
+  const { first, others, node, leftAll } = await leavingWithKeys();
+  cutOff(first, others);
+  await eventually("the fleet's group to drop it", () =>
+    groupsOfNode(coreOf(others[0]).fleet, node).every(({ system }) => !system),
+  );
+  cutOff(first, []);
+  await leftAll();
+});
+
+it("it goes on leaving where it answers again before it is dropped", async () => {
+  const { others, node, leftAll } = await leavingWithKeys();
+  await Promise.all([
+    coreOf(others[0]).fleetCommand({ type: "markUnreachable", node, since: 0 }),
+    coreOf(others[0]).fleetCommand({ type: "purgeNode", node, window: 0, now: Date.now() }),
+  ]);
+  await leftAll();
+});
+
+/** Two nodes that leave together, and a third that stays and has not called `init`: they say so. */
+async function leavingBeforeInit(options: NodeOptions) {
+  const { nodes } = await startCluster(3, options, scratchDirectory);
+  const [staying, ...others] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  for (const { kv } of others) await kv.init();
+  await inPlace(nodes);
+  const { nodeId, nodeName } = coreOf(staying);
+  // Beside it, the one that comes second would be refused.
+  await staying.close();
+  const all = (holds: (core: Core) => boolean) => () => others.map(coreOf).every(holds);
+  await eventually(
+    "the fleet to miss it",
+    all(({ fleet }) => !isReachable(fleet, nodeId)),
+  );
+  const wanted = `call RaftKV.init() on ${nodeName}`;
+  const warning = new Promise((resolve) =>
+    others[0].kv.events.on("warning", ({ message }) => message.endsWith(wanted) && resolve(wanted)),
+  );
+  const leaving = Promise.all(others.map(({ fleet }) => fleet.deactivate()));
+  await eventually(
+    "both to leave",
+    all(({ cluster }) => cluster.isLeaving),
+  );
+  await staying.fleet.activate("a");
+  expect(await Promise.race([warning, leaving])).toBe(wanted);
+  return { staying, leaving };
+}
+
+it("nodes that leave wait for a new one to call `init`", async () => {
+  const { staying, leaving } = await leavingBeforeInit({});
+  await staying.kv.init();
+  await leaving;
+  const counts = await staying.kv.openKeyspace("counts", counterModule, null, policy);
+  expect(await counts.command("key", "add")).toBe(1);
+});
+
+it("they wait no longer for that than for a node that is away", async () => {
+  const { leaving } = await leavingBeforeInit({ nodePurgeFailureTimeWindow: 15_000 });
+  await leaving;
+});
+
+it("a leaving that `close` has overtaken does not end the next activation", async () => {
+  const { nodes } = await startCluster(3, { electionTimeout: 2_000 }, scratchDirectory);
+  await inPlace(nodes);
+  const leaving = Promise.allSettled(nodes.map(({ fleet }) => fleet.deactivate()));
+  await allKnow(nodes, 0);
+  await sleep(100);
+  await Promise.all(nodes.map((node) => node.close()));
+  await Promise.all([leaving, ...nodes.map(({ fleet }) => fleet.activate("zone"))]);
+  expect(nodes.map((node) => coreOf(node).isOpen)).toEqual([true, true, true]);
 });
