@@ -310,6 +310,12 @@ export class LiveKey extends ParticularKey {
     this.waiting = added(this.waiting, call);
   }
 
+  /** Has some commands wait, from a place on. */
+  waitFrom(calls: readonly Call[], from: number): void {
+    const rest = calls.slice(from);
+    this.waiting = this.waiting.length === 0 ? rest : this.waiting.concat(rest);
+  }
+
   /** Takes those out that waited. */
   takeWaiting(): readonly Call[] {
     const { waiting } = this;

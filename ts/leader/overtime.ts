@@ -74,8 +74,7 @@ export class Overtime {
         this.putOff(key);
     }
     if (count === calls.length) return;
-    const rest = calls.slice(count);
-    key.waiting = key.waiting.length === 0 ? rest : key.waiting.concat(rest);
+    key.waitFrom(calls, count);
     this.isShort = true;
   }
 

@@ -1,5 +1,6 @@
 /** Calls that take much to another node. The log's entries go the same way, and may leave no room for a while. */
 import { asError } from "../client/failure.ts";
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { CallMessage, HostCalls } from "../cluster/calls.ts";
 import { RESULTS_CALL } from "../host/foreign-results.ts";
@@ -12,12 +13,12 @@ export async function callOnceRoom(
   message: CallMessage,
   milliseconds: number,
 ): Promise<unknown> {
-  const until = performance.now() + milliseconds;
+  const patience = new Patience(milliseconds);
   for (;;) {
     try {
       return await calls.call(node, message, milliseconds);
     } catch (error) {
-      if (asError(error).code !== "OVERLOADED" || performance.now() > until) throw error;
+      if (asError(error).code !== "OVERLOADED" || patience.isOver()) throw error;
     }
     await pause(CALL_ROOM_PAUSE_MS);
   }
