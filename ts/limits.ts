@@ -398,6 +398,8 @@ export const GROUP_WAIT_MS_MAX = 30_000;
 export const LEAVE_SAY_MS = 5_000;
 /** Milliseconds between two of its looks at these. */
 export const LEAVE_LOOK_MS = 25;
+/** Milliseconds for which a node is dialled that does not answer and has no place in the fleet. */
+export const STRANGERS_KEPT_MS = 30_000;
 /** Bytes that a disk has to have before a node that it was too full for is opened again. */
 export const ROOM_BYTES_MIN: number = 32 * 1024 * 1024;
 /** Milliseconds until that is looked at, at first. */

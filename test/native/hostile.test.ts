@@ -21,6 +21,7 @@ const METHODS = [
   ],
   ...["transferLeader", "readIndex", "setMembersElsewhere", "giveResults", "listen"],
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
+  "silentNodes",
   ...["submit", "refusalHeard", "setRoutes", "removeRoutes", "hashKey", "findGroup", "hostReady"],
   ...["snapshotPiece", "finishSnapshot", "failSnapshot", "goOnFrom"],
 ] as const satisfies readonly (keyof NativeEngine)[];

@@ -324,6 +324,10 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
 
   forgetNode(): void {}
 
+  silentNodes(): number[] {
+    return [];
+  }
+
   async giveUpNodes(): Promise<void> {}
 
   async forgetRemoved(): Promise<void> {}

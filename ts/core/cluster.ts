@@ -1,6 +1,6 @@
 /**
- * This node among the others: listens, joins the cluster, keeps the fleet's replica, and knows where
- * the other nodes are reached. How it leaves: `leaving.ts`.
+ * This node among the others: listens, joins the cluster, and keeps the fleet's replica.
+ * How it leaves: `leaving.ts`.
  */
 
 import { withOutcome } from "../client/failure.ts";
@@ -27,6 +27,7 @@ import {
 } from "../limits.ts";
 import { refusesDirectory } from "../native/failures.ts";
 import { VERSION } from "../version.ts";
+import { AddressBook, type Addresses } from "./addresses.ts";
 import type { CoreView } from "./core-view.ts";
 import { groupDescriptor } from "./descriptor.ts";
 import type { LocalGroups } from "./groups.ts";
@@ -39,9 +40,6 @@ const CLUSTER_ID_END = 2 ** 52;
 
 /** Types of the calls by which nodes find their cluster and each other. */
 const CALL = { status: "status", join: "join", announce: "announce" } as const;
-
-/** Where nodes are reached, as one of them knows. */
-type Addresses = readonly (readonly [node: number, address: string])[];
 
 /** What this part asks the rest of the node. */
 export interface ClusterContext {
@@ -74,10 +72,9 @@ export class ClusterOfNode {
   /** Why other nodes refuse this one, while it is not in its cluster. */
   private refusal: RaftKVError | undefined;
   private readonly cancelled = new AbortController();
-  /** Where the fleet says that nodes are reached. */
-  private readonly addresses = new Map<number, string>();
-  /** Where nodes have said that they are since this one started: newer than what is read back. */
-  private readonly announced = new Map<number, string>();
+  readonly addresses: AddressBook;
+  /** Was it taken in, and is yet to read the fleet's log up to there? That tells of nodes that are long gone. */
+  private isNewcomer = false;
   /** The nodes that the fleet gave up for lost, as the engine was told. */
   private lost: FleetState["lost"] | undefined;
   private readonly awaitingFleet = new Waiters<void>();
@@ -89,6 +86,7 @@ export class ClusterOfNode {
     this.groups = groups;
     this.context = context;
     this.calls = core.calls;
+    this.addresses = new AddressBook(core, () => this.joined);
     this.leaving = new Leaving(core, {
       isInFleet: () => this.isInFleet,
       isBack: () => this.joinedAgain(() => this.staysOut).then(() => this.joined),
@@ -250,22 +248,8 @@ export class ClusterOfNode {
 
   /** Tells the engine where nodes are reached, as far as the fleet has learnt something new. */
   fleetApplied(): void {
-    const { engine, nodeId, fleet } = this.core;
-    this.giveUpLost(fleet.lost);
-    for (const { id, address } of fleet.nodes.values()) {
-      const before = this.addresses.get(id);
-      if (address === null || id === nodeId || before === address) continue;
-      this.addresses.set(id, address);
-      if (before === undefined && this.announced.has(id)) continue;
-      engine.setNodeAddress(id, address);
-    }
-    for (const id of this.addresses.keys()) {
-      if (fleet.nodes.has(id) || !this.joined) continue;
-      this.addresses.delete(id);
-      // Should it come back, what it said before would keep its address from the engine.
-      this.announced.delete(id);
-      engine.forgetNode(id);
-    }
+    this.giveUpLost(this.core.fleet.lost);
+    if (!this.isNewcomer) this.addresses.fleetApplied();
   }
 
   /** What nodes say that were given up for lost counts for nothing any more. */
@@ -281,6 +265,7 @@ export class ClusterOfNode {
   /** Ends what waits here. */
   close(error: RaftKVError): void {
     this.unwatch?.();
+    this.addresses.close();
     this.awaitingFleet.rejectAll(error);
     this.leaving.close(error);
   }
@@ -298,6 +283,8 @@ export class ClusterOfNode {
     this.staysOut = false;
     await joinCluster(this.ports());
     this.joined = true;
+    this.isNewcomer = false;
+    this.addresses.sweepSoon();
     this.context.entered();
   }
 
@@ -305,7 +292,7 @@ export class ClusterOfNode {
     const { core } = this;
     const { engine } = core;
     // Where the others were reached before is as good as a seed for a node that has a cluster.
-    const known = this.cluster === 0 ? [] : [...this.addresses.values()];
+    const known = this.cluster === 0 ? [] : this.addresses.ofFleet;
     return {
       node: core.nodeId,
       address: this.address ?? "",
@@ -327,7 +314,8 @@ export class ClusterOfNode {
         const message = { type: CALL.join, node: this.description() };
         const { reply } = await this.calls.callAddress(seed, message, timeoutMs);
         const admission = reply as Admission & { readonly addresses: Addresses };
-        this.learn(admission.addresses);
+        this.addresses.learn(admission.addresses);
+        this.isNewcomer = !this.joined;
         return admission;
       },
       announce: async (seed, timeoutMs) => {
@@ -336,7 +324,7 @@ export class ClusterOfNode {
         const { reply } = await call.catch((error: unknown) => {
           throw this.refusal ?? error;
         });
-        this.learn(reply as Addresses);
+        this.addresses.learn(reply as Addresses);
       },
       awaitFleet: (timeoutMs) => this.awaitFleet(timeoutMs),
       register: () => this.register(),
@@ -451,24 +439,14 @@ export class ClusterOfNode {
 
   private takeAnnouncement(node: number, address: unknown): Addresses {
     if (!isText(address, ADDRESS_LENGTH_MAX)) throw refused("the announced address is none");
-    this.learn([[node, address]]);
+    this.addresses.learn([[node, address]]);
     return this.known();
   }
 
-  /** Where nodes are: as they said, and, once this node follows the fleet, as the fleet says. */
+  /** Where all nodes are, this one too. */
   private known(): Addresses {
-    const known = new Map([...(this.joined ? this.addresses : []), ...this.announced]);
-    if (this.address !== null) known.set(this.core.nodeId, this.address);
-    return [...known];
-  }
-
-  /** Nodes may have other addresses by now than the fleet knows: it may have no leader for that. */
-  private learn(addresses: Addresses): void {
-    for (const [node, address] of addresses) {
-      if (node === this.core.nodeId || this.announced.get(node) === address) continue;
-      this.announced.set(node, address);
-      this.core.engine.setNodeAddress(node, address);
-    }
+    const { addresses, address, core } = this;
+    return address === null ? addresses.known : [...addresses.known, [core.nodeId, address]];
   }
 }
 

@@ -377,6 +377,7 @@ export class Core implements CoreView, HostListener {
   peerChanged(node: number, state: PeerState): void {
     this.duties.peerChanged(node, state);
     this.divergence.peerChanged(state);
+    if (state === "down") this.cluster.addresses.sweepSoon();
     if (state !== "up") this.reads.waits.wakeAll();
   }
 

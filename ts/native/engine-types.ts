@@ -259,6 +259,8 @@ export interface NativeLinks {
   setNodeAddress(node: number, address: string): void;
   /** Ends the streams to a node that has left. */
   forgetNode(node: number): void;
+  /** The nodes that are known here, and have no stream with this one. */
+  silentNodes(): number[];
   /** These nodes are lost for good: they are neither heard nor dialled again. Durable. */
   giveUpNodes(nodes: readonly number[]): Promise<void>;
   /** Calls another node's host (event "call" there) and resolves to its answer. */

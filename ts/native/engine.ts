@@ -319,6 +319,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.forgetNode(node));
   }
 
+  silentNodes(): number[] {
+    return typed(() => this.#native.silentNodes());
+  }
+
   giveUpNodes(nodes: readonly number[]): Promise<void> {
     return typedAsync(() => this.#native.giveUpNodes([...nodes]));
   }

@@ -160,6 +160,13 @@ impl NativeEngine {
         })
     }
 
+    /// The nodes that are known here, and have no stream with this one.
+    #[napi(catch_unwind)]
+    pub fn silent_nodes(&self) -> Result<Vec<f64>> {
+        let silent = self.delivery.engine()?.silent_nodes();
+        Ok(silent.into_iter().map(|node| node as f64).collect())
+    }
+
     /// These nodes are lost for good, and refused from now on.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn give_up_nodes<'env>(&self, env: &'env Env, nodes: Vec<f64>) -> Result<Object<'env>> {

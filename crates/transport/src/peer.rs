@@ -71,8 +71,9 @@ impl Peer {
         self.lane.statistics()
     }
 
-    /// Starts to connect, if that was not tried yet.
+    /// Starts to connect, if that was not tried yet; where it fails, that is warned of.
     pub fn connect(&self) {
+        self.lane.expect();
         // Only whether it can be called now; whoever wants to know asks.
         let _ = self.lane.outbox(&self.core, false);
     }

@@ -214,6 +214,12 @@ impl Transport {
         self.core.forget(node);
     }
 
+    /// The nodes that are known, and have no stream with this one.
+    #[must_use]
+    pub fn silent(&self) -> Vec<u64> {
+        self.core.silent()
+    }
+
     /// Calls a method of whatever node is at an address, on a stream of its own; gives the answer
     /// and who gave it.
     ///

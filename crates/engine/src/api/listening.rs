@@ -56,6 +56,13 @@ impl Engine {
         }
     }
 
+    /// The nodes that are known here, and have no stream with this one.
+    #[must_use]
+    pub fn silent_nodes(&self) -> Vec<u64> {
+        let nodes = self.0.nodes.get();
+        nodes.map_or_else(Vec::new, |nodes| nodes.transport().silent())
+    }
+
     /// For tests: this node makes no stream to the nodes `to` and takes none from the nodes `from`,
     /// until this is called again.
     pub fn cut_off(&self, to: &[u64], from: &[u64]) -> Result<(), EngineError> {

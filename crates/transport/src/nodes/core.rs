@@ -304,6 +304,18 @@ impl Core {
         }
     }
 
+    /// The nodes that are known, and have no stream with this one.
+    pub(crate) fn silent(&self) -> Vec<u64> {
+        let nodes = self.nodes.lock();
+        let heard = |node: &u64| nodes.accepted.values().any(|one| one.node == *node);
+        let reached = |known: &Known| known.lane.as_ref().is_some_and(|lane| lane.is_up());
+        let unreached = nodes.known.iter().filter(|(_, known)| !reached(known));
+        unreached
+            .map(|(node, _)| *node)
+            .filter(|node| !heard(node))
+            .collect()
+    }
+
     /// Ends the streams that these nodes dialled.
     pub(crate) fn end_accepted(&self, of: impl Fn(u64) -> bool, reason: &str) {
         let nodes = self.nodes.lock();

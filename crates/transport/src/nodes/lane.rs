@@ -40,6 +40,8 @@ struct State {
     task: Option<AbortHandle>,
     /// Number of the dialling task that may change this.
     run: u64,
+    /// Is the node meant to be there? Messages may be for one that has left.
+    is_expected: bool,
 }
 
 /// What a lane needs of the node that it belongs to.
@@ -75,6 +77,7 @@ impl Lane {
                 problem: None,
                 task: None,
                 run: 0,
+                is_expected: false,
             }),
             counters,
             hasten: Notify::new(),
@@ -88,6 +91,10 @@ impl Lane {
 
     pub(crate) fn address(&self) -> Arc<str> {
         self.state.lock().address.clone()
+    }
+
+    pub(crate) fn expect(&self) {
+        self.state.lock().is_expected = true;
     }
 
     pub(crate) fn is_up(&self) -> bool {
@@ -145,7 +152,7 @@ impl Lane {
             if state.phase == Phase::Up {
                 // Nodes that close in good order do that. Who stays away is told of by the host.
                 tracing::info!(peer, %address, %problem, "lost the connection to a node");
-            } else {
+            } else if state.is_expected {
                 tracing::warn!(peer, %address, %problem, "no connection to a node");
             }
             state.phase = Phase::Down;

@@ -1,0 +1,64 @@
+/** Nothing stays of nodes that have left: they are not dialled, remembered or warned of. */
+import { createServer } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, it, onTestFinished } from "vitest";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
+import { counterModule } from "../support/modules.ts";
+import { newNode } from "../support/nodes.ts";
+import { inPlace } from "../support/placement.ts";
+import { eventually } from "../support/waiting.ts";
+
+async function open({ kv }: RaftKVNode) {
+  await kv.init();
+  return kv.openKeyspace("counts", counterModule, null, { minShards: 4, maxShards: 4 });
+}
+
+/** A cluster whose founder has left, has called it once more, and has ended. */
+async function withoutFounder() {
+  const { nodes, addresses } = await startCluster(3, { nodePurgeFailureTimeWindow: 3_000 });
+  await Promise.all(nodes.map(open));
+  await inPlace(nodes);
+  const at = addresses.indexOf(addresses.toSorted()[0]!);
+  const [founder, address] = [nodes.splice(at, 1)[0]!, addresses.splice(at, 1)[0]!];
+  const { nodeId } = coreOf(founder);
+  await founder.fleet.deactivate();
+  await founder.kv.command("counts", "key", "add");
+  await founder.close();
+  await inPlace(nodes);
+  return { nodes, seeds: addresses, nodeId, address };
+}
+
+it("one that comes to mind again is forgotten again, and so is its client", async () => {
+  const { nodes, nodeId, address } = await withoutFounder();
+  let dials = 0;
+  const server = createServer((socket) => {
+    dials++;
+    socket.destroy();
+  }).listen(Number(address.split(":")[1]), "127.0.0.1");
+  onTestFinished(() => void server.close());
+  coreOf(nodes[0]!).engine.setNodeAddress(nodeId, address);
+  await eventually("a dial", () => dials > 0);
+  await eventually("the last dial", async () => {
+    const before = dials;
+    await sleep(1_500);
+    return dials === before;
+  });
+  await eventually("nothing to be known of either", () =>
+    nodes.every((node) => coreOf(node).engine.silentNodes().length === 0),
+  );
+});
+
+it("a new node, which reads of it in old entries, does not warn of it", async () => {
+  const { nodes, seeds, address } = await withoutFounder();
+  const warnings: string[] = [];
+  const [pass, warn] = [() => undefined, (line: string) => void warnings.push(line)];
+  const logger = { debug: pass, info: pass, warn, error: warn };
+  const [listen] = await freeAddresses(1);
+  const added = newNode({ ...QUICK_CLUSTER, listen, seeds, logger });
+  await added.fleet.activate("a");
+  await open(added);
+  await inPlace([...nodes, added]);
+  expect(warnings.filter((line) => line.includes(address))).toEqual([]);
+});
