@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (246908c7001beea7) by `npm run build`. Private.
+// Generated from crates/addon/src (2f59e3dd9b087c8d) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -151,6 +151,8 @@ export declare class NativeEngine {
   setNodeAddress(node: number, address: string): void
   /** Ends the streams to a node that has left. */
   forgetNode(node: number): void
+  /** The nodes that are known here, and have no stream with this one. */
+  silentNodes(): Array<number>
   /** These nodes are lost for good, and refused from now on. */
   giveUpNodes(nodes: Array<number>): Promise<void>
   /** Makes no streams to the nodes `to` and takes none from the nodes `from`, for tests. */

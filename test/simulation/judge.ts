@@ -64,8 +64,10 @@ export async function judge(run: Accounts): Promise<void> {
   run.told?.check(calls.all);
 }
 
+type Callable = Pick<Accounts, "time" | "calls" | "nodes" | "keys">;
+
 /** Every key takes one more command. */
-async function useAll({ time, calls, nodes, keys }: Accounts): Promise<void> {
+export async function useAll({ time, calls, nodes, keys }: Callable): Promise<void> {
   const before = calls.all.length;
   for (const key of keys) {
     const { keyspace, process, owner } = time.pick(nodes)!;
@@ -77,7 +79,7 @@ async function useAll({ time, calls, nodes, keys }: Accounts): Promise<void> {
 }
 
 /** The values that every node finds. */
-async function allValues({ time, calls, nodes, keys }: Accounts): Promise<Map<string, Ids>> {
+export async function allValues({ time, calls, nodes, keys }: Callable): Promise<Map<string, Ids>> {
   const values = new Map<string, Ids>();
   for (const { keyspace, owner } of nodes) {
     for (const key of keys) {

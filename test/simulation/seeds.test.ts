@@ -1,10 +1,12 @@
 /**
  * The TypeScript half under simulation, with new seeds each day. `node scripts/simulate.mjs` runs more of
  * them, and each for longer; RAFT_KV_SEEDS says how many, RAFT_KV_SEED the first, RAFT_KV_WAY which way
- * the keyspace goes: "kept" by the engines, or "run" by its replicas; both unless it says so.
+ * the keyspace goes: "kept" by the engines, or "run" by its replicas; or "turnover", where many nodes come and go.
+ * All unless it says so.
  */
 import { afterAll, expect, test } from "vitest";
 import { simulate } from "./simulation.ts";
+import { simulateTurnover } from "./turnover/turnover.ts";
 
 /** Seeds of a run in the gate. */
 const SEEDS_OF_THE_GATE = 4;
@@ -17,11 +19,12 @@ const first = Number(process.env.RAFT_KV_SEED ?? today * SEEDS_OF_THE_GATE);
 const count = Number(process.env.RAFT_KV_SEEDS ?? SEEDS_OF_THE_GATE);
 const duration = Number(process.env.RAFT_KV_DURATION ?? DURATION_OF_THE_GATE);
 const seeds = Array.from({ length: count }, (_, at) => first + at);
-const ways = (["kept", "run"] as const).filter((way) => (process.env.RAFT_KV_WAY ?? way) === way);
+const isWanted = (way: string) => (process.env.RAFT_KV_WAY ?? way) === way;
+const ways = (["kept", "run"] as const).filter(isWanted);
 
 let longest = { seed: first, outage: 0 };
 afterAll(() => {
-  if (process.env.RAFT_KV_SUMMARY === undefined) return;
+  if (process.env.RAFT_KV_SUMMARY === undefined || ways.length === 0) return;
   console.log(`a living majority served again within ${longest.outage} ms (seed ${longest.seed})`);
 });
 
@@ -34,6 +37,10 @@ test.each(seeds.flatMap((seed) => ways.map((way) => [seed, way] as const)))(
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, ${way}`, summary);
   },
 );
+
+test.each(isWanted("turnover") ? seeds : [])("seed %i, turnover", async (seed) => {
+  expect(await simulateTurnover(seed)).toBeGreaterThan(0);
+});
 
 test.each(ways)("the same seed gives the same run, another one another: %s", async (way) => {
   const short = { duration: 3_000, isKept: way === "kept" };

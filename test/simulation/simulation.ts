@@ -26,6 +26,7 @@ import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
 import { crowdEntries, fillHeaps, simulateTurns, slowCommands } from "./patch.ts";
 import { changePolicies, FEW } from "./policies.ts";
+import { messageOf, runIn } from "./running.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { Sweeps } from "./sweeps.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
@@ -68,40 +69,23 @@ interface SimulatedNode {
 /** Runs a seed. @throws what was breached, with the last things that happened */
 export async function simulate(seed: number, options: RunOptions = {}): Promise<Summary> {
   const simulation = new Simulation(seed, options);
-  const uninstall = simulation.time.install();
   makeEarlierShards(!options.isKept);
   const uncrowd = seed % 3 === 0 ? crowdEntries() : undefined;
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
   const hasten = seed % 26 > 12 ? slowCommands() : undefined;
   const realTurns = simulateTurns(seed % 5 < 2);
-  const unhandled = (reason: unknown) =>
-    simulation.time.fail(new Error(`unhandled: ${String(reason)}`, { cause: reason }));
-  const others = process.listeners("unhandledRejection");
-  process.removeAllListeners("unhandledRejection");
-  process.on("unhandledRejection", unhandled);
+  const { duration = DURATION, isKept } = options;
+  const way = isKept ? "kept" : "run";
+  const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
   try {
-    return await simulation.run();
-  } catch (error) {
-    const recent = simulation.world.recent.slice(-30).join("\n  ");
-    const { duration = DURATION, isKept } = options;
-    const way = isKept ? "kept" : "run";
-    const command = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
-    const message = `seed ${seed}: ${messageOf(error)}\n  again by: ${command}\n  ${recent}`;
-    throw new Error(message, { cause: error });
+    return await runIn(simulation.world, again, () => simulation.run());
   } finally {
-    process.removeListener("unhandledRejection", unhandled);
-    for (const listener of others) process.on("unhandledRejection", listener);
     makeEarlierShards(false);
     uncrowd?.();
     unfill?.();
     hasten?.();
     realTurns();
-    uninstall();
   }
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }
 
 class Simulation {

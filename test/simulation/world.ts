@@ -212,9 +212,14 @@ export class World {
     for (const node of group.members) {
       const engine = this.engines.get(node);
       if (engine === undefined || engine.stores(group.id)) continue;
-      this.time.schedule(engine.owner, this.time.between(1, 30), () => {
-        if (group.members.includes(node)) engine.becomeMember(group);
-      });
+      const delay = this.time.between(1, 30);
+      const reach = () => {
+        if (!group.members.includes(node)) return;
+        // One without a cluster answers nothing about groups.
+        if (engine.disk.cluster === 0) this.time.schedule(engine.owner, delay, reach);
+        else engine.becomeMember(group);
+      };
+      this.time.schedule(engine.owner, delay, reach);
     }
   }
 

@@ -1,0 +1,200 @@
+/**
+ * A service that is scaled and deployed: in each wave any number of nodes join and leave together, while shards split
+ * and merge. In rough runs messages are lost and processes die meanwhile, also those that join or leave.
+ *
+ * Each wave ends, and the fleet then has just the nodes that stay. Nothing that was acknowledged is lost, and in a run
+ * that is not rough no call fails.
+ */
+import type { NodeOptions } from "../../../ts/options/node-options.ts";
+import { Calls, idModule } from "../calls.ts";
+import { checkBoundedTime } from "../invariants/bounded-time.ts";
+import { checkCounts } from "../invariants/exact-counts.ts";
+import { Explained } from "../invariants/explained.ts";
+import { untidy } from "../invariants/tidy.ts";
+import { allValues, useAll } from "../judge.ts";
+import { simulateTurns } from "../patch.ts";
+import { changePolicies } from "../policies.ts";
+import { runIn } from "../running.ts";
+import { VirtualTime } from "../virtual-time.ts";
+import { Witness } from "../witness.ts";
+import { World } from "../world.ts";
+import { Instance, type Service } from "./instance.ts";
+
+const WAVES = 3;
+const NODES_MAX = 8;
+/** How long faults go on in a wave, and how long it may take beyond that, in milliseconds. */
+const TROUBLE_MS = 6_000;
+const WAVE_MS_MAX = 90_000;
+const AWAY_MS_MAX = 12_000;
+/** After which a node is replaced: soon, or not within the run. */
+const PURGE_SOON_MS = 5_000;
+const PURGE_LATE_MS = 600_000;
+
+/** Runs a seed, and gives how many commands it had. @throws what was breached */
+export async function simulateTurnover(seed: number): Promise<number> {
+  const turnover = new Turnover(seed);
+  const again = `node scripts/simulate.mjs --seed ${seed} --way turnover`;
+  const realTurns = simulateTurns(false);
+  await runIn(turnover.world, again, () => turnover.run()).finally(realTurns);
+  return turnover.calls.all.length;
+}
+
+class Turnover implements Service {
+  readonly time: VirtualTime;
+  readonly world: World;
+  readonly calls: Calls;
+  readonly keys = Array.from({ length: 20 }, (_, at) => `key-${at}`);
+  readonly replicas: number;
+  /** Those that stay, or leave in this wave. */
+  readonly nodes: Instance[] = [];
+  isBusy = true;
+  private readonly witness: Witness;
+  private readonly isRough: boolean;
+  private readonly purgeWindow: number;
+  private named = 0;
+  private hasLost = false;
+
+  constructor(seed: number) {
+    const time = new VirtualTime(seed);
+    this.time = time;
+    this.world = new World(time);
+    this.calls = new Calls(time);
+    this.isRough = seed % 4 !== 0;
+    this.replicas = time.pick([1, 2, 3, 3, 3, 5])!;
+    this.purgeWindow = time.pick([PURGE_SOON_MS, PURGE_LATE_MS])!;
+    this.witness = new Witness({
+      ...{ module: idModule() as never, keys: this.keys, explained: new Explained(() => 0) },
+      happened: () => undefined,
+      differs: (error) => time.fail(error),
+    });
+    this.world.watchers.push((...entry) => this.witness.apply(...entry));
+  }
+
+  options(): NodeOptions {
+    return {
+      seeds: this.nodes.map(({ listen }) => listen),
+      ...{ nodePurgeFailureTimeWindow: this.purgeWindow, workflowLockPeriod: 5_000 },
+      ...{ statsCollectionInterval: 1_000, shardIneligiblePeriodAfterSplitOrMerge: 200 },
+    };
+  }
+
+  async run(): Promise<void> {
+    const { time, world, witness, calls, nodes } = this;
+    for (const node of this.add(time.pick([1, 2, 3, 3, 5, 6])!)) node.start();
+    await this.until(() => this.unready());
+    changePolicies(world, nodes, () => this.isBusy);
+    for (let wave = 0; wave < WAVES; wave++) await this.wave();
+    this.isBusy = false;
+    const isAwake = () => world.running.every((engine) => engine.isAwake);
+    await time.until("answer of all calls", () => calls.pending.size === 0 && isAwake());
+    await this.until(() => this.strangers() ?? untidy(world, witness.fleet!, witness.directory!));
+    await useAll(this);
+    checkCounts(calls.all, await allValues(this));
+  }
+
+  private add(count: number): Instance[] {
+    const added = Array.from({ length: count }, () => new Instance(this, `n${++this.named}`));
+    this.nodes.push(...added);
+    return added;
+  }
+
+  private async wave(): Promise<void> {
+    const { time, world, nodes } = this;
+    await time.run(time.pick([0, 500, 5_000])!);
+    const share = time.pick([0.3, 0.6, 1])!;
+    const leaving = nodes.filter(() => time.chance(share));
+    const isAll = leaving.length === nodes.length;
+    const count = Math.min(time.pick([0, 0, 1, 2, 3, 4])!, NODES_MAX - nodes.length);
+    const joining = this.add(Math.max(count, Number(isAll)));
+    world.trace(`wave: ${names(joining)} for ${names(leaving)}, replicas`, this.replicas);
+    for (const node of joining) node.start();
+    // Where all leave before another one is there, they close with what they hold.
+    if (isAll) await time.until("heir", () => joining.some(({ keyspace }) => keyspace));
+    for (const node of leaving) node.isToLeave = true;
+    if (this.isRough) await this.trouble();
+    await this.until(() => this.unready());
+    for (const node of leaving) nodes.splice(nodes.indexOf(node), 1);
+  }
+
+  private async trouble(): Promise<void> {
+    const { time, world, nodes } = this;
+    world.chaos.lost = world.chaos.doubled = time.pick([0, 0, 0.05])!;
+    world.chaos.slow = time.pick([0, 0.3])!;
+    for (const end = time.now + time.between(0, TROUBLE_MS); time.now < end; ) {
+      await time.run(time.between(0, time.pick([100, 3_000])!));
+      const node = time.pick(nodes.filter(({ owner, hasLeft }) => owner.alive && !hasLeft));
+      if (node !== undefined) this.strike(node);
+    }
+    world.chaos.lost = world.chaos.doubled = world.chaos.slow = 0;
+  }
+
+  private strike(node: Instance): void {
+    const { time, world } = this;
+    // Those that leave close with what they hold once all others count as lost.
+    const isAnchor = this.nodes.find(({ isToLeave, id }) => !isToLeave && id !== 0) === node;
+    if (isAnchor && this.purgeWindow === PURGE_SOON_MS) return;
+    const away = time.between(50, time.pick([2_500, AWAY_MS_MAX])!);
+    const engine = world.engine(node.id);
+    if (engine?.isAwake && time.chance(0.3)) {
+      world.halt(engine, away);
+      return;
+    }
+    const isForGood = this.mayLose(node) && time.chance(0.5);
+    node.kill();
+    if (!isForGood) {
+      time.schedule(undefined, away, () => node.start());
+      return;
+    }
+    world.trace(`${node.name} is lost`);
+    world.loseDisk(`/${node.name}`);
+    this.hasLost = node.hasLeft = true;
+  }
+
+  /** One that leaves may have its time cut short. Once: a group that lost a second replica too early would be gone. */
+  private mayLose({ id, isToLeave }: Instance): boolean {
+    if (!isToLeave || this.hasLost || this.purgeWindow !== PURGE_SOON_MS) return false;
+    return this.world.canLose(id, this.witness.fleet!);
+  }
+
+  private unready(): string | undefined {
+    const late = this.nodes.filter((node) => (node.isToLeave ? !node.hasLeft : !node.keyspace));
+    return late.length === 0 ? undefined : `${names(late)} did not start or leave`;
+  }
+
+  private strangers(): string | undefined {
+    const known = [...this.witness.fleet!.nodes.values()].map(({ address }) => address).sort();
+    const staying = this.nodes.map(({ listen }) => listen).sort();
+    return `${known}` === `${staying}` ? undefined : `the fleet has ${known}, not ${staying}`;
+  }
+
+  /** Lets time pass until there is no problem. */
+  private async until(problem: () => string | undefined): Promise<void> {
+    const { time, calls, isRough } = this;
+    for (const end = time.now + WAVE_MS_MAX; problem() !== undefined; await time.run(50)) {
+      if (time.now > end) throw new Error(`${problem()}\n  ${this.standing()}`);
+      if (isRough) continue;
+      checkBoundedTime(calls.pending, time.now);
+      if (calls.failures.size > 0) throw new Error(`calls failed: ${[...calls.failures]}`);
+    }
+  }
+
+  /** What the fleet wants, and what is. */
+  private standing(): string {
+    const { world, witness } = this;
+    const at = (ids: readonly number[] = []) => `[${ids.map((id) => world.addressOf(id))}]`;
+    const nodes = [...witness.fleet!.nodes.values()].map(
+      ({ id, address, state }) => `${address} ${state}${world.engine(id) ? "" : " and down"}`,
+    );
+    const groups = witness.fleet!.groups.values().map((group) => {
+      const { id, name, state, members, learners, leaving, confirmed, version } = group;
+      const real = world.groups.get(id);
+      const target = `${at(members)} + ${at(learners)} - ${at(leaving)}, ${confirmed} of ${version}`;
+      return `${id} ${name} ${state}: ${target}; is ${at(real?.voters)} + ${at(real?.learners)}`;
+    });
+    return [nodes.join(", "), ...groups].join("\n  ");
+  }
+}
+
+function names(nodes: readonly Instance[]): string {
+  return nodes.map(({ name }) => name).join() || "none";
+}
