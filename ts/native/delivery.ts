@@ -54,7 +54,13 @@ export class Delivery {
     this.isPulling = true;
   }
 
-  private readonly goOn = (): void => {
+  /** Resolves in the event loop's next turn. */
+  turn(): Promise<void> {
+    return new Promise((resolve) => setImmediate(resolve));
+  }
+
+  /** Has the taker pull what is queued, unless it does. */
+  readonly goOn = (): void => {
     this.turnDue = performance.now() + DRAIN_SLICE_MS_MAX;
     if (this.isPulling) return;
     const events = this.drain(DRAIN_BYTES_MAX);

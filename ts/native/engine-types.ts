@@ -485,7 +485,7 @@ export interface NativeEngine extends NativeGroups, NativeLinks, NativeShards {
 export interface TestableEngine extends NativeEngine {
   /**
    * Ends as nearly as a part of a process can as if the process had died: other nodes lose it at
-   * once, nothing is handed over, and what waits is not written. What was acknowledged was durable.
+   * once, nothing is handed over, and what waits is not written. What was acknowledged was durable. `close` has to follow.
    */
   kill(): Promise<void>;
   /**

@@ -65,6 +65,7 @@ export async function openEngine(
 class OpenEngine extends KeyCalls implements TestableEngine {
   readonly #native: Binding.NativeEngine;
   readonly #delivery: Delivery;
+  #ending: Promise<void> | undefined;
   #closing: Promise<void> | undefined;
   /** The addon's own function: each read calls it, and it cannot fail. */
   readonly leaseClock: () => number = loadBinding().leaseClock;
@@ -417,35 +418,34 @@ class OpenEngine extends KeyCalls implements TestableEngine {
   }
 
   get isEnding(): boolean {
-    return this.#closing !== undefined;
+    return this.#ending !== undefined;
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#end(() => this.#native.close());
+    this.#ending ??= typedAsync(() => this.#native.close());
+    this.#closing ??= this.#ending.finally(() => this.#release());
     return this.#closing;
   }
 
   kill(): Promise<void> {
-    this.#closing ??= this.#end(() => this.#native.kill());
-    return this.#closing;
+    this.#ending ??= typedAsync(() => this.#native.kill());
+    return this.#ending;
   }
 
-  async #end(end: () => Promise<void>): Promise<void> {
-    try {
-      await typedAsync(end);
-    } finally {
-      await this.#pulled();
-      const rest = this.#native.release();
-      if (rest !== null) this.#delivery.onEvents(rest, false);
-      await this.#pulled();
-    }
+  /** Calls throw from then on. So it comes last, in a turn of its own: no timer or promise of the taker runs before that has closed too. */
+  async #release(): Promise<void> {
+    await this.#pulled();
+    this.#delivery.goOn();
+    await this.#pulled();
+    await this.#delivery.turn();
+    this.#native.release();
   }
 
   /** Waits, within limits, until the taker has handled what it was given. */
   async #pulled(): Promise<void> {
     const end = performance.now() + CLOSE_PULL_MS_MAX;
     while (this.#delivery.isPulling && performance.now() < end) {
-      await new Promise((resolve) => setImmediate(resolve));
+      await this.#delivery.turn();
     }
   }
 }

@@ -132,14 +132,11 @@ impl Delivery {
             .and_then(call)
     }
 
-    /// Lets go of the engine and of the JavaScript function, and returns the events that were still
-    /// queued.
-    pub fn detach(&self) -> Option<EventBytes> {
-        let rest = self.take(usize::MAX).0;
+    /// Lets go of the engine and of the JavaScript function.
+    pub fn detach(&self) {
         // Taken out under the lock, dropped outside it.
         let (engine, wake) = (self.engine.write().take(), self.wake.write().take());
         drop((engine, wake));
-        rest
     }
 
     /// Holds the process alive, or lets it end.

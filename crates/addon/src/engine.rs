@@ -55,7 +55,7 @@ impl NativeEngine {
         let delivery = Arc::new(Delivery::new(options.batch_bytes_max()?));
         // The promise comes last: one that never reached the caller must not be rejected.
         delivery.listen(&on_events)?;
-        let (pending, promise) = Pending::new(env).inspect_err(|_| drop(delivery.detach()))?;
+        let (pending, promise) = Pending::new(env).inspect_err(|_| delivery.detach())?;
         let open = move || {
             let outcome = open_engine(engine_options, &delivery);
             if outcome.is_err() {
@@ -100,12 +100,11 @@ impl NativeEngine {
         promise(env, &engine, async move { killed.kill().await })
     }
 
-    /// Lets go of the closed engine and of `onEvents`, and returns the events that were still
-    /// queued. Only then can a closed engine's memory be freed.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn release(&self) -> Option<EventBytes> {
+    /// Lets go of the closed engine and of `onEvents`. Only then can its memory be freed.
+    #[napi(catch_unwind)]
+    pub fn release(&self) {
         teardown::unregister(self.number);
-        self.delivery.detach()
+        self.delivery.detach();
     }
 
     /// Holds the process alive while the engine is open; so it is after `open`.
