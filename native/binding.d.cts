@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (2f59e3dd9b087c8d) by `npm run build`. Private.
+// Generated from crates/addon/src (ead331551ca4892c) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -19,11 +19,8 @@ export declare class NativeEngine {
   close(): Promise<void>
   /** Ends the engine as if the process had died, for tests. Idempotent. */
   kill(): Promise<void>
-  /**
-   * Lets go of the closed engine and of `onEvents`, and returns the events that were still
-   * queued. Only then can a closed engine's memory be freed.
-   */
-  release(): Buffer | null
+  /** Lets go of the closed engine and of `onEvents`. Only then can its memory be freed. */
+  release(): void
   /** Holds the process alive while the engine is open; so it is after `open`. */
   ref(): void
   /** Lets the process end although the engine is open. */

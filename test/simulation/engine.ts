@@ -103,6 +103,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   }
 
   findGroup(keyspace: number, hash: number): number | null {
+    if (keyspace < 0) throw new RaftKVError("INVALID_ARGUMENT", "no keyspace has such a number");
     const table = this.routes.get(keyspace);
     const at = table?.starts.findLastIndex((start) => start <= hash) ?? -1;
     return table?.groups[at] ?? null;

@@ -45,7 +45,7 @@ const TIMED_EVERY = 64;
 /** What queries need to know of their keyspace on this node. */
 export interface KeyspaceReplica {
   readonly name: string;
-  /** The number that routes carry. */
+  /** The number that routes carry; below 0 while it is not registered. */
   readonly number: number;
   readonly index: KeyIndex;
   /** Why the keyspace cannot be asked on this node, if so. */
@@ -142,7 +142,14 @@ export class Queries {
     const { writer } = this;
     writer.reset();
     writeKey(writer, key);
-    return this.engine.hashKey(this.keyspace.number, writer.bytes.subarray(0, writer.length));
+    const { number } = this.keyspace;
+    return number < 0 ? null : this.engine.hashKey(number, writer.bytes.subarray(0, writer.length));
+  }
+
+  /** The keyspace may have been removed since a query began. */
+  private groupOf(hash: number): number | null {
+    const { number } = this.keyspace;
+    return number < 0 ? null : this.engine.findGroup(number, hash);
   }
 
   /** What the key's shard stores under it, without the module's code: a `ValueReply`. */
@@ -221,7 +228,7 @@ export class Queries {
         const absence = this.keyspace.absence();
         if (absence !== undefined) throw absence;
         await this.reads.wait(place, null, until, call, "no leader", this.target);
-      } while (this.engine.findGroup(this.keyspace.number, 0) === null);
+      } while (this.groupOf(0) === null);
     };
     await this.reads.counted(routed(), place);
     return this.find(ownKey, ownArgument, call);
@@ -266,7 +273,7 @@ export class Queries {
     for (;;) {
       reads.checkOpen();
       this.checkCallable(hash);
-      const group = moved ?? this.engine.findGroup(this.keyspace.number, hash);
+      const group = moved ?? this.groupOf(hash);
       // A group that another one named, and that is not known here yet, takes a range over.
       let miss: Miss | "transfer" = moved === undefined ? "no leader" : "transfer";
       moved = undefined;
@@ -326,7 +333,7 @@ export class Queries {
   private checkCallable(hash: number): void {
     const absence = this.keyspace.absence();
     if (absence === undefined) return;
-    const group = this.engine.findGroup(this.keyspace.number, hash);
+    const group = this.groupOf(hash);
     const isElsewhere = group !== null && this.reads.isElsewhere(group);
     if (absence.code !== "MODULE_NOT_BOUND" || !isElsewhere) throw absence;
   }

@@ -7,7 +7,7 @@ import { Core } from "../../../ts/core/core.ts";
 import { LocalGroups } from "../../../ts/core/groups.ts";
 import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
 import { FLEET_GROUP } from "../../../ts/fleet/state.ts";
-import { RaftKVError, type ScheduledRun } from "../../../ts/index.ts";
+import { RaftKVError, type ScheduledRun, type ValuePerKey } from "../../../ts/index.ts";
 import { Leadership } from "../../../ts/leader/leadership.ts";
 import { NodeAdminPorts } from "../../../ts/node/admin-ports.ts";
 import { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
@@ -238,4 +238,50 @@ it("ends commands on all keys that wait for a leader, one behind the other", asy
   });
   await node.close();
   await Promise.all(calls);
+});
+
+it("nothing is thrown at a test that kills a node whose hooks and alarms are at work", async () => {
+  const ringing: ValuePerKey<number, number, null, null, null, null> = {
+    command: (count = 0, _size, _key, _arg, context) => {
+      context.alarms = { soon: context.now + 20 };
+      return [null, 1, count + 1, 1];
+    },
+    query: () => [null, 1],
+    alarm: (count) => [null, 1, count + 1, 1],
+  };
+  let told = 0;
+  const onCommandCommitted = async () => {
+    const fails = ++told % 10 === 0;
+    await sleep(20);
+    if (fails) throw new Error("not yet");
+  };
+  const hook = { untilDone: true, onCommandCommitted };
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", ringing, hook, policy),
+  });
+  await cluster.settled();
+  const node = await cluster.leaderOf("kv_0");
+  const callers = Array.from({ length: 50 }, async (_, key) => {
+    for (;;) await node.kv.command("kv", key, null);
+  });
+  const ended = Promise.allSettled(callers);
+  await eventually("hooks at work", () => told > 200);
+  // What it has written is never committed, and it waits for that while it closes.
+  cluster.partition(
+    [node],
+    cluster.nodes.filter((other) => other !== node),
+  );
+  await cluster.kill(node);
+  for (const end of await ended) expect(end).toMatchObject({ reason: { code: "CLOSED" } });
+});
+
+it("a query that waits for a leader hears that its keyspace is removed", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, policy, { replicas: 1 }),
+  });
+  await cluster.settled();
+  await cluster.kill(await cluster.leaderOf("kv_0"));
+  const { kv } = cluster.nodes.find(({ running }) => running)!;
+  const query = () => kv.query("kv", "key", "get", { timeout: 30_000 });
+  await Promise.all([expectCode(query, "NO_SUCH_KEYSPACE"), kv.deregisterKeyspace("kv")]);
 });
