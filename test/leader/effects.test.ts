@@ -1,7 +1,8 @@
-/** A host that stood still may go on with the calls of its hook before it hears that another one leads. */
+/** The engine may be ahead of a host that makes the calls of a hook: by its own entries, or those of another leader. */
 import { expect, it } from "vitest";
 import { encodeValue, Writer, writeKey } from "../../ts/codec/index.ts";
 import { Effects } from "../../ts/leader/effects.ts";
+import { EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
 import type { ShardObserver } from "../../ts/shard/observer.ts";
 
 /** As the engine gives commands on one key, whose argument is the index of their entry. */
@@ -18,7 +19,7 @@ function page(indexes: readonly number[], from: number, bytes: number): Buffer {
   return Buffer.concat([head, Buffer.from(calls)]);
 }
 
-it("passes none by where that one has noted the first ones as done", async () => {
+it("passes none by where another leader has noted the first ones as done", async () => {
   let untold = [1, 2];
   const called: unknown[] = [];
   let goOn = (): void => undefined;
@@ -53,4 +54,22 @@ it("passes none by where that one has noted the first ones as done", async () =>
   goOn();
   await expect.poll(() => told.hookedUpTo).toBe(5);
   expect(called.slice(-3)).toEqual([3, 4, 5]);
+});
+
+it("refuses no command for calls that it has counted before it heard of them", async () => {
+  const untold = new Array<number>(EFFECTS_WAITING_MAX - 1).fill(1);
+  const effect: ShardObserver["effect"] = () => new Promise(() => undefined);
+  const effects = new Effects({
+    engine: { untold: (_group, _after, from, bytes) => page(untold, from, Math.min(bytes, 100)) },
+    told: { hookedUpTo: 0, toldHook: () => undefined },
+    ...{ group: 1, observer: () => ({ effect }) as ShardObserver },
+  });
+  effects.begin();
+  await expect.poll(() => effects.waiting).toBe(untold.length);
+  effects.come(100);
+  expect(effects.refusal).toBeNull();
+  untold.push(2);
+  effects.come(1);
+  expect(effects.refusal?.code).toBe("COMMAND_FAILED");
+  effects.stop();
 });

@@ -104,11 +104,10 @@ export class Effects {
 
   /** Are they a share of as many as may be? */
   fills(share: number): boolean {
-    if (this.waiting >= share * EFFECTS_WAITING_MAX) return true;
-    const bytesMax = share * EFFECTS_WAITING_BYTES_MAX;
-    // Some may have succeeded since.
-    if (this.keptBytes >= bytesMax) this.ask(0, 0);
-    return this.keptBytes >= bytesMax;
+    const [most, bytesMax] = [share * EFFECTS_WAITING_MAX, share * EFFECTS_WAITING_BYTES_MAX];
+    // The engine may have counted lines before they came here, and some may have succeeded since.
+    if (this.waiting >= most ? this.isBehind : this.keptBytes >= bytesMax) this.ask(0, 0);
+    return this.waiting >= most || this.keptBytes >= bytesMax;
   }
 
   /** Further lines are committed. */
