@@ -4,8 +4,14 @@
 export const ENTRY_LINES_MAX = 512;
 /** or so many, and no more are on their way: else the log would rest while the event loop works. */
 export const ENTRY_LINES_MIN = 16;
-/** Where a turn of the event loop changes fewer, they go together: another entry costs more CPU than it brings speed. */
-export const TURN_LINES_MIN = 128;
+/** Where a turn of the event loop changes fewer for each entry of the node, they go together: another one costs more CPU than it brings speed. */
+export const TURN_LINES_MIN = 32;
+/** So they do, up to `ENTRY_LINES_MAX`, unless a shard's commands have taken this share of the time, */
+export const PACE_SHARE_MIN = 0.2;
+/** within so many milliseconds. */
+export const PACE_WINDOW_MS = 20;
+/** A turn counts from its so-manyth key on: shorter ones would feel the clock. */
+export const TIMED_FROM_LINES = 4;
 /** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
 export const ADMITTED_BYTES_MIN: number = 256 * 1024;
 /** A value of up to so many bytes stays in the heap while its key waits for room there. */

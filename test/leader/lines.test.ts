@@ -141,3 +141,14 @@ it("lets no command spoil a line that is behind one which was turned away", () =
   lines.committed(6, 6, 3, new Map());
   expect(told).toEqual(["9: NOT_YET", "11: 11"]);
 });
+
+it("has no entry count as on its way that it has given up", () => {
+  const crowd = new Crowd();
+  const { lines, key } = linesOf([], [], crowd);
+  lines.take(key, callOf(new Senders().own(1, 1), 1));
+  lines.flush();
+  expect(crowd.entries).toBe(1);
+  lines.clear();
+  lines.committed(1, 1, 0, new Map());
+  expect(crowd.entries).toBe(0);
+});

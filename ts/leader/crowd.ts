@@ -24,7 +24,7 @@ export class Crowd {
   /** When the present round began. */
   private round = performance.now();
   /** The entries of it that are on their way. */
-  private entries = 0;
+  entries = 0;
   private readonly line: Member[] = [];
   private isServing = false;
   private timer: NodeJS.Timeout | undefined;
@@ -59,7 +59,7 @@ export class Crowd {
     return this.round;
   }
 
-  /** One of a round has arrived. */
+  /** One of a round has arrived, or was given up. */
   arrived(round: number): void {
     if (round !== this.round) return;
     this.entries--;

@@ -173,7 +173,7 @@ export class Lines {
 
   /** Is there as much to be written as goes into an entry? */
   get isFull(): boolean {
-    return this.pace.isFull(this.open.length);
+    return this.pace.isFull(this.open.length, this.context.crowd.entries);
   }
 
   /** Is nothing to be written, or on its way? */
@@ -351,7 +351,7 @@ export class Lines {
     this.lookups.clear();
     this.admission.clear();
     this.overtime.clear();
-    this.written.clear();
+    for (const { round } of this.written.clear()) this.context.crowd.arrived(round);
     this.pace.clear();
     this.mark.clear();
   }

@@ -38,7 +38,7 @@ const NOTHING = new WrittenEntry(0, [], 0, -1);
 export class Written {
   // Not a Map: each table that it has outworn points to the next one, and has V8 move all that was in any of them
   // among the old objects.
-  private entries: WrittenEntry[] = [];
+  private readonly entries: WrittenEntry[] = [];
   private last = 0;
   /** Of so many the engine has told what came of them, also of those that were forgotten. */
   private answered = 0;
@@ -94,9 +94,9 @@ export class Written {
     return true;
   }
 
-  /** Forgets all. */
-  clear(): void {
-    this.entries = [];
+  /** Forgets all, and returns them. */
+  clear(): WrittenEntry[] {
+    return this.entries.splice(0);
   }
 
   private placeOf(number: number): number {
