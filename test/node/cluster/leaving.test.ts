@@ -1,9 +1,10 @@
 /** A node that is deactivated hands everything over first, or says why it cannot. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { Core } from "../../../ts/core/core.ts";
-import { groupsOfNode, isReachable } from "../../../ts/fleet/state.ts";
-import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
+import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { FLEET_GROUP, groupById, groupsOfNode, isReachable } from "../../../ts/fleet/state.ts";
+import { type NodeOptions, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
@@ -248,4 +249,32 @@ it("a leaving that `close` has overtaken does not end the next activation", asyn
   await Promise.all(nodes.map((node) => node.close()));
   await Promise.all([leaving, ...nodes.map(({ fleet }) => fleet.activate("zone"))]);
   expect(nodes.map((node) => coreOf(node).isOpen)).toEqual([true, true, true]);
+});
+
+it("a node that the fleet's group has let go stays while it votes in the directory", async () => {
+  const { nodes } = await startCluster(3, {}, scratchDirectory);
+  for (const { kv } of nodes) await kv.init();
+  for (const { kv } of nodes) await kv.openKeyspace("counts", counterModule, null, policy);
+  await inPlace(nodes);
+  const [first, ...others] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  const { nodeId, cluster } = coreOf(first);
+  const directory = coreOf(first).group(DIRECTORY_NAME)!.id;
+  const delays = nodes.map(coreOf).map(({ engine }) => {
+    const change = engine.changeMembers.bind(engine);
+    const later = () => Promise.reject(new RaftKVError("TIMEOUT", "not yet"));
+    const spy = vi.spyOn(engine, "changeMembers");
+    return spy.mockImplementation((id, ...rest) =>
+      id === directory ? later() : change(id, ...rest),
+    );
+  });
+  const leaving = first.fleet.deactivate();
+  const isGoing = () => groupById(coreOf(others[0]).fleet, FLEET_GROUP)!.leaving.includes(nodeId);
+  await eventually("its turn to go", isGoing);
+  cutOff(first, others);
+  await eventually("the fleet's group to drop it", () => !isGoing());
+  cutOff(first, []);
+  await eventually("it to hear of that", () => !cluster.isJoined);
+  expect(await Promise.race([leaving, sleep(1_000, "stays")])).toBe("stays");
+  for (const delay of delays) delay.mockRestore();
+  await leaving;
 });
