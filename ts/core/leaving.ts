@@ -53,6 +53,15 @@ export class Leaving {
    * node stays that could. `begun` is called once there is no way back.
    */
   async leave(begun?: () => void): Promise<void> {
+    await this.begin();
+    // It may have been put out of the fleet since an earlier call, which had no answer.
+    if (!this.isUnderWay) return;
+    begun?.();
+    await this.left().catch(afterEffect);
+  }
+
+  /** Says that this node leaves, if it is in a fleet with others. */
+  private async begin(): Promise<void> {
     const { core, context } = this;
     // The fleet may have taken it in already, and would count on a node that is gone.
     if (!(await context.isBack()) || core.fleet.nodes.size <= 1) return;
@@ -71,8 +80,6 @@ export class Leaving {
     }
     this.isUnderWay = true;
     await this.announce();
-    begun?.();
-    await this.left().catch(afterEffect);
   }
 
   /** Does the cluster go on without this node? */

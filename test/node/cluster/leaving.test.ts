@@ -150,8 +150,8 @@ it("a node that leaves closes when the others are gone for good, and no majority
   await leaving;
 });
 
-/** Three nodes, of which the first alone holds some keys, and has begun to leave. Only the others soon take a node for lost. */
-async function leavingWithKeys() {
+/** Three nodes, of which the first alone holds some keys. Only the others soon take a node for lost. */
+async function withKeys() {
   const seeds = await freeAddresses(3);
   const nodes = seeds.map((listen, at) => {
     const hasty = at > 0 && { nodePurgeFailureTimeWindow: 3_000 };
@@ -171,27 +171,51 @@ async function leavingWithKeys() {
     Promise.all(Array.from({ length: 300 }, (_, at) => others[0].kv.command("counts", at, "add")));
   await addAll();
   const core = coreOf(first);
-  const leaving = first.fleet.deactivate();
-  while (core.fleet.nodes.get(core.nodeId)?.state !== "leaving") await sleep(0);
+  const node = core.nodeId;
+  const beginToLeave = async () => {
+    // The next call shares this leaving.
+    first.fleet.deactivate().catch(() => undefined);
+    while (core.fleet.nodes.get(node)?.state !== "leaving") await sleep(0);
+  };
+  const beLost = async () => {
+    cutOff(first, others);
+    await eventually("the fleet's group to drop it", () =>
+      groupsOfNode(coreOf(others[0]).fleet, node).every(({ system }) => !system),
+    );
+    // If they reached it first, they would take it back before it knows.
+    for (const other of others) cutOff(other, [first], { hears: true });
+    cutOff(first, []);
+    await eventually("it to hear of that", () => !core.cluster.isJoined);
+    for (const other of others) cutOff(other, []);
+  };
   const leftAll = async () => {
-    await leaving;
+    await first.fleet.deactivate();
     expect(new Set(await addAll())).toEqual(new Set([2]));
   };
-  return { first, others, node: core.nodeId, leftAll };
+  return { first, others, node, beginToLeave, beLost, leftAll };
 }
 
 it("a node that is taken for lost while it leaves comes back with what it alone holds", async () => {
-  const { first, others, node, leftAll } = await leavingWithKeys();
-  cutOff(first, others);
-  await eventually("the fleet's group to drop it", () =>
-    groupsOfNode(coreOf(others[0]).fleet, node).every(({ system }) => !system),
-  );
-  cutOff(first, []);
+  const { beginToLeave, beLost, leftAll } = await withKeys();
+  await beginToLeave();
+  await beLost();
+  await leftAll();
+});
+
+it("so it does where that happens between two attempts", async () => {
+  const { first, beLost, leftAll } = await withKeys();
+  const core = coreOf(first);
+  const send = core.fleetCommand.bind(core);
+  const lost = new RaftKVError("TIMEOUT", "no answer");
+  vi.spyOn(core, "fleetCommand").mockImplementationOnce(send).mockRejectedValueOnce(lost);
+  await expectCode(() => first.fleet.deactivate(), "TIMEOUT");
+  await beLost();
   await leftAll();
 });
 
 it("it goes on leaving where it answers again before it is dropped", async () => {
-  const { others, node, leftAll } = await leavingWithKeys();
+  const { others, node, beginToLeave, leftAll } = await withKeys();
+  await beginToLeave();
   await Promise.all([
     coreOf(others[0]).fleetCommand({ type: "markUnreachable", node, since: 0 }),
     coreOf(others[0]).fleetCommand({ type: "purgeNode", node, window: 0, now: Date.now() }),
