@@ -7,9 +7,10 @@ import { coreOf } from "../support/checksums.ts";
 import { counterModule } from "../support/modules.ts";
 import { collect, sleep } from "../support/waiting.ts";
 
-const POLICY = { minShards: 3, maxShards: 3 };
+/** Nodes are chosen by hash: few shards may all be on the same. */
+const POLICY = { minShards: 16, maxShards: 16 };
 const WALKS = 500;
-const KEYS: string[] = Array.from({ length: 30 }, (_, at) => `key-${at}`);
+const KEYS: string[] = Array.from({ length: 100 }, (_, at) => `key-${at}`);
 
 function open({ kv }: TestNode) {
   return kv.openKeyspace("kv", counterModule, null, POLICY, { replicas: 1 });

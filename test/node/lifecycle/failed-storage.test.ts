@@ -47,9 +47,10 @@ it("ends a leaving", async () => {
   const node = cluster.nodes[0]!;
   const core = coreOf(node);
   const { fleetCommand } = core;
+  let failing: NodeJS.Immediate | undefined;
   vi.spyOn(core, "fleetCommand").mockImplementation(async (command) => {
     if (command.type !== "leaveNode") return fleetCommand.call(core, command);
-    setImmediate(() => failStorage(node));
+    failing ??= setImmediate(() => failStorage(node));
     return { ok: true } as never;
   });
   const { outcome } = await expectCode(() => node.fleet.deactivate(), "STORAGE_FAILED");

@@ -112,7 +112,8 @@ it.each([{}, { replicas: 1 }, { durability: "memory" } as const])(
 );
 
 it("hands the rest over, and goes on calling, where one group cannot do without them", async () => {
-  const { nodes } = await startCluster(3);
+  // For so long they wait for the other one's `init`.
+  const { nodes } = await startCluster(3, { nodePurgeFailureTimeWindow: 5_000 });
   const workers = nodes.slice(1);
   // The directory runs its code on every member.
   for (const { kv } of workers) await kv.init();
