@@ -52,8 +52,8 @@ export const GATHERING_MS_MAX = 1;
 export const OUTBOX_FLUSH_BYTES = 64 * 1024;
 /** Commands in the outbox that are handed over before the tick ends. */
 export const OUTBOX_FLUSH_COMMANDS = 512;
-/** Bytes that the outbox's memory starts with. */
-export const OUTBOX_CHUNK_BYTES = 16 * 1024;
+/** Bytes that a chunk of the outbox starts with: each command that waits for its turn ends one. */
+export const OUTBOX_CHUNK_BYTES = 256;
 /** Milliseconds for which callers are answered at once without the event loop having its turn. */
 export const ANSWERS_AT_ONCE_MS_MAX = 10;
 /** Watches that are refused at once within one turn of the event loop; of further ones the loop throws. */

@@ -2,17 +2,17 @@
 import { expect, test } from "vitest";
 import { DEFAULT_CALL } from "../../ts/client/call.ts";
 import { Lanes } from "../../ts/client/lanes.ts";
+import { Chunk, NO_KEY } from "../../ts/client/outbox.ts";
 import { putBehind, type SlowRequest, slowRequest } from "../../ts/client/slow-request.ts";
-import { RECORD } from "../../ts/native/frames.ts";
 
 const HOME = 1;
 const ELSEWHERE = 2;
 
-function request(number: number, key = "k"): SlowRequest {
-  const record = new Uint8Array(RECORD.headerBytes + key.length);
-  new DataView(record.buffer).setUint32(RECORD.key * 4, key.length, true);
-  record.set(Buffer.from(key), RECORD.headerBytes);
-  return slowRequest(number, record, HOME, () => undefined, DEFAULT_CALL, 0);
+function request(number: number, key: unknown = "k", home = HOME): SlowRequest {
+  const chunk = new Chunk();
+  chunk.reset(number, 0);
+  chunk.add(home, key, null);
+  return slowRequest(number, chunk, () => undefined, DEFAULT_CALL, 0);
 }
 
 /** A request that waits for its turn. */
@@ -26,11 +26,30 @@ const numbers = (states: readonly SlowRequest[]) => states.map((state) => state.
 
 test("what waits leaves in the order of its numbers, and the lane with the last", () => {
   const lanes = new Lanes();
-  expect(lanes.join(request(4))).toBe(false);
+  expect(lanes.has(request(4).lane)).toBe(false);
   for (const number of [9, 2, 5]) behind(lanes, request(number));
-  expect(lanes.join(request(6, "other"))).toBe(false);
+  expect(lanes.has(request(6, "other").lane)).toBe(false);
   expect(numbers(lanes.next(request(2)))).toEqual([2, 5, 9]);
   expect(lanes.empty).toBe(true);
+});
+
+test("requests share a lane only where route and key are equal", () => {
+  const keys = [
+    1,
+    1n,
+    "1",
+    [1],
+    ["1"],
+    Uint8Array.of(1),
+    true,
+    "true",
+    "",
+    "\0",
+    "undefined",
+    NO_KEY,
+  ];
+  const names = () => [1, 11].flatMap((home) => keys.map((key) => request(1, key, home).lane));
+  expect(new Set([...names(), ...names()]).size).toBe(2 * keys.length);
 });
 
 test("a request that comes to wait twice leaves once", () => {
@@ -79,7 +98,8 @@ test("those that go by another route wait until the ones before are settled", ()
   const [one, two, three] = states as [SlowRequest, SlowRequest, SlowRequest];
   three.route = ELSEWHERE;
   expect(numbers(lanes.next(one))).toEqual([1, 2]);
-  expect(lanes.join(request(5))).toBe(true);
+  expect(lanes.has(request(5).lane)).toBe(true);
+  lanes.enter(request(5));
   lanes.leave(two);
   expect(lanes.next(two)).toEqual([]);
   lanes.leave(one);

@@ -276,7 +276,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
   },
   {
     name: "later commands on a key are not held back while one waits",
-    put: () => patch(Lanes.prototype, "join", () => () => false),
+    put: () => patch(Lanes.prototype, "has", () => () => false),
     breach: /overtook/,
     seed: 7,
   },

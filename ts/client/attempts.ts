@@ -133,7 +133,7 @@ export class Attempts {
     this.requests.slow.delete(state.request);
     this.retries.delete(state);
     state.onSettled?.();
-    if (!this.lanes.empty && this.lanes.leave(state)) this.advance(state);
+    if (this.lanes.leave(state)) this.advance(state);
   }
 
   /** Sends those on a request's key whose turn it is. */
@@ -268,7 +268,8 @@ export class Attempts {
 
   /** Sends a request again that is under way, in its turn. */
   sendAgain(state: SlowRequest): void {
-    if (this.lanes.join(state)) {
+    if (this.lanes.has(state.lane)) {
+      this.lanes.enter(state);
       this.resend(state);
       return;
     }

@@ -39,7 +39,7 @@ import { refuse } from "./event-loop.ts";
 import { asError, withOutcome } from "./failure.ts";
 import { HereCalls } from "./here-calls.ts";
 import { Lanes } from "./lanes.ts";
-import { type Chunk, Outbox } from "./outbox.ts";
+import { type Chunk, laneName, Outbox } from "./outbox.ts";
 import { Requests, type Resolve } from "./requests.ts";
 import { Retries } from "./retries.ts";
 import { homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
@@ -80,7 +80,10 @@ export class Client {
     this.here = new HereCalls(this.requests, {
       openFrom: () =>
         this.lanes.empty ? Math.max(this.here.lastSent, this.retries.last) + 1 : this.requests.next,
-      isFree: () => this.lanes.empty && !this.encoding && this.closed === undefined,
+      isFree: (route, key) =>
+        (this.lanes.empty || !this.lanes.has(laneName(route, key.identity))) &&
+        !this.encoding &&
+        this.closed === undefined,
       add: (call, settings) => this.addHere(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
@@ -149,8 +152,11 @@ export class Client {
     const promise = new Promise<unknown>(capture);
     const isTimed = isFirst && (route & ROUTE_GROUP) === 0;
     const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
-    if (this.lanes.empty) this.addFast(chunk, resolve, call);
-    else if (!this.addSlow(chunk, route, resolve, call)) return promise;
+    if (!this.lanes.empty && this.lanes.has(chunk.lane(chunk.last))) {
+      this.addToLane(chunk, resolve, call);
+      return promise;
+    }
+    this.addFast(chunk, resolve, call);
     if (
       chunk.offsets.length >= OUTBOX_FLUSH_COMMANDS ||
       chunk.writer.length >= OUTBOX_FLUSH_BYTES
@@ -306,27 +312,16 @@ export class Client {
       this.attempts.giveUp(state, "ABORTED", state.behind ? outcomeOf(state) : "unknown");
   }
 
-  /** The same while there are lanes; false: it waits in one, and was not sent. */
-  private addSlow(chunk: Chunk, route: number, given: Resolve, call: CallSettings): boolean {
-    const request = this.requests.next;
+  /** Takes the last request out of a chunk, to wait for its turn. */
+  private addToLane(chunk: Chunk, given: Resolve, call: CallSettings): void {
     const resolve = call.signal === undefined ? given : this.abortable(given, call.signal);
-    const state = slowRequest(
-      request,
-      chunk.record(request),
-      route,
-      resolve,
-      call,
-      this.clock.now(),
-    );
+    const state = slowRequest(chunk.last, chunk, resolve, call, this.clock.now());
     this.requests.addSlow(state);
-    if (this.lanes.join(state)) {
-      this.attempts.putBehind(state);
-      // Its number is used up: the chunk ends.
-      chunk.removeLast();
-      this.flush();
-      return false;
-    }
-    return true;
+    this.lanes.enter(state);
+    this.attempts.putBehind(state);
+    // Its number is used up: the chunk ends.
+    chunk.removeLast();
+    this.flush();
   }
 
   /** The slow form of a request that is not settled. All that was called so far is under way by then. */

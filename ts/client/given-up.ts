@@ -6,7 +6,7 @@
 import { TAG } from "../codec/tags.ts";
 import { RECORD } from "../native/frames.ts";
 import { recordKey, type SentAgain } from "./outbox.ts";
-import { holdKey, type SlowRequest } from "./slow-request.ts";
+import type { SlowRequest } from "./slow-request.ts";
 
 /** See the head of this file. */
 export class GivenUp {
@@ -17,9 +17,8 @@ export class GivenUp {
 
   /** Notes a request. */
   add(state: SlowRequest): void {
-    const key = holdKey(state);
-    const others = this.byKey.get(key);
-    if (others === undefined) this.byKey.set(key, [state.request]);
+    const others = this.byKey.get(state.lane);
+    if (others === undefined) this.byKey.set(state.lane, [state.request]);
     else others.push(state.request);
   }
 
@@ -38,7 +37,7 @@ export class GivenUp {
   before(state: SlowRequest, acknowledged: number): SentAgain[] {
     if (this.byKey.size === 0) return [];
     const { record, route } = state;
-    const all = this.byKey.get(holdKey(state)) ?? [];
+    const all = this.byKey.get(state.lane) ?? [];
     const before = all.filter((request) => request >= acknowledged && request < state.request);
     return before.map((request) => ({ request, record: withdrawn(record), route }));
   }

@@ -24,8 +24,8 @@ type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isThrough" | "i
 
 /** What they need of the client. */
 export interface HereContext {
-  /** May a command go out now, before which nothing waits? */
-  isFree(): boolean;
+  /** May a command go out now, before which nothing waits on its key? */
+  isFree(route: number, key: LiveKey): boolean;
   /** Keeps a command, which has the next number, until it is settled. */
   add(call: Call, settings: CallSettings): Promise<unknown>;
   settled(request: number, result: Result): void;
@@ -88,7 +88,7 @@ export class HereCalls implements Callers {
     argument: unknown,
     settings: CallSettings,
   ): Promise<unknown> | null {
-    if (!this.isNext(key)) return null;
+    if (!this.isNext(route, key)) return null;
     const request = this.requests.next;
     const among = this.requests.inFlight + HELD_AMONG_MIN;
     const bytesMax = Math.max(HELD_BYTES_SHARED / among, HELD_BYTES_MIN) | 0;
@@ -99,7 +99,8 @@ export class HereCalls implements Callers {
         ? holdValue(argument, bytesMax, partsMax)
         : shard.lasting.hold(argument, bytesMax, partsMax);
     // Who writes it counts its bytes. And a getter of it may have made a call on the key.
-    if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(key))) return null;
+    if (held === TOO_LARGE || (request !== this.requests.next && !this.isNext(route, key)))
+      return null;
     if (settings.signal?.aborted) return null;
     const call = Call.here(route, key, this.requests.next, held);
     if (settings.id !== undefined)
@@ -112,9 +113,9 @@ export class HereCalls implements Callers {
   }
 
   /** What was sent on the key before may still be on its way. */
-  private isNext({ openFrom, lastSent }: LiveKey): boolean {
+  private isNext(route: number, key: LiveKey): boolean {
     const { requests } = this;
-    const isAlone = openFrom <= requests.acknowledged() && requests.isThrough(lastSent);
-    return isAlone && requests.inFlight < REQUESTS_IN_FLIGHT_MAX && this.context.isFree();
+    const isAlone = key.openFrom <= requests.acknowledged() && requests.isThrough(key.lastSent);
+    return isAlone && requests.inFlight < REQUESTS_IN_FLIGHT_MAX && this.context.isFree(route, key);
   }
 }

@@ -3,7 +3,8 @@
  * of its requests are settled, so that any of them can be sent again.
  */
 import { writeCommandId } from "../codec/command-id.ts";
-import { writeKey } from "../codec/key.ts";
+import { type KeyIdentity, keyIdentity, readKey, writeKey } from "../codec/key.ts";
+import { Reader } from "../codec/reader.ts";
 import { writeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
 import { RaftKVError } from "../errors.ts";
@@ -21,6 +22,11 @@ export const FOR_HOSTS: unique symbol = Symbol("for hosts");
 /** The route of a command that goes to a group and not by its key's hash. */
 export function groupRoute(group: number): number {
   return (group | ROUTE_GROUP) >>> 0;
+}
+
+/** What keeps commands in order: the route that the caller gave, and the key, if they have one. */
+export function laneName(home: number, key?: KeyIdentity): string {
+  return `${home}${typeof key} ${key}`;
 }
 
 /** Where a record is written that was not at first; each command that fails here needs that. */
@@ -140,6 +146,18 @@ export class Chunk {
     const start = this.offsets[request - this.first] as number;
     if (start < 0) return ((this.here[-start - 1] as Call).key as LiveKey).encoded;
     return recordKey(this.writer.bytes.subarray(start));
+  }
+
+  /** The name of a request's lane. */
+  lane(request: number): string {
+    const route = this.route(request);
+    const start = this.offsets[request - this.first] as number;
+    if (start < 0)
+      return laneName(route, ((this.here[-start - 1] as Call).key as LiveKey).identity);
+    const { words, bytes } = this.writer;
+    if (((words[(start >> 2) + RECORD.key] as number) & KEY_LENGTH_MASK) === 0)
+      return laneName(route);
+    return laneName(route, keyIdentity(readKey(new Reader(bytes, start + RECORD.headerBytes))));
   }
 
   /** A copy of the record of a request. */

@@ -18,6 +18,8 @@ export interface RetriesContext {
   sent(): void;
 }
 
+const byRequest = (a: SentAgain, b: SentAgain) => a.request - b.request;
+
 /** See the head of this file. */
 export class Retries {
   /** What goes along with them, withdrawn. */
@@ -60,19 +62,15 @@ export class Retries {
   flush(): void {
     this.scheduled = false;
     if (this.states.size === 0) return;
-    const states = [...this.states];
+    const states = [...this.states].sort(byRequest);
     this.states.clear();
     const base = this.context.acknowledged();
     for (const state of states) this.hashIfRouted(state);
-    const records = new Map<number, SentAgain>();
-    for (const state of states) {
-      records.set(state.request, state);
-      if (state.lockAttempts === 0) continue;
-      for (const before of this.givenUp.before(state, base)) records.set(before.request, before);
-    }
+    const turnedAway = states.filter(({ lockAttempts }) => lockAttempts > 0);
+    const lastOnKey = new Map(turnedAway.map((state) => [state.lane, state]));
+    const withdrawn = [...lastOnKey.values()].flatMap((last) => this.givenUp.before(last, base));
     try {
-      const inOrder = [...records.values()].sort((a, b) => a.request - b.request);
-      const frame = retryFrame(inOrder, base);
+      const frame = retryFrame([...states, ...withdrawn].sort(byRequest), base);
       this.engine.submit(frame, frame.length, base);
     } catch (error) {
       this.context.refused(states, error);

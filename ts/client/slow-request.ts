@@ -3,7 +3,7 @@ import type { Outcome } from "../errors.ts";
 import { REFUSED_RETRIES_PER_MS, REFUSED_RETRY_MS_MIN } from "../limits.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
 import { type CallSettings, leaderLimit } from "./call.ts";
-import { recordKey } from "./outbox.ts";
+import type { Chunk } from "./outbox.ts";
 import type { Resolve } from "./requests.ts";
 
 /** Reasons for which a command is sent again. */
@@ -20,6 +20,8 @@ export interface SlowRequest {
   /** The route that the caller gave; `route` is where it goes now. */
   readonly home: number;
   route: number;
+  /** See `laneName`. */
+  readonly lane: string;
   readonly resolve: Resolve;
   readonly call: CallSettings;
   /** Until when a leader and its answer are waited for, by the client's clock. */
@@ -46,17 +48,18 @@ export interface SlowRequest {
 /** A slow request in its first attempt, which began at `since` by the client's clock. */
 export function slowRequest(
   request: number,
-  record: Uint8Array,
-  route: number,
+  chunk: Chunk,
   resolve: Resolve,
   call: CallSettings,
   since: number,
 ): SlowRequest {
+  const route = chunk.route(request);
   return {
     request,
-    record,
+    record: chunk.record(request),
     home: route,
     route,
+    lane: chunk.lane(request),
     resolve,
     call,
     until: since + leaderLimit(call),
@@ -68,7 +71,7 @@ export function slowRequest(
     waiting: false,
     behind: false,
     fenced: false,
-    previous: -1,
+    previous: chunk.previous(request),
     onSettled: undefined,
   };
 }
@@ -106,16 +109,6 @@ export function pauseAfterRefusal(state: SlowRequest, now: number, many: number)
 /** Where a request goes as long as no shard says otherwise. */
 export function homeOf({ home, call }: SlowRequest): number {
   return call.place?.route() ?? home;
-}
-
-/** What keeps commands in order: the route that the caller gave, and the key. */
-export function holdKey({ home, record }: SlowRequest): string {
-  return holdKeyOf(home, recordKey(record));
-}
-
-/** The same, of a request in any form. */
-export function holdKeyOf(home: number, key: Uint8Array): string {
-  return `${home}:${Buffer.from(key).toString("latin1")}`;
 }
 
 /** What is known of a request's effect, should it fail now. */

@@ -7,7 +7,7 @@ import { ROUTE_GROUP } from "../native/frames.ts";
 import { DEFAULT_CALL } from "./call.ts";
 import { type Outbox, recordKey } from "./outbox.ts";
 import type { Requests } from "./requests.ts";
-import { holdKeyOf, type SlowRequest, slowRequest } from "./slow-request.ts";
+import { type SlowRequest, slowRequest } from "./slow-request.ts";
 
 /** Where a request goes, whichever form it has. */
 interface Routed {
@@ -16,11 +16,12 @@ interface Routed {
   /** The route that it was sent by. */
   readonly route: number;
   readonly key: Uint8Array;
+  readonly lane: string;
   readonly fenced: boolean;
 }
 
-function routedOf({ home, route, record, fenced }: SlowRequest): Routed {
-  return { home, route, key: recordKey(record), fenced };
+function routedOf({ home, route, record, lane, fenced }: SlowRequest): Routed {
+  return { home, route, key: recordKey(record), lane, fenced };
 }
 
 /** See the head of this file. */
@@ -48,10 +49,7 @@ export class UnderWay {
     if (chunk === undefined) return undefined;
     const resolve = this.requests.take(request);
     if (resolve === undefined) return undefined;
-    const record = chunk.record(request);
-    const call = chunk.settingsOf(request);
-    const state = slowRequest(request, record, chunk.route(request), resolve, call, chunk.sentAt);
-    state.previous = chunk.previous(request);
+    const state = slowRequest(request, chunk, resolve, chunk.settingsOf(request), chunk.sentAt);
     this.requests.slow.set(request, state);
     return state;
   }
@@ -109,14 +107,13 @@ export class UnderWay {
     if (request < this.sharedBelow) return [];
     this.sharedBelow = this.outbox.current?.first ?? this.requests.next;
     const [known, shared] = [new Set<string>(), new Set<string>()];
-    this.matching(({ home, key }) => {
-      const name = holdKeyOf(home, key);
-      if (known.has(name)) shared.add(name);
-      known.add(name);
+    this.matching(({ lane }) => {
+      if (known.has(lane)) shared.add(lane);
+      known.add(lane);
       return false;
     });
     if (shared.size === 0) return [];
-    const sharing = this.matching(({ home, key }) => shared.has(holdKeyOf(home, key)));
+    const sharing = this.matching(({ lane }) => shared.has(lane));
     return sharing.filter(({ waiting }) => !waiting);
   }
 
@@ -125,7 +122,13 @@ export class UnderWay {
       for (let request = chunk.first; request <= chunk.last; request++) {
         if (!this.requests.has(request)) continue;
         const route = chunk.route(request);
-        const routed = { home: route, route, key: chunk.key(request), fenced: false };
+        const routed = {
+          home: route,
+          route,
+          key: chunk.key(request),
+          lane: chunk.lane(request),
+          fenced: false,
+        };
         if (isMeant(routed)) this.slow(request);
       }
     }

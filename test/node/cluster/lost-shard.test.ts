@@ -3,9 +3,9 @@ import { expect, it, vi } from "vitest";
 import type { RaftKVError } from "../../../ts/index.ts";
 import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
-import { coreOf } from "../support/checksums.ts";
+import { coreOf, keysInUse } from "../support/checksums.ts";
 import { counterModule } from "../support/modules.ts";
-import { collect, sleep } from "../support/waiting.ts";
+import { collect, eventually, sleep } from "../support/waiting.ts";
 
 /** Nodes are chosen by hash: few shards may all be on the same. */
 const POLICY = { minShards: 16, maxShards: 16 };
@@ -19,8 +19,8 @@ function open({ kv }: TestNode) {
 /** Gives all keys a value, and kills the only node of the first shard. */
 async function loseFirstShard(cluster: TestCluster): Promise<{ lost: TestNode; other: TestNode }> {
   const [counters] = await Promise.all(cluster.nodes.map(open));
-  await Promise.all(KEYS.map((key) => counters?.command(key, "add")));
   await cluster.settled();
+  await Promise.all(KEYS.map((key) => counters?.command(key, "add")));
   const lost = await cluster.leaderOf("kv_0");
   await cluster.kill(lost);
   return { lost, other: cluster.nodes.find((node) => node !== lost) as TestNode };
@@ -59,4 +59,25 @@ it("has two of the walks over its keys ask for all that wait", async () => {
   await cluster.restart(lost);
   await open(lost);
   for (const keys of await walks) expect(keys).toHaveLength(KEYS.length);
+});
+
+it("has a leader run its own callers' commands at once while others wait for the lost shard", async () => {
+  await using cluster = await createTestCluster();
+  const { lost } = await loseFirstShard(cluster);
+  const ending = new AbortController();
+  const patient = { signal: ending.signal, timeout: GROUP_WAIT_MS_MAX };
+  const ran: unknown[] = [];
+  for (const node of cluster.nodes.filter((node) => node !== lost)) {
+    const { client } = coreOf(node);
+    const refused = vi.spyOn(client, "refused");
+    const add = (key: string) => node.kv.command("kv", key, "add", patient).catch(() => undefined);
+    const led = keysInUse(node, "kv") as string[];
+    for (const key of KEYS) if (!led.includes(key)) void add(key);
+    await eventually("a command that waits", () => refused.mock.calls.length > 0);
+    const sent = vi.spyOn(client, "command");
+    ran.push(...(await Promise.all(led.map(add))));
+    expect(sent.mock.calls.filter(([, key]) => typeof key === "string")).toHaveLength(0);
+  }
+  ending.abort();
+  expect(ran.filter(Boolean).length).toBeGreaterThan(0);
 });

@@ -12,7 +12,7 @@ const ROUNDS_MIN = 150;
 const MOVES_MIN = 3;
 const BURST = 20;
 /** How many calls are under way at most: a busy machine answers no more than these in time. */
-const UNDER_WAY_MAX = 10 * BURST * KEYS;
+const UNDER_WAY_MAX = 5 * BURST * KEYS;
 const many = { maxShards: 8, maxKeysPerShard: 5 };
 const few = { maxShards: 8, maxKeysPerShard: 1_000_000 };
 
@@ -41,14 +41,14 @@ for (const place of ["memory", "disk"] as const) {
         }
         if (at % 7 === 6) await null;
       }
-      await calls.at(-UNDER_WAY_MAX);
+      await Promise.all(calls.splice(0, calls.length - UNDER_WAY_MAX));
       await sleep(10);
     }
     await Promise.all(calls);
     for (let key = 0; key < KEYS; key++) {
       const { next: count, firstWrong } = (await keyspace.query(`key-${key}`, "get")) ?? {};
       expect(firstWrong, `the first number of key ${key} out of order`).toBeNull();
-      expect(count).toBe(calls.length / KEYS);
+      expect(count).toBe(next[key]);
     }
   });
 }

@@ -47,10 +47,9 @@ it("ends a leaving", async () => {
   const node = cluster.nodes[0]!;
   const core = coreOf(node);
   const { fleetCommand } = core;
-  let failing: NodeJS.Immediate | undefined;
   vi.spyOn(core, "fleetCommand").mockImplementation(async (command) => {
     if (command.type !== "leaveNode") return fleetCommand.call(core, command);
-    failing ??= setImmediate(() => failStorage(node));
+    setImmediate(() => core.storageFailure ?? failStorage(node));
     return { ok: true } as never;
   });
   const { outcome } = await expectCode(() => node.fleet.deactivate(), "STORAGE_FAILED");

@@ -1,0 +1,39 @@
+/** Commands that wait cost neither those on other keys nor one another. */
+import { expect, it, vi } from "vitest";
+import { DEFAULT_CALL } from "../../ts/client/call.ts";
+import { GivenUp } from "../../ts/client/given-up.ts";
+import { Chunk } from "../../ts/client/outbox.ts";
+import { Refusal } from "../../ts/machine/machine.ts";
+import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+import { client, KEYSPACE, OTHER, requests, sent, settled, tick, withClients } from "./seam.ts";
+
+withClients();
+
+it("copies no commands on other keys while one waits", () => {
+  settled(client.command(KEYSPACE, "waits", 1));
+  client.refused(1, COMMAND_REFUSAL.notLeader, false);
+  using copied = vi.spyOn(Chunk.prototype, "record");
+  settled(client.command(KEYSPACE, "other", 2));
+  settled(client.command(KEYSPACE, "waits", 3));
+  settled(client.command(OTHER, "waits", 4));
+  client.flush();
+  expect(requests()).toEqual([1, 2, 4]);
+  expect(copied.mock.calls).toEqual([[3]]);
+});
+
+it("withdraws those that were given up once for all that come again on their key", async () => {
+  const numbers = Array.from({ length: 101 }, (_, at) => at + 1);
+  const ending = new AbortController();
+  const abortable = { ...DEFAULT_CALL, signal: ending.signal };
+  for (const number of numbers) {
+    settled(client.command(KEYSPACE, "key", number, number % 2 === 0 ? abortable : DEFAULT_CALL));
+  }
+  for (const number of numbers) client.settled(number, new Refusal("NOT_YET", "later"));
+  ending.abort();
+  sent.length = 0;
+  using withdrawn = vi.spyOn(GivenUp.prototype, "before");
+  client.routesChanged();
+  await tick();
+  expect(requests()).toEqual(numbers);
+  expect(withdrawn.mock.results.flatMap(({ value }) => value)).toHaveLength(50);
+});

@@ -1,0 +1,32 @@
+/** Requests by their numbers, beside a plain set. */
+import { fc, test } from "@fast-check/vitest";
+import { expect } from "vitest";
+import { ByNumber } from "../../ts/leader/by-number.ts";
+
+const step = fc.tuple(
+  fc.constantFrom("add", "add", "delete", "take"),
+  fc.integer({ min: -20, max: 40 }),
+);
+
+test.prop([fc.array(step, { maxLength: 400, size: "max" })])(
+  "knows the lowest, however they come and go",
+  (steps) => {
+    const [kept, model] = [new ByNumber<string>(), new Set<number>()];
+    for (const [what, given] of steps) {
+      const number = what === "take" ? kept.lowest : given;
+      if (what === "add") {
+        kept.add(number, `${number}`);
+        model.add(number);
+      } else {
+        kept.delete(number);
+        model.delete(number);
+      }
+      const [lowest, isEmpty] = [Math.min(...model), model.size === 0];
+      expect([kept.lowest, kept.first, kept.isEmpty]).toEqual([
+        lowest,
+        isEmpty ? undefined : `${lowest}`,
+        isEmpty,
+      ]);
+    }
+  },
+);
