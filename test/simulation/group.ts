@@ -92,12 +92,13 @@ export class SimulatedGroup {
     return this.hasMajority && this.world.engine(this.leader)?.leads(this) === true;
   }
 
-  /** Since when a majority of its voters has been alive and not stood still; `Infinity`: it is not. */
+  /** Since when a majority of its voters has been alive, in its cluster, and not stood still; `Infinity`: it is not. */
   get majoritySince(): number {
     const { voters, world } = this;
     const since = voters.map((node) => {
       const engine = world.engine(node);
-      return engine?.isAwake ? engine.awakeSince : Number.POSITIVE_INFINITY;
+      const isThere = engine?.isAwake && engine.disk.cluster !== 0;
+      return isThere ? engine.awakeSince : Number.POSITIVE_INFINITY;
     });
     return since.sort((a, b) => a - b)[Math.floor(voters.length / 2)] ?? Number.POSITIVE_INFINITY;
   }
