@@ -30,6 +30,8 @@ export const STORABLE_PARTS_CHECKED = 32;
 
 /** Requests of this node's callers that are not settled. */
 export const REQUESTS_IN_FLIGHT_MAX = 250_000;
+/** Requests behind one that is not settled: replicas keep the results of all these, 80 bytes each and more. */
+export const REQUESTS_BEHIND_MAX = 5_000_000;
 /**
  * Arguments of commands that their own node runs. Each has its share among the requests that are under way and some more,
  * and a little at least. One with more parts waits as bytes, outside V8's heap; one with more bytes is sent, and so counts

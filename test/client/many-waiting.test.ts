@@ -3,6 +3,8 @@ import { expect, it, vi } from "vitest";
 import { DEFAULT_CALL } from "../../ts/client/call.ts";
 import { GivenUp } from "../../ts/client/given-up.ts";
 import { Chunk } from "../../ts/client/outbox.ts";
+import type { Requests } from "../../ts/client/requests.ts";
+import { REQUESTS_BEHIND_MAX } from "../../ts/limits.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
 import { client, KEYSPACE, OTHER, requests, sent, settled, tick, withClients } from "./seam.ts";
@@ -36,4 +38,23 @@ it("withdraws those that were given up once for all that come again on their key
   await tick();
   expect(requests()).toEqual(numbers);
   expect(withdrawn.mock.results.flatMap(({ value }) => value)).toHaveLength(50);
+});
+
+it("ends patient ones once too many results are kept for their sake", async () => {
+  const patient = { ...DEFAULT_CALL, timeout: 3_600_000 };
+  const call = (key: string) => settled(client.command(KEYSPACE, key, null, patient));
+  const [unanswered, refused, later] = ["a", "b", "c"].map(call);
+  const numbers = (client as unknown as { requests: Requests<object> }).requests;
+  await vi.waitUntil(() => numbers.fast === 0, 30_000);
+  client.refused(2, COMMAND_REFUSAL.notLeader, false);
+  while (numbers.next < 3 + REQUESTS_BEHIND_MAX) {
+    numbers.add(String);
+    numbers.take(numbers.next - 1);
+  }
+  await vi.waitUntil(() => numbers.acknowledged() === 3, 30_000);
+  await tick();
+  const error = { code: "TIMEOUT", message: expect.stringContaining("5000000 later commands") };
+  expect(unanswered).toMatchObject([{ ...error, outcome: "unknown" }]);
+  expect(refused).toMatchObject([{ ...error, outcome: "not applied" }]);
+  expect(later).toEqual([]);
 });

@@ -2,8 +2,8 @@
  * What becomes of a request whose attempt was refused, or takes long: it is sent again, at once, after a
  * pause or in its turn, or it fails.
  */
-import type { Outcome, RaftKVError } from "../errors.ts";
-import { MOVES_MAX } from "../limits.ts";
+import { type Outcome, RaftKVError } from "../errors.ts";
+import { MOVES_MAX, REQUESTS_BEHIND_MAX } from "../limits.ts";
 import type { Refusal } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { CallMetrics } from "../metrics/call-metrics.ts";
@@ -83,6 +83,10 @@ export class Attempts {
   /** Goes on with those whose attempt or wait is over. */
   checkTimeLimits(now: number): void {
     for (const state of [...this.requests.slow.values()]) {
+      if (this.requests.next - state.request > REQUESTS_BEHIND_MAX) {
+        this.leaveBehind(state);
+        continue;
+      }
       if (state.deadline > now) continue;
       if ((state.behind || !state.waiting) && this.prolong(state, now)) continue;
       if (state.behind) {
@@ -163,10 +167,26 @@ export class Attempts {
     code: Parameters<typeof callError>[0],
     outcome: Outcome = outcomeOf(state),
   ): void {
+    this.withdraw(state, callError(code, outcome, this.context.target(state.home)));
+  }
+
+  /** However patient its caller is: it would have the memory of other shards' nodes run out. */
+  private leaveBehind(state: SlowRequest): void {
+    const message =
+      `no answer came while this node made ${REQUESTS_BEHIND_MAX} later commands, whose results are kept until then. ` +
+      "Its shard or group may have no leader: `npx raft-kv status` says so. Try again later";
+    const outcome = state.waiting ? outcomeOf(state) : "unknown";
+    this.withdraw(
+      state,
+      new RaftKVError("TIMEOUT", message, { outcome, ...this.context.target(state.home) }),
+    );
+  }
+
+  private withdraw(state: SlowRequest, error: RaftKVError): void {
     this.retries.givenUp.add(state);
     // What is sent waits for the last command that runs here on its key: that was this one.
     this.fence(state.previous);
-    this.fail(state, callError(code, outcome, this.context.target(state.home)));
+    this.fail(state, error);
   }
 
   /** A group has refused a request. */
