@@ -7,7 +7,17 @@ import type { Requests } from "../../ts/client/requests.ts";
 import { REQUESTS_BEHIND_MAX } from "../../ts/limits.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
-import { client, KEYSPACE, OTHER, requests, sent, settled, tick, withClients } from "./seam.ts";
+import {
+  client,
+  groups,
+  KEYSPACE,
+  OTHER,
+  requests,
+  sent,
+  settled,
+  tick,
+  withClients,
+} from "./seam.ts";
 
 withClients();
 
@@ -57,4 +67,21 @@ it("ends patient ones once too many results are kept for their sake", async () =
   expect(unanswered).toMatchObject([{ ...error, outcome: "unknown" }]);
   expect(refused).toMatchObject([{ ...error, outcome: "not applied" }]);
   expect(later).toEqual([]);
+});
+
+it("tells all on a key at once that their keyspace is gone", async () => {
+  const calls = Array.from({ length: 1_000 }, () => settled(client.command(KEYSPACE, "a", null)));
+  let rounds = 0;
+  const refuse = async () => {
+    for (const { request } of sent.splice(0))
+      client.refused(request, COMMAND_REFUSAL.unknownGroup, false);
+    client.routesChanged();
+    await tick();
+  };
+  client.flush();
+  await refuse();
+  groups.delete(KEYSPACE);
+  for (; client.inFlight > 0; rounds++) await refuse();
+  expect(rounds).toBe(2);
+  expect(calls).toMatchObject(calls.map(() => [{ code: "NO_SUCH_KEYSPACE" }]));
 });

@@ -51,7 +51,10 @@ function open(): void {
       target: () => ({}),
       storageError: () => undefined,
       missed: () => undefined,
-      absence: () => undefined,
+      absence: (route) =>
+        route === KEYSPACE && !groups.has(route)
+          ? new RaftKVError("NO_SUCH_KEYSPACE", "removed")
+          : undefined,
     });
   client = openClient();
 }

@@ -71,6 +71,7 @@ export class Attempts {
         this.unknownGroup(state);
         return;
       case COMMAND_REFUSAL.storageFailed:
+        this.lanes.heard(state, false);
         this.fail(state, storageFailure(this.context, state.home, outcomeOf(state)));
         return;
       default:
@@ -229,6 +230,7 @@ export class Attempts {
     // Of a shard that is gone another one has the hash, though this node may have yet to hear which.
     const absence = this.context.absence(state.call.place?.keyspace ?? state.route);
     if (absence !== undefined) {
+      this.lanes.heard(state, false);
       this.fail(state, withOutcome(absence, outcomeOf(state)));
       return;
     }

@@ -77,7 +77,7 @@ export class Lanes {
     return { isFirst, second: isFirst && second?.behind === false ? second : undefined };
   }
 
-  /** No leader has taken a request; or one has answered it, or has appeared. */
+  /** No leader has taken a request; or it has an answer, or one has appeared. */
   heard(state: SlowRequest, isLeaderless: boolean): void {
     const lane = this.lanes.get(state.lane);
     if (lane !== undefined) lane.isLeaderless = isLeaderless;
