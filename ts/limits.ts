@@ -194,6 +194,8 @@ export const EFFECTS_READ_BYTES_MAX: number = 8 * 1024 * 1024;
 export const EFFECTS_WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
 /** After reading them for so many milliseconds the event loop has a turn. */
 export const EFFECTS_SLICE_MS = 5;
+/** It has one too after so many more calls than were committed meanwhile. */
+export const EFFECTS_CAUGHT_UP_MAX = 128;
 /** For so many milliseconds a command on all keys waits until such a hook has room for further calls. */
 export const EFFECTS_ROOM_WAIT_MS = 30_000;
 /** Milliseconds after which one that failed is called again, at first and at most. */

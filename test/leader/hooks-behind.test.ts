@@ -147,3 +147,29 @@ it("gives the event loop its turns between calls with large values", async () =>
   await eventually("all calls", () => told === 1 + COMMANDS);
   expect(most).toBeLessThan(COMMANDS / 2);
 });
+
+it("works off over many turns what has piled up, and keeps pace with what comes", async () => {
+  const PILED = 20_000;
+  let comeBack = () => {};
+  const isBack = new Promise<void>((resolve) => {
+    comeBack = resolve;
+  });
+  let [told, sinceTurn, most] = [0, 0, 0];
+  const turned = () => {
+    sinceTurn = 0;
+  };
+  const { keyspace } = await open(async () => {
+    await isBack;
+    told++;
+    if (sinceTurn === 0) setImmediate(turned);
+    most = Math.max(most, ++sinceTurn);
+  });
+  await times(PILED, (key) => keyspace.command(key, null, PATIENT));
+  await sleep(50);
+  comeBack();
+  await eventually("all calls", () => told === PILED);
+  expect(most).toBeLessThan(1_000);
+  for (let round = 0; round < 40; round++)
+    await times(5_000, (key) => keyspace.command(key, null, PATIENT));
+  await eventually("later calls", () => told === PILED + 200_000);
+});

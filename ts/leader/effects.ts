@@ -7,6 +7,7 @@
 import type { Key, KeyIdentity } from "../codec/key.ts";
 import { keyIdentity } from "../codec/key.ts";
 import {
+  EFFECTS_CAUGHT_UP_MAX,
   EFFECTS_READ_BYTES_MAX,
   EFFECTS_READ_MAX,
   EFFECTS_SLICE_MS,
@@ -53,6 +54,8 @@ export class Effects {
   private done = 0;
   /** Those of each key that have not succeeded; the first is under way, waits to be, or comes again. */
   private readonly byKey = new Map<KeyIdentity, Effect[]>();
+  /** Those that wait to be called: first `due` from its end, then `ready`. To shift a long array moves all of it. */
+  private due: Effect[] = [];
   private ready: Effect[] = [];
   /** How many were read that have not succeeded; how many of these are under way, and how many have failed. */
   private open = 0;
@@ -73,6 +76,9 @@ export class Effects {
   private isAwake = false;
   /** Milliseconds that reading took since the event loop was last given a turn. */
   private spent = 0;
+  /** How many may be called until then. Never fewer than come: they would fall behind. */
+  private allowed = EFFECTS_CAUGHT_UP_MAX;
+  private turn: NodeJS.Immediate | undefined;
   /** Calls under way, also of what was forgotten since: on the same keys others wait for them. */
   private readonly calls = new Map<KeyIdentity, Promise<unknown>>();
   /** Counts how often all was forgotten. */
@@ -113,6 +119,8 @@ export class Effects {
   /** Further lines are committed. */
   come(lines: number): void {
     this.unread += lines;
+    this.allowed += lines;
+    this.awaitTurn();
     this.isBehind = true;
     if (this.isAwake) return;
     this.isAwake = true;
@@ -132,7 +140,7 @@ export class Effects {
   /** Calls nothing any more. */
   stop(): void {
     this.epoch++;
-    [this.all, this.ready] = [[], []];
+    [this.all, this.due, this.ready] = [[], [], []];
     this.byKey.clear();
     [this.noted, this.done, this.open, this.running, this.failing] = [0, 0, 0, 0, 0];
     [this.held, this.heldBytes, this.unread, this.keptBytes] = [0, 0, 0, 0];
@@ -143,10 +151,30 @@ export class Effects {
   private advance(): void {
     if (this.isBehind && !this.mayRead) this.ask(0, 0);
     while ((this.isBehind || this.unread > 0) && this.mayRead) if (!this.read()) return;
-    while (this.running < EFFECTS_TOGETHER_MAX && this.prepare(this.ready[0])) {
-      void this.run(this.ready.shift() as Effect);
+    while (this.running < EFFECTS_TOGETHER_MAX && this.allowed > 0 && this.prepare(this.next())) {
+      this.allowed--;
+      this.awaitTurn();
+      void this.run(this.due.pop() as Effect);
     }
     this.note();
+  }
+
+  private next(): Effect | undefined {
+    if (this.due.length === 0) [this.due, this.ready] = [this.ready.reverse(), this.due];
+    return this.due.at(-1);
+  }
+
+  /** Goes on with what has had to wait for the event loop's turn. */
+  private awaitTurn(): void {
+    this.turn ??= setImmediate(() => {
+      const [lackedTime, left] = [this.spent >= EFFECTS_SLICE_MS, this.allowed];
+      this.turn = undefined;
+      this.spent = 0;
+      this.allowed = Math.max(lackedTime ? left : 0, EFFECTS_CAUGHT_UP_MAX);
+      if (!lackedTime && left > 0) return;
+      this.awaitTurn();
+      this.advance();
+    });
   }
 
   private get mayRead(): boolean {
@@ -174,15 +202,10 @@ export class Effects {
 
   /** Large values take long: all of them are made twice for each call. */
   private decode(page: UntoldPage): Untold[] {
-    const [begun, hadTime] = [performance.now(), this.spent < EFFECTS_SLICE_MS];
+    const begun = performance.now();
     const calls = [...page.calls()];
     this.spent += performance.now() - begun;
-    if (hadTime && this.spent >= EFFECTS_SLICE_MS) {
-      setImmediate(() => {
-        this.spent = 0;
-        this.advance();
-      });
-    }
+    this.awaitTurn();
     return calls;
   }
 
