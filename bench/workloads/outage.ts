@@ -1,18 +1,23 @@
-/** What queries that wait for a shard without a leader take from the callers of another one. */
+/** What calls that wait for a shard without a leader take from the callers of another one. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { createTestCluster } from "raft-kv/testing";
 import { registers } from "../contenders/raft-kv.ts";
+import { runClients } from "../loop.ts";
 import type { Workload } from "../suite.ts";
 
-/** What a thousand a second come to within their time limit. */
-const WAITING = 5_000;
+const CASES = [
+  // What a thousand a second come to within their time limit.
+  { kind: "query", waiting: 5_000, clients: 1, what: "one client beside 5,000 queries" },
+  { kind: "command", waiting: 100, clients: 1_024, what: "1,024 clients beside 100 commands" },
+] as const;
+const KEYS_EACH = 10;
 /** By then each has made its first attempt. */
 const ASKED_MS = 500;
 const POLICY = { maxShards: 1 };
 
 export const outage: Workload = {
   name: "outage",
-  title: "sets of one client while queries wait for another keyspace, whose only program is gone",
+  title: "sets while calls wait for another keyspace, whose only program is gone",
   run: async ({ extent }) => {
     await using cluster = await createTestCluster();
     const [caller, worker] = cluster.nodes;
@@ -21,30 +26,34 @@ export const outage: Workload = {
     await worker.kv.openKeyspace("unserved", registers, null, POLICY);
     await cluster.settled();
     await cluster.kill(worker);
-    const rateBeside = async (length: number): Promise<number> => {
+    const rateBeside = async (
+      { kind, clients }: (typeof CASES)[number],
+      length: number,
+    ): Promise<number> => {
       const leaving = new AbortController();
       const options = { signal: leaving.signal, retry: 1_000 };
-      const ask = () => caller.kv.query("unserved", "key", "get", options);
-      const queries = Promise.allSettled(Array.from({ length }, ask));
+      const call = (_: unknown, key: number) => caller.kv[kind]("unserved", key, null, options);
+      const calls = Promise.allSettled(Array.from({ length }, call));
       await sleep(ASKED_MS);
-      const from = performance.now();
-      let sets = 0;
-      do await served.command("key", { set: ++sets });
-      while (performance.now() - from < extent.seconds * 1000);
-      const rate = sets / (performance.now() - from);
+      const set = (turn: number) =>
+        served.command(`key-${turn % (KEYS_EACH * clients)}`, { set: turn });
+      const { perSecond } = await runClients(clients, extent.seconds, set);
       leaving.abort();
-      const haveWaited = (await queries).every(
+      const haveWaited = (await calls).every(
         (it) => "reason" in it && it.reason.code === "ABORTED",
       );
-      if (!haveWaited) throw new Error("the queries did not wait");
-      return rate;
+      if (!haveWaited) throw new Error("the calls did not wait");
+      return perSecond;
     };
-    await rateBeside(0);
-    const values: number[] = [];
-    for (let round = 0; round < extent.rounds; round++) {
-      values.push((await rateBeside(WAITING)) / (await rateBeside(0)));
+    const measures = [];
+    for (const one of CASES) {
+      await rateBeside(one, 0);
+      const values: number[] = [];
+      for (let round = 0; round < extent.rounds; round++) {
+        values.push((await rateBeside(one, one.waiting)) / (await rateBeside(one, 0)));
+      }
+      measures.push({ what: `rate of ${one.what}, to that beside none`, unit: "times", values });
     }
-    const what = `rate beside ${WAITING} of them, to that beside none`;
-    return { cases: [], measures: [{ what, unit: "times", values }] };
+    return { cases: [], measures };
   },
 };
