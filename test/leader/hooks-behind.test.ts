@@ -128,24 +128,35 @@ it("makes a large Map only once for all that a new leader tells again", async ()
   expect(objectsDecoded() - decoded).toBeLessThan(20 * PLAYERS);
 });
 
+/** Counts calls: all, and the most within one turn of the event loop. */
+class CallCount {
+  all = 0;
+  mostInTurn = 0;
+  private inTurn = 0;
+
+  add(): void {
+    this.all++;
+    this.mostInTurn = Math.max(this.mostInTurn, ++this.inTurn);
+    if (this.inTurn > 1) return;
+    setImmediate(() => {
+      this.inTurn = 0;
+    });
+  }
+}
+
 it("gives the event loop its turns between calls with large values", async () => {
   const COMMANDS = 400;
   const node = await openNode();
-  let [told, sinceTurn, most] = [0, 0, 0];
-  const turned = () => {
-    sinceTurn = 0;
-  };
+  const told = new CallCount();
   const onCommandCommitted = () => {
-    told++;
-    if (sinceTurn === 0) setImmediate(turned);
-    most = Math.max(most, ++sinceTurn);
+    told.add();
   };
   const hook: ScoresHook = { untilDone: true, onCommandCommitted };
   const keyspace = await node.kv.openKeyspace("scores", scores, hook, ONE_SHARD);
   await keyspace.command(0, 0);
   await times(COMMANDS, (at) => keyspace.command(0, at));
-  await eventually("all calls", () => told === 1 + COMMANDS);
-  expect(most).toBeLessThan(COMMANDS / 2);
+  await eventually("all calls", () => told.all === 1 + COMMANDS);
+  expect(told.mostInTurn).toBeLessThan(COMMANDS / 2);
 });
 
 it("works off over many turns what has piled up, and keeps pace with what comes", async () => {
@@ -154,22 +165,17 @@ it("works off over many turns what has piled up, and keeps pace with what comes"
   const isBack = new Promise<void>((resolve) => {
     comeBack = resolve;
   });
-  let [told, sinceTurn, most] = [0, 0, 0];
-  const turned = () => {
-    sinceTurn = 0;
-  };
+  const told = new CallCount();
   const { keyspace } = await open(async () => {
     await isBack;
-    told++;
-    if (sinceTurn === 0) setImmediate(turned);
-    most = Math.max(most, ++sinceTurn);
+    told.add();
   });
   await times(PILED, (key) => keyspace.command(key, null, PATIENT));
   await sleep(50);
   comeBack();
-  await eventually("all calls", () => told === PILED);
-  expect(most).toBeLessThan(1_000);
+  await eventually("all calls", () => told.all === PILED);
+  expect(told.mostInTurn).toBeLessThan(1_000);
   for (let round = 0; round < 40; round++)
     await times(5_000, (key) => keyspace.command(key, null, PATIENT));
-  await eventually("later calls", () => told === PILED + 200_000);
+  await eventually("later calls", () => told.all === PILED + 200_000);
 });
