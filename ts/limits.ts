@@ -141,6 +141,10 @@ export const TRANSFER_CHUNK_KEYS_MAX = 4_096;
 export const TRANSFER_ARRIVAL_MS = 300;
 /** at the best rate of the last so many. */
 export const TRANSFER_RATE_MS = 3_000;
+/** Whatever these say, a chunk has so many times what callers write from one to the next, */
+export const TRANSFER_AHEAD_TIMES = 2;
+/** as long as it arrives within so many milliseconds. */
+export const TRANSFER_BUSY_ARRIVAL_MS = 1_000;
 /** Entries of one chunk of a range that moves to another shard. */
 export const TRANSFER_CHUNK_ENTRIES = 512;
 /** Chunks of a range that its new shard takes in side by side, and their bytes with which no further one is sent. */

@@ -22,12 +22,18 @@ interface Copied {
 export class Copying {
   private readonly engine: Pick<NativeEngine, "copyShard" | "shardStanding">;
   private readonly group: number;
+  private readonly logged: () => number;
   /** For a node of an earlier release, which brings no trail. Another leader begins its pass anew. */
   private last: { readonly transfer: number; readonly trail: Trail } | null = null;
 
-  constructor(engine: Pick<NativeEngine, "copyShard" | "shardStanding">, group: number) {
+  constructor(
+    engine: Pick<NativeEngine, "copyShard" | "shardStanding">,
+    group: number,
+    logged: () => number,
+  ) {
     this.engine = engine;
     this.group = group;
+    this.logged = logged;
   }
 
   /** Keys from a hash on, whenever they changed. */
@@ -36,7 +42,7 @@ export class Copying {
     if (copied instanceof Refusal) return copied;
     const { entries, count, next, changes } = copied;
     const trail = before && extended(before, next, changes);
-    return { type: "chunk", entries, count, cursor: next === 0 ? null : next, trail };
+    return { type: "chunk", entries, count, cursor: next || null, trail, logged: this.logged() };
   }
 
   /** What changed after a watermark, or more of it. */
@@ -49,7 +55,8 @@ export class Copying {
     const trail = extended(before, next, changes);
     if (read.trail === undefined) this.last = { transfer, trail };
     const watermark = watermarkOf(trail);
-    return { type: "changes", entries, count, watermark, left: changes - watermark, trail };
+    const left = changes - watermark;
+    return { type: "changes", entries, count, watermark, left, trail, logged: this.logged() };
   }
 
   private remembered({ transfer, after }: ChangesRead): Trail {

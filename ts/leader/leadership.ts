@@ -312,6 +312,10 @@ export class Leadership {
     this.lines.send({ call: null, write: (writer) => writer.addStep(step), told });
   }
 
+  get bytesLogged(): number {
+    return this.lines.written.bytes;
+  }
+
   get hookCallsWaiting(): number {
     return this.lines.effects.waiting;
   }

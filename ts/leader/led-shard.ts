@@ -122,7 +122,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.finding = new Finding(this, this.keys, place);
     this.interests = new Interests((to, hashes) => place.tellChanged(to, keyspace, hashes));
     this.tellOfEntry = (to, after) => place.tellOfEntry(to, group, after);
-    this.copying = new Copying(engine, group);
+    this.copying = new Copying(engine, group, () => this.leadership.bytesLogged);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
       onlyKey: this.onlyKey,

@@ -477,6 +477,7 @@ export class Lines {
     const isAll = end - from === parts.length;
     this.pace.wrote(end - from);
     this.admission.wrote(writer.length);
+    this.written.bytes += writer.length;
     const number = this.written.add(isAll ? parts : parts.slice(from, end), first, crowd.wrote());
     writer.propose(engine, group, number);
     return end;

@@ -42,6 +42,8 @@ export class Written {
   private last = 0;
   /** Of so many the engine has told what came of them, also of those that were forgotten. */
   private answered = 0;
+  /** Of all that there ever were. */
+  bytes = 0;
 
   /** How many there are. */
   get size(): number {

@@ -256,19 +256,22 @@ export interface KeysReply {
   readonly end: number;
 }
 
-/** Answer to `chunk`: entries to install; `cursor` is `null` after the last. */
-export interface ChunkReply extends WithTrail {
-  readonly type: "chunk";
+interface CopiedKeys extends WithTrail {
   readonly entries: Uint8Array;
   readonly count: number;
+  /** Bytes that this node has put into the shard's log so far. Earlier releases do not say. */
+  readonly logged?: number;
+}
+
+/** Answer to `chunk`: entries to install; `cursor` is `null` after the last. */
+export interface ChunkReply extends CopiedKeys {
+  readonly type: "chunk";
   readonly cursor: number | null;
 }
 
 /** Answer to `changes`: entries to install, where to read on, and how many are left at most. */
-export interface ChangesReply extends WithTrail {
+export interface ChangesReply extends CopiedKeys {
   readonly type: "changes";
-  readonly entries: Uint8Array;
-  readonly count: number;
   readonly watermark: number;
   readonly left: number;
 }

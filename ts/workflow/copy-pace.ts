@@ -1,9 +1,11 @@
 /**
  * How much of a range is asked for, and on its way, at a time. Callers wait behind all of that, so it is little: more only where
- * ways are long anyhow, or where callers write so much that the copy would not end, and only as far as there is room.
+ * ways are long anyhow, or where callers write so much that the copy would not end.
  */
 import {
+  TRANSFER_AHEAD_TIMES,
   TRANSFER_ARRIVAL_MS,
+  TRANSFER_BUSY_ARRIVAL_MS,
   TRANSFER_BYTES_PER_MS,
   TRANSFER_CHUNK_BYTES,
   TRANSFER_CHUNK_ENTRIES,
@@ -27,8 +29,8 @@ export function weightOf(bytes: number, keys: number): number {
 /** A chunk that is asked for. */
 export interface AskedChunk extends Passage {
   readonly bytes: number;
-  /** The sender has answered with so many bytes and keys. One of an earlier release does not say its number of changes. */
-  given(bytes: number, keys: number, changes: number | undefined): void;
+  /** The sender has answered with so many bytes and keys. One of an earlier release may not say its changes, or what it has logged. */
+  given(bytes: number, keys: number, changes?: number, logged?: number): void;
 }
 
 /** See the head of this file. */
@@ -40,13 +42,20 @@ export class CopyPace {
   private early: number = TRANSFER_FIRST_CHUNK_BYTES;
   /** The largest chunk for this transfer's own way, which may be thinner than those of the others. */
   private most: number = 4 * TRANSFER_CHUNK_BYTES;
+  /** The same for one that is to get ahead of callers. */
+  private mostAhead: number = 4 * TRANSFER_CHUNK_BYTES;
   private fastestMs: number | undefined;
   /** What the sender's last answer took, and each key in it. */
   private readMs = 0;
   private keyBytes = 0;
+  /** The share of its weight that it had in bytes: only these take room on the way. */
+  private density = 1;
   /** The sender's number of changes, and how much that grows while a chunk is on its way. */
   private changes: number | undefined;
   private written = 0;
+  /** The bytes that it has logged, and the weight of what callers leave to be moved from one of its answers to the next. */
+  private logged = 0;
+  private writtenPerRead = 0;
 
   /** For a transfer that begins now. */
   constructor(elapsed: () => number, capacity: Capacity) {
@@ -70,20 +79,26 @@ export class CopyPace {
   next(least = 0): AskedChunk {
     const [asked, before] = [this.elapsed(), this.changes];
     const isEarly = this.early < TRANSFER_CHUNK_BYTES && asked - this.since < TRANSFER_SHORT_MS;
-    const bytes = Math.max(least, isEarly ? this.early : this.grown());
+    const bytes = Math.max(least, isEarly ? this.early : Math.max(this.grown(), this.ahead()));
     if (isEarly) this.early *= 2;
-    const passage = this.capacity.take(bytes);
+    const passage = this.capacity.take(Math.ceil(bytes * this.density));
     return {
       bytes,
-      given: (length, keys, changes) => {
-        if (keys > 0) this.keyBytes = weightOf(length, keys) / keys;
+      given: (length, keys, changes, logged = 0) => {
         this.readMs = this.elapsed() - asked;
-        this.changes = changes;
+        if (keys > 0) {
+          this.keyBytes = weightOf(length, keys) / keys;
+          this.density = length / weightOf(length, keys);
+        }
+        this.noteWrites(changes, logged);
       },
       end: (arrived) => {
         passage.end(arrived);
         const tookMs = this.elapsed() - asked;
-        if (!isEarly) this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
+        if (!isEarly) {
+          this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
+          this.mostAhead = (bytes * 2 * TRANSFER_BUSY_ARRIVAL_MS) / tookMs;
+        }
         if (arrived > 0) this.fastestMs = Math.min(this.fastestMs ?? tookMs, tookMs);
         if (before === undefined || this.changes === undefined) return;
         this.written = Math.max(this.changes - before, this.written * FADING);
@@ -91,12 +106,31 @@ export class CopyPace {
     };
   }
 
+  private noteWrites(changes: number | undefined, logged: number): void {
+    if (changes !== undefined && this.changes !== undefined) {
+      const count = changes - this.changes;
+      const weight = Math.min(count * this.keyBytes, weightOf(logged - this.logged, count));
+      this.writtenPerRead = Math.max(weight, this.writtenPerRead * FADING);
+    }
+    this.changes = changes;
+    this.logged = logged;
+  }
+
+  /**
+   * Reads follow one another, and each waits behind the callers, however small it is: so it has to bring more than they write
+   * meanwhile. The room is not asked, for it takes such waits for a thin link. Their entries have shown what the way carries.
+   */
+  private ahead(): number {
+    const needed = this.writtenPerRead * TRANSFER_AHEAD_TIMES;
+    return Math.floor(Math.min(needed, this.mostAhead, TRANSFER_INSTALLS_BYTES / 2));
+  }
+
   private grown(): number {
     // Large chunks cost memory, and a sender that answers at once fills the window with small ones.
     const ofWay = (this.readMs * TRANSFER_BYTES_PER_MS) / 2;
     const needed = Math.max(ofWay, this.ofCallers / TRANSFER_INSTALLS_AT_ONCE);
     // Half of the room is left to the next chunk, which may be another transfer's.
-    const room = Math.min(this.window, this.capacity.free) / 2;
+    const room = Math.min(this.window, this.capacity.free / this.density) / 2;
     const bytes = Math.min(needed, room, this.most, this.keyBytes * TRANSFER_CHUNK_KEYS_MAX);
     return Math.max(Math.floor(bytes), TRANSFER_CHUNK_BYTES);
   }

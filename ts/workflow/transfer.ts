@@ -225,16 +225,16 @@ export class RangeTransfer {
 
   /** One such pass; how much was left behind its first chunk. */
   private async bringChanges(after: Position | null, installs: Installs): Promise<number> {
-    let changes = await this.readChanges(after);
-    const { left } = changes;
-    for (let ahead = left; ; ahead -= Math.max(1, changes.count)) {
+    const first = await this.readChanges(after);
+    let changes = first;
+    for (let ahead = first.left; ; ahead -= Math.max(1, changes.count)) {
       await installs.send(changes);
-      if (ahead <= 0 || changes.left === 0) break;
+      if (ahead <= 0 || endsPass(first, changes)) break;
       changes = await this.readChanges(changes);
     }
     await installs.arrived();
     this.position = changes;
-    return left;
+    return first.left;
   }
 
   /**
@@ -242,14 +242,17 @@ export class RangeTransfer {
    * wait. Should they arrive the other way round the opening is refused, and can be repeated.
    */
   private async installRestAndOpen(certificate: GivenCertificate): Promise<boolean> {
-    for (;;) {
-      const changes = await this.readChanges(this.position);
-      const installed = this.install(changes);
-      const isLast = changes.left === 0;
-      const [opened] = await Promise.all([isLast && this.open(certificate), installed]);
-      this.position = changes;
-      if (isLast) return opened;
+    const installs = this.installs();
+    const first = await this.readChanges(this.position);
+    let changes = first;
+    while (!endsPass(first, changes)) {
+      await installs.send(changes);
+      changes = await this.readChanges(changes);
     }
+    const [, opened] = await Promise.all([installs.send(changes), this.open(certificate)]);
+    await installs.arrived();
+    this.position = changes;
+    return opened;
   }
 
   private readChanges(after: Position | null): Promise<ChangesReply & Passage> {
@@ -267,7 +270,7 @@ export class RangeTransfer {
   ): Promise<R & Passage> {
     try {
       const reply = await this.read<R>(this.sender, read, read.type);
-      given(reply.entries.length, reply.count, reply.trail?.changes);
+      given(reply.entries.length, reply.count, reply.trail?.changes, reply.logged);
       return { ...reply, end };
     } catch (error) {
       end(0);
@@ -321,6 +324,14 @@ export class RangeTransfer {
     if (reply.type !== type) throw new Error(`${read.type} was answered with ${reply.type}`);
     return reply as R;
   }
+}
+
+/**
+ * Was all given that had changed when a pass began? More is nearly always `left`, even of a frozen range: a sender
+ * that gives a trail counts the changes of all its keys.
+ */
+function endsPass(first: ChangesReply, { left, watermark }: ChangesReply): boolean {
+  return left === 0 || (first.trail !== undefined && watermark >= first.trail.changes);
 }
 
 /** Keys on their way into the receiver, of one pass: what a failed one has left means nothing to the next. */
