@@ -251,7 +251,7 @@ describe("when routes change", () => {
       client.command(OTHER, "a", 1),
     ].map(settled);
     await tick();
-    client.routesChanging(KEYSPACE, (hash) => hash === "a".charCodeAt(0));
+    client.routesChanging(KEYSPACE, ({ hash }) => hash === "a".charCodeAt(0));
     client.command(KEYSPACE, "a", 2).catch(() => undefined);
     client.command(KEYSPACE, "b", 2).catch(() => undefined);
     client.command(OTHER, "a", 2).catch(() => undefined);

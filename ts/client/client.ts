@@ -43,7 +43,7 @@ import { type Chunk, laneName, Outbox } from "./outbox.ts";
 import { Requests, type Resolve } from "./requests.ts";
 import { Retries } from "./retries.ts";
 import { homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
-import { UnderWay } from "./under-way.ts";
+import { type Moves, UnderWay } from "./under-way.ts";
 
 let captured: Resolve = () => {};
 const capture = (resolve: Resolve) => {
@@ -226,9 +226,9 @@ export class Client {
 
   /**
    * A keyspace's routes are about to change: what is called later may not overtake what is under
-   * way on keys whose hash `moves`. The others' requests are left as they are.
+   * way on a key that `moves`. The others' requests are left as they are.
    */
-  routesChanging(route: number, moves: (hash: number) => boolean): void {
+  routesChanging(route: number, moves: Moves): void {
     this.flush();
     for (const state of this.underWay.moving(route, moves)) {
       // Where it was sent on to may have given the key away: what is called later goes past there.

@@ -141,11 +141,11 @@ export class Chunk {
     return start < 0 ? (this.here[-start - 1] as Call).previous : -1;
   }
 
-  /** The encoded key of a request's record; it belongs to the chunk. */
+  /** The encoded key of a request's record. */
   key(request: number): Uint8Array {
     const start = this.offsets[request - this.first] as number;
     if (start < 0) return ((this.here[-start - 1] as Call).key as LiveKey).encoded;
-    return recordKey(this.writer.bytes.subarray(start));
+    return recordKey(this.writer.bytes, start);
   }
 
   /** The name of a request's lane. */
@@ -285,18 +285,19 @@ export function retryFrame(records: readonly SentAgain[], base: number): Uint8Ar
   return frame;
 }
 
-/** The encoded key of a record. */
-export function recordKey(record: Uint8Array): Uint8Array {
-  const view = new DataView(record.buffer, record.byteOffset, record.length);
-  const keyBytes = view.getUint32(RECORD.key * 4, true) & KEY_LENGTH_MASK;
-  return record.subarray(RECORD.headerBytes, RECORD.headerBytes + keyBytes);
+// A short record stands in V8's heap, and any view of it would have it moved out.
+const { readUInt32LE, writeUInt32LE } = Buffer.prototype as Buffer;
+
+/** A copy of the encoded key of the record that begins at a byte. */
+export function recordKey(bytes: Uint8Array, start = 0): Uint8Array {
+  const length = readUInt32LE.call(bytes, start + RECORD.key * 4) & KEY_LENGTH_MASK;
+  return bytes.slice(start + RECORD.headerBytes, start + RECORD.headerBytes + length);
 }
 
 /** Writes hash and fingerprint of a keyed record that goes to a group by its number. */
 export function setRecordHash(record: Uint8Array, hash: number, fingerprint: number): void {
-  const view = new DataView(record.buffer, record.byteOffset, record.length);
-  view.setUint32(RECORD.hash * 4, hash, true);
-  view.setUint32(RECORD.fingerprint * 4, fingerprint, true);
+  writeUInt32LE.call(record, hash, RECORD.hash * 4);
+  writeUInt32LE.call(record, fingerprint, RECORD.fingerprint * 4);
 }
 
 function tooLarge(writer: Writer, argumentStart: number): RaftKVError {

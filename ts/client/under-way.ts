@@ -3,26 +3,15 @@
  * in a ring and bytes in a chunk of the outbox; only those that are asked for get their slow form.
  */
 import type { NativeEngine } from "../native/engine.ts";
+import type { KeyHash } from "../native/engine-types.ts";
 import { ROUTE_GROUP } from "../native/frames.ts";
 import { DEFAULT_CALL } from "./call.ts";
-import { type Outbox, recordKey } from "./outbox.ts";
+import { type Chunk, type Outbox, recordKey } from "./outbox.ts";
 import type { Requests } from "./requests.ts";
 import { type SlowRequest, slowRequest } from "./slow-request.ts";
 
-/** Where a request goes, whichever form it has. */
-interface Routed {
-  /** The route that the caller gave. */
-  readonly home: number;
-  /** The route that it was sent by. */
-  readonly route: number;
-  readonly key: Uint8Array;
-  readonly lane: string;
-  readonly fenced: boolean;
-}
-
-function routedOf({ home, route, record, lane, fenced }: SlowRequest): Routed {
-  return { home, route, key: recordKey(record), lane, fenced };
-}
+/** Will the routes have another group for a key's hash than they have now? */
+export type Moves = (place: KeyHash) => boolean;
 
 /** See the head of this file. */
 export class UnderWay {
@@ -80,26 +69,35 @@ export class UnderWay {
 
   /** All of them. */
   all(): SlowRequest[] {
-    return this.matching(() => true);
+    return this.matching(
+      () => true,
+      () => true,
+    );
   }
 
   /** The group that one goes to. */
   destination(state: SlowRequest): number | null {
-    return this.groupOf(routedOf(state));
+    return this.groupOf(state.route, recordKey(state.record));
   }
 
   /** Those that a group may have got: one whose routes have changed may have gone by the old ones. */
   sentTo(group: number): SlowRequest[] {
-    return this.matching((state) => state.fenced || this.groupOf(state) === group);
+    return this.matching(
+      (state) => state.fenced || this.destination(state) === group,
+      (chunk, request) => this.groupOf(chunk.route(request), chunk.key(request)) === group,
+    );
   }
 
-  /** Those of a keyspace's route whose key has a hash that `moves`. */
-  moving(route: number, moves: (hash: number) => boolean): SlowRequest[] {
-    return this.matching(({ home, key }) => {
-      if (home !== route) return false;
-      const found = this.engine.hashKey(route, key);
-      return found === null || moves(found.hash);
-    });
+  /** Those of a keyspace's route whose key `moves`. */
+  moving(route: number, moves: Moves): SlowRequest[] {
+    const isMoving = (key: Uint8Array): boolean => {
+      const place = this.engine.hashKey(route, key);
+      return place === null || moves(place);
+    };
+    return this.matching(
+      ({ home, record }) => home === route && isMoving(recordKey(record)),
+      (chunk, request) => chunk.route(request) === route && isMoving(chunk.key(request)),
+    );
   }
 
   /** Those on whose key another one is; none, if a request was there when that was asked last. */
@@ -107,36 +105,38 @@ export class UnderWay {
     if (request < this.sharedBelow) return [];
     this.sharedBelow = this.outbox.current?.first ?? this.requests.next;
     const [known, shared] = [new Set<string>(), new Set<string>()];
-    this.matching(({ lane }) => {
-      if (known.has(lane)) shared.add(lane);
-      known.add(lane);
+    this.inLanes((lane) => {
+      (known.has(lane) ? shared : known).add(lane);
       return false;
     });
     if (shared.size === 0) return [];
-    const sharing = this.matching(({ lane }) => shared.has(lane));
-    return sharing.filter(({ waiting }) => !waiting);
+    return this.inLanes((lane) => shared.has(lane)).filter(({ waiting }) => !waiting);
   }
 
-  private matching(isMeant: (state: Routed) => boolean): SlowRequest[] {
+  private inLanes(isMeant: (lane: string) => boolean): SlowRequest[] {
+    return this.matching(
+      ({ lane }) => isMeant(lane),
+      (chunk, request) => isMeant(chunk.lane(request)),
+    );
+  }
+
+  /** Asks once of each whether it is meant, in the form that it has. */
+  private matching(
+    ofSlow: (state: SlowRequest) => boolean,
+    ofFast: (chunk: Chunk, request: number) => boolean,
+  ): SlowRequest[] {
+    const meant = [...this.requests.slow.values()].filter(ofSlow);
     for (const chunk of this.outbox.sent) {
       for (let request = chunk.first; request <= chunk.last; request++) {
-        if (!this.requests.has(request)) continue;
-        const route = chunk.route(request);
-        const routed = {
-          home: route,
-          route,
-          key: chunk.key(request),
-          lane: chunk.lane(request),
-          fenced: false,
-        };
-        if (isMeant(routed)) this.slow(request);
+        if (this.requests.has(request) && ofFast(chunk, request))
+          meant.push(this.slow(request) as SlowRequest);
       }
     }
-    return [...this.requests.slow.values()].filter((state) => isMeant(routedOf(state)));
+    return meant;
   }
 
   /** Where a request goes now, as far as the routes know. */
-  private groupOf({ route, key }: Routed): number | null {
+  private groupOf(route: number, key: Uint8Array): number | null {
     if ((route & ROUTE_GROUP) !== 0) return (route & ~ROUTE_GROUP) >>> 0;
     return this.engine.hashKey(route, key)?.group ?? null;
   }

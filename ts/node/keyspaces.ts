@@ -333,10 +333,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const starts = Uint32Array.from(shards, ({ start }) => start);
     const groups = Uint32Array.from(shards, ({ group }) => group);
     const { client, engine } = this.core;
-    client.routesChanging(
-      number,
-      (hash) => engine.findGroup(number, hash) !== ownerOf(shards, hash),
-    );
+    client.routesChanging(number, ({ hash, group }) => group !== ownerOf(shards, hash));
     engine.setRoutes(number, name, starts, groups);
     this.routes.set(number, image);
     client.routesChanged();
