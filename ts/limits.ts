@@ -143,7 +143,7 @@ export const TRANSFER_ARRIVAL_MS = 300;
 export const TRANSFER_RATE_MS = 3_000;
 /** Whatever these say, a chunk has so many times what callers write from one to the next, */
 export const TRANSFER_AHEAD_TIMES = 2;
-/** as long as it arrives within so many milliseconds. */
+/** as far as those of all transfers arrive within so many milliseconds. */
 export const TRANSFER_BUSY_ARRIVAL_MS = 1_000;
 /** Entries of one chunk of a range that moves to another shard. */
 export const TRANSFER_CHUNK_ENTRIES = 512;

@@ -1,8 +1,12 @@
 /** How large chunks get, and what that does to a link which all transfers and callers share. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
-import { TRANSFER_ARRIVAL_MS, TRANSFER_INSTALLS_BYTES } from "../../ts/limits.ts";
+import {
+  TRANSFER_ARRIVAL_MS,
+  TRANSFER_BUSY_ARRIVAL_MS,
+  TRANSFER_INSTALLS_BYTES,
+} from "../../ts/limits.ts";
 import { Capacity } from "../../ts/workflow/capacity.ts";
-import { CopyPace } from "../../ts/workflow/copy-pace.ts";
+import { CopyPace, weightOf } from "../../ts/workflow/copy-pace.ts";
 
 const KIB = 1024;
 
@@ -18,6 +22,7 @@ async function copy({
   wayMs = 50,
   installMs = 0,
   keyBytes = 128,
+  changeBytes = 30,
   changesPerMs = (): number => 0,
   rate = (): number => 1_000,
 }) {
@@ -29,11 +34,12 @@ async function copy({
     const pace = new CopyPace(Date.now, capacity);
     const installs: Promise<void>[] = [];
     while (Date.now() < ms) {
-      const { bytes, given, end } = pace.next();
+      const { bytes: weight, given, end } = pace.next();
+      const bytes = (weight * keyBytes) / weightOf(keyBytes, 1);
       underWay += bytes;
       await pass(wayMs);
       changes += wayMs * changesPerMs();
-      given(bytes, bytes / keyBytes, changes);
+      given(bytes, bytes / keyBytes, changes, changes * changeBytes);
       freeAt = Math.max(freeAt, Date.now()) + bytes / KIB / rate();
       const queueMs = freeAt - Date.now();
       sent.push({ kib: bytes / KIB, queueMs, underWay });
@@ -52,7 +58,11 @@ async function copy({
 
 it.each([
   ["takes short ways", { ms: 1_000, wayMs: 1 }, 64],
-  ["does so under busy callers", { ms: 1_000, wayMs: 1, changesPerMs: (): number => 10_000 }, 512],
+  [
+    "does so under busy callers",
+    { ms: 1_000, wayMs: 1, changesPerMs: (): number => 10_000 },
+    2_500,
+  ],
   [
     "outlasts them",
     { ms: 1_000, wayMs: 1, changesPerMs: () => (Date.now() < 500 ? 3_000 : 0) },
@@ -61,11 +71,32 @@ it.each([
   ["takes long ways", {}, 512],
   ["does so beside others", { transfers: 4 }, 512],
   ["has larger values", { keyBytes: 160 }, 640],
+  ["has short ones", { keyBytes: 16 }, 64],
+  [
+    "has a thin link, and large values of which little changes",
+    { keyBytes: 32 * KIB, rate: (): number => 0.3, changesPerMs: (): number => 1 },
+    64,
+  ],
   ["has only its receiver far away", { ms: 2_000, wayMs: 1, installMs: 50 }, 64],
   ["has a thin link", { rate: (): number => 0.3 }, 64],
   ["gets one", { ms: 30_000, rate: () => (Date.now() < 5_000 ? 1_000 : 0.3) }, 64],
 ])("sizes the chunks of a copy that %s", async (_what, how, kib) => {
   expect((await copy(how)).last).toBe(kib);
+});
+
+it.each([
+  [16, 1_000, 30],
+  [16, 10_000, 400],
+  [KIB, 2_000, 400],
+])("gets ahead of keys of %i bytes, %i in each wait of %i ms", async (keyBytes, keys, wayMs) => {
+  const changesPerMs = () => keys / wayMs;
+  const { last } = await copy({ ms: 30_000, wayMs, keyBytes, changeBytes: keyBytes, changesPerMs });
+  expect(last).toBeGreaterThan((1.9 * keys * keyBytes) / KIB);
+});
+
+it("has its chunks arrive in time over a thin link that busy callers do not share", async () => {
+  const { most } = await copy({ ms: 60_000, rate: () => 1, changesPerMs: () => 100 });
+  expect(most("queueMs")).toBeLessThan(1.5 * TRANSFER_BUSY_ARRIVAL_MS);
 });
 
 it.each([1, 2, 4])("keeps the queue of a link short that %i copies fill", async (transfers) => {

@@ -6,14 +6,21 @@ import type { TransferWorkflow } from "../../ts/directory/workflow.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
 import type { ShardReadReply, ShardReply } from "../../ts/shard/requests.ts";
-import { type Trail, trailAfter } from "../../ts/shard/trail.ts";
-import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { extended, type Trail, trailAfter, watermarkOf } from "../../ts/shard/trail.ts";
+import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { Capacity } from "../../ts/workflow/capacity.ts";
 import { RangeTransfer } from "../../ts/workflow/transfer.ts";
 import { coreOf, replicaOf } from "../node/support/checksums.ts";
-import { mapModule } from "../node/support/modules.ts";
+import { counterModule, mapModule } from "../node/support/modules.ts";
 
 const CHUNKS = 20;
+const WORKFLOW = {
+  transfer: 1,
+  start: 0,
+  end: 99,
+  sender: { group: 1 },
+  receiver: { group: 2 },
+} as TransferWorkflow;
 
 interface Around {
   readonly asked?: (type: string) => unknown;
@@ -28,7 +35,6 @@ function transferOf(
   { asked, capacity = new Capacity(() => 0), trail }: Around = {},
 ): RangeTransfer {
   const entries = new Uint8Array(bytes);
-  const workflow = { transfer: 1, start: 0, end: 99, sender: { group: 1 }, receiver: { group: 2 } };
   const ports = {
     elapsed: () => 0,
     shardCommand: (_group: number, { type }: { type: string }) =>
@@ -44,7 +50,18 @@ function transferOf(
       return reply as unknown as ShardReadReply;
     },
   };
-  return new RangeTransfer(ports, workflow as TransferWorkflow, capacity);
+  return new RangeTransfer(ports, WORKFLOW, capacity);
+}
+
+/** Has another node lead the shard than the one that carries its transfers out. */
+async function leadApart(cluster: TestCluster) {
+  await cluster.settled();
+  const planner = await cluster.waitFor("who leads the directory", () =>
+    cluster.nodes.find((node) => replicaOf(node, DIRECTORY_NAME)?.leading),
+  );
+  const other = cluster.nodes.find((node) => node !== planner) as TestNode;
+  await planner.fleet.admin.transferLeader("kv_0", other.name);
+  return { planner, other };
 }
 
 async function mostUnderWay(bytes: number, trail?: Trail): Promise<number> {
@@ -90,6 +107,57 @@ it("brings the changes across before keys wait, also where another node has copi
   expect(steps).toEqual(["status", "changes", "handOver"]);
 });
 
+it("goes round the range once in each pass, however often keys change meanwhile", async () => {
+  const steps: string[] = [];
+  const replies = { handOver: "handedOver", install: "installed" } as Record<string, string>;
+  let changes = 0;
+  const ports = {
+    elapsed: () => 0,
+    async shardCommand(_group: number, { type }: { type: string }) {
+      if (type !== "install") steps.push(type);
+      await setImmediate();
+      if (steps.includes("handOver") && type === "install") steps.push("installed");
+      return { type: replies[type] ?? "done", certificate: {} } as ShardReply;
+    },
+    /** Each read covers half of the range, and finds one key. */
+    async shardRead(
+      _group: number,
+      { type, trail: before }: { type: string; trail?: Trail | undefined },
+    ) {
+      const status = { type: "copying", transfer: 1, since: 0 };
+      if (before === undefined) return { type, status } as ShardReadReply;
+      if (steps.push(type) > 99) throw new Error("the pass has no end");
+      changes += 1_000;
+      const trail = extended(before, before.cursor === 0 ? 50 : 0, changes);
+      const [watermark, entries] = [watermarkOf(trail), new Uint8Array(1)];
+      const reply = { type, entries, count: 1, watermark, left: changes - watermark, trail };
+      return reply as ShardReadReply;
+    },
+  };
+  await new RangeTransfer(ports, WORKFLOW, new Capacity(() => 0)).handOver();
+  const pass = ["changes", "changes"];
+  expect(steps).toEqual([...pass, ...pass, "handOver", ...pass, "open", "installed", "installed"]);
+});
+
+it("splits a shard of another node while thousands of callers fill it with short keys", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, { maxShards: 2 }),
+  });
+  const { planner, other } = await leadApart(cluster);
+  const [first, most] = [20_000, 600_000];
+  let [keys, isSplit] = [0, false];
+  const client = async () => {
+    while (!isSplit && keys < most) await other.kv.command("kv", keys++, "add", { retry: 20 });
+  };
+  const filled = Promise.all(Array.from({ length: 4_000 }, client));
+  await vi.waitUntil(() => keys > first, 60_000);
+  await planner.fleet.admin.split("kv_0");
+  isSplit = true;
+  await filled;
+  expect(keys).toBeLessThan(most);
+  console.log(keys);
+});
+
 it("does not hold the chunks that one attempt lost against the next", async () => {
   let isLed = false;
   const transfer = transferOf(1, async () => {
@@ -103,12 +171,7 @@ it("does not hold the chunks that one attempt lost against the next", async () =
 it("waits for room on the way to a shard's leader, where the step would fail each time", async () => {
   const start = (node: TestNode) => node.kv.openKeyspace("kv", mapModule, null, { maxShards: 2 });
   await using cluster = await createTestCluster({ start });
-  await cluster.settled();
-  const planner = await cluster.waitFor("who leads the directory", () =>
-    cluster.nodes.find((node) => replicaOf(node, DIRECTORY_NAME)?.leading),
-  );
-  const other = cluster.nodes.find((node) => node !== planner) as TestNode;
-  await planner.fleet.admin.transferLeader("kv_0", other.name);
+  const { planner } = await leadApart(cluster);
   const { calls } = coreOf(planner);
   const { call } = calls;
   // No step finds room at first.

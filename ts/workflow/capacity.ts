@@ -3,7 +3,12 @@
  * `TRANSFER_ARRIVAL_MS`. Callers and heartbeats share that way. The best rate counts: a chunk is also late when
  * cores are busy, and a smaller one would not have come sooner.
  */
-import { TRANSFER_ARRIVAL_MS, TRANSFER_INSTALLS_BYTES, TRANSFER_RATE_MS } from "../limits.ts";
+import {
+  TRANSFER_ARRIVAL_MS,
+  TRANSFER_BUSY_ARRIVAL_MS,
+  TRANSFER_INSTALLS_BYTES,
+  TRANSFER_RATE_MS,
+} from "../limits.ts";
 
 /** A short burst says little of a link: no more than so many times its bytes are concluded from it. */
 const GROWTH_MAX = 4;
@@ -14,13 +19,35 @@ export interface Passage {
   end(arrived: number): void;
 }
 
+/** What has lately been seen to arrive within some time. */
+class Fitting {
+  private readonly withinMs: number;
+  /** Each is later and less than the one before it. */
+  private seen: { readonly bytes: number; readonly at: number }[] = [];
+
+  constructor(withinMs: number) {
+    this.withinMs = withinMs;
+  }
+
+  bytes(now: number): number {
+    const best = this.seen.find(({ at }) => at >= now - TRANSFER_RATE_MS)?.bytes ?? 0;
+    return Math.min(best, TRANSFER_INSTALLS_BYTES);
+  }
+
+  note(arrived: number, since: number, at: number): void {
+    const bytes = arrived * Math.min(this.withinMs / (at - since), GROWTH_MAX);
+    this.seen = this.seen.filter((one) => one.bytes > bytes && one.at >= at - TRANSFER_RATE_MS);
+    this.seen.push({ bytes, at });
+  }
+}
+
 /** See the head of this file. */
 export class Capacity {
   private readonly elapsed: () => number;
   private underWay = 0;
   private arrived = 0;
-  /** What was seen to fit, and when: each is later and less than the one before it. */
-  private seen: { readonly bytes: number; readonly at: number }[] = [];
+  private readonly usual = new Fitting(TRANSFER_ARRIVAL_MS);
+  private readonly busy = new Fitting(TRANSFER_BUSY_ARRIVAL_MS);
 
   constructor(elapsed: () => number) {
     this.elapsed = elapsed;
@@ -28,9 +55,12 @@ export class Capacity {
 
   /** Bytes for which there is room now; less than none where too many are on their way. */
   get free(): number {
-    const since = this.elapsed() - TRANSFER_RATE_MS;
-    const best = this.seen.find(({ at }) => at >= since)?.bytes ?? 0;
-    return Math.min(best, TRANSFER_INSTALLS_BYTES) - this.underWay;
+    return this.usual.bytes(this.elapsed()) - this.underWay;
+  }
+
+  /** The same for chunks that have to get ahead of callers, and wait behind them. */
+  get freeIfBusy(): number {
+    return this.busy.bytes(this.elapsed()) - this.underWay;
   }
 
   /** Takes room for a chunk, whether there is any or not. */
@@ -41,15 +71,10 @@ export class Capacity {
       end: (arrived) => {
         this.underWay -= bytes;
         this.arrived += arrived;
-        if (arrived > 0) this.note(this.arrived - before, asked);
+        if (arrived === 0) return;
+        for (const fitting of [this.usual, this.busy])
+          fitting.note(this.arrived - before, asked, this.elapsed());
       },
     };
-  }
-
-  private note(arrived: number, since: number): void {
-    const at = this.elapsed();
-    const bytes = arrived * Math.min(TRANSFER_ARRIVAL_MS / (at - since), GROWTH_MAX);
-    this.seen = this.seen.filter((one) => one.bytes > bytes && one.at >= at - TRANSFER_RATE_MS);
-    this.seen.push({ bytes, at });
   }
 }

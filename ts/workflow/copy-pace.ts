@@ -1,6 +1,6 @@
 /**
  * How much of a range is asked for, and on its way, at a time. Callers wait behind all of that, so it is little: more only where
- * ways are long anyhow, or where callers write so much that the copy would not end.
+ * ways are long anyhow, or where callers write so much that the copy would not end, and only as far as there is room.
  */
 import {
   TRANSFER_AHEAD_TIMES,
@@ -42,8 +42,6 @@ export class CopyPace {
   private early: number = TRANSFER_FIRST_CHUNK_BYTES;
   /** The largest chunk for this transfer's own way, which may be thinner than those of the others. */
   private most: number = 4 * TRANSFER_CHUNK_BYTES;
-  /** The same for one that is to get ahead of callers. */
-  private mostAhead: number = 4 * TRANSFER_CHUNK_BYTES;
   private fastestMs: number | undefined;
   /** What the sender's last answer took, and each key in it. */
   private readMs = 0;
@@ -95,10 +93,7 @@ export class CopyPace {
       end: (arrived) => {
         passage.end(arrived);
         const tookMs = this.elapsed() - asked;
-        if (!isEarly) {
-          this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
-          this.mostAhead = (bytes * 2 * TRANSFER_BUSY_ARRIVAL_MS) / tookMs;
-        }
+        if (!isEarly) this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
         if (arrived > 0) this.fastestMs = Math.min(this.fastestMs ?? tookMs, tookMs);
         if (before === undefined || this.changes === undefined) return;
         this.written = Math.max(this.changes - before, this.written * FADING);
@@ -116,13 +111,12 @@ export class CopyPace {
     this.logged = logged;
   }
 
-  /**
-   * Reads follow one another, and each waits behind the callers, however small it is: so it has to bring more than they write
-   * meanwhile. The room is not asked, for it takes such waits for a thin link. Their entries have shown what the way carries.
-   */
+  /** Reads follow one another, and each waits behind the callers however small it is: it has to bring more than they write meanwhile. */
   private ahead(): number {
     const needed = this.writtenPerRead * TRANSFER_AHEAD_TIMES;
-    return Math.floor(Math.min(needed, this.mostAhead, TRANSFER_INSTALLS_BYTES / 2));
+    const room = this.capacity.freeIfBusy / this.density;
+    const most = (this.most * TRANSFER_BUSY_ARRIVAL_MS) / TRANSFER_ARRIVAL_MS;
+    return Math.floor(Math.min(needed, room, most, TRANSFER_INSTALLS_BYTES / 2));
   }
 
   private grown(): number {
