@@ -67,7 +67,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
   } as unknown as NativeEngine;
   const ignore = () => undefined;
   const callers = {
-    openFrom: 0,
+    openFrom: () => 0,
     acknowledged: () => 0,
     forgot: ignore,
     settled: ignore,

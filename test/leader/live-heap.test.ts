@@ -24,7 +24,7 @@ function keysOf(group: number, heap: LiveHeap) {
     answer: () => undefined,
   };
   const index = new Map();
-  const keys = new LiveKeys(shard, index, { openFrom: 0, forgot: () => undefined }, heap);
+  const keys = new LiveKeys(shard, index, { openFrom: () => 0, forgot: () => undefined }, heap);
   const add = (name: string) => {
     const key = new LiveKey(shard, name, name, 0, fingerprintOf(name), 0);
     keys.add(key);

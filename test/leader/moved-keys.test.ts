@@ -113,8 +113,8 @@ it("has commands at the new shard wait for those that were sent on them", async 
     command.mockReturnValueOnce(null);
     await counters.command(0, "add");
     const reply = await step();
-    const lastSent = command.mock.lastCall?.[1].lastSent ?? Number.NaN;
-    openAfterSent = (command.mock.contexts[0] as HereCalls).openFrom - lastSent;
+    const { lastSent, hash } = command.mock.lastCall![1];
+    openAfterSent = (command.mock.contexts[0] as HereCalls).openFrom(hash) - lastSent;
     return reply;
   });
   await admin.split("kv_0");

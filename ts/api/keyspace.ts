@@ -1,4 +1,5 @@
 /** One keyspace, with the types of its module. */
+
 import type { ShardInformation } from "../admin/types.ts";
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { mayThrow, refuse } from "../client/event-loop.ts";
@@ -7,6 +8,7 @@ import { copyKey, type Key } from "../codec/key.ts";
 import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
+import { LiveKey } from "../leader/live-key.ts";
 import type { DelayCloseOptions } from "../node/close-delays.ts";
 import { feedPorts, refusingPorts } from "../node/feed-ports.ts";
 import type { NodeLifecycle } from "../node/lifecycle.ts";
@@ -97,9 +99,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       const { number, checks } = local;
       checks?.commands.check(arg);
       const { client } = this.lifecycle.gateway().core;
-      const live = local.liveKey(key) ?? local.useKey(key);
-      const made = live === undefined ? null : client.here.command(number, live, arg, call);
-      return (made ?? client.command(number, key, arg, call, live)) as Promise<Ret>;
+      const known = local.liveKey(key) ?? local.useKey(key);
+      const made = known instanceof LiveKey ? client.here.command(number, known, arg, call) : null;
+      return (made ?? client.command(number, key, arg, call, known)) as Promise<Ret>;
     } catch (error) {
       return this.lifecycle.refuseCommand(error);
     }

@@ -12,7 +12,7 @@
 
 import type { RaftKVError } from "../errors.ts";
 import { resultValue } from "../host/replica.ts";
-import type { LiveKey } from "../leader/live-key.ts";
+import { LiveKey } from "../leader/live-key.ts";
 import type { Call } from "../leader/tickets.ts";
 import {
   OUTBOX_FLUSH_BYTES,
@@ -23,6 +23,7 @@ import {
 import { Refusal, type Result } from "../machine/machine.ts";
 import { CallMetrics } from "../metrics/call-metrics.ts";
 import type { NativeEngine } from "../native/engine.ts";
+import type { KeyHash } from "../native/engine-types.ts";
 import { ROUTE_GROUP } from "../native/frames.ts";
 import { Gathering } from "../native/gathering.ts";
 import { untilCalled } from "./abort-signals.ts";
@@ -78,8 +79,7 @@ export class Client {
     this.context = context;
     this.underWay = new UnderWay(engine, this.requests, this.outbox);
     this.here = new HereCalls(this.requests, {
-      openFrom: () =>
-        this.lanes.empty ? Math.max(this.here.lastSent, this.retries.last) + 1 : this.requests.next,
+      lastRetried: () => (this.lanes.empty ? this.retries.last : this.sent),
       isFree: (route, key) =>
         (this.lanes.empty || !this.lanes.has(laneName(route, key.identity))) &&
         !this.encoding &&
@@ -113,14 +113,14 @@ export class Client {
 
   /**
    * Sends a command. `route` is a keyspace's number or `groupRoute(group)`; `key` is `NO_KEY` for a
-   * command to a group as a whole, `FOR_HOSTS` for one to its hosts. `live` notes the request.
+   * command to a group as a whole, `FOR_HOSTS` for one to its hosts. `known` is the key as it is in use here, or else its hash.
    */
   command(
     route: number,
     key: unknown,
     argument: unknown,
     call: CallSettings = DEFAULT_CALL,
-    live?: LiveKey,
+    known?: LiveKey | KeyHash,
   ): Promise<unknown> {
     if (this.closed !== undefined) return this.refuse(this.closed);
     if (this.inFlight >= REQUESTS_IN_FLIGHT_MAX) {
@@ -131,12 +131,12 @@ export class Client {
     }
     if (this.encoding) {
       // A getter of another call's argument made this one; that argument's record is half written.
-      return Promise.resolve().then(() => this.command(route, key, argument, call, live));
+      return Promise.resolve().then(() => this.command(route, key, argument, call, known));
     }
-    if (live !== undefined && this.requests.isUnderWay(live.lastHere)) {
+    if (known instanceof LiveKey && this.requests.isUnderWay(known.lastHere)) {
       // This node runs it itself. Should another one lead by now, that would get this command first.
       this.flush();
-      this.attempts.fence(live.lastHere);
+      this.attempts.fence(known.lastHere);
     }
     const isFirst = this.gathering.add();
     const chunk = this.outbox.current ?? this.openChunk();
@@ -148,10 +148,10 @@ export class Client {
     } finally {
       this.encoding = false;
     }
-    this.here.sends(live);
+    const isOnKey = (route & ROUTE_GROUP) === 0;
+    if (isOnKey) this.here.sends(known);
     const promise = new Promise<unknown>(capture);
-    const isTimed = isFirst && (route & ROUTE_GROUP) === 0;
-    const resolve = isTimed ? this.metrics.timed(captured, route) : captured;
+    const resolve = isFirst && isOnKey ? this.metrics.timed(captured, route) : captured;
     if (!this.lanes.empty && this.lanes.has(chunk.lane(chunk.last))) {
       this.addToLane(chunk, resolve, call);
       return promise;

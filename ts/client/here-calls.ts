@@ -5,8 +5,8 @@
 import { encodeHeld, holdValue, TOO_LARGE } from "../codec/value.ts";
 import { CommandId } from "../leader/command-id.ts";
 import type { LedShard } from "../leader/led-shard.ts";
-import type { LiveKey } from "../leader/live-key.ts";
-import { Call, type Callers } from "../leader/tickets.ts";
+import { LiveKey } from "../leader/live-key.ts";
+import { Call, type Callers, type ForgottenKey } from "../leader/tickets.ts";
 import {
   HELD_AMONG_MIN,
   HELD_BYTES_MIN,
@@ -16,9 +16,11 @@ import {
   REQUESTS_IN_FLIGHT_MAX,
 } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
+import type { KeyHash } from "../native/engine-types.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
 import type { CallSettings } from "./call.ts";
 import type { Requests } from "./requests.ts";
+import { SentKeys } from "./sent-keys.ts";
 
 type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isThrough" | "inFlight">;
 
@@ -31,15 +33,14 @@ export interface HereContext {
   settled(request: number, result: Result): void;
   refused(request: number, reason: number, unknown: boolean): void;
   workedOff(group: number): void;
-  /** All requests that the engine has, or is to get, have lower numbers, but for those that keys note. */
-  openFrom(): number;
+  /** No later request was sent again, or waits to be sent. */
+  lastRetried(): number;
 }
 
 /** See the head of this file. */
 export class HereCalls implements Callers {
-  /** The last request that was sent for the first time, on a key that does not note it. */
-  lastSent = 0;
-  /** The same on any key. */
+  private readonly sent = new SentKeys();
+  /** The last request that was sent for the first time, on any key. */
   private lastOfAll = 0;
   private readonly requests: Numbers;
   private readonly context: HereContext;
@@ -50,19 +51,19 @@ export class HereCalls implements Callers {
   }
 
   /** The next request is sent: what is called later on its key must not overtake it. */
-  sends(key: LiveKey | undefined): void {
+  sends(key: LiveKey | KeyHash | undefined): void {
     this.lastOfAll = this.requests.next;
     // A getter of its argument may have had the key forgotten.
-    if (key?.holder) key.lastSent = this.requests.next;
-    else this.lastSent = this.requests.next;
+    if (key instanceof LiveKey && key.holder !== null) key.lastSent = this.lastOfAll;
+    else this.sent.note(this.lastOfAll, key?.hash);
   }
 
-  get openFrom(): number {
-    return this.context.openFrom();
+  openFrom(hash: number): number {
+    return Math.max(this.sent.last(hash), this.context.lastRetried()) + 1;
   }
 
-  forgot(request: number = this.lastOfAll): void {
-    this.lastSent = Math.max(this.lastSent, request);
+  forgot(key?: ForgottenKey): void {
+    this.sent.note(key?.lastSent ?? this.lastOfAll, key?.hash);
   }
 
   acknowledged(): number {

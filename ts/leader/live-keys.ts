@@ -125,7 +125,7 @@ export class LiveKeys implements KeyHolder {
 
   /** Keeps a key that is not here. */
   add(key: LiveKey): void {
-    key.openFrom = this.callers.openFrom;
+    key.openFrom = this.callers.openFrom(key.hash);
     key.holder = this;
     key.epoch = this.epoch;
     this.hasAny = true;
@@ -177,7 +177,7 @@ export class LiveKeys implements KeyHolder {
     if (key.holder === null) return;
     this.heap.weigh(key, 0);
     key.holder = null;
-    this.callers.forgot(key.lastSent);
+    this.callers.forgot(key);
     const last = this.keys.pop() as LiveKey;
     if (last !== key) this.keys[key.slot] = last;
     last.slot = key.slot;

@@ -18,14 +18,20 @@ import { TicketResults } from "./ticket-results.ts";
 
 const NOTHING = new Uint8Array(0);
 
+/** What callers keep of a key that is not in use any more. */
+export interface ForgottenKey {
+  readonly hash: number;
+  readonly lastSent: number;
+}
+
 /** The callers of this node, whose commands come without a ticket. */
 export interface Callers {
-  /** Commands on a key that is not in use yet have lower numbers, if any are under way. */
-  readonly openFrom: number;
+  /** Commands on a key with this hash that is not in use yet have lower numbers, if any are under way. */
+  openFrom(hash: number): number;
   /** All requests below this number are settled. */
   acknowledged(): number;
-  /** A key is forgotten on which the last command that was sent has this number. Without one: any keys may be. */
-  forgot(request?: number): void;
+  /** A key is forgotten, and with it the last command that was sent on it. Without one: any keys may be. */
+  forgot(key?: ForgottenKey): void;
   settled(request: number, result: Result): void;
   /** A command has no outcome here, since this node does not lead; `unknown`: it may have had an effect. */
   givenBack(request: number, unknown: boolean): void;

@@ -9,6 +9,7 @@ import type { Tidying } from "../host/tidying.ts";
 import { LedShard } from "../leader/led-shard.ts";
 import { LiveKey } from "../leader/live-key.ts";
 import type { NativeEngine } from "../native/engine.ts";
+import type { KeyHash } from "../native/engine-types.ts";
 import { callChecks } from "../options/define-value.ts";
 import { findEntry, type KeyIndex } from "../shard/entry.ts";
 import type { Expiry } from "../shard/expiry.ts";
@@ -109,16 +110,17 @@ export class LocalKeyspace implements KeyspaceReplica {
     return found;
   }
 
-  /** Takes a key of such a shard into use. */
-  useKey(key: unknown): LiveKey | undefined {
+  /** Takes a key of such a shard into use. Of another shard's it gives the hash, if it has made that. */
+  useKey(key: unknown): LiveKey | KeyHash | undefined {
     if (!this.hasKeptShard) return undefined;
     const { engine, writer, number } = this;
     writer.reset();
     writeKey(writer, key);
     const encoded = writer.bytes.subarray(0, writer.length);
     const place = engine.hashKey(number, encoded);
-    const shard = place?.group == null ? undefined : this.shards.get(place.group);
-    return place !== null && shard instanceof LedShard ? shard.use(encoded, place) : undefined;
+    if (place?.group == null) return undefined;
+    const shard = this.shards.get(place.group);
+    return (shard instanceof LedShard && shard.use(encoded, place)) || place;
   }
 
   /** What the program has bound, unless it has removed the keyspace since. */

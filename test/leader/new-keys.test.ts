@@ -1,0 +1,63 @@
+/** A leader's own command on a key that is not in use goes by the engine only behind one that was sent on that key. */
+import { afterEach, expect, it, vi } from "vitest";
+import { HereCalls } from "../../ts/client/here-calls.ts";
+import { SentKeys } from "../../ts/client/sent-keys.ts";
+import { DIRECTORY_NAME } from "../../ts/directory/state.ts";
+import { LedShard } from "../../ts/leader/led-shard.ts";
+import { coreOf, replicaOf } from "../node/support/checksums.ts";
+import { counterModule } from "../node/support/modules.ts";
+import { openNode, QUICK } from "../node/support/nodes.ts";
+
+afterEach(() => void vi.restoreAllMocks());
+
+async function opened() {
+  const node = await openNode(QUICK);
+  const counters = await node.kv.openKeyspace("kv", counterModule, null, { maxShards: 1 });
+  const add = (key: string) => counters.command(key, "add");
+  await add("first");
+  return { node, add, command: vi.spyOn(HereCalls.prototype, "command") };
+}
+
+type Opened = Awaited<ReturnType<typeof opened>>;
+
+const WAYS = Object.entries({
+  "which was forgotten since": ({ add, command }: Opened) => {
+    command.mockReturnValueOnce(null);
+    const sent = add("sent");
+    const [, key] = command.mock.lastCall!;
+    key.holder!.drop(key);
+    return sent;
+  },
+  "whose shard was not led here": ({ add }: Opened) => {
+    vi.spyOn(LedShard.prototype, "use").mockReturnValueOnce(undefined);
+    return add("sent");
+  },
+});
+
+it.each(WAYS)("keeps its place behind one on the key, %s", async (_how, send) => {
+  const store = await opened();
+  expect(await Promise.all([send(store), store.add("sent")])).toEqual([1, 2]);
+});
+
+it.each(WAYS)("runs at once beside one on another key, %s", async (_how, send) => {
+  const store = await opened();
+  await Promise.all([send(store), store.add("new")]);
+  expect(store.command).toHaveLastReturnedWith(expect.any(Promise));
+});
+
+it("runs at once beside one to a group", async () => {
+  const { node, add, command } = await opened();
+  const { group } = replicaOf(node, DIRECTORY_NAME)!;
+  const claim = { type: "claim", workflow: 999, node: 0, now: 0, lockPeriod: 0 };
+  await Promise.all([coreOf(node).command(group, claim), add("new")]);
+  expect(command).toHaveLastReturnedWith(expect.any(Promise));
+});
+
+it("loses no request to an earlier one that is noted later", () => {
+  const sent = new SentKeys();
+  sent.note(9, 1);
+  sent.note(7, 1 + 2 ** 20);
+  sent.note(5);
+  sent.note(3);
+  expect([sent.last(1), sent.last(2)]).toEqual([9, 5]);
+});

@@ -1,0 +1,24 @@
+/**
+ * The last requests that were sent on keys which are not in use here: should one come into use, a command that this node
+ * runs itself must not overtake them. Keys share places by their hashes, so a number may be too high, but never too low.
+ */
+
+const PLACES: number = 2 ** 16;
+
+/** See the head of this file. */
+export class SentKeys {
+  private readonly byHash: number[] = new Array<number>(PLACES).fill(0);
+  private ofAny = 0;
+
+  /** A request is on a key with this hash; without one: on any. */
+  note(request: number, hash?: number): void {
+    if (request <= this.ofAny) return;
+    if (hash === undefined) this.ofAny = request;
+    else this.byHash[hash % PLACES] = Math.max(this.last(hash), request);
+  }
+
+  /** No later request was noted on a key with this hash. */
+  last(hash: number): number {
+    return Math.max(this.byHash[hash % PLACES] as number, this.ofAny);
+  }
+}
