@@ -15,6 +15,7 @@ export type LargeStep =
       readonly from: number;
       readonly keys: number;
       readonly keysPerShard?: number;
+      readonly valueBytes?: number;
     }
   | { readonly what: "first get" }
   | { readonly what: "wake"; readonly keys: number }
@@ -60,7 +61,8 @@ export async function takeStep(
       const looks = setInterval(() => {
         heap = Math.max(heap, process.memoryUsage().heapTotal);
       }, HEAP_LOOK_MS);
-      const seconds = await fillKeys(store, step.keys - step.from, (turn) => step.from + turn);
+      const { from, keys, valueBytes } = step;
+      const seconds = await fillKeys(store, keys - from, (turn) => from + turn, valueBytes);
       clearInterval(looks);
       const resident = process.resourceUsage().maxRSS * 1024;
       return { seconds, shards: (await kv.shards("large")).length, resident, heap };

@@ -1,13 +1,17 @@
 /** Three processes fill a keyspace at full speed: how far its shards are behind what its policy wants. */
+
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { RaftKVNode } from "raft-kv";
 import { startCluster } from "../contenders/cluster.ts";
 import { type LargeStep, takeStep } from "../large-node.ts";
-import type { Workload } from "../suite.ts";
+import { VALUE_BYTES } from "../many.ts";
+import type { Measure, Workload } from "../suite.ts";
 
 /** Each process fills this share of the usual many keys in, which is that of so many shards. */
 const SHARE = 0.2;
 const SHARDS_OF_EACH = 10;
+const SHORT_BYTES = 5;
 const LOOK_MS = 100;
 const BEHIND_MS_MAX = 120_000;
 
@@ -34,30 +38,38 @@ async function longestLag(
   return longest / 1000;
 }
 
+async function lagOf(directory: string, each: number, valueBytes: number): Promise<Measure> {
+  const keysPerShard = Math.ceil(each / SHARDS_OF_EACH);
+  const fill = (from: number, to: number): LargeStep => ({
+    what: "fill",
+    from: from * each,
+    keys: to * each,
+    keysPerShard,
+    valueBytes,
+  });
+  const { node, members, close } = await startCluster(directory);
+  try {
+    await takeStep(node, fill(0, 0));
+    const filling = Promise.all([
+      takeStep(node, fill(0, 1)),
+      ...members.map((member, at) => member.ask({ call: "run", large: fill(at + 1, at + 2) })),
+    ]);
+    const what = `longest that shards of ${keysPerShard} keys of ${valueBytes} bytes are behind the policy`;
+    return { what, unit: "s", values: [await longestLag(node, keysPerShard, filling)], goal: 5 };
+  } finally {
+    await close();
+  }
+}
+
 export const growing: Workload = {
   name: "growing",
   title: "splits of a keyspace that three processes fill at full speed",
   run: async ({ directory, extent }) => {
     const each = Math.ceil(extent.manyKeys * SHARE);
-    const keysPerShard = Math.ceil(each / SHARDS_OF_EACH);
-    const fill = (from: number, to: number): LargeStep => ({
-      what: "fill",
-      from: from * each,
-      keys: to * each,
-      keysPerShard,
-    });
-    const { node, members, close } = await startCluster(directory);
-    try {
-      await takeStep(node, fill(0, 0));
-      const filling = Promise.all([
-        takeStep(node, fill(0, 1)),
-        ...members.map((member, at) => member.ask({ call: "run", large: fill(at + 1, at + 2) })),
-      ]);
-      const what = `longest that shards of ${keysPerShard} keys are behind the policy`;
-      const values = [await longestLag(node, keysPerShard, filling)];
-      return { cases: [], measures: [{ what, unit: "s", values, goal: 5 }] };
-    } finally {
-      await close();
+    const measures: Measure[] = [];
+    for (const bytes of [VALUE_BYTES, SHORT_BYTES]) {
+      measures.push(await lagOf(join(directory, `${bytes}`), each, bytes));
     }
+    return { cases: [], measures };
   },
 };

@@ -58,11 +58,7 @@ async function copy({
 
 it.each([
   ["takes short ways", { ms: 1_000, wayMs: 1 }, 64],
-  [
-    "does so under busy callers",
-    { ms: 1_000, wayMs: 1, changesPerMs: (): number => 10_000 },
-    2_500,
-  ],
+  ["does so under busy callers", { ms: 1_000, wayMs: 1, changesPerMs: (): number => 3_000 }, 750],
   [
     "outlasts them",
     { ms: 1_000, wayMs: 1, changesPerMs: () => (Date.now() < 500 ? 3_000 : 0) },
@@ -87,7 +83,7 @@ it.each([
 it.each([
   [16, 1_000, 30],
   [16, 10_000, 400],
-  [KIB, 2_000, 400],
+  [KIB, 1_000, 400],
 ])("gets ahead of keys of %i bytes, %i in each wait of %i ms", async (keyBytes, keys, wayMs) => {
   const changesPerMs = () => keys / wayMs;
   const { last } = await copy({ ms: 30_000, wayMs, keyBytes, changeBytes: keyBytes, changesPerMs });

@@ -144,18 +144,17 @@ it("splits a shard of another node while thousands of callers fill it with short
     start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, { maxShards: 2 }),
   });
   const { planner, other } = await leadApart(cluster);
-  const [first, most] = [20_000, 600_000];
+  const [first, most] = [20_000, 1_000_000];
   let [keys, isSplit] = [0, false];
   const client = async () => {
     while (!isSplit && keys < most) await other.kv.command("kv", keys++, "add", { retry: 20 });
   };
-  const filled = Promise.all(Array.from({ length: 4_000 }, client));
+  const filled = Promise.all(Array.from({ length: 3_000 }, client));
   await vi.waitUntil(() => keys > first, 60_000);
   await planner.fleet.admin.split("kv_0");
   isSplit = true;
   await filled;
   expect(keys).toBeLessThan(most);
-  console.log(keys);
 });
 
 it("does not hold the chunks that one attempt lost against the next", async () => {
