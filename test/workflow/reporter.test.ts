@@ -13,6 +13,7 @@ class Node implements ReporterPorts {
   reports: { at: number; shards: readonly ReportedShard[] }[] = [];
   taken: (shard: ReportedShard) => boolean = () => true;
   available = true;
+  answerMs = 0;
   readonly reporter = new StatisticsReporter(this, { statsCollectionInterval: INTERVAL });
 
   now = () => this.time;
@@ -39,6 +40,8 @@ class Node implements ReporterPorts {
   async report(shards: readonly ReportedShard[]) {
     if (!this.available) throw new Error("no leader");
     this.reports.push({ at: this.time, shards });
+    if (this.answerMs > 0)
+      await new Promise<void>((resolve) => this.schedule(this.answerMs, resolve));
     return shards.filter(this.taken).map((shard) => shard.name);
   }
 
@@ -141,6 +144,17 @@ describe("the statistics reporter", () => {
     expect(node.last("kv_0")?.keys).toBe(103);
     await node.pass(REPORT_PAUSE_MS);
     expect(node.last("kv_0")?.keys).toBe(104);
+  });
+
+  test("reports a threshold that is crossed during a slow report behind that one", async () => {
+    node.add("kv_0", { keys: 100 });
+    node.answerMs = 3 * REPORT_PAUSE_MS;
+    node.reporter.start();
+    await node.pass(1);
+    node.change("kv_0", () => ({ keys: 101 }));
+    node.reporter.applied("kv", "kv_0", 101, 0, 0);
+    await node.pass(node.answerMs);
+    expect(node.last("kv_0")?.keys).toBe(101);
   });
 
   test("loads are per interval, whenever a report is made", async () => {

@@ -44,6 +44,8 @@ export class StatisticsReporter {
   private readonly shards = new Map<string, Known>();
   private running = false;
   private sending = false;
+  /** Was a report left out, since another one was under way? */
+  private isOwed = false;
   private intervalStart = 0;
   private lastReport = Number.NEGATIVE_INFINITY;
   private intervals = 0;
@@ -119,7 +121,8 @@ export class StatisticsReporter {
       this.intervalStart = now;
       this.forgetOthers(figures);
     }
-    // The load that was taken is kept in `carried`; a report that is still under way is enough.
+    // The load that was taken is kept in `carried`.
+    this.isOwed = this.sending;
     if (this.sending) return;
     const changed = figures.filter((shard) => all || !this.isTaken(shard));
     this.sending = true;
@@ -131,6 +134,7 @@ export class StatisticsReporter {
       // The directory has no leader at present; the figures go out with the next interval.
     }
     this.sending = false;
+    if (this.isOwed) this.hurry();
   }
 
   /**
