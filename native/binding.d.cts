@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (ead331551ca4892c) by `npm run build`. Private.
+// Generated from crates/addon/src (97fd610ffea773c4) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -252,9 +252,9 @@ export declare class NativeEngine {
    * have ended, 4 little-endian bytes; if nothing is due, when the next time comes, a double, 0 for never; the
    * length, 4 bytes, and the bytes of the sections of an entry that has those keys go; and then the keys of
    * which an alarm is due, each behind its hash and its fingerprint. `isTold`: the program's hook is to hear
-   * of the ends.
+   * of the ends. `keys`, and `bytes` of their values: so many are wanted, if that is more than usual.
    */
-  endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer>
+  endedKeys(group: number, now: number, isTold: boolean, keys: number, bytes: number): Promise<Buffer>
   /**
    * What the program's hook is to be told of commands that entries behind an index brought: from the one
    * at a position on, about so many bytes; null: there is no such shard. `docs/internals/state.md` has the layout.
@@ -298,7 +298,7 @@ export declare class NativeKeptShard {
   /** Begins to read what the shard has, from a hash on; null if it does not own that. */
   read(from: number, now: number): NativeShardReading | null
   /** Keys whose life has ended by a time. */
-  ended(now: number, isTold: boolean): Buffer
+  ended(now: number, isTold: boolean, keys: number, bytes: number): Buffer
   /** What the program's hook is to be told of commands that entries behind an index brought. */
   untold(after: number, from: number, maxBytes: number, hasViews: boolean): Buffer
   /** The latest changes behind an entry. */

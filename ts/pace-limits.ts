@@ -36,3 +36,8 @@ export const GOING_ON_MS_MAX = 25;
 export const COMMANDS_PER_LOOK = 16;
 /** Entries of one node that wait at a shard's leader. Its engine has eight under way, and further ones once it has given these up. */
 export const BACKLOG_ENTRIES_MAX = 16;
+/** Ends of lives and alarms are worked off in rounds of so many times what callers have added during the last one, */
+export const ENDED_AHEAD_TIMES = 2;
+/** up to so many keys, and bytes of their values: a hook has room for that beside what makes it hold them up. */
+export const ENDED_KEYS_MAX = 20_000;
+export const ENDED_BYTES_MAX: number = 64 * 1024 * 1024;

@@ -1,6 +1,8 @@
 /** Keys whose life has ended go slice by slice, each behind the one before. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { Endings } from "../../ts/leader/endings.ts";
+import { ENDED_BYTES_MAX, ENDED_KEYS_MAX } from "../../ts/limits.ts";
+import type { Portion } from "../../ts/native/engine-types.ts";
 
 const NOW = 1_700_000_000_000;
 
@@ -23,18 +25,22 @@ function found(keys: number, next = 0, alarms = 0): Buffer {
 function endings(...slices: Buffer[]) {
   const asked: number[] = [];
   const written: number[] = [];
+  const portions: Portion[] = [];
+  const log = { bytes: 0 };
   const clock = { behind: 0 };
   let [taken, rung]: (() => void)[] = [() => undefined, () => undefined];
   const it = new Endings({
     engine: {
       timeOfDay: () => Date.now() - clock.behind,
-      endedKeys: async (_group, now) => {
+      endedKeys: async (_group, now, _isTold, portion) => {
+        portions.push(portion);
         asked.push(now - NOW);
         return slices.shift() ?? found(0);
       },
     },
     group: 1,
     now: () => Date.now(),
+    logged: () => log.bytes,
     isTold: () => false,
     isHookBehind: () => false,
     write: (sections, whenTaken) => {
@@ -53,8 +59,29 @@ function endings(...slices: Buffer[]) {
     taken?.();
     await vi.advanceTimersByTimeAsync(0);
   };
-  return { it, asked, written, clock, take, haveRung: () => rung?.() };
+  return { it, asked, written, portions, log, clock, take, haveRung: () => rung?.() };
 }
+
+it("asks for twice what callers have added during the last round, up to a limit", async () => {
+  const { it: all, portions, log, take } = endings(found(9), found(9), found(9));
+  const add = (keys: number) => {
+    for (let left = keys; left > 0; left--) all.expect(NOW + 60_000);
+    log.bytes += keys * 1_000;
+  };
+  all.start();
+  add(9_000);
+  await vi.advanceTimersByTimeAsync(1_000);
+  for (const keys of [3_000, 99_000, 0]) {
+    add(keys);
+    await take();
+  }
+  expect(portions).toEqual([
+    [0, 0],
+    [6_000, 6_000_000],
+    [ENDED_KEYS_MAX, ENDED_BYTES_MAX],
+    [0, 0],
+  ]);
+});
 
 it("goes on once the log has both what ended and what alarms did", async () => {
   const { it: all, asked, written, take, haveRung } = endings(found(9, 0, 5));

@@ -12,6 +12,7 @@ import type {
   KeptShardState,
   Luggage,
   NativeShards,
+  Portion,
   SeenRecord,
   ShardReach,
 } from "../../ts/native/engine-types.ts";
@@ -145,10 +146,10 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.findAnswer(...asked) ?? null;
   }
 
-  async endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer> {
+  async endedKeys(group: number, now: number, isTold: boolean, portion: Portion): Promise<Buffer> {
     const { time } = this.world;
     await time.pause(this.owner, time.between(0, LOOKUP_MS_MAX));
-    return this.shard(group)?.ended(now, isTold) ?? Buffer.alloc(12);
+    return this.shard(group)?.ended(now, isTold, ...portion) ?? Buffer.alloc(12);
   }
 
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null {

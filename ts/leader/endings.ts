@@ -1,16 +1,24 @@
 /**
  * Has keys go whose life has ended, and alarms do what they do. The engine finds them, a bounded number at a
  * time, and the log has all replicas follow; only then come the next ones. Nobody reads a key after its end, so
- * that may take a moment, or wait for a hook that is far behind.
+ * that may take a moment, or wait for a hook that is far behind. Each round waits behind the callers, so it takes more than these
+ * have added during the one before.
  *
  * When the next one is due is asked of the engine where this node begins to lead, and noted with each
  * value that is committed.
  */
 import { RaftKVError } from "../errors.ts";
-import { ENDINGS_LOOK_MS_MAX, ENDINGS_LOOK_MS_MIN } from "../limits.ts";
-import type { NativeEngine } from "../native/engine-types.ts";
+import {
+  ENDED_AHEAD_TIMES,
+  ENDED_BYTES_MAX,
+  ENDED_KEYS_MAX,
+  ENDINGS_LOOK_MS_MAX,
+  ENDINGS_LOOK_MS_MIN,
+} from "../limits.ts";
+import type { NativeEngine, Portion } from "../native/engine-types.ts";
 
 const HEAD_BYTES = 16;
+const USUAL: Portion = [0, 0];
 
 /** The node, or its replica, is being closed, and the host has yet to hear of it. */
 function isOver(error: unknown): boolean {
@@ -23,6 +31,8 @@ export interface EndingsContext {
   readonly group: number;
   /** The shard's time, in milliseconds since 1970. */
   now(): number;
+  /** The bytes that this node has put into the log so far. */
+  logged(): number;
   /** Is the leader hook to hear of it? */
   isTold(): boolean;
   /** Has the hook so much to do that more would have commands refused? */
@@ -46,6 +56,9 @@ export class Endings {
   /** Are there alarms? They may not come late. */
   private areAlarms = false;
   private isStarted = false;
+  /** How many lives and alarms were committed since the last look, and what was logged before that. */
+  private added = 0;
+  private loggedBefore = 0;
   /** Counts how often all was forgotten. */
   private epoch = 0;
 
@@ -56,6 +69,7 @@ export class Endings {
   /** A life that ends then is committed, or an alarm; 0: anything may be due. */
   expect(due: number, isAlarm = false): void {
     this.areAlarms ||= isAlarm;
+    this.added++;
     if (!this.isStarted || due >= this.next) return;
     this.next = due;
     if (!this.isLooking && this.timer === undefined) this.wait();
@@ -94,7 +108,15 @@ export class Endings {
     }, time).unref();
   }
 
-  private async look(): Promise<void> {
+  private get aheadOfCallers(): Portion {
+    const bytes = this.context.logged() - this.loggedBefore;
+    return [
+      Math.min(ENDED_AHEAD_TIMES * this.added, ENDED_KEYS_MAX),
+      Math.min(ENDED_AHEAD_TIMES * bytes, ENDED_BYTES_MAX),
+    ];
+  }
+
+  private async look(portion: Portion = USUAL): Promise<void> {
     const { epoch, context } = this;
     const { engine, group } = context;
     try {
@@ -106,7 +128,8 @@ export class Endings {
       }
       this.isLooking = true;
       this.next = Number.POSITIVE_INFINITY;
-      const found = await engine.endedKeys(group, now, context.isTold());
+      [this.added, this.loggedBefore] = [0, context.logged()];
+      const found = await engine.endedKeys(group, now, context.isTold(), portion);
       if (epoch !== this.epoch) return;
       const end = HEAD_BYTES + found.readUInt32LE(12);
       const [hasEnded, isRinging] = [found.readUInt32LE(0) > 0, found.length > end];
@@ -116,7 +139,7 @@ export class Endings {
           if (epoch !== this.epoch || --left > 0) return;
           // There may be more.
           this.next = 0;
-          void this.look();
+          void this.look(this.aheadOfCallers);
         };
         this.areAlarms ||= isRinging;
         if (hasEnded) context.write(found.subarray(HEAD_BYTES, end), taken);

@@ -129,6 +129,7 @@ export class Leadership {
     this.endings = new Endings({
       isTold: () => shard.observer?.expired !== undefined,
       ...{ engine, group, failed: context.failed, now: () => this.clock.now() },
+      logged: () => this.bytesLogged,
       isHookBehind: () => this.lines.effects.holdsUpEndings,
       write: (sections, taken) => this.writeEnded(sections, taken),
       ring: (found, taken) => this.ringing.begin(found, taken),

@@ -7,6 +7,7 @@ import type {
   KeptShardStanding,
   KeptShardState,
   Luggage,
+  Portion,
   SeenRecord,
   ShardReach,
 } from "./shard-types.ts";
@@ -348,11 +349,10 @@ export interface NativeShards {
   readShard(group: number, from: number, now: number): KeptShardReading | null;
   /**
    * Keys of a shard whose life has ended by the time `now`, a bounded number of them: how many, 4
-   * little-endian bytes; if none, when the next life ends, or some
-   * seconds before, a double, 0 for never; and then the sections of
-   * an entry that has them go. `isTold`: the leader hook is to hear of it.
+   * little-endian bytes; if none, when the next life ends, or some seconds before, a double, 0 for never; and then
+   * the sections of an entry that has them go. `isTold`: the leader hook is to hear of it.
    */
-  endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer>;
+  endedKeys(group: number, now: number, isTold: boolean, portion: Portion): Promise<Buffer>;
   /**
    * The latest changes of a shard's keys behind an entry, about so many bytes (`ts/feeds/items.ts`); `after`
    * below 0: only where to go on from. `known`: the last change that the reader has of an entry that had more, or 0;

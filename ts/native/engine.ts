@@ -20,6 +20,7 @@ import type {
   MemberAddress,
   NativeEngine,
   OnEvents,
+  Portion,
   SeenRecord,
   StoredGroup,
   TestableEngine,
@@ -192,8 +193,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.findRecords(group, keys));
   }
 
-  endedKeys(group: number, now: number, isTold: boolean): Promise<Buffer> {
-    return typedAsync(() => this.#native.endedKeys(group, now, isTold));
+  endedKeys(group: number, now: number, isTold: boolean, portion: Portion): Promise<Buffer> {
+    return typedAsync(() => this.#native.endedKeys(group, now, isTold, ...portion));
   }
 
   changes(

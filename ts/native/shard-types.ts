@@ -48,6 +48,9 @@ export interface KeptShardStanding {
 /** What a query needs of that. */
 export type ShardReach = Pick<KeptShardStanding, "start" | "end" | "time" | "applied">;
 
+/** So many keys of which something is due are wanted at once, with so many bytes of values, if that is more than usual. */
+export type Portion = readonly [keys: number, bytes: number];
+
 /** A key as it was when it was last looked at. */
 export interface SeenRecord {
   /** What `findRecord` would have given then. */

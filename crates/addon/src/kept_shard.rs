@@ -17,8 +17,8 @@ use crate::{
     rebuilds::NativeShardState,
     seen::{NativeSeenRecord, News},
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, record_bytes,
-        untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, portion,
+        record_bytes, untold_bytes,
     },
     shards::{NativeShardReading, NativeShardStanding, origin, untold_wanted},
 };
@@ -169,9 +169,9 @@ impl NativeKeptShard {
 
     /// Keys whose life has ended by a time.
     #[napi(catch_unwind)]
-    pub fn ended(&self, now: f64, is_told: bool) -> Result<Buffer> {
-        let now = number("now", now)?;
-        Ok(ended_bytes(&self.shard.ended(now, is_told)))
+    pub fn ended(&self, now: f64, is_told: bool, keys: f64, bytes: f64) -> Result<Buffer> {
+        let (now, portion) = (number("now", now)?, portion(keys, bytes)?);
+        Ok(ended_bytes(&self.shard.ended(now, is_told, portion)))
     }
 
     /// What the program's hook is to be told of commands that entries behind an index brought.

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
-use raft_kv_state::{Answer, Copied, Ended, IdStanding, Untold};
+use raft_kv_state::{Answer, Copied, Ended, IdStanding, Portion, Untold};
 
-use crate::{arguments::number, errors::Result, limits::KEYS_PAGE_BYTES};
+use crate::arguments::{integer, number};
+use crate::errors::Result;
+use crate::limits::{ID_MAX, KEYS_PAGE_BYTES};
 
 const RECORD_HEAD_BYTES: usize = 28;
 
@@ -129,6 +131,14 @@ pub fn copied_bytes(copied: &Copied) -> Buffer {
     bytes.extend((copied.changes as f64).to_le_bytes());
     bytes.extend_from_slice(&copied.keys);
     bytes.into()
+}
+
+/// What `endedKeys` is asked for.
+pub fn portion(keys: f64, bytes: f64) -> Result<Portion> {
+    Ok(Portion {
+        keys: integer("keys", keys, ID_MAX)? as u32,
+        bytes: integer("bytes", bytes, ID_MAX)? as u32,
+    })
 }
 
 /// Keys whose life has ended as `endedKeys` gives them.

@@ -15,8 +15,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     promise::promise,
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, put_item,
-        record_bytes, record_content, untold_bytes,
+        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, portion,
+        put_item, record_bytes, record_content, untold_bytes,
     },
 };
 
@@ -234,7 +234,7 @@ impl NativeEngine {
     /// have ended, 4 little-endian bytes; if nothing is due, when the next time comes, a double, 0 for never; the
     /// length, 4 bytes, and the bytes of the sections of an entry that has those keys go; and then the keys of
     /// which an alarm is due, each behind its hash and its fingerprint. `isTold`: the program's hook is to hear
-    /// of the ends.
+    /// of the ends. `keys`, and `bytes` of their values: so many are wanted, if that is more than usual.
     #[napi(catch_unwind, ts_return_type = "Promise<Buffer>")]
     pub fn ended_keys<'env>(
         &self,
@@ -242,12 +242,15 @@ impl NativeEngine {
         group: f64,
         now: f64,
         is_told: bool,
+        keys: f64,
+        bytes: f64,
     ) -> Result<Object<'env>> {
         let engine = self.delivery.engine()?;
         let (group, now) = (id("group", group)?, number("now", now)?);
-        let asked = engine.clone();
+        let (asked, portion) = (engine.clone(), portion(keys, bytes)?);
         promise(env, &engine, async move {
-            Ok(ended_bytes(&asked.ended(group, now, is_told).await?))
+            let ended = asked.ended(group, now, is_told, portion).await?;
+            Ok(ended_bytes(&ended))
         })
     }
 

@@ -60,8 +60,8 @@ pub use entry::{
 pub use guards::{Guard, without};
 pub use sessions::{IdStanding, Luggage, Unsettled};
 pub use shard::{
-    Answer, Applied, Changed, Copied, Effect, Ended, Ending, Parked, Rejection, Reply, Shard,
-    Status, Untold, UntoldWanted,
+    Answer, Applied, Changed, Copied, Effect, Ended, Ending, Parked, Portion, Rejection, Reply,
+    Shard, Status, Untold, UntoldWanted,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{Indexing, PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};

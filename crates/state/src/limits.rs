@@ -110,7 +110,7 @@ pub(crate) const UNTOLD_VIEW_BYTES: usize = 4 * 1024 * 1024;
 /// Keys of which an alarm is due that a leader is given at once.
 pub(crate) const ALARMS_TOGETHER: usize = 10_000;
 
-/// Keys whose life has ended that go with one entry: applying it holds nothing up for long.
+/// Keys whose life has ended that usually go with one entry: applying it holds nothing up for long.
 pub(crate) const ENDED_TOGETHER: u64 = 1_000;
 
 /// Bytes of keys of either kind from which on no further one goes with them.

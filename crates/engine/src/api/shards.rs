@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Disk, Ended, IdStanding, Luggage, Origin, Record, Seen, Snapshot, Untold,
-    UntoldWanted,
+    Answer, Copied, Disk, Ended, IdStanding, Luggage, Origin, Portion, Record, Seen, Snapshot,
+    Untold, UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -137,11 +137,14 @@ impl Engine {
         group: u32,
         now_ms: u64,
         is_told: bool,
+        portion: Portion,
     ) -> Result<Ended, EngineError> {
         let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
         let ended = world::blocking(move || {
             let shard = open.replica.shard.as_ref();
-            shard.map_or(Ok(Ended::default()), |shard| shard.ended(now_ms, is_told))
+            shard.map_or(Ok(Ended::default()), |shard| {
+                shard.ended(now_ms, is_told, portion)
+            })
         });
         let ended = ended.await.map_err(|_| EngineError::NoSuchGroup(group))?;
         ended.map_err(|_| unreadable(group))

@@ -24,7 +24,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin,
+    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Portion,
     Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
 };
 
@@ -332,10 +332,15 @@ impl KeptShard {
     }
 
     /// Keys whose life has ended by a time; see [`Shard::ended`].
-    pub(crate) fn ended(&self, now_ms: u64, is_told: bool) -> Result<Ended, Unreadable> {
+    pub(crate) fn ended(
+        &self,
+        now_ms: u64,
+        is_told: bool,
+        portion: Portion,
+    ) -> Result<Ended, Unreadable> {
         // They are looked for while the shard goes on.
         let shard = self.state.lock().shard.clone();
-        let ended = shard.ended(now_ms, is_told);
+        let ended = shard.ended(now_ms, is_told, portion);
         match shard.damage().is_there() {
             true => Err(Unreadable),
             false => Ok(ended),

@@ -91,7 +91,8 @@ pub fn end(process: &Arc<Process>, group: u32) {
             sessions: Vec::new(),
             sections: Vec::new(),
         };
-        if let (Ok(ended), Ok(head)) = (engine.ended(group, now_ms, false).await, head.encode())
+        let ended = engine.ended(group, now_ms, false, Default::default());
+        if let (Ok(ended), Ok(head)) = (ended.await, head.encode())
             && ended.keys > 0
         {
             // Nobody waits for what becomes of it: no entry of commands has the number.

@@ -24,24 +24,36 @@ pub struct Ended {
     pub next_ms: Option<u64>,
 }
 
+/// How much of what is due is wanted at once. Less than the usual amount stands for that.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Portion {
+    /// Keys of either kind.
+    pub keys: u32,
+    /// Bytes of their values.
+    pub bytes: u32,
+}
+
 impl Shard {
     /// Owned keys of which something is due by a time: a bounded number of them. `is_told`: the program's hook
     /// is to hear of the end of their lives.
     #[must_use]
-    pub fn ended(&self, now_ms: u64, is_told: bool) -> Ended {
+    pub fn ended(&self, now_ms: u64, is_told: bool, portion: Portion) -> Ended {
+        let keys_max = ENDED_TOGETHER.max(portion.keys.into());
+        let alarms_max = ALARMS_TOGETHER.max(portion.keys as usize);
+        let bytes_max = ENDED_BYTES.saturating_mul((keys_max / ENDED_TOGETHER) as usize);
         let mut ended = Ended::default();
         let mut content = Vec::new();
         let (mut alarms, mut values_bytes) = (0, 0);
         for record in self.table.due(self.range, now_ms) {
             values_bytes += record.value.length();
-            let is_much = values_bytes >= ENDED_VALUES_BYTES;
+            let is_much = values_bytes >= ENDED_VALUES_BYTES.max(portion.bytes as usize);
             if !record.has_ended(now_ms) {
                 let KeyHash { hash, fingerprint } = record.hash;
                 ended.alarms.extend(hash.to_le_bytes());
                 ended.alarms.extend(fingerprint.to_le_bytes());
                 ended.alarms.extend_from_slice(&record.key);
                 alarms += 1;
-                if alarms == ALARMS_TOGETHER || ended.alarms.len() > ENDED_BYTES || is_much {
+                if alarms == alarms_max || ended.alarms.len() > bytes_max || is_much {
                     break;
                 }
                 continue;
@@ -59,7 +71,7 @@ impl Shard {
                 Section::Hook { argument }.append_to(&mut ended.sections, &mut content);
             }
             ended.keys += 1;
-            if ended.keys == ENDED_TOGETHER || ended.sections.len() > ENDED_BYTES || is_much {
+            if ended.keys == keys_max || ended.sections.len() > bytes_max || is_much {
                 break;
             }
         }

@@ -28,7 +28,7 @@ pub(crate) use hooks::Hooks;
 use lines::Taking;
 
 pub use answer::{Answer, Applied, Changed, Effect, Rejection, Reply};
-pub use ended::Ended;
+pub use ended::{Ended, Portion};
 pub(crate) use hooks::HookPart;
 pub use parking::Parked;
 pub(crate) use parking::Parking;

@@ -6,6 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use raft_kv_routing::{HASH_SPACE, HashRange};
 
+use crate::Portion;
 use crate::{Reply, Restoring, Shard, Snapshot, SnapshotError, Step, Transfer};
 
 use super::program::KEYSPACE;
@@ -86,7 +87,7 @@ proptest! {
             let (read, index) = layers.reading(indexes).unwrap().finish_indexed().unwrap();
             prop_assert!(snapshot(&read) == snapshot(&model));
             prop_assert_eq!(read.tally(), model.tally());
-            prop_assert_eq!(read.ended(20_000, true), model.ended(20_000, true));
+            prop_assert_eq!(read.ended(20_000, true, Portion::default()), model.ended(20_000, true, Portion::default()));
             let changed = |shard: &Shard| shard.table.changed(Some(HashRange::FULL), before);
             prop_assert!(changed(&read).eq(changed(&model)));
             for key in (0..2 * keys).step_by(5).map(u16::to_le_bytes) {

@@ -8,6 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use raft_kv_routing::{HASH_SPACE, HashRange};
 
+use crate::Portion;
 use crate::table::{Record, Value, add_to_runs};
 use crate::{
     Amount, Disk, Entry, EntryError, Indexing, Restoring, Seen, Shard, SmallBytes, Snapshot,
@@ -124,7 +125,7 @@ proptest! {
                 }
             }
             prop_assert_eq!(shard.tally(), awake.tally());
-            prop_assert_eq!(shard.ended(20_000, true), awake.ended(20_000, true));
+            prop_assert_eq!(shard.ended(20_000, true, Portion::default()), awake.ended(20_000, true, Portion::default()));
             let first = |shard: &Shard| shard.table.first_end(Some(range));
             prop_assert_eq!(first(&shard), first(&awake));
         }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
+use crate::Portion;
 use crate::limits::ENDED_VALUES_BYTES;
 use crate::{ALARM, Disk, Restoring, Shard, SnapshotFile};
 
@@ -44,10 +45,16 @@ fn resting(length: usize, ends_ms: u64) -> (Shard, impl Fn() -> usize) {
 #[test]
 fn are_read_once_until_one_is_due() {
     let (shard, read) = resting(100, 4_000);
-    assert_eq!(shard.clone().ended(1, false).keys, 0);
+    assert_eq!(shard.clone().ended(1, false, Portion::default()).keys, 0);
     assert!(read() > 0);
-    assert_eq!((shard.clone().ended(3_999, false).keys, read()), (0, 0));
-    assert!(shard.ended(4_000, false).keys > 0);
+    assert_eq!(
+        (
+            shard.clone().ended(3_999, false, Portion::default()).keys,
+            read()
+        ),
+        (0, 0)
+    );
+    assert!(shard.ended(4_000, false, Portion::default()).keys > 0);
 }
 
 #[test]
@@ -60,7 +67,7 @@ fn are_not_read_for_each_that_goes() {
 #[test]
 fn are_read_for_some_alarms_at_a_time() {
     let (shard, read) = resting(10_000, ALARM + 1);
-    assert!(!shard.ended(1, false).alarms.is_empty());
+    assert!(!shard.ended(1, false, Portion::default()).alarms.is_empty());
     assert!(read() < 2 * ENDED_VALUES_BYTES);
 }
 
@@ -81,7 +88,7 @@ proptest! {
                     None => delete(shard, key),
                 }
             }
-            prop_assert_eq!(shard.ended(now_ms, false), awake.ended(now_ms, false));
+            prop_assert_eq!(shard.ended(now_ms, false, Portion::default()), awake.ended(now_ms, false, Portion::default()));
         }
     }
 }
