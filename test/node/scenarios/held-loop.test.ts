@@ -1,5 +1,6 @@
 /** The time in which a program holds its own event loop is not taken from its calls. */
-import { expect, it } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
+import { WorkflowSteps } from "../../../ts/workflow/steps.ts";
 import { lifecycleOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { inPlace } from "../support/placement.ts";
@@ -32,7 +33,7 @@ async function behindAnHour<T>(call: Promise<T>, waits: () => boolean): Promise<
   const ended = call.then(() => true);
   const turn = () => Promise.race([ended, new Promise(setImmediate)]);
   for (let isOver = false; !isOver && !waits(); ) isOver = (await turn()) === true;
-  await turn();
+  expect(await turn(), "the call has ended before it could be held").not.toBe(true);
   performance.now = () => now() + 3_600_000;
   return call;
 }
@@ -40,6 +41,16 @@ async function behindAnHour<T>(call: Promise<T>, waits: () => boolean): Promise<
 it("a keyspace gets its first shard and its `minShards` behind it, and a split ends", async () => {
   const node = (await startCluster(1)).nodes[0]!;
   await node.kv.init();
+  // Else all steps might be taken between two looks.
+  const { carryOut } = WorkflowSteps.prototype;
+  const slowly = vi.spyOn(WorkflowSteps.prototype, "carryOut").mockImplementation(async function (
+    this: WorkflowSteps,
+    workflow,
+  ) {
+    for (let turns = 0; turns < 4; turns++) await new Promise(setImmediate);
+    return carryOut.call(this, workflow);
+  });
+  onTestFinished(() => slowly.mockRestore());
   const workflows = () => [...lifecycleOf(node).keyspaces().directory!.workflows.values()];
   const runs = (kind: string) => () => workflows().some((it) => it.kind === kind);
   const first = node.kv.openKeyspace("first", numbers, null, { maxShards: 1 });
