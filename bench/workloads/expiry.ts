@@ -56,6 +56,22 @@ async function costs(keyspace: Texts, { extent }: Context, clients: number): Pro
   return { what: `what an end costs a set, ${clients} clients`, unit: "%", values, goal: 5 };
 }
 
+async function keysIn(keyspace: Texts): Promise<number> {
+  return (await keyspace.shards()).reduce((sum, shard) => sum + shard.keys, 0);
+}
+
+/** Clients that never rest add keys whose lives end at once: how many of them are there when they stop. */
+async function leftOver(keyspace: Texts, { extent }: Context): Promise<Measure> {
+  const [keys, before] = [extent.manyKeys, await keysIn(keyspace)];
+  let next = 0;
+  const client = async () => {
+    while (next < keys) await keyspace.command(`brief ${next++}`, { value: "gone", life: 1 });
+  };
+  await Promise.all(Array.from({ length: FILLED_TOGETHER }, client));
+  const what = `left of ${keys} ended values behind the ${FILLED_TOGETHER} clients that add them`;
+  return { what, unit: "%", values: [(100 * ((await keysIn(keyspace)) - before)) / keys] };
+}
+
 /** Many lives end at one moment, under clients that have nothing to do with them. */
 async function ends(keyspace: Texts, { extent }: Context): Promise<Measure[]> {
   const keys = extent.manyKeys;
@@ -76,12 +92,11 @@ async function ends(keyspace: Texts, { extent }: Context): Promise<Measure[]> {
         keyspace.command(`lasting ${keyOf(turn)}`, { value: value(), life: 0 }),
       )
     ).max;
-  const left = async () => (await keyspace.shards()).reduce((sum, shard) => sum + shard.keys, 0);
-  const before = await left();
+  const before = await keysIn(keyspace);
   let calm = 0;
   while (Date.now() < until) calm = Math.max(calm, await longest());
   let busy = 0;
-  while ((await left()) > before - keys) busy = Math.max(busy, await longest());
+  while ((await keysIn(keyspace)) > before - keys) busy = Math.max(busy, await longest());
   const one = (what: string, unit: string, figure: number) => ({ what, unit, values: [figure] });
   return [
     one(`until ${keys} keys are gone whose lives end at once`, "s", (Date.now() - until) / 1000),
@@ -99,6 +114,7 @@ export const expiry: Workload = {
       for (const clients of context.extent.clients) {
         measures.push(await costs(keyspace, context, clients));
       }
-      return { cases: [], measures: [...measures, ...(await ends(keyspace, context))] };
+      measures.push(...(await ends(keyspace, context)), await leftOver(keyspace, context));
+      return { cases: [], measures };
     }),
 };
