@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (97fd610ffea773c4) by `npm run build`. Private.
+// Generated from crates/addon/src (90f004a4fee771b1) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -500,6 +500,8 @@ export interface NativeStatistics {
   groupsLeftOver: number
   /** Open groups whose member here may lack something that it acknowledged. */
   groupsInDoubt: number
+  /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
+  groupsCatchingUp: number
   /** Commands taken. */
   commands: number
   /** Entries proposed. */

@@ -86,6 +86,12 @@ export interface ReportsContext {
   details(): Promise<unknown>;
 }
 
+/** The problem of a node of which so many groups have yet to catch up, if any have. */
+export function catchingUp(groups: number): string[] {
+  if (groups === 0) return [];
+  return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
+}
+
 /** See the head of this file. */
 export class NodeReports {
   private readonly context: ReportsContext;
@@ -198,7 +204,7 @@ export class NodeReports {
 
   private async report(): Promise<NodeReport> {
     const { host, engine, storedGroups, keysBytesMax, electionTimeout } = this.context;
-    const { shardBytes, journalDiskBytes } = engine.statistics();
+    const { shardBytes, journalDiskBytes, groupsCatchingUp } = engine.statistics();
     const leads: number[] = [];
     const one = async (group: number) => {
       const replica = host.replica(group);
@@ -216,7 +222,7 @@ export class NodeReports {
       cacheHits: this.context.cacheHits(),
       diskBytes: journalDiskBytes,
       requestsInFlight: this.context.requestsInFlight(),
-      problems: host.problems(),
+      problems: [...host.problems(), ...catchingUp(groupsCatchingUp)],
       hookCallsWaiting: this.context.hookCallsWaiting(),
     };
   }

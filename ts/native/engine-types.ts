@@ -136,6 +136,8 @@ export interface EngineStatistics {
   readonly groupsLeftOver: number;
   /** Open groups whose member here may lack something that it acknowledged. */
   readonly groupsInDoubt: number;
+  /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
+  readonly groupsCatchingUp: number;
   /** Commands taken. */
   readonly commands: number;
   readonly entriesProposed: number;

@@ -1,5 +1,6 @@
 /** Whether a node is ready to serve: what a probe asks before calls are sent to it. */
 
+import { catchingUp } from "../admin/reports.ts";
 import type { Core } from "../core/core.ts";
 import { isInMemory } from "../durability.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -26,7 +27,7 @@ function missingInMemory({ fleet, groups, nodeId }: Core): number {
 
 /**
  * The storage takes writes, all groups here know a leader and reach a majority of their members,
- * without which a leader is none, what the node lost is there again, and what is committed is applied soon.
+ * without which a leader is none, what the node lost or missed is there, and what is committed is applied soon.
  */
 export function readinessOf(core: Core): Readiness {
   const reasons: string[] = [];
@@ -52,9 +53,10 @@ export function readinessOf(core: Core): Readiness {
     `${names.length} groups of this node, such as ${names.slice(0, NAMED).join(", ")},`;
   if (leaderless.length > 0) reasons.push(`${some(leaderless)} have no leader`);
   if (cutOff.length > 0) reasons.push(`${some(cutOff)} reach no majority of their members`);
-  const { eventBytes, groupsInDoubt } = core.engine.statistics();
+  const { eventBytes, groupsInDoubt, groupsCatchingUp } = core.engine.statistics();
   const missing = groupsInDoubt + missingInMemory(core);
   if (missing > 0) reasons.push(`${missing} groups of this node get what it lost with its memory`);
+  reasons.push(...catchingUp(groupsCatchingUp));
   if (eventBytes > READY_APPLY_BYTES_MAX) {
     reasons.push(`${eventBytes} bytes of committed entries wait to be applied`);
   }

@@ -238,6 +238,15 @@ pub const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 /// Entries that a learner may be behind and still count as caught up.
 pub const LEARNER_LAG_MAX: u64 = 64;
 
+/// How old the state of a member may be that counts as level with its group: callers would wait so long if it led.
+pub const LEVEL_LAG_MAX: Duration = Duration::from_millis(250);
+
+/// How old that of one which was elected may be, before a level one is to lead in its place.
+pub const LEADER_LAG_MAX: Duration = Duration::from_secs(1);
+
+/// How long a transfer waits for a member that is level.
+pub const LEVEL_WAIT: Duration = Duration::from_millis(250);
+
 /// How often progress that openraft does not announce is looked at.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -13,6 +13,8 @@ pub struct EngineStatistics {
     pub groups_left_over: u64,
     /// Open groups whose member here may lack something that it acknowledged.
     pub groups_in_doubt: u64,
+    /// Open groups whose member here has yet to get, or to apply, what it missed before this process began.
+    pub groups_catching_up: u64,
     /// Commands taken.
     pub commands: u64,
     /// Entries proposed.

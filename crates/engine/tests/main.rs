@@ -1,6 +1,7 @@
 //! The tests that call the engine as a host does. One program for all of them: compiling each
 //! by itself takes minutes.
 
+mod behind;
 mod commands;
 mod forgetting;
 mod groups;

@@ -1,6 +1,7 @@
-/** Probes of nodes whose cluster has lost its majority. */
+/** Probes of nodes whose cluster has lost its majority, or that are behind it. */
 import { expect, it } from "vitest";
-import type { RaftKVNode } from "../../../ts/index.ts";
+import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { allKnow, startCluster } from "../support/cluster.ts";
 import { eventually } from "../support/waiting.ts";
 
@@ -18,4 +19,32 @@ it("a node is not ready while its groups reach no majority, also where it led th
     return ready ? undefined : reasons;
   });
   expect(reasons.join()).toMatch(/RaftFleet\.Fleet, (have no leader|reach no majority)/);
+});
+
+const texts: ValuePerKey<string, number, string, null, null, number> = {
+  command: (_previous, _size, _key, text) => [null, 1, text, 1],
+  query: (text) => [text.length, 1],
+};
+
+it.each([
+  ["ready", async ({ fleet }: TestNode) => (await fleet.readiness()).ready],
+  ["healthy", async ({ fleet }: TestNode) => (await fleet.admin.status()).healthy],
+])("a node that comes back is %s only when it has what it missed", async (what, isSo) => {
+  await using cluster = await createTestCluster({
+    nodes: 3,
+    start: async ({ kv }) => {
+      await kv.init();
+      await kv.openKeyspace("texts", texts, null, { maxShards: 1 });
+    },
+  });
+  const [{ kv }, away] = cluster.nodes as [TestNode, TestNode];
+  const [last, text] = [1_000, "x".repeat(100_000)];
+  const lengthThere = () => away.kv.query("texts", last, null, { consistency: "stale" });
+  await kv.command("texts", last, "old");
+  await eventually("a replica", async () => (await lengthThere()) === 3);
+  await cluster.kill(away);
+  for (let key = 0; key <= last; key++) await kv.command("texts", key, text);
+  await cluster.restart(away);
+  await eventually(what, () => isSo(away));
+  expect(await lengthThere()).toBe(text.length);
 });

@@ -218,6 +218,9 @@ impl Engine {
         let shared = &self.0;
         EngineStatistics {
             groups: shared.group_count() as u64,
+            groups_catching_up: (shared.all().iter())
+                .filter(|it| it.replica.is_catching_up() && shared.returned.lock().contains(&it.id))
+                .count() as u64,
             groups_in_doubt: shared.all().iter().filter(|it| it.is_in_doubt()).count() as u64,
             groups_left_over: shared.journal.left_over().len() as u64,
             event_bytes: shared.events.bytes() as u64,

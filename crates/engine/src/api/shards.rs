@@ -1,6 +1,5 @@
 //! Shards whose state the engine keeps: what their leader's host does with commands.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -215,10 +214,8 @@ impl Engine {
     /// Whether this node's member of a group has come level with a leader since it was opened.
     #[must_use]
     pub fn has_caught_up(&self, group: u32) -> bool {
-        self.0.find(group).is_some_and(|group| {
-            let applied = group.replica.given.load(Ordering::SeqCst);
-            group.replica.catching_up.is_over(applied)
-        })
+        let group = self.0.find(group);
+        group.is_some_and(|group| group.replica.has_caught_up())
     }
 
     /// Waits until a shard has applied an entry behind this one; `false`: none came for so long, or the group is

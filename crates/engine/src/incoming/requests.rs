@@ -65,12 +65,11 @@ fn left_out(membership: LogId) -> Response {
 
 async fn append(replica: &Replica, raft: &Raft, mut request: AppendRequest) -> Response {
     replica.heard_from(request.vote);
-    if let Some(commit) = request.commit {
-        let applied = replica.given.load(Ordering::SeqCst);
-        replica.catching_up.heard(commit.index, applied);
-    }
     if !replica.applies() {
         request.commit = None;
+    }
+    if let Some(commit) = request.commit {
+        replica.heard_commit(commit.index);
     }
     requests::append(raft, request, replica.shard.is_some()).await
 }

@@ -1,7 +1,7 @@
 //! A node hands what it leads to others before it closes: they would wait for a lease, and then for
 //! an election, before anybody leads it again. It does so too while its host stands still: then it
 //! would go on leading, and no read of what it leads would be answered on any node. And with groups whose
-//! code its host does not have, and while its disk is behind.
+//! code its host does not have, or in which it was elected with much to apply, and while its disk is behind.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::{Group, wake_group};
 use crate::lifecycle::disk_watch::DiskWatch;
-use crate::lifecycle::transfer::{check_could_lead, voters_by_progress};
-use crate::limits::{HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX};
+use crate::lifecycle::transfer::{Serves, check_could_lead, voters_by_progress};
+use crate::limits::{
+    HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX, LEADER_LAG_MAX,
+    LEVEL_WAIT,
+};
 use crate::node::Shared;
 
 /// Hands all groups that this node leads to a voter that answers, has the log and the code; side by
@@ -47,6 +50,9 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             !replica.is_bound() && replica.beats()
         });
         join_all(unserved.map(|group| hand_over_unserved(&shared, group))).await;
+        let mut behind = shared.all();
+        behind.retain(|group| group.replica.beats() && group.replica.lag() > LEADER_LAG_MAX);
+        hand_over(&shared, &behind, "has much to apply").await;
         if disk.look(&shared) {
             hand_over(&shared, &shared.all(), "has a disk that is behind").await;
         }
@@ -89,7 +95,8 @@ async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: &str) -> Option
     }
     let (raft, lease) = (group.raft()?.clone(), &group.replica.lease);
     wake_group(group).await;
-    let asked = lease.now();
+    let (asked, begun) = (lease.now(), Instant::now());
+    let is_behind = group.replica.lag() > LEADER_LAG_MAX;
     raft.trigger().heartbeat().await.ok()?;
     let _changing = group.changing.lock().await;
     loop {
@@ -99,11 +106,11 @@ async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: &str) -> Option
             .into_iter()
             .filter(|voter| lease.heard_since(*voter, asked));
         for heir in heard {
-            if check_could_lead(shared, &group.replica, heir)
-                .await
-                .is_err()
-            {
-                continue;
+            match check_could_lead(shared, &group.replica, heir).await {
+                Ok(Serves::AtOnce) => {}
+                // Better than none; but two such would hand the group to and fro.
+                Ok(Serves::Later) if !is_behind && begun.elapsed() >= LEVEL_WAIT => {}
+                _ => continue,
             }
             tracing::info!(
                 group = group.id,

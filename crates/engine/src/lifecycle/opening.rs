@@ -70,6 +70,7 @@ pub(crate) async fn create(
                 shared.journal.raise_format()?;
             }
             save_descriptor(&log, descriptor).await?;
+            shared.returned.lock().remove(&id);
         }
     }
     if let Some(group) = shared.find(id) {

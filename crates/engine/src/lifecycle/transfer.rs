@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::EngineError;
 use crate::groups::wake_group;
 use crate::lifecycle::leader::{matching, not_leader, opened, stopped};
-use crate::limits::{LEARNER_LAG_MAX, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
+use crate::limits::{LEARNER_LAG_MAX, LEVEL_WAIT, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::method;
 use crate::node::Shared;
 use crate::raft::{Raft, Replica};
@@ -24,6 +24,14 @@ pub(crate) enum Readiness {
     CouldLead = 1,
     /// Its program's event loop stands still.
     StandsStill = 2,
+}
+
+/// When a member that could lead would serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Serves {
+    AtOnce,
+    /// Once it has applied what its log has.
+    Later,
 }
 
 /// Who may take over from a leader that has the code.
@@ -74,7 +82,7 @@ pub(crate) async fn transfer_leader(
     wait_until_matching(replica, &raft, to).await?;
     // Any voter is as good as a leader without the code.
     if replica.is_bound() && heir == Heir::WithCode {
-        check_could_lead(&shared, replica, to).await?;
+        wait_until_level(&shared, replica, to).await?;
     }
     tracing::info!(group = id, to, "hands leadership over");
     // From here on it answers nothing by itself: the other may lead at once.
@@ -129,13 +137,26 @@ async fn wait_until_matching(replica: &Replica, raft: &Raft, to: u64) -> Result<
     Err(EngineError::TimedOut(what))
 }
 
+/// Waits a little until a member could lead, and would serve at once.
+async fn wait_until_level(shared: &Shared, replica: &Replica, to: u64) -> Result<(), EngineError> {
+    let end = Instant::now() + LEVEL_WAIT;
+    while check_could_lead(shared, replica, to).await? == Serves::Later {
+        if Instant::now() >= end {
+            let what = format!("node {to} has not caught up with group {}", replica.id);
+            return Err(EngineError::TimedOut(what));
+        }
+        sleep(PROGRESS_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// Asks a member whether it would take the group over. One that was started anew may not have the
 /// code yet; a transfer that it refuses would leave the group without a leader for a lease.
 pub(crate) async fn check_could_lead(
     shared: &Shared,
     replica: &Replica,
     to: u64,
-) -> Result<(), EngineError> {
+) -> Result<Serves, EngineError> {
     let others = replica.other_members();
     let Some(member) = others.into_iter().find(|member| member.node == to) else {
         return Err(not_leader(replica));
@@ -146,7 +167,12 @@ pub(crate) async fn check_could_lead(
         .links
         .call(&member, method::COULD_LEAD, asked.freeze());
     match timeout(MEMBERSHIP_WAIT, answer).await {
-        Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => Ok(()),
+        Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => {
+            match answer.get(1) {
+                Some(1) => Ok(Serves::Later),
+                _ => Ok(Serves::AtOnce),
+            }
+        }
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::StandsStill as u8)) => {
             Err(EngineError::TimedOut(format!(
                 "node {to} cannot lead group {}: its program's event loop stands still",

@@ -27,7 +27,8 @@ pub(crate) mod method {
     pub(crate) const HOST: u32 = 4;
     /// The sender lives, and leads sleeping groups: a version, and what it stands for.
     pub(crate) const SLEEP: u32 = 5;
-    /// Whether the receiving node's member could lead: a group.
+    /// Whether the receiving node's member could lead: a group. The second byte of the answer, which earlier
+    /// releases lack, says whether it has much to apply first.
     pub(crate) const COULD_LEAD: u32 = 6;
     /// The sender's member hears of no leader, and asks to be told if it was left out: a group.
     pub(crate) const SILENCE: u32 = 7;

@@ -11,7 +11,7 @@ use openraft::Config;
 use parking_lot::{Mutex, RwLock};
 use raft_kv_journal::Journal;
 use raft_kv_transport::NodeName;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -60,6 +60,8 @@ pub(crate) struct Shared {
     pub(crate) clock: LeaseClock,
     /// Groups that this process had open, and until when their members give no votes.
     pub(crate) opened: Mutex<FxHashMap<u32, Instant>>,
+    /// Groups whose member here is from before this process: they have had one less until it has caught up.
+    pub(crate) returned: Mutex<FxHashSet<u32>>,
     /// The election timeouts of groups that have one of their own.
     own_timeouts: Mutex<FxHashMap<u32, Duration>>,
     /// Results that other nodes wait for.
@@ -113,6 +115,7 @@ impl Shared {
         runtime.spawn(timer.clone().run().with_subscriber(log.clone()));
         let shared = Self {
             config: Arc::new(config),
+            returned: Mutex::new(journal.groups().into_iter().collect()),
             journal,
             passing: OnceLock::new(),
             cluster: AtomicU64::new(identity.cluster),

@@ -41,7 +41,7 @@ pub(crate) struct Replica {
     pub(crate) counters: Arc<Counters>,
     pub(crate) leadership: Leadership,
     pub(crate) hearing: Hearing,
-    pub(crate) catching_up: CatchingUp,
+    pub(super) catching_up: Mutex<CatchingUp>,
     /// Who the group's members are.
     pub(crate) members: Mutex<MemberLog>,
     /// Whether the group sleeps, or watches the node that it sleeps under.
@@ -111,7 +111,7 @@ impl Replica {
             counters: parts.counters,
             leadership: Leadership::new(parts.node, term),
             hearing: Hearing::new(parts.guarded_until, parts.election_timeout),
-            catching_up: CatchingUp::default(),
+            catching_up: Mutex::default(),
             members: Mutex::default(),
             sleep: SleepState::new(parts.sleep_version),
             snapshots: Snapshots::new(parts.snapshot_log_bytes_min),
@@ -204,6 +204,33 @@ impl Replica {
     /// Whether entries are applied here: by the host if it has the code, or by the engine.
     pub(crate) fn applies(&self) -> bool {
         self.is_bound() || self.shard.is_some()
+    }
+
+    /// A leader says how far the group has committed.
+    pub(crate) fn heard_commit(&self, index: u64) {
+        self.progress(|it, applied, now| it.heard(index, applied, now));
+    }
+
+    /// See [`CatchingUp::lag`].
+    pub(crate) fn lag(&self) -> Duration {
+        self.progress(CatchingUp::lag)
+    }
+
+    /// See [`CatchingUp::is_over`].
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.progress(CatchingUp::is_over)
+    }
+
+    /// Whether others may have committed much that it has yet to apply since it was opened.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        let is_alone = self.runs.load(Ordering::SeqCst) && !self.has_others();
+        self.applies() && !is_alone && !self.has_caught_up()
+    }
+
+    fn progress<T>(&self, look: impl FnOnce(&mut CatchingUp, u64, Instant) -> T) -> T {
+        let mut catching_up = self.catching_up.lock();
+        let applied = self.given.load(Ordering::SeqCst);
+        look(&mut catching_up, applied, Instant::now())
     }
 
     /// Whether this member follows that leader, and has everything up to `last`.

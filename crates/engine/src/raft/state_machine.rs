@@ -115,6 +115,7 @@ impl StateMachine {
                     if let Some(shard) = &self.replica.shard {
                         self.replica.stamper.go_on_from_log(shard.now_ms() as f64);
                     }
+                    self.replica.catching_up.lock().leads();
                     self.replica.events.push(Event::LeaderReady { group, term });
                 }
             }

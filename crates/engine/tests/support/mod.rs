@@ -114,6 +114,8 @@ pub struct Host {
     changed: Condvar,
     engine: OnceLock<Engine>,
     paused: AtomicBool,
+    /// It takes events five times a second.
+    pub dawdles: AtomicBool,
     pub answer_ready: AtomicBool,
     pub answer_calls: AtomicBool,
     /// Whether refusals count as heard once they are in the view; otherwise the test says so.
@@ -143,6 +145,7 @@ impl Node {
             changed: Condvar::new(),
             engine: OnceLock::new(),
             paused: AtomicBool::new(false),
+            dawdles: AtomicBool::new(false),
             answer_ready: AtomicBool::new(true),
             answer_calls: AtomicBool::new(true),
             hear_refusals: AtomicBool::new(true),
@@ -221,6 +224,9 @@ impl Host {
                 bytes.clear();
                 let more = engine.drain(&mut bytes, 64 * 1024);
                 self.take(engine, &bytes);
+                if self.dawdles.load(Ordering::SeqCst) {
+                    std::thread::sleep(Duration::from_millis(200));
+                }
                 if !more || self.paused.load(Ordering::SeqCst) {
                     break;
                 }

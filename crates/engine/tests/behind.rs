@@ -1,0 +1,112 @@
+//! Members that have their group's log, and have yet to apply much of it.
+
+#![allow(clippy::unwrap_used, reason = "this is part of tests")]
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::support::cluster::{Cluster, GROUP, until};
+use crate::support::frames::frame;
+
+/// A host that dawdles takes longer for so many entries than any test waits.
+const ENTRIES: u32 = 300;
+
+/// Three nodes that apply only as fast as their hosts do, and their places: the leader's first.
+async fn three(seed: u64) -> (Cluster, [usize; 3]) {
+    let cluster = Cluster::start(3, seed, |options| options.event_queue_bytes_max = 1);
+    cluster.create(&[0, 1, 2]).await;
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    write(&cluster, leader, 0..1).await;
+    for place in 0..3 {
+        given(&cluster, place, 1).await;
+    }
+    (cluster, [0, 1, 2].map(|step| (leader + step) % 3))
+}
+
+async fn given(cluster: &Cluster, place: usize, count: u32) {
+    let given = || cluster.node(place).host.view().requests(GROUP).len();
+    until("given", || async { given() == count as usize }).await;
+}
+
+/// An entry for each.
+async fn write(cluster: &Cluster, leader: usize, requests: std::ops::Range<u32>) {
+    for request in requests {
+        let engine = &cluster.node(leader).engine;
+        engine.submit(&frame(GROUP, request, 1, 10), 0).unwrap();
+        given(cluster, leader, request + 1).await;
+    }
+}
+
+fn dawdle(cluster: &Cluster, place: usize, dawdles: bool) {
+    let host = &cluster.node(place).host;
+    host.dawdles.store(dawdles, Ordering::SeqCst);
+}
+
+async fn leave_behind(cluster: &Cluster, leader: usize, slow: usize) {
+    dawdle(cluster, slow, true);
+    write(cluster, leader, 1..ENTRIES).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+}
+
+async fn term(cluster: &Cluster, place: usize) -> u64 {
+    let status = cluster.node(place).engine.group_status(GROUP).await;
+    status.unwrap().term
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_is_not_handed_the_group_before_it_has_caught_up() {
+    let (cluster, [leader, slow, _]) = three(1).await;
+    leave_behind(&cluster, leader, slow).await;
+    let engine = &cluster.node(leader).engine;
+    let transfer = || engine.transfer_leader(GROUP, cluster.ids[slow]);
+    let refusal = transfer().await.unwrap_err().to_string();
+    assert!(refusal.contains("has not caught up"), "{refusal}");
+    dawdle(&cluster, slow, false);
+    given(&cluster, slow, ENTRIES).await;
+    transfer().await.unwrap();
+    cluster.leader(&[slow]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_node_that_closes_hands_over_to_another() {
+    let (mut cluster, [leader, mut slow, mut other]) = three(2).await;
+    // Of two with the same log this one is asked first.
+    if cluster.ids[other] < cluster.ids[slow] {
+        (slow, other) = (other, slow);
+    }
+    leave_behind(&cluster, leader, slow).await;
+    let before = term(&cluster, leader).await;
+    cluster.stop_node(leader).await;
+    cluster.leader(&[other]).await;
+    assert_eq!(term(&cluster, other).await, before + 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_is_elected_hands_over() {
+    let (cluster, [leader, slow, other]) = three(3).await;
+    leave_behind(&cluster, leader, slow).await;
+    let before = term(&cluster, leader).await;
+    cluster.node(other).engine.pause_timer(true);
+    for place in [slow, other] {
+        let (gone, node) = (cluster.ids[leader], cluster.ids[place]);
+        cluster.router.cut(gone, node, true);
+    }
+    until("elected", || async { term(&cluster, other).await > before }).await;
+    cluster.node(other).engine.pause_timer(false);
+    cluster.leader(&[other]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_comes_back_is_counted_until_it_has_caught_up() {
+    let (mut cluster, [leader, away, slow]) = three(4).await;
+    cluster.stop_node(away).await;
+    leave_behind(&cluster, leader, slow).await;
+    cluster.start_node(away);
+    dawdle(&cluster, away, true);
+    cluster.slot(away).await;
+    let counted = |place| cluster.node(place).engine.statistics().groups_catching_up;
+    given(&cluster, away, 3).await;
+    assert_eq!([leader, away, slow].map(counted), [0, 1, 0]);
+    dawdle(&cluster, away, false);
+    until("level", || async { counted(away) == 0 }).await;
+}
