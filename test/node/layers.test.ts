@@ -6,6 +6,7 @@ import { evict, usedBytes } from "../../bench/disk.ts";
 import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
+import { Narrows } from "./support/narrows.ts";
 import { openNode, scratchDirectory } from "./support/nodes.ts";
 import { eventually } from "./support/waiting.ts";
 
@@ -123,6 +124,65 @@ it("gives a node that was away the log, and one that was away for long the layer
   await eventually("a short log", () => logBytesIn(directories[0] as string) < (end - 128) * MIB);
   expect(await comeBack()).toBeGreaterThan(0);
   expect(await read(away, 22)).toBe(`-${"b".repeat(20)}a`);
+});
+
+/** Three nodes, of which the first leads, and the last one is behind narrows. */
+async function withNarrows() {
+  const listens = await freeAddresses(3);
+  const narrows = await Narrows.before(listens[2] as string);
+  const seeds = [...listens.slice(0, 2), narrows.address];
+  const directories = seeds.map(() => scratchDirectory());
+  const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+  const openOne = (at: number) =>
+    open(directories[at] as string, {
+      ...{ seeds, listen: listens[at], advertise: seeds[at] },
+      ...(at === 2 && { logger, logLevel: "info" }),
+    });
+  const [first, , last] = await Promise.all([openOne(0), openOne(1), openOne(2)]);
+  await first.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
+  await first.fleet.admin.transferLeader("kv_0", await first.fleet.nodeName());
+  const agree = () => {
+    narrows.allow(Number.POSITIVE_INFINITY);
+    const look = async () => (await first.fleet.admin.verify("kv_0")).verified;
+    return eventually("equal replicas", look, 120_000);
+  };
+  return {
+    ...{ first, last, narrows, agree },
+    comeBack: () => openOne(2),
+    logBytes: () => logBytesIn(directories[0] as string),
+    told: () => logger.info.mock.calls.map(([line]) => line).join(),
+  };
+}
+
+it("keeps the log that grows while a member is sent the snapshot", async () => {
+  const { first, last, narrows, agree, comeBack, logBytes, told } = await withNarrows();
+  await agree();
+  await last.close();
+  await write(first, [0, 192], "a");
+  await eventually("a short log", () => logBytes() < 128 * MIB);
+  narrows.allow(2 * MIB);
+  const back = comeBack();
+  await eventually("a snapshot on its way", () => narrows.passed > 2 * MIB);
+  for (let at = 0; at < 96; at++) {
+    narrows.allow(1.5 * MIB);
+    await write(first, [at, at + 1], "b");
+  }
+  await Promise.all([agree(), back]);
+  expect(told().match(/was sent a snapshot group=kv_0/g)).toHaveLength(1);
+});
+
+it("keeps no endless log for a member that takes less than is written", async () => {
+  const { first, last, narrows, agree, logBytes } = await withNarrows();
+  await agree();
+  let most = 0;
+  for (let left = 320; left > 0; left--) {
+    narrows.allow(MIB / 3);
+    await write(first, [0, 1], left % 2 === 0 ? "a" : "b");
+    most = Math.max(most, logBytes());
+  }
+  expect(most).toBeLessThan(160 * MIB);
+  await agree();
+  expect(await last.kv.query("kv", 0, null, { consistency: "stale" })).toBe("b");
 });
 
 it("tells how many calls found their key in use", async () => {

@@ -61,8 +61,11 @@ pub const SNAPSHOT_LOG_MULTIPLE: u64 = 2;
 /// part of their snapshots: applying them again takes a second for each 50 MB.
 pub const LOGS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// See [`LOGS_BYTES_MAX`]: the snapshot has this many times as many bytes at most, for each time that it is written
-/// whole. A leader keeps as much of its log for members that are behind.
+/// whole. A leader keeps as much of its log for members that are away.
 pub const SNAPSHOT_LOG_PART: u64 = 4;
+
+/// For members that answer it keeps as many bytes as the snapshot has, and these at least.
+pub const KEPT_LOG_BYTES_MIN: u64 = 32 * 1024 * 1024;
 
 /// A shard's snapshot has an index, and gets layers, from this part of [`SNAPSHOT_LOG_BYTES_MIN`] on. A shorter one is
 /// as quickly read and written whole.

@@ -1,5 +1,6 @@
 //! What follows from what a replica says of itself: the node's timer and proposer see to its group.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use openraft::async_runtime::WatchReceiver;
@@ -59,17 +60,9 @@ impl ReplicaListener for GroupListener {
         }
     }
 
-    fn replicated_of(&self, last: Option<LogId>) -> Option<LogId> {
-        let Some(metrics) = self
-            .group
-            .upgrade()
-            .and_then(|it| Some(it.raft()?.metrics()))
-        else {
-            return last;
-        };
-        let metrics = metrics.borrow_watched();
-        let members = metrics.replication.iter().flat_map(|it| it.values());
-        members.copied().fold(last, Option::min)
+    fn replicated(&self) -> BTreeMap<u64, Option<LogId>> {
+        let of = |group: Arc<Group>| group.raft()?.metrics().borrow_watched().replication.clone();
+        self.group.upgrade().and_then(of).unwrap_or_default()
     }
 
     fn snapshot_failed(&self) {

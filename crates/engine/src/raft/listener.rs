@@ -3,6 +3,8 @@
 //! Called in place, where it happens, and never through a queue: a lease ends before the vote is
 //! given that could let another node lead. No command passes here.
 
+use std::collections::BTreeMap;
+
 use crate::raft::types::LogId;
 
 /// See the module. To be correct, an implementation must not wait, and holds the group weakly.
@@ -16,8 +18,8 @@ pub(crate) trait ReplicaListener: Send + Sync {
     /// Memory is short, and others take more of it.
     fn memory_short(&self);
 
-    /// The last entry up to this one that all members are known to have. One that does not lead knows of no others.
-    fn replicated_of(&self, last: Option<LogId>) -> Option<LogId>;
+    /// The last entry that each member is known to have. One that does not lead knows of none.
+    fn replicated(&self) -> BTreeMap<u64, Option<LogId>>;
 
     /// No snapshot could be stored, and nobody tries again yet.
     fn snapshot_failed(&self);

@@ -4,6 +4,7 @@ mod building;
 mod catching_up;
 pub(crate) mod codec;
 mod commits;
+mod cutting;
 pub(crate) mod doubts;
 mod elections;
 mod handle;

@@ -6,7 +6,6 @@
 //! openraft gives no request up by itself, and sends a member no heartbeat before the last one has its answer. So all but
 //! entries are given up here when their time is over: else one lost answer would cost the leader its place.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,6 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
@@ -39,25 +37,17 @@ type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 type Appending<'s> =
     futures::future::BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>;
 
-/// Members that did not answer the last append. Heartbeats and entries take different ways.
-type Silent = Arc<Mutex<BTreeSet<u64>>>;
-
 /// Makes the ways of one group.
 #[derive(Clone)]
 pub(crate) struct Ways {
     replica: Arc<Replica>,
     links: Arc<Links>,
-    silent: Silent,
 }
 
 impl Ways {
     /// The ways from a member.
     pub(crate) fn new(replica: Arc<Replica>, links: Arc<Links>) -> Self {
-        Self {
-            replica,
-            links,
-            silent: Silent::default(),
-        }
+        Self { replica, links }
     }
 }
 
@@ -72,7 +62,6 @@ impl RaftNetworkFactory<TypeConfig> for Ways {
         Way {
             replica: self.replica.clone(),
             links: self.links.clone(),
-            silent: self.silent.clone(),
             member,
             is_for_heartbeats: false,
         }
@@ -91,7 +80,6 @@ impl RaftNetworkFactory<TypeConfig> for Ways {
 pub(crate) struct Way {
     replica: Arc<Replica>,
     links: Arc<Links>,
-    silent: Silent,
     member: Member,
     is_for_heartbeats: bool,
 }
@@ -179,12 +167,16 @@ impl Way {
         let response = match answer.await {
             Ok(Response::Append(response)) => response,
             other => {
-                self.silent.lock().insert(self.member.node);
+                self.replica
+                    .followers
+                    .lock()
+                    .silent
+                    .insert(self.member.node);
                 return Err(self.refusal(other));
             }
         };
-        if self.silent.lock().remove(&self.member.node) {
-            let member = self.member.node;
+        let member = self.member.node;
+        if self.replica.followers.lock().silent.remove(&member) {
             self.replica
                 .tell(|listener| listener.member_answers(member));
         }
@@ -233,12 +225,17 @@ impl RaftNetworkV2<TypeConfig> for Way {
             let sent = way.send(request);
             way.receive_in_stream(sent)
         });
-        let answers = sent.buffered(APPENDS_IN_FLIGHT_MAX);
+        let (answers, end) = stream::abortable(sent.buffered(APPENDS_IN_FLIGHT_MAX));
+        let node = way.member.node;
+        way.replica.followers.lock().streams.insert(node, end);
         // Whatever was sent behind the first failure says nothing.
         let until_failure = stream::unfold(Some(Box::pin(answers)), |answers| async {
             let mut answers = answers?;
-            let (answer, whole) = answers.next().await?;
-            Some((answer, whole.then_some(answers)))
+            match answers.next().await {
+                Some((answer, whole)) => Some((answer, whole.then_some(answers))),
+                None if answers.is_aborted() => Some((Err(unreachable("it lacks too much")), None)),
+                None => None,
+            }
         });
         std::future::ready(Ok(until_failure.boxed())).boxed()
     }

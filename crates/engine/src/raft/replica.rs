@@ -12,6 +12,7 @@ use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
 use crate::network::{self, Invitation, Member};
 use crate::raft::catching_up::CatchingUp;
+use crate::raft::cutting::Followers;
 use crate::raft::doubts::may_lack;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
@@ -42,6 +43,7 @@ pub(crate) struct Replica {
     pub(crate) leadership: Leadership,
     pub(crate) hearing: Hearing,
     pub(super) catching_up: Mutex<CatchingUp>,
+    pub(super) followers: Mutex<Followers>,
     /// Who the group's members are.
     pub(crate) members: Mutex<MemberLog>,
     /// Whether the group sleeps, or watches the node that it sleeps under.
@@ -112,6 +114,7 @@ impl Replica {
             leadership: Leadership::new(parts.node, term),
             hearing: Hearing::new(parts.guarded_until, parts.election_timeout),
             catching_up: Mutex::default(),
+            followers: Mutex::default(),
             members: Mutex::default(),
             sleep: SleepState::new(parts.sleep_version),
             snapshots: Snapshots::new(parts.snapshot_log_bytes_min),

@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::io_error;
 use crate::host::Event;
-use crate::limits::{FOUND_LOG_PART, SNAPSHOT_LOG_PART};
+use crate::limits::FOUND_LOG_PART;
 use crate::raft::codec::encode_snapshot_meta;
 use crate::raft::replica::Replica;
 use crate::raft::resting::{rest, wake};
@@ -105,26 +105,6 @@ impl SnapshotBuilder {
         Ok(true)
     }
 
-    /// What openraft is to hear of the snapshot, for it cuts the log there. A member that is behind would need
-    /// the whole snapshot then: what it lacks stays, unless that is too much.
-    fn cut(&self) -> SnapshotMeta {
-        let Replica { log, shard, .. } = &*self.replica;
-        let mut least = self.meta.last_log_id;
-        self.replica
-            .tell(|listener| least = listener.replicated_of(least));
-        let stored = log.state().snapshot.map_or(0, |info| info.all_bytes());
-        let lacking = log.bytes_behind(least.map_or(0, |log_id| log_id.index));
-        let mut meta = self.meta.clone();
-        if shard.is_some() && lacking < stored / SNAPSHOT_LOG_PART {
-            meta.last_log_id = least;
-        }
-        if shard.as_ref().is_some_and(KeptShard::awaits_rebuild) {
-            // The leader's state is to take in what the log has.
-            meta.last_log_id = None;
-        }
-        meta
-    }
-
     /// Writes pieces until the host is done; `Ok(None)` when it gave up.
     async fn write(&mut self) -> io::Result<Option<SnapshotFileWriter>> {
         let Source::Host(delivery) = &mut self.source else {
@@ -171,7 +151,11 @@ impl SnapshotBuilder {
                 .counters
                 .snapshots
                 .fetch_add(1, Ordering::Relaxed);
-            self.cut()
+            // openraft cuts the log where it hears that the snapshot ends.
+            SnapshotMeta {
+                last_log_id: self.replica.cut(self.meta.last_log_id),
+                ..self.meta.clone()
+            }
         } else {
             // An error would stop the group for good. The snapshot that is there already is an
             // answer that changes nothing, unless it came just now and is yet to be installed.
