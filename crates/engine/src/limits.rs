@@ -215,6 +215,13 @@ pub const RESTING_BEATS_PER_TIMEOUT: u32 = 2;
 /// others for it. With an election timeout that leaves no room for that, groups do not rest.
 pub const RESTING_STALL: Duration = Duration::from_millis(500);
 
+/// Bytes of entries that a node's shards have missed, and that are on their way there: 0.2 s of 100 Mbit/s, and 40 MB/s
+/// where a round trip takes 50 ms.
+pub const ARREARS_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// For how long they count without an answer.
+pub const ARREARS_COUNT_FOR: Duration = Duration::from_secs(2);
+
 /// Appends of one group to one member that wait for their answers.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 64;
 

@@ -7,10 +7,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 
-use crate::limits::CREATE_MEMBER_INTERVAL;
+use crate::limits::{ARREARS_BYTES_MAX, CREATE_MEMBER_INTERVAL};
 use crate::network::log_ids::{PADDED_LOG_ID_BYTES, get_padded, put_padded};
 use crate::network::peers::{Answer, LogId, Member, PeerError, Peers, Pieces, Request, Response};
 use crate::world::spawn;
@@ -56,6 +56,7 @@ pub(crate) struct Invitation {
 pub(crate) struct Links {
     peers: OnceLock<Arc<dyn Peers>>,
     asked: Mutex<FxHashMap<(u32, u64), Instant>>,
+    arrears: Mutex<FxHashMap<u64, Arc<Semaphore>>>,
     left_out: mpsc::UnboundedSender<LeftOut>,
 }
 
@@ -71,6 +72,7 @@ impl Links {
         let links = Self {
             peers: OnceLock::new(),
             asked: Mutex::default(),
+            arrears: Mutex::default(),
             left_out,
         };
         (links, receiver)
@@ -85,6 +87,14 @@ impl Links {
     pub(crate) fn request(&self, to: &Member, group: u32, request: Request) -> Answer<Response> {
         let peers = self.peers.get();
         peers.map_or_else(alone, |peers| peers.request(to, group, request))
+    }
+
+    /// The room on the way to a node for entries that it has missed, in bytes.
+    pub(crate) fn arrears(&self, node: u64) -> Arc<Semaphore> {
+        let mut rooms = self.arrears.lock();
+        rooms.retain(|_, room| Arc::strong_count(room) > 1);
+        let new = || Arc::new(Semaphore::new(ARREARS_BYTES_MAX));
+        rooms.entry(node).or_insert_with(new).clone()
     }
 
     /// Sends a snapshot.

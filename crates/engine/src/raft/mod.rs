@@ -1,5 +1,6 @@
 //! One member of a group, and the adapters by which openraft drives it.
 
+mod arrears;
 mod building;
 mod catching_up;
 pub(crate) mod codec;

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::limits::APPENDS_IN_FLIGHT_MAX;
 use crate::network::{Answer, AppendResponse, Links, Member, PeerError, Request, Response};
+use crate::raft::arrears::{Arrears, holding, room};
 use crate::raft::commits::with_entries;
 use crate::raft::ids::vote_in;
 use crate::raft::replica::Replica;
@@ -218,15 +219,23 @@ impl RaftNetworkV2<TypeConfig> for Way {
             return stream_append_sequential(self, input, option);
         }
         let way = &*self;
-        let input = with_entries(input, way.member.node);
+        let (node, mut arrears) = (way.member.node, Arrears::default());
+        let input = with_entries(input, node).then(move |request| {
+            let bytes = arrears
+                .bytes(&request)
+                .filter(|_| way.replica.shard.is_some());
+            room(bytes.map(|bytes| (way.links.arrears(node), bytes))).map(|room| (request, room))
+        });
         // Queued where openraft's stream is read, in its order; only the answers are waited for
         // side by side.
-        let sent = input.map(move |request| {
-            let sent = way.send(request);
+        let sent = input.map(move |(request, room)| {
+            let mut sent = way.send(request);
+            if let Some(room) = room {
+                sent.answer = holding(room, sent.answer).boxed();
+            }
             way.receive_in_stream(sent)
         });
         let (answers, end) = stream::abortable(sent.buffered(APPENDS_IN_FLIGHT_MAX));
-        let node = way.member.node;
         way.replica.followers.lock().streams.insert(node, end);
         // Whatever was sent behind the first failure says nothing.
         let until_failure = stream::unfold(Some(Box::pin(answers)), |answers| async {
