@@ -308,6 +308,8 @@ export const MEMBERSHIP_STEP_MS_MAX = 15_000;
 export const MEMBERSHIP_FAILURES_TOLD = 32;
 /** Entries that a member may be behind and still count as caught up, as the engine counts. */
 export const MEMBER_LAG_MAX = 64;
+/** How old the state of a replica may be before `status` tells of it. */
+export const REPLICA_LAG_SECONDS_MAX = 10;
 /** Milliseconds that a node is out of reach before the fleet hears of it. */
 export const UNREACHABLE_AFTER_MS = 3_000;
 /** Milliseconds after which it has heard, also if it had to elect a leader, unless that one reaches the node. */

@@ -2,42 +2,13 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
-import { evict, usedBytes } from "../../bench/disk.ts";
-import type { NodeOptions, RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import { evict } from "../../bench/disk.ts";
+import type { NodeOptions, RaftKVNode } from "../../ts/index.ts";
 import { coreOf } from "./support/checksums.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
-import { Narrows } from "./support/narrows.ts";
-import { openNode, scratchDirectory } from "./support/nodes.ts";
+import { KEYS_PER_MIB, letters, logBytesIn, MEMORY, MIB, open, write } from "./support/letters.ts";
+import { scratchDirectory } from "./support/nodes.ts";
 import { eventually } from "./support/waiting.ts";
-
-const MIB = 2 ** 20;
-const MEMORY = 16 * MIB;
-const KEYS_PER_MIB = 32;
-
-/** A key is given a letter, very often, or `null` and goes. */
-const letters: ValuePerKey<string, number, string | null, null, null, string> = {
-  command: (_text, _size, _key, letter) => [null, 1, letter?.repeat(MIB / KEYS_PER_MIB), 1],
-  query: (text) => [text.slice(-1), 1],
-};
-
-async function open(dataDir: string, more: NodeOptions = {}): Promise<RaftKVNode> {
-  const node = await openNode({ dataDir, memory: MEMORY, durability: "buffered", ...more });
-  await node.kv.openKeyspace("kv", letters, null, { maxShards: 1 });
-  return node;
-}
-
-/** Gives the keys from one MiB up to another a letter. */
-async function write(
-  { kv }: RaftKVNode,
-  [from, to]: [number, number],
-  letter: string | null,
-  keyspace = "kv",
-) {
-  for (let key = from * KEYS_PER_MIB; key < to * KEYS_PER_MIB; key += 8) {
-    const keys = Array.from({ length: 8 }, (_, at) => key + at);
-    await Promise.all(keys.map((key) => kv.command(keyspace, key, letter, { retry: 20 })));
-  }
-}
 
 /** A letter of each of the first MiB. */
 async function read({ kv }: RaftKVNode, length: number): Promise<string> {
@@ -47,10 +18,6 @@ async function read({ kv }: RaftKVNode, length: number): Promise<string> {
 
 function layersIn(dataDir: string): string[] {
   return readdirSync(join(dataDir, "snapshots")).filter((name) => name.endsWith(".snapshot"));
-}
-
-function logBytesIn(dataDir: string): number {
-  return usedBytes(dataDir) - usedBytes(join(dataDir, "snapshots"));
 }
 
 it("has what was last set or removed, and fetches it from the disk without holding others up", async () => {
@@ -124,65 +91,6 @@ it("gives a node that was away the log, and one that was away for long the layer
   await eventually("a short log", () => logBytesIn(directories[0] as string) < (end - 128) * MIB);
   expect(await comeBack()).toBeGreaterThan(0);
   expect(await read(away, 22)).toBe(`-${"b".repeat(20)}a`);
-});
-
-/** Three nodes, of which the first leads, and the last one is behind narrows. */
-async function withNarrows() {
-  const listens = await freeAddresses(3);
-  const narrows = await Narrows.before(listens[2] as string);
-  const seeds = [...listens.slice(0, 2), narrows.address];
-  const directories = seeds.map(() => scratchDirectory());
-  const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
-  const openOne = (at: number) =>
-    open(directories[at] as string, {
-      ...{ seeds, listen: listens[at], advertise: seeds[at] },
-      ...(at === 2 && { logger, logLevel: "info" }),
-    });
-  const [first, , last] = await Promise.all([openOne(0), openOne(1), openOne(2)]);
-  await first.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
-  await first.fleet.admin.transferLeader("kv_0", await first.fleet.nodeName());
-  const agree = () => {
-    narrows.allow(Number.POSITIVE_INFINITY);
-    const look = async () => (await first.fleet.admin.verify("kv_0")).verified;
-    return eventually("equal replicas", look, 120_000);
-  };
-  return {
-    ...{ first, last, narrows, agree },
-    comeBack: () => openOne(2),
-    logBytes: () => logBytesIn(directories[0] as string),
-    told: () => logger.info.mock.calls.map(([line]) => line).join(),
-  };
-}
-
-it("keeps the log that grows while a member is sent the snapshot", async () => {
-  const { first, last, narrows, agree, comeBack, logBytes, told } = await withNarrows();
-  await agree();
-  await last.close();
-  await write(first, [0, 192], "a");
-  await eventually("a short log", () => logBytes() < 128 * MIB);
-  narrows.allow(2 * MIB);
-  const back = comeBack();
-  await eventually("a snapshot on its way", () => narrows.passed > 2 * MIB);
-  for (let at = 0; at < 96; at++) {
-    narrows.allow(1.5 * MIB);
-    await write(first, [at, at + 1], "b");
-  }
-  await Promise.all([agree(), back]);
-  expect(told().match(/was sent a snapshot group=kv_0/g)).toHaveLength(1);
-});
-
-it("keeps no endless log for a member that takes less than is written", async () => {
-  const { first, last, narrows, agree, logBytes } = await withNarrows();
-  await agree();
-  let most = 0;
-  for (let left = 320; left > 0; left--) {
-    narrows.allow(MIB / 3);
-    await write(first, [0, 1], left % 2 === 0 ? "a" : "b");
-    most = Math.max(most, logBytes());
-  }
-  expect(most).toBeLessThan(160 * MIB);
-  await agree();
-  expect(await last.kv.query("kv", 0, null, { consistency: "stale" })).toBe("b");
 });
 
 it("tells how many calls found their key in use", async () => {

@@ -12,6 +12,7 @@ import { ADMIN_CALL_MS, ADMIN_POLL_MS, MEMBER_LAG_MAX, VERIFY_CALL_MS } from "..
 import { residentBytes } from "../metrics/process-memory.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { VERSION } from "../version.ts";
+import { catchingUp, fallenBehind } from "./behind.ts";
 
 /** Types of the calls between nodes. */
 const CALL = {
@@ -84,12 +85,6 @@ export interface ReportsContext {
   readonly keysBytesMax: number;
   /** Everything that is known here and helps to find out what is wrong; no secrets. */
   details(): Promise<unknown>;
-}
-
-/** The problem of a node of which so many groups have yet to catch up, if any have. */
-export function catchingUp(groups: number): string[] {
-  if (groups === 0) return [];
-  return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
 }
 
 /** See the head of this file. */
@@ -204,7 +199,7 @@ export class NodeReports {
 
   private async report(): Promise<NodeReport> {
     const { host, engine, storedGroups, keysBytesMax, electionTimeout } = this.context;
-    const { shardBytes, journalDiskBytes, groupsCatchingUp } = engine.statistics();
+    const counted = engine.statistics();
     const leads: number[] = [];
     const one = async (group: number) => {
       const replica = host.replica(group);
@@ -217,12 +212,12 @@ export class NodeReports {
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
       memoryBytes: residentBytes(),
-      keysBytes: shardBytes,
+      keysBytes: counted.shardBytes,
       keysBytesMax,
       cacheHits: this.context.cacheHits(),
-      diskBytes: journalDiskBytes,
+      diskBytes: counted.journalDiskBytes,
       requestsInFlight: this.context.requestsInFlight(),
-      problems: [...host.problems(), ...catchingUp(groupsCatchingUp)],
+      problems: [...host.problems(), ...catchingUp(counted), ...fallenBehind(counted)],
       hookCallsWaiting: this.context.hookCallsWaiting(),
     };
   }

@@ -11,8 +11,10 @@ import type {
   SeenRecord,
   ShardReach,
 } from "./shard-types.ts";
+import type { EngineStatistics } from "./statistics.ts";
 
 export type * from "./shard-types.ts";
+export type * from "./statistics.ts";
 
 /**
  * In place of a time: all keys live that the log has not ended. Who follows the log may leave none out by a
@@ -126,43 +128,6 @@ export interface AddressAnswer {
   /** Where it says it is reached. */
   readonly address: string;
   readonly body: Buffer;
-}
-
-/** What an engine did since it was opened, and how much is under way. */
-export interface EngineStatistics {
-  /** Groups that are open. */
-  readonly groups: number;
-  /** Groups that were removed and left what their member here had promised. */
-  readonly groupsLeftOver: number;
-  /** Open groups whose member here may lack something that it acknowledged. */
-  readonly groupsInDoubt: number;
-  /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
-  readonly groupsCatchingUp: number;
-  /** Commands taken. */
-  readonly commands: number;
-  readonly entriesProposed: number;
-  /** Entries with commands given to the host. */
-  readonly entriesApplied: number;
-  /** Commands refused after they were taken. */
-  readonly commandsRefused: number;
-  /** Snapshots written. */
-  readonly snapshots: number;
-  /** Commands that were taken and are not yet applied. */
-  readonly pendingCommands: number;
-  readonly pendingBytes: number;
-  /** Bytes of events that wait for the host. */
-  readonly eventBytes: number;
-  /** Rounds that the journal wrote. */
-  readonly journalRounds: number;
-  /** Times that the disk was asked to make rounds durable. */
-  readonly journalFlushes: number;
-  readonly journalDiskBytes: number;
-  /** How long the last round took to be written and made durable. */
-  readonly journalLastFlushNanoseconds: number;
-  /** Bytes of entries that the journal keeps in memory. */
-  readonly journalCachedBytes: number;
-  /** About how many bytes of memory the shards take whose state the engine keeps. */
-  readonly shardBytes: number;
 }
 
 /** Where a key belongs: words 3 and 4 of a command record (docs/internals/boundary.md). */

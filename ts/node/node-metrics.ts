@@ -110,6 +110,7 @@ function engine(out: Exposition, core: Core): void {
     "Bytes of committed entries that wait to be applied here.",
     of.eventBytes,
   );
+  out.gauge("replica_lag_seconds", "How far a replica here has fallen behind.", of.lagSeconds);
   out.counter("snapshots_total", "Snapshots that this node wrote.", of.snapshots);
   out.counter("log_rounds_total", "Rounds of writing that the log made.", of.journalRounds);
   out.counter(

@@ -1,6 +1,6 @@
 /** Whether a node is ready to serve: what a probe asks before calls are sent to it. */
 
-import { catchingUp } from "../admin/reports.ts";
+import { catchingUp } from "../admin/behind.ts";
 import type { Core } from "../core/core.ts";
 import { isInMemory } from "../durability.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -53,10 +53,11 @@ export function readinessOf(core: Core): Readiness {
     `${names.length} groups of this node, such as ${names.slice(0, NAMED).join(", ")},`;
   if (leaderless.length > 0) reasons.push(`${some(leaderless)} have no leader`);
   if (cutOff.length > 0) reasons.push(`${some(cutOff)} reach no majority of their members`);
-  const { eventBytes, groupsInDoubt, groupsCatchingUp } = core.engine.statistics();
+  const counted = core.engine.statistics();
+  const { eventBytes, groupsInDoubt } = counted;
   const missing = groupsInDoubt + missingInMemory(core);
   if (missing > 0) reasons.push(`${missing} groups of this node get what it lost with its memory`);
-  reasons.push(...catchingUp(groupsCatchingUp));
+  reasons.push(...catchingUp(counted));
   if (eventBytes > READY_APPLY_BYTES_MAX) {
     reasons.push(`${eventBytes} bytes of committed entries wait to be applied`);
   }

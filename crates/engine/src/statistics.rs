@@ -1,6 +1,7 @@
 //! Counters of an engine.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 pub use raft_kv_journal::JournalStatistics;
 
@@ -15,6 +16,8 @@ pub struct EngineStatistics {
     pub groups_in_doubt: u64,
     /// Open groups whose member here has yet to get, or to apply, what it missed before this process began.
     pub groups_catching_up: u64,
+    /// How old the state is, at most, of the member that has fallen furthest behind since it was level.
+    pub lag: Duration,
     /// Commands taken.
     pub commands: u64,
     /// Entries proposed.

@@ -61,6 +61,7 @@ async fn one_is_not_handed_the_group_before_it_has_caught_up() {
     let transfer = || engine.transfer_leader(GROUP, cluster.ids[slow]);
     let refusal = transfer().await.unwrap_err().to_string();
     assert!(refusal.contains("has not caught up"), "{refusal}");
+    assert!(cluster.node(slow).engine.statistics().lag > Duration::from_secs(1));
     dawdle(&cluster, slow, false);
     given(&cluster, slow, ENTRIES).await;
     transfer().await.unwrap();
@@ -105,7 +106,8 @@ async fn one_that_comes_back_is_counted_until_it_has_caught_up() {
     dawdle(&cluster, away, true);
     cluster.slot(away).await;
     let counted = |place| cluster.node(place).engine.statistics().groups_catching_up;
-    given(&cluster, away, 3).await;
+    let host = &cluster.node(away).host;
+    until("some", || async { host.view().requests(GROUP).len() > 2 }).await;
     assert_eq!([leader, away, slow].map(counted), [0, 1, 0]);
     dawdle(&cluster, away, false);
     until("level", || async { counted(away) == 0 }).await;

@@ -215,13 +215,15 @@ impl Engine {
     /// Counters.
     #[must_use]
     pub fn statistics(&self) -> EngineStatistics {
-        let shared = &self.0;
+        let (shared, all) = (&self.0, self.0.all());
+        let level = all.iter().filter(|it| it.replica.has_caught_up());
         EngineStatistics {
             groups: shared.group_count() as u64,
-            groups_catching_up: (shared.all().iter())
+            groups_catching_up: (all.iter())
                 .filter(|it| it.replica.is_catching_up() && shared.returned.lock().contains(&it.id))
                 .count() as u64,
-            groups_in_doubt: shared.all().iter().filter(|it| it.is_in_doubt()).count() as u64,
+            lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),
+            groups_in_doubt: all.iter().filter(|it| it.is_in_doubt()).count() as u64,
             groups_left_over: shared.journal.left_over().len() as u64,
             event_bytes: shared.events.bytes() as u64,
             shard_bytes: shared.memory.used(),

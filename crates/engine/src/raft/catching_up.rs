@@ -36,7 +36,7 @@ impl CatchingUp {
 
     /// How old its state is at most; up to twice of what it is.
     pub(super) fn lag(&mut self, applied: u64, now: Instant) -> Duration {
-        if self.committed == 0 {
+        if self.committed == 0 && !self.was_level {
             return Duration::ZERO;
         }
         if let Some((_, said)) = self.awaited.take_if(|(index, _)| *index <= applied) {
@@ -75,6 +75,14 @@ mod tests {
         member.heard(130, 120, at(3));
         assert_eq!(member.lag(120, at(9)), Duration::from_secs(6));
         assert!(member.is_over(120, at(9)));
+    }
+
+    #[test]
+    fn one_that_led_is_behind_only_from_when_it_hears_of_more() {
+        let (mut member, now) = (CatchingUp::default(), Instant::now());
+        member.leads();
+        member.heard(100, 5, now);
+        assert_eq!(member.lag(5, now + STEP), STEP);
     }
 
     #[test]

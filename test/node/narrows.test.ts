@@ -1,0 +1,114 @@
+/** A member whose network takes less than it could be sent. */
+import { expect, it, vi } from "vitest";
+import type { NodeOptions } from "../../ts/index.ts";
+import { freeAddresses } from "./support/cluster.ts";
+import { letters, logBytesIn, MIB, open, write } from "./support/letters.ts";
+import { Narrows } from "./support/narrows.ts";
+import { scratchDirectory } from "./support/nodes.ts";
+import { cutOff } from "./support/placement.ts";
+import { eventually, sleep } from "./support/waiting.ts";
+
+/** Three nodes, of which the first leads, and the last one is behind narrows. */
+async function withNarrows(more: NodeOptions = {}) {
+  const listens = await freeAddresses(3);
+  const narrows = await Narrows.before(listens[2] as string);
+  const seeds = [...listens.slice(0, 2), narrows.address];
+  const directories = seeds.map(() => scratchDirectory());
+  const logger = { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+  const openOne = (at: number) =>
+    open(directories[at] as string, {
+      ...{ seeds, listen: listens[at], advertise: seeds[at], ...more },
+      ...(at === 2 && { logger, logLevel: "info" }),
+    });
+  const [first, second, last] = await Promise.all([openOne(0), openOne(1), openOne(2)]);
+  await first.kv.setKeyspaceOptions("kv", { electionTimeout: 30_000 });
+  await first.fleet.admin.transferLeader("kv_0", await first.fleet.nodeName());
+  const agree = () => {
+    narrows.allow(Number.POSITIVE_INFINITY);
+    const look = async () => (await first.fleet.admin.verify("kv_0")).verified;
+    return eventually("equal replicas", look, 120_000);
+  };
+  return {
+    ...{ first, second, last, narrows, agree },
+    comeBack: () => openOne(2),
+    logBytes: () => logBytesIn(directories[0] as string),
+    told: () => logger.info.mock.calls.map(([line]) => line).join(),
+  };
+}
+
+it("keeps the log that grows while a member is sent the snapshot", async () => {
+  const { first, last, narrows, agree, comeBack, logBytes, told } = await withNarrows();
+  await agree();
+  await last.close();
+  await write(first, [0, 192], "a");
+  await eventually("a short log", () => logBytes() < 128 * MIB);
+  narrows.allow(2 * MIB);
+  const back = comeBack();
+  await eventually("a snapshot on its way", () => narrows.passed > 2 * MIB);
+  for (let at = 0; at < 96; at++) {
+    narrows.allow(1.5 * MIB);
+    await write(first, [at, at + 1], "b");
+  }
+  await Promise.all([agree(), back]);
+  expect(told().match(/was sent a snapshot group=kv_0/g)).toHaveLength(1);
+});
+
+it("keeps no endless log for a member that takes less than is written", async () => {
+  const { first, last, narrows, agree, logBytes } = await withNarrows();
+  await agree();
+  const sizes: number[] = [];
+  for (let left = 400; left > 0; left--) {
+    narrows.allow(MIB / 3);
+    await write(first, [0, 1], left % 2 === 0 ? "a" : "b");
+    sizes.push(logBytes());
+  }
+  // It grows whenever a snapshot waits for the disk.
+  expect(Math.min(...sizes.slice(200))).toBeLessThan(150 * MIB);
+  await agree();
+  expect(await last.kv.query("kv", 0, null, { consistency: "stale" })).toBe("b");
+});
+
+it("has other groups wait behind little of what shards have missed, and tells how far these are behind", async () => {
+  const { first, second, last, narrows, agree } = await withNarrows({ memory: "1 GiB" });
+  const names = ["a", "b", "c", "d"];
+  for (const name of names) {
+    for (const { kv } of [first, second, last]) {
+      await kv.openKeyspace(name, letters, null, { maxShards: 1 }, { electionTimeout: 30_000 });
+    }
+    await first.fleet.admin.transferLeader(`${name}_0`, await first.fleet.nodeName());
+  }
+  await eventually("equal replicas", async () => (await first.fleet.admin.verify()).verified);
+  cutOff(last, [first, second]);
+  // Too little for a snapshot.
+  for (const name of names) await write(first, [0, 7], "a", name);
+  /** Lets some 2 MB pass in a second until something is so; how many that were. */
+  const trickle = async (isSo: (bytes: number) => Promise<boolean> | boolean) => {
+    const before = narrows.passed;
+    await eventually(
+      "a slow catching up",
+      async () => {
+        narrows.allow(0);
+        await sleep(30);
+        return isSo(narrows.passed - before);
+      },
+      120_000,
+    );
+    return narrows.passed - before;
+  };
+  narrows.allow(0);
+  cutOff(last, []);
+  await trickle((bytes) => bytes > 2 * MIB);
+  await first.kv.command("kv", 0, "n");
+  const isThere = async () =>
+    (await last.kv.query("kv", 0, null, { consistency: "stale" })) === "n";
+  expect(await trickle(isThere)).toBeLessThan(6 * MIB);
+
+  const lag = async () =>
+    Number(/^raftkv_replica_lag_seconds (.*)/m.exec(await last.fleet.metrics())?.[1]);
+  await trickle(async () => (await lag()) > 10);
+  expect((await last.fleet.admin.status()).problems.join()).toMatch(
+    /up to \d+ s behind its leader/,
+  );
+  await agree();
+  await eventually("health", async () => (await first.fleet.admin.status()).healthy);
+});

@@ -1,0 +1,16 @@
+/** What is said of a node whose replicas are behind: without another node their groups would wait for these. */
+import { REPLICA_LAG_SECONDS_MAX } from "../limits.ts";
+import type { EngineStatistics } from "../native/engine.ts";
+
+/** That it has yet to catch up since its start, if it has. */
+export function catchingUp({ groupsCatchingUp: groups }: EngineStatistics): string[] {
+  if (groups === 0) return [];
+  return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
+}
+
+/** That it has fallen behind since, if it has. */
+export function fallenBehind({ lagSeconds }: EngineStatistics): string[] {
+  if (lagSeconds <= REPLICA_LAG_SECONDS_MAX) return [];
+  const far = `a replica is up to ${Math.ceil(lagSeconds)} s behind its leader`;
+  return [`${far}: if that lasts, the node's network, disk or memory does not keep up`];
+}
