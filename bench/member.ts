@@ -16,7 +16,7 @@ import { type Callers, runCallers } from "./spread.ts";
 export interface MemberRequest {
   readonly id: number;
   readonly call:
-    | ("activate" | "deactivate" | "open" | "run" | "cpu" | "memory")
+    | ("activate" | "deactivate" | "open" | "run" | "cpu" | "memory" | "ready")
     | ("bindGroups" | "addGroups" | "useGroups");
   /** The keyspaces to open. */
   readonly keyspaces?: readonly string[];
@@ -53,6 +53,7 @@ async function answer(request: MemberRequest): Promise<string> {
   const { call, keyspaces = [], groups = 0, callers, large, slow } = request;
   const names = groupNames(groups);
   if (call === "memory") return String(process.memoryUsage().rss);
+  if (call === "ready") return String((await node.fleet.readiness()).ready);
   if (call === "bindGroups") for (const name of names) node.fleet.bindGroupModule(name, counter);
   if (call === "addGroups") await addGroups(names);
   if (call === "useGroups") await inTurns(names, (name) => node.fleet.command(name, 1));

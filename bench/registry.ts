@@ -17,6 +17,7 @@ import { queue } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
 import { resting } from "./workloads/resting.ts";
+import { rolling } from "./workloads/rolling.ts";
 import { sessions } from "./workloads/sessions.ts";
 import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
@@ -28,7 +29,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, outage, bursts, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (90f004a4fee771b1) by `npm run build`. Private.
+// Generated from crates/addon/src (c241a45ec68af511) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -502,6 +502,8 @@ export interface NativeStatistics {
   groupsInDoubt: number
   /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
   groupsCatchingUp: number
+  /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */
+  lagSeconds: number
   /** Commands taken. */
   commands: number
   /** Entries proposed. */

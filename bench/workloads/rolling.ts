@@ -1,0 +1,68 @@
+/** A rolling restart under load, as an orchestrator does it: the next process ends once the one before says that it is ready. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Member, startCluster, until } from "../contenders/cluster.ts";
+import { valuesOf } from "../contenders/contender.ts";
+import { operationsOf } from "../contenders/raft-kv.ts";
+import { fillKeys } from "../many.ts";
+import type { Workload } from "../suite.ts";
+
+const CLIENTS = 64;
+const VALUE_BYTES = 1024;
+const KEYS_DIVISOR = 2;
+/** How long clients go on calling once the next process has ended. */
+const AFTER_MS = 2000;
+
+/** The longest of the calls that clients make while something is done, and how many of them fail. */
+async function during(call: () => Promise<unknown>, work: () => Promise<unknown>) {
+  let [isOver, longest, failed] = [false, 0, 0];
+  const clients = Array.from({ length: CLIENTS }, async () => {
+    while (!isOver) {
+      const start = performance.now();
+      await call().catch(() => failed++);
+      longest = Math.max(longest, performance.now() - start);
+    }
+  });
+  const start = performance.now();
+  await work().finally(() => {
+    isOver = true;
+  });
+  const seconds = (performance.now() - start) / 1000;
+  await Promise.all(clients);
+  return { seconds, longest, failed };
+}
+
+export const rolling: Workload = {
+  name: "rolling",
+  title: "a follower that has missed much comes back, and the other one is killed once it is ready",
+  run: async ({ directory, extent }) => {
+    const keys = Math.ceil(extent.manyKeys / KEYS_DIVISOR);
+    const { members, keyspaces, ledHere, close } = await startCluster(directory);
+    const [one, next] = members as [Member, Member];
+    const [{ set }, value] = [operationsOf(ledHere.keyspace), valuesOf(VALUE_BYTES)];
+    const call = () => set(`key-${Math.floor(Math.random() * keys)}`, value());
+    try {
+      await one.kill();
+      await fillKeys({ set }, keys, (turn) => turn, VALUE_BYTES);
+      const without = await during(call, () => sleep(AFTER_MS));
+      const back = await during(call, async () => {
+        await one.start(keyspaces);
+        await until("a ready node", async () => (await one.ask({ call: "ready" })) === "true");
+      });
+      const after = await during(call, () => next.kill().then(() => sleep(AFTER_MS)));
+      const measures = [
+        { what: `until it is ready, ${keys} keys of 1 KiB`, unit: "s", values: [back.seconds] },
+        { what: "longest call while it is away", unit: "ms", values: [without.longest] },
+        { what: "longest call until it is ready", unit: "ms", values: [back.longest] },
+        { what: "longest call without the other one", unit: "ms", values: [after.longest] },
+        {
+          what: "calls that failed",
+          unit: "calls",
+          values: [without.failed + back.failed + after.failed],
+        },
+      ];
+      return { cases: [], measures };
+    } finally {
+      await close();
+    }
+  },
+};
