@@ -41,6 +41,7 @@ class World {
   readonly log: string[] = [];
   readonly down = new Set<number>();
   readonly full = new Set<number>();
+  readonly behind = new Set<number>();
   open = 0;
 
   constructor() {
@@ -120,7 +121,8 @@ class World {
         replica.whole = true;
         return true;
       },
-      transferLeader: async (_group: number, to: number) => {
+      transferLeader: async (_group: number, to: number, abandons: boolean) => {
+        if (this.behind.has(to) && !abandons) throw new RaftKVError("TIMEOUT", "behind");
         this.log.push(`${node} hands over to ${to}`);
         this.replica(node).leader = to;
       },
@@ -199,6 +201,18 @@ test("one that is elected in quarantine hands over to a member that is not", asy
   world.down.add(1);
   await world.rebuilds.get(2)?.elected(world.replica(2) as unknown as Replica);
   expect(world.log).toEqual(["2 hands over to 3"]);
+});
+
+test.each([
+  [[1], 3],
+  [[1, 3], 1],
+])("where %j are behind it hands over to %i, and does not trust itself", async (behind, heir) => {
+  const world = new World();
+  world.quarantine(2);
+  Object.assign(world.replica(2), { leader: 2, term: 2 });
+  for (const node of behind) world.behind.add(node);
+  await world.rebuilds.get(2)?.elected(world.replica(2) as unknown as Replica);
+  expect(world.log).toEqual([`2 hands over to ${heir}`]);
 });
 
 test("one that has lost its state never counts, and hands over once another can lead", async () => {

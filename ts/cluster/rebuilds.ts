@@ -50,7 +50,8 @@ export interface RebuildPorts {
   voters(group: number): readonly number[];
   /** Makes a replica what its leader was at an index, from the pieces in its quarantine; `false` when it came too late. */
   rebuild(replica: Rebuildable, index: number): Promise<boolean>;
-  transferLeader(group: number, to: number): Promise<void>;
+  /** `abandons`: also to one that has much to apply first. */
+  transferLeader(group: number, to: number, abandons: boolean): Promise<void>;
   /** Another node says that its replica is not what this node's is. */
   told(replica: Replica, node: number, difference: Difference): void;
   /** Another node has made its replica what this node's is. */
@@ -138,7 +139,7 @@ export class Rebuilds {
           .catch(() => undefined);
         if (!isSame()) return;
         if (isSound !== true) continue;
-        await ports.transferLeader(group, node).catch(() => undefined);
+        await ports.transferLeader(group, node, attempt > 0).catch(() => undefined);
         if (!isSame()) return;
       }
       if (!isLost) continue;

@@ -66,7 +66,7 @@ export class Divergence {
       },
       voters: (group) => groupById(core.fleet, group)?.members ?? [],
       rebuild: (replica, index) => host.rebuild(replica, index),
-      transferLeader: (group, to) => engine.transferLeader(group, to),
+      transferLeader: (group, to, abandons) => engine.transferLeader(group, to, abandons),
       rebuilt: (replica) => this.comparisons.again(replica),
       told: (replica, other, difference) => this.emit(replica, other, difference),
       warn: (message, cause) => core.warn(message, cause),

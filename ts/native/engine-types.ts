@@ -201,7 +201,7 @@ export interface NativeGroups {
     knownTerm: number,
     members: readonly MemberAddress[],
   ): Promise<number>;
-  /** Hands leadership to another voter that answers, at the leader; resolves once it leads. `abandons`: it need not have the code. */
+  /** Hands leadership to another voter that answers, at the leader; resolves once it leads. `abandons`: it need not have the code, or be level. */
   transferLeader(group: number, to: number, abandons?: boolean): Promise<void>;
   /**
    * Confirms with a quorum that this node leads. The event "read ready" with `number` follows

@@ -146,7 +146,7 @@ impl Engine {
         self.transfer(group, to, Heir::WithCode)
     }
 
-    /// The same, also where that voter has not the code: nobody serves the group then.
+    /// The same, also where that voter has not the code, or much to apply: nobody serves the group for now.
     pub fn abandon_lead(&self, group: u32, to: u64) -> Work<()> {
         self.transfer(group, to, Heir::Any)
     }

@@ -7,7 +7,6 @@ use bytes::{Buf, Bytes};
 use crate::error::EngineError;
 use crate::incoming::commands::answer_commands;
 use crate::lifecycle::{Readiness, answer_doubt, create_wanted, readiness, tell_if_left_out};
-use crate::limits::LEVEL_LAG_MAX;
 use crate::network::{get_head, method};
 use crate::node::Shared;
 
@@ -41,8 +40,7 @@ pub(crate) async fn answer_call(
         method::COULD_LEAD => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
             let answer = readiness(&shared, group);
-            let here = shared.find(group);
-            let is_behind = here.is_some_and(|it| it.replica.lag() > LEVEL_LAG_MAX);
+            let is_behind = shared.find(group).is_some_and(|it| !it.replica.is_level());
             if answer == Readiness::CouldLead && !is_behind && body.first() == Some(&1) {
                 tracing::warn!(
                     node = from,

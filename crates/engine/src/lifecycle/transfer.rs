@@ -30,7 +30,7 @@ pub(crate) enum Readiness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Serves {
     AtOnce,
-    /// Once it has applied what its log has.
+    /// Once it has applied what its log has, or is rebuilt.
     Later,
 }
 

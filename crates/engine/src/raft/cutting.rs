@@ -4,23 +4,12 @@
 //! By itself openraft keeps nothing for a member that is being sent a snapshot, which then needs one after the other
 //! while the group is busy. And it keeps everything for one that is being sent entries, however slow that is.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use futures::stream::AbortHandle;
+use std::collections::BTreeMap;
 
 use crate::limits::{KEPT_LOG_BYTES_MIN, SNAPSHOT_LOG_PART};
 use crate::raft::replica::Replica;
 use crate::raft::types::LogId;
 use crate::shards::KeptShard;
-
-/// What a leader's ways know of the other members.
-#[derive(Default)]
-pub(super) struct Followers {
-    /// Those that did not answer the last append. Heartbeats and entries take different ways.
-    pub(super) silent: BTreeSet<u64>,
-    /// What ends the latest stream of entries to each.
-    pub(super) streams: BTreeMap<u64, AbortHandle>,
-}
 
 impl Replica {
     /// The last entry that may go, now that a snapshot has all up to `last`. Members that lack too much get no more entries.

@@ -8,6 +8,7 @@ mod commits;
 mod cutting;
 pub(crate) mod doubts;
 mod elections;
+mod followers;
 mod handle;
 mod hearing;
 mod ids;

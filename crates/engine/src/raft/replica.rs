@@ -10,10 +10,11 @@ use tokio::time::Instant;
 
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
+use crate::limits::LEVEL_LAG_MAX;
 use crate::network::{self, Invitation, Member};
 use crate::raft::catching_up::CatchingUp;
-use crate::raft::cutting::Followers;
 use crate::raft::doubts::may_lack;
+use crate::raft::followers::Followers;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
 use crate::raft::leadership::Leadership;
@@ -222,6 +223,11 @@ impl Replica {
     /// See [`CatchingUp::is_over`].
     pub(crate) fn has_caught_up(&self) -> bool {
         self.progress(CatchingUp::is_over)
+    }
+
+    /// Whether it would serve at once if it led.
+    pub(crate) fn is_level(&self) -> bool {
+        self.lag() <= LEVEL_LAG_MAX && !self.shard.as_ref().is_some_and(KeptShard::awaits_rebuild)
     }
 
     /// Whether others may have committed much that it has yet to apply since it was opened.
