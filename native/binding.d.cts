@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c241a45ec68af511) by `npm run build`. Private.
+// Generated from crates/addon/src (9662b31a80dc927f) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -438,6 +438,8 @@ export interface NativeMemberStatus {
   voter: boolean
   /** Up to which index its log is known to be the leader's; only the leader knows. */
   matching: number | null
+  /** That is nearly all of it. */
+  caughtUp: boolean
 }
 
 /** How to open an engine. Defaults are the business of the TypeScript side: every field is given. */

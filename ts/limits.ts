@@ -306,8 +306,6 @@ export const MEMBERSHIP_STEP_MS_MAX = 15_000;
  * that is started again takes less, and its groups mend themselves.
  */
 export const MEMBERSHIP_FAILURES_TOLD = 32;
-/** Entries that a member may be behind and still count as caught up, as the engine counts. */
-export const MEMBER_LAG_MAX = 64;
 /** How old the state of a replica may be before `status` tells of it. */
 export const REPLICA_LAG_SECONDS_MAX = 10;
 /** Milliseconds that a node is out of reach before the fleet hears of it. */

@@ -17,7 +17,7 @@ function status(
     ...{ role: "leader", term: 3, leader: LEADER, lastIndex, lastTerm: 3, bound: true, voterSets },
     changing: voterSets.length > 1,
     members: nodes.map((node) => ({
-      ...{ node, address: `host:${node}`, matching: matching[node] ?? null },
+      ...{ node, address: `host:${node}`, matching: matching[node] ?? null, caughtUp: true },
       voter: voterSets.flat().includes(node),
     })),
   };

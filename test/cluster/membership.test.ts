@@ -150,6 +150,7 @@ describe("the next step", () => {
     const group = { ...(groupById(fleet.state, 2) as FleetGroup), members: [1, 2, 3] };
     const member = (voter: boolean) => (node: number) => ({
       ...{ node, address: `a${node}`, voter, matching: behind.includes(node) ? 10 : 1000 },
+      caughtUp: !behind.includes(node),
     });
     const members = [...voters.map(member(true)), ...learners.map(member(false))];
     return {

@@ -315,6 +315,7 @@ export class Simulation extends SeededTime {
     const member = (voter: boolean) => (one: number) => ({
       ...{ node: one, address: `a${one}`, voter },
       matching: raft.leader === node ? (raft.matching.get(one) ?? null) : null,
+      caughtUp: raft.leader === node && raft.matching.has(one) && this.isNear(raft, one),
     });
     return {
       role: raft.leader === node ? "leader" : voters.includes(node) ? "follower" : "learner",

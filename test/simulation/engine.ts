@@ -213,6 +213,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     };
     const member = (voter: boolean) => (node: number) => ({
       ...{ node, voter, address: this.world.addressOf(node), matching: matching(node) },
+      caughtUp: (matching(node) ?? Number.NEGATIVE_INFINITY) + 64 >= group.log.length,
     });
     return {
       role: isLeader ? "leader" : group.voters.includes(this.node) ? "follower" : "learner",

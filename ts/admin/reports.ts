@@ -8,7 +8,7 @@ import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { HostCalls } from "../cluster/calls.ts";
 import type { Host } from "../host/host.ts";
-import { ADMIN_CALL_MS, ADMIN_POLL_MS, MEMBER_LAG_MAX, VERIFY_CALL_MS } from "../limits.ts";
+import { ADMIN_CALL_MS, ADMIN_POLL_MS, VERIFY_CALL_MS } from "../limits.ts";
 import { residentBytes } from "../metrics/process-memory.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { VERSION } from "../version.ts";
@@ -239,12 +239,12 @@ export class NodeReports {
     const one = async (group: number): Promise<Quorum[]> => {
       const replica = host.replica(group) ?? host.unbound.lead(group);
       if (!(await isEstablished(replica, electionTimeout))) return [];
-      const { members, lastIndex, changing } = await engine.groupStatus(group);
+      const { members, changing } = await engine.groupStatus(group);
       const voters = members
         .filter(({ voter }) => voter)
         .map((member) => ({
           node: member.node,
-          caughtUp: member.node === node || (member.matching ?? 0) + MEMBER_LAG_MAX >= lastIndex,
+          caughtUp: member.node === node || member.caughtUp,
         }));
       return [{ group, leader: node, changing, voters }];
     };

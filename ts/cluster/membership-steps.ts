@@ -11,7 +11,6 @@
 import { type FleetGroup, isPartOf, needsNoCode } from "../fleet/group.ts";
 import { canLead, FLEET_GROUP, type FleetState, groupsOfNode } from "../fleet/state.ts";
 import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../fleet/targets.ts";
-import { MEMBER_LAG_MAX } from "../limits.ts";
 import type { GroupStatus, MemberAddress } from "../native/engine.ts";
 
 /** What a group's leader does next. */
@@ -67,9 +66,7 @@ class Comparison {
 
   hasCaughtUp(node: number): boolean {
     if (node === this.input.node) return true;
-    const { members, lastIndex } = this.input.status;
-    const matching = members.find((member) => member.node === node)?.matching ?? null;
-    return matching !== null && matching + MEMBER_LAG_MAX >= lastIndex;
+    return this.input.status.members.some((member) => member.node === node && member.caughtUp);
   }
 
   /** Does the fleet know that all of these that do not answer are gone? */

@@ -78,6 +78,8 @@ export interface MemberStatus extends MemberAddress {
   readonly voter: boolean;
   /** Up to which index its log is known to be the leader's; null where this node does not lead. */
   readonly matching: number | null;
+  /** That is nearly all of it. */
+  readonly caughtUp: boolean;
 }
 
 /** How a group stands, as far as this node knows. */

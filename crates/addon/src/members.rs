@@ -41,6 +41,8 @@ pub struct NativeMemberStatus {
     pub voter: bool,
     /// Up to which index its log is known to be the leader's; only the leader knows.
     pub matching: Either<f64, Null>,
+    /// That is nearly all of it.
+    pub caught_up: bool,
 }
 
 /// How a group stands, as far as this node knows.
@@ -73,6 +75,7 @@ impl From<MemberStatus> for NativeMemberStatus {
             node: status.member.node as f64,
             address: status.member.address,
             voter: status.voter,
+            caught_up: status.caught_up,
             matching: status
                 .matching
                 .map_or(Either::B(Null), |index| Either::A(index as f64)),

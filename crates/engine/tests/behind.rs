@@ -112,3 +112,22 @@ async fn one_that_comes_back_is_counted_until_it_has_caught_up() {
     dawdle(&cluster, away, false);
     until("level", || async { counted(away) == 0 }).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_lacks_only_the_entries_of_the_last_moments_has_caught_up() {
+    // So that many entries are such, also on busy cores.
+    let cluster = Cluster::start(3, 5, |options| options.election_timeout_ms = 20_000);
+    cluster.create(&[0, 1, 2]).await;
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    let far = cluster.ids[(leader + 1) % 3];
+    let has_caught_up = async || {
+        let status = cluster.node(leader).engine.group_status(GROUP).await;
+        let mut members = status.unwrap().members.into_iter();
+        members.any(|it| it.member.node == far && it.caught_up)
+    };
+    until("level", &has_caught_up).await;
+    cluster.router.hold_requests(far, true);
+    write(&cluster, leader, 0..80).await;
+    assert!(has_caught_up().await);
+    until("behind", || async { !has_caught_up().await }).await;
+}

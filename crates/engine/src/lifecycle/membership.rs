@@ -14,7 +14,7 @@ use crate::groups::wake_group;
 use crate::lifecycle::leader::{matching, not_leader, opened, stopped};
 use crate::lifecycle::reads::confirm_lead;
 use crate::lifecycle::transfer::{Heir, most_advanced, transfer_leader};
-use crate::limits::{LEARNER_LAG_MAX, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
+use crate::limits::{MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::Member;
 use crate::node::Shared;
 use crate::raft::{Raft, Replica, TypeConfig};
@@ -39,6 +39,8 @@ pub struct MemberStatus {
     pub voter: bool,
     /// Up to where its log is known to be the leader's; only the leader knows.
     pub matching: Option<u64>,
+    /// That is nearly all of it.
+    pub caught_up: bool,
 }
 
 /// How a group stands, as far as this node knows.
@@ -90,6 +92,7 @@ pub(crate) async fn status(shared: Arc<Shared>, id: u32) -> Result<GroupStatus, 
     };
     let votes = |node: u64| sets.iter().any(|voters| voters.contains(&node));
     let members = all.into_iter().map(|member| MemberStatus {
+        caught_up: replica.is_near(member.node, matching.get(&member.node).copied()),
         voter: votes(member.node),
         matching: matching.get(&member.node).copied(),
         member,
@@ -144,9 +147,8 @@ pub(crate) async fn wait_for_member(
         if replica.lease.leading_term().is_none() {
             return Err(not_leader(replica));
         }
-        let last = replica.log.state().next_index.saturating_sub(1);
         let matching = matching(&raft).await?.get(&node).copied();
-        if matching.is_some_and(|matching| matching + LEARNER_LAG_MAX >= last) {
+        if replica.is_near(node, matching) {
             return Ok(());
         }
         sleep(PROGRESS_INTERVAL).await;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::EngineError;
 use crate::groups::wake_group;
 use crate::lifecycle::leader::{matching, not_leader, opened, stopped};
-use crate::limits::{LEARNER_LAG_MAX, LEVEL_WAIT, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
+use crate::limits::{LEVEL_WAIT, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::method;
 use crate::node::Shared;
 use crate::raft::{Raft, Replica};
@@ -100,11 +100,10 @@ pub(crate) async fn voters_by_progress(
     replica: &Replica,
     raft: &Raft,
 ) -> Result<Vec<u64>, EngineError> {
-    let last = replica.log.state().next_index.saturating_sub(1);
     let sets = replica.members.lock().voter_sets();
     let near = |node: &u64, index: u64| {
         *node != replica.node
-            && index + LEARNER_LAG_MAX >= last
+            && replica.is_near(*node, Some(index))
             && sets.iter().all(|voters| voters.contains(node))
     };
     let matching = matching(raft).await?.into_iter();
@@ -125,10 +124,8 @@ async fn wait_until_matching(replica: &Replica, raft: &Raft, to: u64) -> Result<
         if replica.lease.leading_term().is_none() {
             return Err(not_leader(replica));
         }
-        let last = replica.log.state().next_index.saturating_sub(1);
         let matching = matching(raft).await?.get(&to).copied();
-        let near = matching.is_some_and(|matching| matching + LEARNER_LAG_MAX >= last);
-        if near && replica.lease.heard_since(to, asked) {
+        if replica.is_near(to, matching) && replica.lease.heard_since(to, asked) {
             return Ok(());
         }
         sleep(PROGRESS_INTERVAL).await;

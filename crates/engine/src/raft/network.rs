@@ -97,6 +97,7 @@ struct About {
     at: Duration,
     previous: Option<LogId>,
     last: Option<LogId>,
+    committed: Option<LogId>,
 }
 
 fn unreachable(what: impl Into<String>) -> RPCError<TypeConfig> {
@@ -140,7 +141,7 @@ impl Way {
     }
 
     fn send(&self, request: AppendEntriesRequest<TypeConfig>) -> Sent {
-        let previous = request.prev_log_id;
+        let (previous, committed) = (request.prev_log_id, request.leader_commit);
         let last = request.entries.last().map(|entry| entry.log_id);
         let term = request.vote.leader_id().term;
         // Of a shard that is kept here the leader's host is the first that tells anybody what came of
@@ -160,6 +161,7 @@ impl Way {
             at,
             previous,
             last: last.or(previous),
+            committed,
         };
         Sent { answer, about }
     }
@@ -185,7 +187,13 @@ impl Way {
             let lease = &self.replica.lease;
             lease.acknowledged(about.term, self.member.node, about.at);
         }
-        appended_in(response, about.previous, about.last).ok_or_else(|| {
+        let appended = appended_in(response, about.previous, about.last);
+        if matches!(appended, Some(Ok(has)) if about.committed.is_some() && has >= about.committed)
+        {
+            let mut followers = self.replica.followers.lock();
+            followers.complete.insert(member, about.at);
+        }
+        appended.ok_or_else(|| {
             let what = io::Error::other("a conflict with nothing");
             RPCError::Network(NetworkError::new(&what))
         })

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
-use crate::limits::LEVEL_LAG_MAX;
+use crate::limits::{LEARNER_LAG_MAX, LEVEL_LAG_MAX};
 use crate::network::{self, Invitation, Member};
 use crate::raft::catching_up::CatchingUp;
 use crate::raft::doubts::may_lack;
@@ -240,6 +240,18 @@ impl Replica {
         let mut catching_up = self.catching_up.lock();
         let applied = self.given.load(Ordering::SeqCst);
         look(&mut catching_up, applied, Instant::now())
+    }
+
+    /// Whether a member whose log matches so far has nearly all of this leader's: it lacks few entries, or only those of
+    /// the last moments. To one that is far away many are on their way all the time.
+    pub(crate) fn is_near(&self, node: u64, matching: Option<u64>) -> bool {
+        let last = self.log.state().next_index.saturating_sub(1);
+        let lately = self
+            .lease
+            .now()
+            .saturating_sub(self.hearing.election_timeout / 2);
+        let complete = self.followers.lock().complete.get(&node).copied();
+        matching.is_some_and(|index| index + LEARNER_LAG_MAX >= last || complete >= Some(lately))
     }
 
     /// Whether this member follows that leader, and has everything up to `last`.
