@@ -3,7 +3,10 @@ import { expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { allKnow, startCluster } from "../support/cluster.ts";
-import { eventually } from "../support/waiting.ts";
+import { sumModule } from "../support/placement.ts";
+import { eventually, sleep } from "../support/waiting.ts";
+
+const ASLEEP_AFTER_MS = 12_000;
 
 it("a node is not ready while its groups reach no majority, also where it led them", async () => {
   const { nodes } = await startCluster(3);
@@ -48,3 +51,37 @@ it.each([
   await eventually(what, () => isSo(away));
   expect(await lengthThere()).toBe(text.length);
 });
+
+it.each([1, 3])(
+  "%i nodes get ready with shards that sleep, are gone, or lack their code",
+  async (nodes) => {
+    let names = ["asleep", "unopened", "removed", "merged"];
+    await using cluster = await createTestCluster({
+      nodes,
+      start: async ({ kv, fleet }) => {
+        await kv.init();
+        for (const name of names) await kv.openKeyspace(name, texts, null, { maxShards: 2 });
+        if (names.includes("unopened")) await fleet.bindGroupModule("sum", sumModule);
+      },
+    });
+    const [first, away = first] = cluster.nodes as [TestNode, TestNode?];
+    const getsReady = ({ fleet }: TestNode) =>
+      eventually("a node that is ready", async () => (await fleet.readiness()).ready);
+    await first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+    for (const name of names) await first.kv.command(name, 0, "text");
+    await first.kv.command("merged", 1, "text");
+    await cluster.split("merged");
+    names = ["asleep", "merged"];
+    if (away !== first) {
+      await cluster.kill(away);
+      await first.kv.deregisterKeyspace("removed");
+      await cluster.merge("merged");
+      await sleep(ASLEEP_AFTER_MS);
+      await cluster.restart(away);
+      await getsReady(away);
+    }
+    await Promise.all(cluster.nodes.map((node) => cluster.kill(node)));
+    await Promise.all(cluster.nodes.map((node) => cluster.restart(node)));
+    for (const node of cluster.nodes) await getsReady(node);
+  },
+);
