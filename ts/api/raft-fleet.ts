@@ -368,7 +368,7 @@ export class RaftFleetFunctions {
     return this.lifecycle.metrics(options);
   }
 
-  /** Is this node ready to serve: in its cluster, its groups led, and not far behind? */
+  /** Is this node ready to serve: in its cluster, its groups led, caught up since its start, and not far behind? */
   async readiness(): Promise<Readiness> {
     await turnDue();
     return this.lifecycle.readiness();
