@@ -254,6 +254,31 @@ pub const LEVEL_LAG_MAX: Duration = Duration::from_millis(250);
 /// How old that of one which was elected may be, before a level one is to lead in its place.
 pub const LEADER_LAG_MAX: Duration = Duration::from_secs(1);
 
+/// A member's backlog is long beyond this part of [`SNAPSHOT_LOG_BYTES_MIN`].
+pub const BACKLOG_LONG_PART: u64 = 2;
+
+/// It is full beyond the bytes of its snapshot, and this many times [`SNAPSHOT_LOG_BYTES_MIN`] at least.
+pub const BACKLOG_LOG_MULTIPLE: u64 = 8;
+
+/// Bytes that its entries count for at least: openraft keeps a little of each in memory.
+pub const BACKLOG_ENTRY_BYTES_MIN: u64 = 1024;
+
+/// Bytes of a long one that are read at a time.
+pub const BACKLOG_READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// Bytes that a member which is behind applies for each one that is committed by its word.
+pub const APPLIED_PER_ACKNOWLEDGED: u64 = 2;
+
+/// How long it holds an answer back for that.
+pub const HELD_ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Bytes of the requests whose answers a node holds back. Half of what a stream handles at once: others are to pass.
+pub const HELD_ANSWERS_BYTES_MAX: usize = raft_kv_transport::HANDLED_BYTES_MAX / 2;
+
+/// Bytes that each counts for at least, so that the same holds for their number.
+pub const HELD_ANSWER_BYTES_MIN: usize =
+    raft_kv_transport::HANDLED_BYTES_MAX / raft_kv_transport::HANDLED_AT_ONCE_MAX;
+
 /// How long a transfer waits for a member that is level.
 pub const LEVEL_WAIT: Duration = Duration::from_millis(250);
 

@@ -5,6 +5,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft_kv_engine::EngineOptions;
+
 use crate::support::cluster::{Cluster, GROUP, until};
 use crate::support::frames::frame;
 
@@ -13,7 +15,20 @@ const ENTRIES: u32 = 300;
 
 /// Three nodes that apply only as fast as their hosts do, and their places: the leader's first.
 async fn three(seed: u64) -> (Cluster, [usize; 3]) {
-    let cluster = Cluster::start(3, seed, |options| options.event_queue_bytes_max = 1);
+    three_with(seed, |options| options.event_queue_bytes_max = 1).await
+}
+
+/// The same, for which few entries are many.
+async fn three_small(seed: u64) -> (Cluster, [usize; 3]) {
+    let tune = |options: &mut EngineOptions| {
+        options.event_queue_bytes_max = 1;
+        options.snapshot_log_bytes_min = 32 * 1024;
+    };
+    three_with(seed, tune).await
+}
+
+async fn three_with(seed: u64, tune: fn(&mut EngineOptions)) -> (Cluster, [usize; 3]) {
+    let cluster = Cluster::start(3, seed, tune);
     cluster.create(&[0, 1, 2]).await;
     let leader = cluster.leader(&[0, 1, 2]).await;
     write(&cluster, leader, 0..1).await;
@@ -32,7 +47,7 @@ async fn given(cluster: &Cluster, place: usize, count: u32) {
 async fn write(cluster: &Cluster, leader: usize, requests: std::ops::Range<u32>) {
     for request in requests {
         let engine = &cluster.node(leader).engine;
-        engine.submit(&frame(GROUP, request, 1, 10), 0).unwrap();
+        engine.submit(&frame(GROUP, request, 1, 1_000), 0).unwrap();
         given(cluster, leader, request + 1).await;
     }
 }
@@ -130,4 +145,55 @@ async fn one_that_lacks_only_the_entries_of_the_last_moments_has_caught_up() {
     write(&cluster, leader, 0..80).await;
     assert!(has_caught_up().await);
     until("behind", || async { !has_caught_up().await }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_applies_nothing_stores_entries_and_answers() {
+    // More than openraft holds for a state machine unless it is told to.
+    const MANY: u32 = 2_500;
+    let (mut cluster, [leader, stuck, other]) = three(6).await;
+    cluster.node(stuck).host.pause(true);
+    write(&cluster, leader, 1..MANY).await;
+    cluster.stop_node(other).await;
+    write(&cluster, leader, MANY..MANY + 10).await;
+    until("a lease", || cluster.lease_runs(leader)).await;
+    cluster.node(stuck).host.pause(false);
+    given(&cluster, stuck, MANY + 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn its_log_has_an_end_and_the_others_go_on() {
+    let (cluster, [leader, stuck, _]) = three_small(7).await;
+    cluster.node(stuck).host.pause(true);
+    write(&cluster, leader, 1..1_000).await;
+    let status = cluster.node(stuck).engine.group_status(GROUP).await;
+    let stored = status.unwrap().last_index;
+    assert!((200..500).contains(&stored), "{stored}");
+    cluster.node(stuck).host.pause(false);
+    given(&cluster, stuck, 1_000).await;
+    let commands = |place| {
+        cluster.node(place).host.view().groups[&GROUP]
+            .commands
+            .clone()
+    };
+    assert!(commands(stuck) == commands(leader));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_group_is_no_faster_than_the_faster_of_its_followers() {
+    let (cluster, [leader, slow, other]) = three_small(8).await;
+    for place in [slow, other] {
+        dawdle(&cluster, place, true);
+    }
+    write(&cluster, leader, 1..100).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let applied = |place| cluster.node(place).host.view().requests(GROUP).len();
+    let before = applied(slow);
+    write(&cluster, leader, 100..130).await;
+    assert!(applied(slow) - before >= 30, "{}", applied(slow) - before);
+
+    dawdle(&cluster, other, false);
+    let before = applied(slow);
+    write(&cluster, leader, 130..230).await;
+    assert!(applied(slow) - before < 100);
 }

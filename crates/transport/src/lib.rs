@@ -43,8 +43,8 @@ mod transport;
 pub use error::{CallError, NodeFault, Refusal, RefusalReason, SnapshotError, TransportError};
 pub use handler::{Handler, PeerState, RefusedStream};
 pub use limits::{
-    HANDLED_AT_ONCE_MAX, ITEM_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_ITEMS_MAX, REQUESTS_IN_FLIGHT_MAX,
-    SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOTS_PER_PEER_MAX,
+    HANDLED_AT_ONCE_MAX, HANDLED_BYTES_MAX, ITEM_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_ITEMS_MAX,
+    REQUESTS_IN_FLIGHT_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOTS_PER_PEER_MAX,
 };
 pub use messages::{
     AppendRequest, AppendResponse, LogId, Note, PeerIdentity, Request, Response, SnapshotStream,

@@ -8,11 +8,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::groups::{Group, wake_group};
 use crate::lifecycle::answer_unknown;
-use crate::network::{AppendRequest, LogId, Request, Response, TransferRequest, VoteRequest};
+use crate::network::{
+    AppendRequest, AppendResponse, LogId, Request, Response, TransferRequest, VoteRequest,
+};
 use crate::node::Shared;
 use crate::raft::requests::{self, failed};
 use crate::raft::{Raft, Replica, is_older, is_sound};
@@ -46,7 +49,7 @@ pub(crate) async fn answer_request(
         return failed("the group is being opened");
     };
     let response = match request {
-        Request::Append(request) => append(&group.replica, &raft, request).await,
+        Request::Append(request) => append(&shared, &group.replica, &raft, request).await,
         Request::Vote(request) => vote(&group, &raft, from, request, false).await,
         Request::PreVote(request) => vote(&group, &raft, from, request, true).await,
         Request::TransferLeader(request) => transfer(&group.replica, &raft, from, &request).await,
@@ -63,7 +66,12 @@ fn left_out(membership: LogId) -> Response {
     Response::GroupRemoved { membership }
 }
 
-async fn append(replica: &Replica, raft: &Raft, mut request: AppendRequest) -> Response {
+async fn append(
+    shared: &Shared,
+    replica: &Replica,
+    raft: &Raft,
+    mut request: AppendRequest,
+) -> Response {
     replica.heard_from(request.vote);
     if !replica.applies() {
         request.commit = None;
@@ -71,7 +79,16 @@ async fn append(replica: &Replica, raft: &Raft, mut request: AppendRequest) -> R
     if let Some(commit) = request.commit {
         replica.heard_commit(commit.index);
     }
-    requests::append(raft, request, replica.shard.is_some()).await
+    let bytes: usize = request.entries.iter().map(Bytes::len).sum();
+    if bytes > 0 && replica.has_full_backlog() {
+        return failed("this member has too much to apply");
+    }
+    let last = request.previous.map_or(0, |it| it.index) + request.entries.len() as u64;
+    let response = requests::append(raft, request, replica.shard.is_some()).await;
+    if bytes > 0 && matches!(response, Response::Append(AppendResponse::Success)) {
+        replica.hold_answer(last, bytes, &shared.held_answers).await;
+    }
+    response
 }
 
 async fn vote(

@@ -96,6 +96,8 @@ impl EngineOptions {
                 StepDownPolicy::Never
             },
             install_snapshot_timeout: SNAPSHOT_SEND_WAIT.as_millis() as u64,
+            // While that is full openraft answers nobody. The limit is that of `backlog.rs`.
+            state_machine_channel_size: Some(1 << 28),
             ..Config::default()
         };
         config

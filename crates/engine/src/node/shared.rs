@@ -13,7 +13,7 @@ use raft_kv_journal::Journal;
 use raft_kv_transport::NodeName;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
@@ -23,7 +23,7 @@ use crate::entries::Session;
 use crate::error::EngineError;
 use crate::groups::{Destination, Group, RemoteGroup, Sleeper, Timer, Watches};
 use crate::host::{CallDesk, Desk, EventQueue, LeaseClock};
-use crate::limits::{HOST_STANDSTILL_MAX, LEASE_MARGIN_DIVISOR};
+use crate::limits::{HELD_ANSWERS_BYTES_MAX, HOST_STANDSTILL_MAX, LEASE_MARGIN_DIVISOR};
 use crate::network::{AddressBook, LeftOut, Links, Nodes};
 use crate::node::gone::GoneGroups;
 use crate::node::group_locks::GroupLocks;
@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) memory: Arc<Memory>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) snapshot_turns: Arc<SnapshotTurns>,
+    /// See `raft/holding.rs`.
+    pub(crate) held_answers: Semaphore,
     pub(crate) locks: GroupLocks,
     pub(crate) running: Mutex<FxHashMap<u32, oneshot::Receiver<()>>>,
     pub(crate) links: Arc<Links>,
@@ -128,6 +130,7 @@ impl Shared {
             memory: Arc::new(Memory::new(options.memory_bytes)),
             proposer,
             snapshot_turns: Arc::default(),
+            held_answers: Semaphore::new(HELD_ANSWERS_BYTES_MAX),
             locks: GroupLocks::default(),
             running: Mutex::default(),
             links,

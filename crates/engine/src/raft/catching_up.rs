@@ -29,6 +29,11 @@ impl CatchingUp {
         }
     }
 
+    /// Whether one has said so of this entry.
+    pub(super) fn is_committed(&self, index: u64) -> bool {
+        index <= self.committed
+    }
+
     /// The member leads, and has all of earlier terms.
     pub(super) fn leads(&mut self) {
         self.was_level = true;

@@ -21,10 +21,9 @@ impl Replica {
         let mut replicated = BTreeMap::new();
         self.tell(|listener| replicated = listener.replicated());
         let snapshot = self.log.state().snapshot.map_or(0, |info| info.all_bytes());
-        let followers = self.followers.lock();
         let mut least = last;
         for (node, has) in replicated.into_iter().filter(|(_, has)| *has < last) {
-            let kept = if followers.silent.contains(&node) {
+            let kept = if self.follower(node, |it| it.is_silent) {
                 snapshot / SNAPSHOT_LOG_PART
             } else {
                 // Who gets a snapshot more slowly than as much is written would not catch up by the log either.
@@ -32,7 +31,7 @@ impl Replica {
             };
             if self.log.bytes_behind(has.map_or(0, |it| it.index)) < kept {
                 least = least.min(has);
-            } else if let Some(stream) = followers.streams.get(&node) {
+            } else if let Some(stream) = self.follower(node, |it| it.stream.take()) {
                 stream.abort();
             }
         }

@@ -5,10 +5,12 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use raft_kv_journal::{Completion, GroupLog, JournalError};
@@ -18,6 +20,7 @@ use crate::entries::LastEntries;
 use crate::error::io_error;
 use crate::limits::{LOG_READ_BYTES_MAX, REPLICATION_BYTES_MAX};
 use crate::raft::codec::{decode_entry, decode_log_id, encode_entry, encode_log_id};
+use crate::raft::hollow::read_hollow;
 use crate::raft::member_record::MemberRecord;
 use crate::raft::replica::Replica;
 use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote};
@@ -61,7 +64,7 @@ pub(crate) async fn last_log_id(log: &GroupLog) -> io::Result<Option<LogId>> {
 /// Reads a group's log.
 #[derive(Clone)]
 pub(crate) struct LogReader {
-    log: GroupLog,
+    replica: Arc<Replica>,
     /// Entries below were there when the group was opened: they may have to be read from disk.
     stored_end: u64,
     is_vote_old: bool,
@@ -72,14 +75,32 @@ impl LogReader {
     async fn read(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Bytes>> {
         let bytes_max = bytes_max as usize;
         if start >= self.stored_end {
-            return self.log.entries(start..end, bytes_max).map_err(io_error);
+            return self
+                .replica
+                .log
+                .entries(start..end, bytes_max)
+                .map_err(io_error);
         }
-        let log = self.log.clone();
+        let log = self.replica.log.clone();
         let read = move || log.entries(start..end, bytes_max);
         blocking(read).await?.map_err(io_error)
     }
 
-    async fn read_all(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    fn indices(&self, range: &impl RangeBounds<u64>) -> Range<u64> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.saturating_add(1),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => self.replica.log.state().next_index,
+        };
+        start..end
+    }
+
+    async fn read_all(&self, Range { start, end }: Range<u64>) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
         let mut next = start;
         while next < end {
@@ -102,24 +123,31 @@ impl RaftLogReader<TypeConfig> for LogReader {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let start = match range.start_bound() {
-            Bound::Included(start) => *start,
-            Bound::Excluded(before) => before.saturating_add(1),
-            Bound::Unbounded => 0,
+        self.read_all(self.indices(&range)).await
+    }
+
+    /// What is to be applied.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend {
+        let indices = self.indices(&range);
+        let read = match self.replica.has_long_backlog() {
+            true => read_hollow(&self.replica, indices).await,
+            false => self.read_all(indices).await,
         };
-        let end = match range.end_bound() {
-            Bound::Included(last) => last.saturating_add(1),
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => self.log.state().next_index,
+        let (entries, error) = match read {
+            Ok(entries) => (entries, None),
+            Err(error) => (Vec::new(), Some(Err(error))),
         };
-        self.read_all(start, end).await
+        stream::iter(entries.into_iter().map(Ok).chain(error))
     }
 
     /// An old one without word that it has won. openraft would honour that leader for a whole lease from each opening on, however long
     /// ago it was heard. The engine knows for how long it has to be (`guarded_until`).
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let given = |vote: Vote| Vote::new(vote.leader_id().term, vote.leader_id().node_id);
-        let stored = stored_vote(&self.log)?;
+        let stored = stored_vote(&self.replica.log)?;
         Ok(if self.is_vote_old {
             stored.map(given)
         } else {
@@ -177,7 +205,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_reader(&mut self) -> LogReader {
         LogReader {
-            log: self.log.clone(),
+            replica: self.replica.clone(),
             stored_end: self.stored_end,
             is_vote_old: self.is_vote_old,
         }
@@ -202,8 +230,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
+    /// All up to the mark is applied before an opened group answers, whatever memory that takes. So with a long backlog the
+    /// state machine moves it, as it gets on.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.log.save_committed(encode_log_id(committed.as_ref()));
+        let Replica { backlog, given, .. } = &*self.replica;
+        let last = committed.map_or(0, |it| it.index);
+        backlog.grow(last, given.load(Ordering::SeqCst));
+        match backlog.was_long() {
+            true => self.log.release(last),
+            false => self.log.save_committed(encode_log_id(committed.as_ref())),
+        }
         Ok(())
     }
 

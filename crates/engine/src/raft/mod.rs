@@ -1,6 +1,7 @@
 //! One member of a group, and the adapters by which openraft drives it.
 
 mod arrears;
+mod backlog;
 mod building;
 mod catching_up;
 pub(crate) mod codec;
@@ -8,9 +9,11 @@ mod commits;
 mod cutting;
 pub(crate) mod doubts;
 mod elections;
-mod followers;
+mod follower;
 mod handle;
 mod hearing;
+mod holding;
+mod hollow;
 mod ids;
 mod leadership;
 mod listener;
@@ -18,6 +21,7 @@ mod log_store;
 mod member_record;
 mod members;
 mod network;
+mod pace;
 mod rebuilding;
 mod replica;
 pub(crate) mod requests;

@@ -167,31 +167,27 @@ impl Way {
     }
 
     async fn receive(&self, Sent { answer, about }: Sent) -> Appended {
+        let (replica, member) = (&self.replica, self.member.node);
         let response = match answer.await {
             Ok(Response::Append(response)) => response,
             other => {
-                self.replica
-                    .followers
-                    .lock()
-                    .silent
-                    .insert(self.member.node);
+                replica.follower(member, |it| it.is_silent = true);
                 return Err(self.refusal(other));
             }
         };
-        let member = self.member.node;
-        if self.replica.followers.lock().silent.remove(&member) {
-            self.replica
-                .tell(|listener| listener.member_answers(member));
-        }
         if !matches!(response, AppendResponse::HigherVote(_)) {
-            let lease = &self.replica.lease;
-            lease.acknowledged(about.term, self.member.node, about.at);
+            replica.lease.acknowledged(about.term, member, about.at);
         }
         let appended = appended_in(response, about.previous, about.last);
-        if matches!(appended, Some(Ok(has)) if about.committed.is_some() && has >= about.committed)
-        {
-            let mut followers = self.replica.followers.lock();
-            followers.complete.insert(member, about.at);
+        let has_all = matches!(appended, Some(Ok(has)) if has >= about.committed);
+        let was_silent = replica.follower(member, |it| {
+            if has_all && about.committed.is_some() {
+                it.complete = Some(about.at);
+            }
+            std::mem::take(&mut it.is_silent)
+        });
+        if was_silent {
+            replica.tell(|listener| listener.member_answers(member));
         }
         appended.ok_or_else(|| {
             let what = io::Error::other("a conflict with nothing");
@@ -244,7 +240,7 @@ impl RaftNetworkV2<TypeConfig> for Way {
             way.receive_in_stream(sent)
         });
         let (answers, end) = stream::abortable(sent.buffered(APPENDS_IN_FLIGHT_MAX));
-        way.replica.followers.lock().streams.insert(node, end);
+        way.replica.follower(node, |it| it.stream = Some(end));
         // Whatever was sent behind the first failure says nothing.
         let until_failure = stream::unfold(Some(Box::pin(answers)), |answers| async {
             let mut answers = answers?;

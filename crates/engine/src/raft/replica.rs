@@ -1,5 +1,6 @@
 //! A group's member on this node: what openraft's adapters write, and everybody above them reads.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -12,15 +13,17 @@ use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
 use crate::limits::{LEARNER_LAG_MAX, LEVEL_LAG_MAX};
 use crate::network::{self, Invitation, Member};
+use crate::raft::backlog::Backlog;
 use crate::raft::catching_up::CatchingUp;
 use crate::raft::doubts::may_lack;
-use crate::raft::followers::Followers;
+use crate::raft::follower::Follower;
 use crate::raft::hearing::Hearing;
 use crate::raft::ids::log_id_out;
 use crate::raft::leadership::Leadership;
 use crate::raft::listener::ReplicaListener;
 use crate::raft::member_record::{MemberRecord, is_older};
 use crate::raft::members::{MemberLog, members_of};
+use crate::raft::pace::Pace;
 use crate::raft::sleep_state::SleepState;
 use crate::raft::snapshots::{Snapshots, stored_meta};
 use crate::raft::types::{LogId, Membership, StoredMembership};
@@ -44,7 +47,9 @@ pub(crate) struct Replica {
     pub(crate) leadership: Leadership,
     pub(crate) hearing: Hearing,
     pub(super) catching_up: Mutex<CatchingUp>,
-    pub(super) followers: Mutex<Followers>,
+    pub(super) backlog: Backlog,
+    pub(super) pace: Pace,
+    followers: Mutex<BTreeMap<u64, Follower>>,
     /// Who the group's members are.
     pub(crate) members: Mutex<MemberLog>,
     /// Whether the group sleeps, or watches the node that it sleeps under.
@@ -107,6 +112,8 @@ impl Replica {
             id: parts.id,
             node: parts.node,
             bound: AtomicBool::new(parts.bound),
+            backlog: Backlog::new(parts.log.clone(), parts.snapshot_log_bytes_min),
+            pace: Pace::default(),
             log: parts.log,
             lease: parts.lease,
             stamper: Arc::new(Stamper::new(parts.world)),
@@ -242,6 +249,21 @@ impl Replica {
         look(&mut catching_up, applied, Instant::now())
     }
 
+    /// See [`Backlog::is_long`].
+    pub(super) fn has_long_backlog(&self) -> bool {
+        self.backlog.is_long(self.given.load(Ordering::SeqCst))
+    }
+
+    /// See [`Backlog::is_full`].
+    pub(crate) fn has_full_backlog(&self) -> bool {
+        self.backlog.is_full(self.given.load(Ordering::SeqCst))
+    }
+
+    /// Looks at, or changes, what this leader knows of the member on a node.
+    pub(super) fn follower<T>(&self, node: u64, look: impl FnOnce(&mut Follower) -> T) -> T {
+        look(self.followers.lock().entry(node).or_default())
+    }
+
     /// Whether a member whose log matches so far has nearly all of this leader's: it lacks few entries, or only those of
     /// the last moments. To one that is far away many are on their way all the time.
     pub(crate) fn is_near(&self, node: u64, matching: Option<u64>) -> bool {
@@ -250,7 +272,7 @@ impl Replica {
             .lease
             .now()
             .saturating_sub(self.hearing.election_timeout / 2);
-        let complete = self.followers.lock().complete.get(&node).copied();
+        let complete = self.follower(node, |it| it.complete);
         matching.is_some_and(|index| index + LEARNER_LAG_MAX >= last || complete >= Some(lately))
     }
 
@@ -376,12 +398,13 @@ impl Replica {
     }
 
     fn members_changed(&self) {
-        let (sets, others) = {
+        let (sets, all) = {
             let members = self.members.lock();
-            let all = members.members();
-            let others = all.iter().any(|member| member.node != self.node);
-            (members.voter_sets(), others)
+            (members.voter_sets(), members.members())
         };
+        let is_member = |node| all.iter().any(|member| member.node == node);
+        self.followers.lock().retain(|node, _| is_member(*node));
+        let others = all.iter().any(|member| member.node != self.node);
         let votes = sets.iter().any(|voters| voters.contains(&self.node));
         self.votes.store(votes, Ordering::SeqCst);
         self.has_others.store(others, Ordering::SeqCst);

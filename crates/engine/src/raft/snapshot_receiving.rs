@@ -88,6 +88,10 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
             "the last snapshot could not be stored; the next one is taken after a pause",
         ));
     }
+    // It would be installed behind the backlog, and until then no keys could come to rest in a snapshot of this member's own.
+    if replica.has_long_backlog() {
+        return Err(io::Error::other("this member has much to apply first"));
+    }
     let attempt = receiving.take().map_or(0, |known| known.attempt) + 1;
     let log = replica.log.clone();
     let writer = blocking(move || log.begin_snapshot()).await?;

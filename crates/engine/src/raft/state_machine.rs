@@ -2,6 +2,7 @@
 //! putting entries into the event queue, in order, and waits for nothing but room in it, or in the memory for shards.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -16,6 +17,8 @@ use crate::entries::is_of_callers_at;
 use crate::host::Event;
 use crate::limits::{APPLIED_AT_HAND_MAX, APPLIED_BESIDE_MAX};
 use crate::raft::building::Building;
+use crate::raft::codec::encode_log_id;
+use crate::raft::hollow::filled;
 use crate::raft::replica::Replica;
 use crate::raft::shrunk::see_to_shrunk;
 use crate::raft::snapshot::{SnapshotBuilder, StoredSnapshot, install};
@@ -95,6 +98,7 @@ impl StateMachine {
                     }
                 };
                 self.replica.snapshots.applied(bytes);
+                self.replica.pace.applied(commands.0.len() as u64);
                 self.turns.applied(bytes);
                 self.replica
                     .counters
@@ -131,7 +135,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Before an entry for which memory has no room: has keys come to rest, and waits a while if any do.
+    /// Before an entry for which memory has little room: has keys come to rest, and where it has none waits a while if any do.
     async fn make_room(&mut self, entry: &Entry) {
         let replica = self.replica.clone();
         let (Some(shard), Payload::Normal(commands)) = (&replica.shard, &entry.payload) else {
@@ -283,17 +287,22 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    async fn apply<Strm>(&mut self, entries: Strm) -> io::Result<()>
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
+        let replica = self.replica.clone();
+        let shard = replica.shard.as_ref();
+        let mut entries = pin!(filled(&replica, entries));
         while let Some(next) = entries.try_next().await? {
-            let shard = self.replica.shard.as_ref();
             let is_full = shard.is_some_and(|it| it.memory.is_full());
-            if is_full && self.replica.runs.load(Ordering::SeqCst) {
+            // openraft would ask for a snapshot behind the backlog.
+            let is_late =
+                replica.backlog.was_long() && shard.is_some_and(KeptShard::wants_snapshot);
+            if (is_full || is_late) && replica.runs.load(Ordering::SeqCst) {
                 self.make_room(&next.0).await;
             }
-            if !self.replica.shard.as_ref().is_some_and(KeptShard::may_wait) {
+            if !shard.is_some_and(KeptShard::may_wait) {
                 self.apply_entry(next, None).await?;
                 continue;
             }
@@ -306,11 +315,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             self.apply_resting(ready).await?;
         }
+        let Replica { snapshots, log, .. } = &*replica;
         if let Some(applied) = self.applied {
-            self.replica.log.release(applied.index);
+            log.release(applied.index);
+            if replica.backlog.was_long() {
+                log.save_committed(encode_log_id(Some(&applied)));
+            }
         }
-        let shard = self.replica.shard.as_ref();
-        let Replica { snapshots, log, .. } = &*self.replica;
         if snapshots.is_due(log, shard, &self.turns) {
             self.replica.tell(|listener| listener.snapshot_due());
         } else if shard.is_some_and(|it| it.memory.is_short()) && self.turns.is_idle() {

@@ -1,6 +1,7 @@
 //! Where a group's entries are: a place in the rounds for each, and the newest ones in memory.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -58,6 +59,15 @@ impl EntryTable {
         let before = (index + 1).saturating_sub(self.first) as usize;
         let behind = self.places.iter().skip(before);
         behind.map(|place| u64::from(place.bytes)).sum()
+    }
+
+    /// Whether the entries of a range have more than so many bytes.
+    pub(crate) fn has_more_than(&self, bytes: u64, range: Range<u64>) -> bool {
+        let [start, end] =
+            [range.start, range.end].map(|it| it.saturating_sub(self.first) as usize);
+        let mut places = self.places.iter().take(end).skip(start);
+        let take = |left: u64, place: &Place| left.checked_sub(place.bytes.into());
+        self.bytes > bytes && places.try_fold(bytes, take).is_none()
     }
 
     /// Bytes of the entries in memory.

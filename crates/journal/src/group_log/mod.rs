@@ -301,6 +301,14 @@ impl GroupLog {
             .map_or(0, |known| known.entries.bytes_behind(index))
     }
 
+    /// Whether the entries of a range have more than so many bytes. Looks no further than it has to.
+    #[must_use]
+    pub fn has_more_than(&self, bytes: u64, range: Range<u64>) -> bool {
+        let book = self.life.shared().book.lock();
+        let known = book.groups.get(&self.life.group);
+        known.is_some_and(|known| known.entries.has_more_than(bytes, range))
+    }
+
     /// Whether changes are taken: the journal is open and works, and the group was not removed.
     #[must_use]
     pub fn is_open(&self) -> bool {

@@ -1,0 +1,68 @@
+//! A member's *backlog*: entries that it has stored, and knows to be committed, and has yet to apply. It shrinks without
+//! anybody's help, so whatever waits for that does not wait for ever.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use raft_kv_journal::GroupLog;
+
+use crate::limits::{
+    BACKLOG_ENTRY_BYTES_MIN, BACKLOG_LOG_MULTIPLE, BACKLOG_LONG_PART, ENTRIES_IN_FLIGHT_MAX,
+    SNAPSHOT_LOG_BYTES_MIN,
+};
+
+/// See the module. `applied` is the index of the last entry that the member has applied.
+pub(super) struct Backlog {
+    log: GroupLog,
+    /// Beyond so many bytes it is long.
+    pub(super) long_bytes: u64,
+    full_bytes_min: u64,
+    /// Index of its last entry.
+    last: AtomicU64,
+    was_long: AtomicBool,
+}
+
+impl Backlog {
+    /// Of a log that may grow by `log_bytes_min` before a snapshot is due.
+    pub(super) fn new(log: GroupLog, log_bytes_min: u64) -> Self {
+        let unit = log_bytes_min.min(SNAPSHOT_LOG_BYTES_MIN);
+        Self {
+            log,
+            long_bytes: unit / BACKLOG_LONG_PART,
+            full_bytes_min: unit * BACKLOG_LOG_MULTIPLE,
+            last: AtomicU64::new(0),
+            was_long: AtomicBool::new(false),
+        }
+    }
+
+    /// It reaches up to this entry now.
+    pub(super) fn grow(&self, last: u64, applied: u64) {
+        self.last.store(last, Relaxed);
+        let is_long = self.exceeds(applied, self.long_bytes);
+        self.was_long.store(is_long, Relaxed);
+    }
+
+    /// Whether it was long when it last grew.
+    pub(super) fn was_long(&self) -> bool {
+        self.was_long.load(Relaxed)
+    }
+
+    /// Whether it is too much to keep in memory.
+    pub(super) fn is_long(&self, applied: u64) -> bool {
+        self.was_long() && self.exceeds(applied, self.long_bytes)
+    }
+
+    /// Whether it is to grow no further: a snapshot would bring the member as far with less.
+    pub(super) fn is_full(&self, applied: u64) -> bool {
+        let snapshot = || self.log.state().snapshot.map_or(0, |it| it.all_bytes());
+        self.was_long() && self.exceeds(applied, snapshot().max(self.full_bytes_min))
+    }
+
+    fn exceeds(&self, applied: u64, bytes: u64) -> bool {
+        let last = self.last.load(Relaxed);
+        let entries = last.saturating_sub(applied);
+        entries > ENTRIES_IN_FLIGHT_MAX as u64
+            && (entries > bytes / BACKLOG_ENTRY_BYTES_MIN
+                || self.log.has_more_than(bytes, applied + 1..last + 1))
+    }
+}
