@@ -251,7 +251,7 @@ async fn close(shared: Arc<Shared>) -> Result<(), EngineError> {
     let destinations = shared.destinations().into_iter();
     let opening = destinations.filter(|it| !shared.running.lock().contains_key(&it.queue().group));
     opening.for_each(|destination| destination.halt());
-    lifecycle::hand_over(&shared, &groups, "closes").await;
+    lifecycle::hand_over(&shared, &groups, lifecycle::Why::Closes).await;
     join_all(
         groups
             .iter()

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::groups::{Group, wake_group};
 use crate::lifecycle::disk_watch::DiskWatch;
@@ -20,9 +20,36 @@ use crate::limits::{
 };
 use crate::node::Shared;
 
+/// Why a node hands over.
+#[derive(Clone, Copy)]
+pub(crate) enum Why {
+    Closes,
+    StandsStill,
+    HasNoCode,
+    HasMuchToApply,
+    HasSlowDisk,
+}
+
+impl Why {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Closes => "closes",
+            Self::StandsStill => "stands still",
+            Self::HasNoCode => "has not the group's code",
+            Self::HasMuchToApply => "has much to apply",
+            Self::HasSlowDisk => "has a disk that is behind",
+        }
+    }
+
+    /// Whether a member that has much to apply is better than this one.
+    fn takes_any_heir(self) -> bool {
+        !matches!(self, Self::HasMuchToApply | Self::HasSlowDisk)
+    }
+}
+
 /// Hands all groups that this node leads to a voter that answers, has the log and the code; side by
-/// side, and only for so long. A group without such a voter stays as it is. `why` is logged.
-pub(crate) async fn hand_over(shared: &Shared, groups: &[Arc<Group>], why: &str) {
+/// side, and only for so long. A group without such a voter stays as it is.
+pub(crate) async fn hand_over(shared: &Shared, groups: &[Arc<Group>], why: Why) {
     if shared.failure().is_some() {
         return;
     }
@@ -52,9 +79,9 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
         join_all(unserved.map(|group| hand_over_unserved(&shared, group))).await;
         let mut behind = shared.all();
         behind.retain(|group| group.replica.beats() && group.replica.lag() > LEADER_LAG_MAX);
-        hand_over(&shared, &behind, "has much to apply").await;
+        hand_over(&shared, &behind, Why::HasMuchToApply).await;
         if disk.look(&shared) {
-            hand_over(&shared, &shared.all(), "has a disk that is behind").await;
+            hand_over(&shared, &shared.all(), Why::HasSlowDisk).await;
         }
         if shared.host_stands_still() {
             let groups = shared.all();
@@ -62,7 +89,7 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             if !stood.is_zero() || groups.iter().any(|group| group.replica.beats()) {
                 stood = shared.events.untouched();
             }
-            hand_over(&shared, &groups, "stands still").await;
+            hand_over(&shared, &groups, Why::StandsStill).await;
         } else if !stood.is_zero() {
             tracing::warn!(
                 seconds = stood.as_secs(),
@@ -85,18 +112,17 @@ async fn hand_over_unserved(shared: &Shared, group: Arc<Group>) {
         .collect();
     let has_heir = asked.any(|answer| ready(answer.is_ok()));
     if timeout(HAND_OVER_WAIT, has_heir).await == Ok(true) {
-        hand_over(shared, &[group], "has not the group's code").await;
+        hand_over(shared, &[group], Why::HasNoCode).await;
     }
 }
 
-async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: &str) -> Option<()> {
+async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: Why) -> Option<()> {
     if !group.replica.sleep.is_down() && !others_answer(shared, group) {
         return None;
     }
     let (raft, lease) = (group.raft()?.clone(), &group.replica.lease);
     wake_group(group).await;
-    let (asked, begun) = (lease.now(), Instant::now());
-    let is_behind = group.replica.lag() > LEADER_LAG_MAX;
+    let asked = lease.now();
     raft.trigger().heartbeat().await.ok()?;
     let _changing = group.changing.lock().await;
     loop {
@@ -108,14 +134,14 @@ async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: &str) -> Option
         for heir in heard {
             match check_could_lead(shared, &group.replica, heir).await {
                 Ok(Serves::AtOnce) => {}
-                // Better than none; but two such would hand the group to and fro.
-                Ok(Serves::Later) if !is_behind && begun.elapsed() >= LEVEL_WAIT => {}
+                Ok(Serves::Later) if why.takes_any_heir() && lease.now() >= asked + LEVEL_WAIT => {}
                 _ => continue,
             }
             tracing::info!(
                 group = group.id,
                 to = heir,
-                "{why}, and hands leadership over"
+                "{}, and hands leadership over",
+                why.text()
             );
             lease.withhold(heir);
             raft.trigger().transfer_leader(heir).await.ok()?;

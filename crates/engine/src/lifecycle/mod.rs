@@ -19,7 +19,7 @@ pub(crate) use beginning::Opening;
 pub(crate) use closing::{close, kill, remove};
 pub(crate) use doubting::answer_doubt;
 pub(crate) use elsewhere::set_elsewhere;
-pub(crate) use handing_over::{hand_over, watch_host};
+pub(crate) use handing_over::{Why, hand_over, watch_host};
 pub(crate) use leaving::{leave_groups, tell_if_left_out, watch_silence};
 pub use membership::{GroupStatus, MemberStatus, Role};
 pub(crate) use membership::{add_learner, change_members, status, wait_for_member};

@@ -58,11 +58,15 @@ impl Backlog {
         self.was_long() && self.exceeds(applied, snapshot().max(self.full_bytes_min))
     }
 
+    /// Whether it has more entries than a group commits at once.
+    pub(super) fn has_many(&self, applied: u64) -> bool {
+        self.last.load(Relaxed) > applied + ENTRIES_IN_FLIGHT_MAX as u64
+    }
+
     fn exceeds(&self, applied: u64, bytes: u64) -> bool {
         let last = self.last.load(Relaxed);
-        let entries = last.saturating_sub(applied);
-        entries > ENTRIES_IN_FLIGHT_MAX as u64
-            && (entries > bytes / BACKLOG_ENTRY_BYTES_MIN
+        self.has_many(applied)
+            && (last > applied + bytes / BACKLOG_ENTRY_BYTES_MIN
                 || self.log.has_more_than(bytes, applied + 1..last + 1))
     }
 }

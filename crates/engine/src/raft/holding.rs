@@ -1,6 +1,8 @@
 //! A member that is behind holds its answers back while the group cannot commit without them. So a group goes at the pace
 //! at which a majority applies its entries, and has a follower that could soon lead. A single slow one holds nobody up.
 
+use std::sync::atomic::Ordering;
+
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -10,11 +12,14 @@ use crate::raft::replica::Replica;
 impl Replica {
     /// Waits before stored entries of so many bytes are acknowledged, which end at `last`. `room`: the node's for such.
     pub(crate) async fn hold_answer(&self, last: u64, bytes: usize, room: &Semaphore) {
-        let is_awaited = || self.has_long_backlog() && !self.catching_up.lock().is_committed(last);
+        let is_awaited = || {
+            self.backlog.has_many(self.given.load(Ordering::SeqCst))
+                && !self.catching_up.lock().is_committed(last)
+        };
         if !is_awaited() || self.lag() <= LEADER_LAG_MAX {
             return;
         }
-        let is_earned = self.pace.take(bytes as u64, self.backlog.long_bytes);
+        let is_earned = self.pace.take(bytes as u64);
         let Ok(_room) = room.try_acquire_many(bytes.max(HELD_ANSWER_BYTES_MIN) as u32) else {
             return;
         };

@@ -8,23 +8,31 @@ use parking_lot::Mutex;
 use crate::limits::APPLIED_PER_ACKNOWLEDGED;
 
 /// See the module. All counts are of bytes.
-#[derive(Default)]
 pub(super) struct Pace {
     applied: AtomicU64,
     due: Mutex<u64>,
+    slack: u64,
 }
 
 impl Pace {
+    /// With a credit of `slack`, beyond which neither credit nor debt is carried over.
+    pub(super) fn new(slack: u64) -> Self {
+        Self {
+            applied: AtomicU64::new(slack),
+            due: Mutex::new(0),
+            slack,
+        }
+    }
+
     /// So many were applied.
     pub(super) fn applied(&self, bytes: u64) {
         self.applied.fetch_add(bytes, Relaxed);
     }
 
-    /// So many are to be acknowledged: returns what tells whether they may be. Neither credit nor debt of earlier ones
-    /// counts beyond `slack`.
-    pub(super) fn take(&self, bytes: u64, slack: u64) -> impl Fn() -> bool {
+    /// So many are to be acknowledged: returns what tells whether they may be.
+    pub(super) fn take(&self, bytes: u64) -> impl Fn() -> bool {
         let (mut due, applied) = (self.due.lock(), self.applied.load(Relaxed));
-        let before = (*due).clamp(applied.saturating_sub(slack), applied + slack);
+        let before = (*due).clamp(applied - self.slack, applied + self.slack);
         *due = before + bytes * APPLIED_PER_ACKNOWLEDGED;
         let due = *due;
         move || self.applied.load(Relaxed) >= due
@@ -37,11 +45,11 @@ mod tests {
 
     #[test]
     fn credit_and_debt_have_an_end() {
-        let pace = Pace::default();
+        let pace = Pace::new(100);
         pace.applied(1_000);
-        assert!(pace.take(50, 100)());
-        assert!(!pace.take(1, 100)());
-        let (large, small) = (pace.take(500, 100), pace.take(10, 100));
+        assert!(pace.take(50)());
+        assert!(!pace.take(1)());
+        let (large, small) = (pace.take(500), pace.take(10));
         pace.applied(119);
         assert!(!small());
         pace.applied(1);

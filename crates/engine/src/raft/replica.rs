@@ -107,13 +107,14 @@ impl Replica {
         let shard = state
             .descriptor
             .and_then(|descriptor| KeptShard::of(&descriptor, is_new, &parts.memory));
+        let backlog = Backlog::new(parts.log.clone(), parts.snapshot_log_bytes_min);
         Self {
             shard,
             id: parts.id,
             node: parts.node,
             bound: AtomicBool::new(parts.bound),
-            backlog: Backlog::new(parts.log.clone(), parts.snapshot_log_bytes_min),
-            pace: Pace::default(),
+            pace: Pace::new(backlog.long_bytes),
+            backlog,
             log: parts.log,
             lease: parts.lease,
             stamper: Arc::new(Stamper::new(parts.world)),
