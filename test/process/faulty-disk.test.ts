@@ -6,6 +6,7 @@ import { describe, expect, it } from "vitest";
 import { evict } from "../../bench/disk.ts";
 import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
+import { logBytesIn, MIB } from "../node/support/letters.ts";
 import { eventually } from "../node/support/waiting.ts";
 import {
   acknowledgedBy,
@@ -90,8 +91,8 @@ async function count(node: ProcessNode, times: number): Promise<LoadReport> {
   return node.call<LoadReport>("stopLoad");
 }
 
-async function expectAll(node: ProcessNode, report: LoadReport): Promise<void> {
-  const counts = () => node.call<number[]>("counts", "counts", KEYS).catch(() => undefined);
+async function expectAll(node: ProcessNode, report: LoadReport, keys = KEYS): Promise<void> {
+  const counts = () => node.call<number[]>("counts", "counts", keys).catch(() => undefined);
   expect(checkCounts(await eventually("all counts", counts), report)).toEqual([]);
 }
 
@@ -188,6 +189,24 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await slow.call("load", { ...LOAD, clients: 1, ballast: 0 });
     await goesOn(slow, 20);
     expect((await slow.call<LoadReport>("stopLoad")).errors).toEqual({});
+  });
+
+  it("whose keys cannot come to rest stores only so much that it has yet to apply, and catches up", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const leader = await leaderOf(nodes, "counts_0");
+    const slow = nodes.find((node) => node !== leader) as OnDisk;
+    slow.suffer("stuck", ".index");
+    // 300 MB, on so many keys that it slows down further and further.
+    await leader.call("load", { ...LOAD, clients: 16, keys: 10 * KEYS });
+    await countsOn(leader, 5_000);
+    const report = await leader.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    expect(logBytesIn(slow.directory)).toBeLessThan(200 * MIB);
+    slow.mend("stuck");
+    await eventually("its lead", () =>
+      slow.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+    );
+    await expectAll(slow, report, 10 * KEYS);
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use futures::{TryStreamExt, stream};
 use openraft::impls::leader_id_adv::LeaderId;
-use openraft::storage::RaftStateMachine;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{RaftSnapshotBuilder, StorageError};
+use openraft::{RaftLogReader, RaftSnapshotBuilder, StorageError};
 use parking_lot::Mutex;
 use raft_kv_journal::{Journal, JournalOptions, Location};
 use tempfile::TempDir;
@@ -19,7 +20,7 @@ use crate::raft::log_store::LogStore;
 use crate::raft::replica::{Replica, ReplicaParts};
 use crate::raft::snapshot::finish;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::types::{LogId, SnapshotMeta, TypeConfig};
+use crate::raft::types::{Commands, Entry, LogId, Payload, SnapshotMeta, TypeConfig};
 use crate::shards::Memory;
 use crate::world::World;
 
@@ -182,4 +183,42 @@ async fn a_snapshot_counts_that_had_begun_to_come_when_the_host_wrote_an_older_o
     finish(&members.replica, coming, &up_to(25)).await.unwrap();
     let counts = member.get_current_snapshot().await.unwrap();
     assert_eq!(counts.unwrap().meta, up_to(25));
+}
+
+#[tokio::test]
+async fn a_long_backlog_stays_on_disk_and_holds_up_neither_closing_nor_opening() {
+    let (guard, mut log, mut machine) = Builder::new(None).build().await.unwrap();
+    let id = |index| {
+        LogId::new(
+            LeaderId {
+                term: 1,
+                node_id: 1,
+            },
+            index,
+        )
+    };
+    let entry = |index| Entry {
+        log_id: id(index),
+        payload: Payload::Normal(Commands(vec![0; 100_000].into())),
+    };
+    log.blocking_append((0..=100).map(entry)).await.unwrap();
+    let mut reader = log.get_log_reader().await;
+    let mut read = async |indices: std::ops::Range<u64>| {
+        let entries = reader.entries_stream(indices).await;
+        entries.try_collect::<Vec<_>>().await.unwrap()
+    };
+    let is_hollow = |it: &Entry| it.payload == Payload::Normal(Commands(bytes::Bytes::new()));
+    let given = |entries: Vec<Entry>| stream::iter(entries.into_iter().map(|it| Ok((it, None))));
+
+    log.save_committed(Some(id(100))).await.unwrap();
+    let (first, rest) = (read(0..5).await, read(5..101).await);
+    assert!(first.iter().chain(&rest).all(is_hollow));
+    assert_eq!(log.read_committed().await.unwrap(), None);
+    machine.apply(given(first)).await.unwrap();
+    assert_eq!(log.read_committed().await.unwrap(), Some(id(4)));
+    assert!(guard.replica.snapshots.begun() > 490_000);
+
+    guard.replica.halt();
+    machine.apply(given(rest)).await.unwrap_err();
+    assert_eq!(guard.replica.given.load(Ordering::SeqCst), 4);
 }
