@@ -273,11 +273,10 @@ pub const APPLIED_PER_ACKNOWLEDGED: u64 = 2;
 pub const HELD_ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Bytes of the requests whose answers a node holds back. Half of what a stream handles at once: others are to pass.
-pub const HELD_ANSWERS_BYTES_MAX: usize = raft_kv_transport::HANDLED_BYTES_MAX / 2;
+pub const HELD_ANSWERS_BYTES_MAX: usize = raft_kv_transport::REQUEST_BYTES_HANDLED_MAX / 2;
 
-/// Bytes that each counts for at least, so that the same holds for their number.
-pub const HELD_ANSWER_BYTES_MIN: usize =
-    raft_kv_transport::HANDLED_BYTES_MAX / raft_kv_transport::HANDLED_AT_ONCE_MAX;
+/// Bytes that each counts for at least: it looks again and again whether it may go.
+pub const HELD_ANSWER_BYTES_MIN: usize = 32 * 1024;
 
 /// How long a transfer waits for a member that is level.
 pub const LEVEL_WAIT: Duration = Duration::from_millis(250);

@@ -6,6 +6,7 @@
 //! Promises:
 //! - Requests to a peer arrive, and are first polled there, in the order of the calls; each is
 //!   settled exactly once, and its error says whether the peer may have got it.
+//! - Requests that are not answered hold up no calls.
 //! - A peer that is down costs a bounded amount of memory: calls fail at once.
 //! - Who belongs to another cluster, is an older process of a node, or a copy of one, is refused,
 //!   and both sides learn why.
@@ -43,8 +44,8 @@ mod transport;
 pub use error::{CallError, NodeFault, Refusal, RefusalReason, SnapshotError, TransportError};
 pub use handler::{Handler, PeerState, RefusedStream};
 pub use limits::{
-    HANDLED_AT_ONCE_MAX, HANDLED_BYTES_MAX, ITEM_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_ITEMS_MAX,
-    REQUESTS_IN_FLIGHT_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOTS_PER_PEER_MAX,
+    CALLS_HANDLED_MAX, ITEM_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_ITEMS_MAX, REQUEST_BYTES_HANDLED_MAX,
+    REQUESTS_HANDLED_MAX, REQUESTS_IN_FLIGHT_MAX, SNAPSHOT_PIECE_BYTES_MAX, SNAPSHOTS_PER_PEER_MAX,
 };
 pub use messages::{
     AppendRequest, AppendResponse, LogId, Note, PeerIdentity, Request, Response, SnapshotStream,

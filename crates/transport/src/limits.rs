@@ -32,11 +32,17 @@ pub const QUEUE_ITEMS_MAX: usize = 64 * 1024;
 /// Requests to a peer that may wait for their answers.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 64 * 1024;
 
-/// Requests of one stream that are handled at the same time; later ones stay on the wire.
-pub const HANDLED_AT_ONCE_MAX: usize = 1024;
+/// Calls of one stream that are handled at the same time; later ones stay on the wire.
+pub const CALLS_HANDLED_MAX: usize = 1024;
 
-/// Bytes of requests of one stream that are handled at the same time; one of any length may be.
-pub const HANDLED_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Bytes of them; one of any length may be.
+pub const CALL_BYTES_HANDLED_MAX: usize = 32 * 1024 * 1024;
+
+/// Requests with entries of one stream that are handled at the same time, and those without; later ones are refused.
+pub const REQUESTS_HANDLED_MAX: usize = 16 * 1024;
+
+/// Bytes of them from which on later ones are.
+pub const REQUEST_BYTES_HANDLED_MAX: usize = 48 * 1024 * 1024;
 
 /// Longest piece of a snapshot, in bytes.
 pub const SNAPSHOT_PIECE_BYTES_MAX: usize = 256 * 1024;

@@ -12,9 +12,9 @@ use futures::future::{BoxFuture, Shared, join_all, join3};
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use raft_kv_transport::{
-    AppendRequest, AppendResponse, CallError, HANDLED_AT_ONCE_MAX, ITEM_BYTES_MAX, LogId,
-    NodeFault, Note, REQUESTS_IN_FLIGHT_MAX, Request, Response, TransferRequest, Vote, VoteRequest,
-    VoteResponse,
+    AppendRequest, AppendResponse, CALLS_HANDLED_MAX, CallError, ITEM_BYTES_MAX, LogId, NodeFault,
+    Note, REQUEST_BYTES_HANDLED_MAX, REQUESTS_HANDLED_MAX, REQUESTS_IN_FLIGHT_MAX, Request,
+    Response, TransferRequest, Vote, VoteRequest, VoteResponse,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -265,24 +265,24 @@ async fn items_of_any_length_arrive_in_order_and_too_long_ones_are_refused() {
     assert!(answer == Ok(body));
 }
 
-/// Has a node answer nothing until there are permits; counts what it has begun to handle.
+/// Has a node answer no call until there are permits; counts what it has begun to handle.
 fn hold_back(node: &TestNode) -> (Arc<Semaphore>, Arc<AtomicU64>) {
     let gate = Arc::new(Semaphore::new(0));
     let entered = Arc::new(AtomicU64::new(0));
     let (wait, count) = (gate.clone(), entered.clone());
-    *node.handler.on_request.lock() = Arc::new(move |_, _, request| {
+    *node.handler.on_call.lock() = Arc::new(move |_, _, body| {
         let wait = wait.clone();
         count.fetch_add(1, Ordering::SeqCst);
         async move {
             let _pass = wait.acquire().await;
-            echo(&request)
+            Ok(body)
         }
         .boxed()
     });
     (gate, entered)
 }
 
-type Call = BoxFuture<'static, Result<Response, CallError>>;
+type Call = BoxFuture<'static, Result<Bytes, CallError>>;
 
 /// Calls without waiting in between until one is refused; the others.
 fn call_until_refused(calls: impl Iterator<Item = Call>) -> Vec<Shared<Call>> {
@@ -305,7 +305,7 @@ async fn bytes_that_wait_are_bounded_and_beyond_them_calls_fail_at_once() {
     let (a, b) = (start(1), start(2));
     let (gate, _) = hold_back(&b);
     let peer = a.peer(&b);
-    let large = (0..1000).map(|number| peer.request(1, numbered(number, 100_000), soon()).boxed());
+    let large = (0..1000).map(|_| peer.call(1, vec![0; 100_000].into(), soon()).boxed());
     let calls = call_until_refused(large);
     let statistics = peer.statistics();
     assert!(
@@ -318,11 +318,11 @@ async fn bytes_that_wait_are_bounded_and_beyond_them_calls_fail_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_in_flight_are_bounded_and_the_receiver_reads_only_so_many() {
+async fn calls_in_flight_are_bounded_and_the_receiver_reads_only_so_many() {
     let (a, b) = (start(1), start(2));
     let (gate, entered) = hold_back(&b);
     let peer = a.peer(&b);
-    let small = (0..).map(|number| peer.request(1, numbered(number, 0), soon()).boxed());
+    let small = (0..).map(|_| peer.call(1, Bytes::new(), soon()).boxed());
     let calls = call_until_refused(small);
     assert_eq!(calls.len(), REQUESTS_IN_FLIGHT_MAX);
     // That nothing more is read is no reason to take the node for dead.
@@ -334,11 +334,39 @@ async fn requests_in_flight_are_bounded_and_the_receiver_reads_only_so_many() {
     })
     .await;
     assert!(peer.is_up());
-    assert_eq!(entered.load(Ordering::SeqCst), HANDLED_AT_ONCE_MAX as u64);
+    assert_eq!(entered.load(Ordering::SeqCst), CALLS_HANDLED_MAX as u64);
     gate.add_permits(Semaphore::MAX_PERMITS / 2);
     let answers = within(join_all(calls)).await;
     assert!(answers.iter().all(Result::is_ok));
     assert_eq!(peer.statistics().in_flight, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_without_answers_are_bounded_and_hold_up_nothing_else() {
+    const MIB: usize = 1024 * 1024;
+    let (many, few) = (REQUESTS_HANDLED_MAX, REQUEST_BYTES_HANDLED_MAX / MIB);
+    for (bytes, most, bytes_of_other) in [(0, many, 1), (1, many, 0), (MIB, few, 0)] {
+        let (a, b) = (start(1), start(2));
+        let gate = Arc::new(Semaphore::new(0));
+        let wait = gate.clone();
+        *b.handler.on_request.lock() = Arc::new(move |_, _, request| {
+            let permits = wait.clone().acquire_many_owned(number_of(&request) as u32);
+            permits.map(move |_| echo(&request)).boxed()
+        });
+        let peer = a.peer(&b);
+        let ask = |permits, bytes| peer.request(1, numbered(permits, bytes), soon());
+        let mut held = Vec::new();
+        while held.len() < most {
+            held.extend((0..most / 8).map(|_| ask(1, bytes)));
+            within(peer.call(1, Bytes::new(), soon())).await.unwrap();
+        }
+        assert!(matches!(ask(0, bytes).await, Ok(Response::Failed(_))));
+        assert_eq!(ask(0, bytes_of_other).await, Ok(echoed(0, bytes_of_other)));
+        gate.add_permits(most);
+        let answers = within(join_all(held)).await;
+        assert!(answers.iter().all(|it| *it == Ok(echoed(1, bytes))));
+        assert_eq!(ask(0, bytes).await, Ok(echoed(0, bytes)));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

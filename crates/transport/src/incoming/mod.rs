@@ -3,6 +3,7 @@
 mod acceptor;
 mod connections;
 mod greeting;
+mod lanes;
 mod receiver;
 mod snapshot_receiver;
 

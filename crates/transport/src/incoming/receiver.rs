@@ -2,7 +2,7 @@
 //!
 //! Promises: requests reach the handler, and their futures are first polled, in the order in which
 //! they were sent; from then on they run side by side on this stream's one task. What runs is
-//! bounded in number and bytes, and while too many answers wait nothing further is read, so that
+//! bounded (`lanes.rs`), and while too many answers wait nothing further is read, so that
 //! the sender is held back by flow control.
 
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 use tonic::Streaming;
 
 use crate::error::{CallError, NodeFault, Refusal, RefusalReason, undecodable};
-use crate::limits::{HANDLED_AT_ONCE_MAX, HANDLED_BYTES_MAX};
+use crate::incoming::lanes::{Lanes, Share};
 use crate::messages::wire::item::Kind;
 use crate::messages::{
     Assembly, Note, Outbox, PeerIdentity, Response, convert, refusal_from_wire, refusal_to_wire,
@@ -36,19 +36,19 @@ enum Work {
 struct Running {
     id: u64,
     group: u32,
-    bytes: usize,
+    share: Share,
     work: Work,
 }
 
 impl Future for Running {
-    type Output = (u64, u32, usize, Kind);
+    type Output = (u64, u32, Share, Kind);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let kind = match &mut self.work {
             Work::Request(future) => future.poll_unpin(context).map(convert::response_to_wire),
             Work::Call(future) => future.poll_unpin(context).map(convert::call_result_to_wire),
         };
-        kind.map(|kind| (self.id, self.group, self.bytes, kind))
+        kind.map(|kind| (self.id, self.group, self.share, kind))
     }
 }
 
@@ -60,7 +60,7 @@ struct Receiver {
     /// Items that came and were not handed on yet.
     waiting: VecDeque<wire::Item>,
     running: FuturesUnordered<Running>,
-    running_bytes: usize,
+    lanes: Lanes,
     /// Frames have come, and no ping with or behind them.
     owes_pong: bool,
 }
@@ -100,7 +100,7 @@ pub(crate) async fn serve(
         assembly: Assembly::default(),
         waiting: VecDeque::new(),
         running: FuturesUnordered::new(),
-        running_bytes: 0,
+        lanes: Lanes::default(),
         owes_pong: false,
     };
     tokio::select! {
@@ -119,8 +119,8 @@ impl Receiver {
             let reading = room && self.waiting.is_empty();
             tokio::select! {
                 biased;
-                Some((id, group, bytes, kind)) = self.running.next() => {
-                    self.running_bytes -= bytes;
+                Some((id, group, share, kind)) = self.running.next() => {
+                    self.lanes.give_back(share);
                     self.outbox.answer(id, group, kind);
                 }
                 () = self.outbox.room(), if !room => {}
@@ -193,19 +193,18 @@ impl Receiver {
     fn hand_on(&mut self) {
         while let Some(item) = self.waiting.front() {
             let bytes = item.encoded_len();
-            let fits = self.running.len() < HANDLED_AT_ONCE_MAX
-                && self.running_bytes + bytes <= HANDLED_BYTES_MAX;
-            if !fits && !self.running.is_empty() {
+            let share = Share::of(item, bytes);
+            if matches!(item.kind, Some(Kind::Call(_))) && !self.lanes.admit(share) {
                 return;
             }
             if let Some(item) = self.waiting.pop_front() {
                 self.outbox.counters().received_item(bytes);
-                self.start(item, bytes);
+                self.start(item, share);
             }
         }
     }
 
-    fn start(&mut self, item: wire::Item, bytes: usize) {
+    fn start(&mut self, item: wire::Item, share: Share) {
         let wire::Item { id, group, kind } = item;
         let handler = &self.core.handler;
         let in_cluster = self.peer.shares_cluster(self.core.cluster());
@@ -218,6 +217,12 @@ impl Receiver {
                 let wire::Note { kind, body } = note;
                 return handler.note(&self.peer, group, Note { kind, body });
             }
+            _ if !self.lanes.admit(share) => {
+                let refusal = Response::Failed("too many requests wait at this node".into());
+                return self
+                    .outbox
+                    .answer(id, group, convert::response_to_wire(refusal));
+            }
             Some(kind) => match convert::request_from_wire(kind) {
                 Some(request) => Work::Request(handler.request(&self.peer, group, request)),
                 None => return self.outbox.answer(id, group, convert::unsupported()),
@@ -227,7 +232,7 @@ impl Receiver {
         let mut running = Running {
             id,
             group,
-            bytes,
+            share,
             work,
         };
         // Whether it wakes this waker does not matter: what is not ready is polled again. Without
@@ -237,7 +242,7 @@ impl Receiver {
         match first {
             Poll::Ready((id, group, _, kind)) => self.outbox.answer(id, group, kind),
             Poll::Pending => {
-                self.running_bytes += bytes;
+                self.lanes.take(share);
                 self.running.push(running);
             }
         }
