@@ -65,8 +65,8 @@ pub(crate) async fn last_log_id(log: &GroupLog) -> io::Result<Option<LogId>> {
 #[derive(Clone)]
 pub(crate) struct LogReader {
     replica: Arc<Replica>,
-    /// Entries below were there when the group was opened: they may have to be read from disk.
-    stored_end: u64,
+    /// Behind the last entry that was read to be sent.
+    sent_end: u64,
     is_vote_old: bool,
 }
 
@@ -74,12 +74,8 @@ impl LogReader {
     /// Entries of the range, at least one if there is any, and all of them up to `bytes_max`.
     async fn read(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Bytes>> {
         let bytes_max = bytes_max as usize;
-        if start >= self.stored_end {
-            return self
-                .replica
-                .log
-                .entries(start..end, bytes_max)
-                .map_err(io_error);
+        if let Some(cached) = self.replica.log.cached_entries(start..end, bytes_max) {
+            return Ok(cached);
         }
         let log = self.replica.log.clone();
         let read = move || log.entries(start..end, bytes_max);
@@ -155,8 +151,12 @@ impl RaftLogReader<TypeConfig> for LogReader {
         })
     }
 
+    /// What is to be sent. A member that has not taken it is offered one entry: it may refuse that as well, again and again.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let stored = self.read(start, end, REPLICATION_BYTES_MAX).await?;
+        let is_again = start < self.sent_end;
+        let bytes_max = if is_again { 0 } else { REPLICATION_BYTES_MAX };
+        let stored = self.read(start, end, bytes_max).await?;
+        self.sent_end = start + stored.len() as u64;
         stored.into_iter().map(decode_entry).collect()
     }
 }
@@ -165,7 +165,6 @@ impl RaftLogReader<TypeConfig> for LogReader {
 pub(crate) struct LogStore {
     log: GroupLog,
     replica: Arc<Replica>,
-    stored_end: u64,
     /// No vote was given, or heard of, since the group was opened.
     is_vote_old: bool,
     last_entries: LastEntries,
@@ -175,11 +174,9 @@ impl LogStore {
     /// The log of a member.
     pub(crate) fn new(replica: Arc<Replica>) -> Self {
         let log = replica.log.clone();
-        let stored_end = log.state().next_index;
         Self {
             log,
             replica,
-            stored_end,
             is_vote_old: true,
             last_entries: LastEntries::default(),
         }
@@ -206,7 +203,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_reader(&mut self) -> LogReader {
         LogReader {
             replica: self.replica.clone(),
-            stored_end: self.stored_end,
+            sent_end: 0,
             is_vote_old: self.is_vote_old,
         }
     }

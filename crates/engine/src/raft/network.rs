@@ -1,6 +1,6 @@
 //! The way from a group to its other members, as openraft wants it.
 //!
-//! Appends are queued in the order in which openraft gives them, many before the first answer.
+//! Appends are queued in the order in which openraft gives them, many before their answers once the first was taken.
 //! What a leader hears back is noted for its lease with the time at which it was *sent*.
 //!
 //! openraft gives no request up by itself, and sends a member no heartbeat before the last one has its answer. So all but
@@ -114,6 +114,18 @@ async fn in_time<T>(
     answered.map_err(|_| unreachable("no answer came in time"))
 }
 
+/// The answers to appends, in their order. No second one is read from the log and sent before the first has its answer.
+fn first_alone<'s, A>(sent: impl Stream<Item = A> + Send + 's) -> BoxStream<'s, A::Output>
+where
+    A: Future<Output: Send> + Send + 's,
+{
+    let answers = Box::pin(sent).into_future().map(|(first, rest)| {
+        let first = stream::iter(first).buffered(1);
+        first.chain(rest.buffered(APPENDS_IN_FLIGHT_MAX))
+    });
+    answers.flatten_stream().boxed()
+}
+
 impl Way {
     fn ask(&self, request: Request) -> Answer<Response> {
         self.links.request(&self.member, self.replica.id, request)
@@ -171,7 +183,10 @@ impl Way {
         let response = match answer.await {
             Ok(Response::Append(response)) => response,
             other => {
-                replica.follower(member, |it| it.is_silent = true);
+                // One that only refuses entries is not to be sent them again with each heartbeat that it answers.
+                if self.is_for_heartbeats || !matches!(other, Ok(Response::Failed(_))) {
+                    replica.follower(member, |it| it.is_silent = true);
+                }
                 return Err(self.refusal(other));
             }
         };
@@ -239,10 +254,10 @@ impl RaftNetworkV2<TypeConfig> for Way {
             }
             way.receive_in_stream(sent)
         });
-        let (answers, end) = stream::abortable(sent.buffered(APPENDS_IN_FLIGHT_MAX));
+        let (answers, end) = stream::abortable(first_alone(sent));
         way.replica.follower(node, |it| it.stream = Some(end));
         // Whatever was sent behind the first failure says nothing.
-        let until_failure = stream::unfold(Some(Box::pin(answers)), |answers| async {
+        let until_failure = stream::unfold(Some(answers), |answers| async {
             let mut answers = answers?;
             match answers.next().await {
                 Some((answer, whole)) => Some((answer, whole.then_some(answers))),

@@ -75,14 +75,10 @@ impl GroupLog {
     /// The present entries of `range`, in order, until they are `max_bytes` together, but at least
     /// one if there is any. Entries before the oldest present one are left out.
     pub fn entries(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Bytes>, JournalError> {
-        let found = self.find(range, max_bytes);
-        if found.iter().all(|found| matches!(found, Found::Cached(_))) {
-            let cached = found.into_iter().filter_map(|found| match found {
-                Found::Cached(entry) => Some(entry),
-                Found::Stored(..) => None,
-            });
-            return Ok(cached.collect());
+        if let Some(cached) = self.cached_entries(range.clone(), max_bytes) {
+            return Ok(cached);
         }
+        let found = self.find(range, max_bytes);
         let read = self.life.shared().with_store(|store| {
             let mut reader = RecordReader::new(store);
             let mut entries = Vec::with_capacity(found.len());
@@ -100,6 +96,19 @@ impl GroupLog {
             self.life.shared().fail(error);
         }
         read
+    }
+
+    /// The same without a wait for the disk; `None` unless all of them are in memory.
+    #[must_use]
+    pub fn cached_entries(&self, range: Range<u64>, max_bytes: usize) -> Option<Vec<Bytes>> {
+        let cached = |found| match found {
+            Found::Cached(entry) => Some(entry),
+            Found::Stored(..) => None,
+        };
+        self.find(range, max_bytes)
+            .into_iter()
+            .map(cached)
+            .collect()
     }
 
     /// Whether too much waits for the disk, and entries of this group are among it: it should get no further ones
