@@ -6,7 +6,7 @@
 //! Promises:
 //! - Requests to a peer arrive, and are first polled there, in the order of the calls; each is
 //!   settled exactly once, and its error says whether the peer may have got it.
-//! - Requests that are not answered hold up no calls.
+//! - Requests that are not answered hold up no calls, and requests pass calls that have to wait for room.
 //! - A peer that is down costs a bounded amount of memory: calls fail at once.
 //! - Who belongs to another cluster, is an older process of a node, or a copy of one, is refused,
 //!   and both sides learn why.

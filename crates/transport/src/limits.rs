@@ -32,11 +32,14 @@ pub const QUEUE_ITEMS_MAX: usize = 64 * 1024;
 /// Requests to a peer that may wait for their answers.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 64 * 1024;
 
-/// Calls of one stream that are handled at the same time; later ones stay on the wire.
+/// Calls of one stream that are handled at the same time; later ones wait.
 pub const CALLS_HANDLED_MAX: usize = 1024;
 
 /// Bytes of them; one of any length may be.
 pub const CALL_BYTES_HANDLED_MAX: usize = 32 * 1024 * 1024;
+
+/// While so many calls wait, or as many bytes of them as are handled, nothing further of their stream is read.
+pub const CALLS_WAITING_MAX: usize = 32 * 1024;
 
 /// Requests with entries of one stream that are handled at the same time, and those without; later ones are refused.
 pub const REQUESTS_HANDLED_MAX: usize = 16 * 1024;

@@ -370,6 +370,25 @@ async fn requests_without_answers_are_bounded_and_hold_up_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_pass_calls_that_wait_and_these_keep_their_order() {
+    let (a, b) = (start(1), start(2));
+    let (gate, entered) = hold_back(&b);
+    let peer = a.peer(&b);
+    let mut calls = Vec::new();
+    // The last one would fit beside the first three.
+    for bytes in [10_000_000, 10_000_000, 10_000_000, 10_000_000, 1] {
+        calls.push(peer.call(1, vec![0; bytes].into(), soon()));
+        assert_eq!(
+            peer.request(1, numbered(1, 1), soon()).await,
+            Ok(echoed(1, 1))
+        );
+    }
+    assert_eq!(entered.load(Ordering::SeqCst), 3);
+    gate.add_permits(1);
+    assert!(within(join_all(calls)).await.iter().all(Result::is_ok));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_without_an_answer_ends_at_its_deadline_and_leaves_nothing() {
     let (a, b) = (start(1), start(2));
     *b.handler.on_request.lock() = Arc::new(|_, _, _| std::future::pending().boxed());

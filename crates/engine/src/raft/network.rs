@@ -119,7 +119,7 @@ fn first_alone<'s, A>(sent: impl Stream<Item = A> + Send + 's) -> BoxStream<'s, 
 where
     A: Future<Output: Send> + Send + 's,
 {
-    let answers = Box::pin(sent).into_future().map(|(first, rest)| {
+    let answers = Box::pin(sent.fuse()).into_future().map(|(first, rest)| {
         let first = stream::iter(first).buffered(1);
         first.chain(rest.buffered(APPENDS_IN_FLIGHT_MAX))
     });
@@ -316,6 +316,27 @@ impl RaftNetworkV2<TypeConfig> for Way {
         match in_time(&option, answer).await? {
             Ok(Response::TransferLeader) => Ok(Ok(())),
             other => Err(self.refusal(other)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_append_goes_alone_if_there_is_any() {
+        for expected in [&[][..], &[1], &[1, 4, 4, 4]] {
+            let count = &AtomicUsize::new(0);
+            // Each is answered with how many were sent by then.
+            let sent = stream::unfold(expected.len(), |left| async move {
+                let left = left.checked_sub(1)?;
+                count.fetch_add(1, Ordering::SeqCst);
+                Some((async { count.load(Ordering::SeqCst) }, left))
+            });
+            assert_eq!(first_alone(sent).collect::<Vec<_>>().await, expected);
         }
     }
 }

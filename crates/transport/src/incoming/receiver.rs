@@ -5,7 +5,6 @@
 //! bounded (`lanes.rs`), and while too many answers wait nothing further is read, so that
 //! the sender is held back by flow control.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -57,8 +56,6 @@ struct Receiver {
     peer: PeerIdentity,
     outbox: Arc<Outbox>,
     assembly: Assembly,
-    /// Items that came and were not handed on yet.
-    waiting: VecDeque<wire::Item>,
     running: FuturesUnordered<Running>,
     lanes: Lanes,
     /// Frames have come, and no ping with or behind them.
@@ -98,7 +95,6 @@ pub(crate) async fn serve(
         peer,
         outbox: outbox.clone(),
         assembly: Assembly::default(),
-        waiting: VecDeque::new(),
         running: FuturesUnordered::new(),
         lanes: Lanes::default(),
         owes_pong: false,
@@ -114,9 +110,11 @@ impl Receiver {
         let mut ticks = tokio::time::interval(self.core.rhythm.ping_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            self.hand_on();
+            while let Some((call, share)) = self.lanes.next_call() {
+                self.start(call, share);
+            }
             let room = self.outbox.has_room();
-            let reading = room && self.waiting.is_empty();
+            let reading = room && self.lanes.takes_more();
             tokio::select! {
                 biased;
                 Some((id, group, share, kind)) = self.running.next() => {
@@ -184,24 +182,14 @@ impl Receiver {
             }
             self.pong(ping.stamp);
         }
-        let items = self.assembly.items(frame).map_err(malformed)?;
-        self.waiting.extend(items);
-        Ok(())
-    }
-
-    /// Hands on what waits, as far as the limits allow.
-    fn hand_on(&mut self) {
-        while let Some(item) = self.waiting.front() {
+        for item in self.assembly.items(frame).map_err(malformed)? {
             let bytes = item.encoded_len();
-            let share = Share::of(item, bytes);
-            if matches!(item.kind, Some(Kind::Call(_))) && !self.lanes.admit(share) {
-                return;
-            }
-            if let Some(item) = self.waiting.pop_front() {
-                self.outbox.counters().received_item(bytes);
+            self.outbox.counters().received_item(bytes);
+            if let Some((item, share)) = self.lanes.arrive(item, bytes) {
                 self.start(item, share);
             }
         }
+        Ok(())
     }
 
     fn start(&mut self, item: wire::Item, share: Share) {
@@ -217,7 +205,7 @@ impl Receiver {
                 let wire::Note { kind, body } = note;
                 return handler.note(&self.peer, group, Note { kind, body });
             }
-            _ if !self.lanes.admit(share) => {
+            _ if !self.lanes.admits(share) => {
                 let refusal = Response::Failed("too many requests wait at this node".into());
                 return self
                     .outbox
