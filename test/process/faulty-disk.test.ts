@@ -65,11 +65,12 @@ class WithFewFiles extends ProcessNode {
 async function counting<Node extends ProcessNode>(
   Kind: new (address: string, zone: string, options: Record<string, unknown>) => Node,
   count: number,
+  policy: object = ONE_SHARD,
 ): Promise<[Node, ...Node[]]> {
   const seeds = await freeAddresses(count);
   const nodes = seeds.map((address) => new Kind(address, address, { seeds, memory: "16 MiB" }));
   await Promise.all(nodes.map((node) => node.activate()));
-  for (const node of nodes) await node.call("open", "counts", ONE_SHARD);
+  for (const node of nodes) await node.call("open", "counts", policy);
   await spread(nodes, count);
   await eventually("the leaders that are wanted", async () => {
     const groups = (await nodes[0]?.call<GroupStanding[]>("groups")) ?? [];
@@ -225,6 +226,26 @@ describe.runIf(process.platform === "linux")("a node", () => {
     still.mend("stalled");
     const counts = () => still.call<number[]>("counts", "counts", 4).catch(() => undefined);
     expect(checkCounts(await eventually("its counts", counts), report)).toEqual([]);
+  });
+
+  it("that follows in many shards on a disk which stands still serves those that it leads", async () => {
+    const nodes = await counting(OnDisk, 3, { minShards: 64, maxShards: 64 });
+    const ids = await Promise.all(nodes.map((node) => node.call<number>("nodeId")));
+    const led = await eventually("shards that all nodes lead", async () => {
+      const groups = await nodes[0].call<GroupStanding[]>("groups");
+      const counts = ids.map((id) => groups.filter(({ leader }) => leader === id).length);
+      const isCalm = groups.every(({ leader, members }) => leader === members[0]);
+      return groups.length === 66 && isCalm && Math.min(...counts) > 4 && counts;
+    });
+    const caller = nodes[led.indexOf(Math.max(...led))] as OnDisk;
+    nodes.find((node) => node !== caller)?.suffer("stalled");
+    const callOptions = { ...PATIENT, retry: 5 };
+    await caller.call("load", { ...LOAD, ballast: 0, clients: 16, callOptions });
+    // Thousands of entries wait for that disk then, of too few bytes for it to hand over.
+    for (let round = 0; round < 16; round++) await goesOn(caller, 500);
+    const report = await caller.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    await expectAll(caller, report);
   });
 
   it("takes commands while its process can open no further file", async () => {

@@ -170,3 +170,19 @@ it("a follower that stands still is missed by nobody", async () => {
     return Object.keys(missed).length === 0;
   });
 });
+
+it("a node whose event loop stands still is part of a majority, however much waits for that", async () => {
+  const nodes = await startCounting(3, ONE_SHARD);
+  const still = await leaderOf(nodes, "counts_0");
+  const [caller, other] = nodes.filter((node) => node !== still) as [ProcessNode, ProcessNode];
+  const end = join(scratchDirectory(), "end");
+  await other.kill();
+  const occupied = still.call("occupyUntil", end);
+  const callOptions = { ...PATIENT, timeout: 20_000 };
+  // More than a stream handles at once.
+  await caller.call("load", { ...LOAD, clients: 8, ballast: 5_000_000, callOptions });
+  await goesOn(caller, 8);
+  expect((await caller.call<LoadReport>("stopLoad")).errors).toEqual({});
+  writeFileSync(end, "");
+  await occupied;
+});

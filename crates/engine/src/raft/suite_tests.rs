@@ -185,23 +185,34 @@ async fn a_snapshot_counts_that_had_begun_to_come_when_the_host_wrote_an_older_o
     assert_eq!(counts.unwrap().meta, up_to(25));
 }
 
-#[tokio::test]
-async fn a_long_backlog_stays_on_disk_and_holds_up_neither_closing_nor_opening() {
-    let (guard, mut log, mut machine) = Builder::new(None).build().await.unwrap();
-    let id = |index| {
-        LogId::new(
-            LeaderId {
-                term: 1,
-                node_id: 1,
-            },
-            index,
-        )
-    };
+fn id(index: u64) -> LogId {
+    up_to(index).last_log_id.unwrap()
+}
+
+/// A member with a hundred and one entries of so many bytes.
+async fn with_entries(bytes: usize) -> (Guard, LogStore, StateMachine) {
+    let (guard, mut log, machine) = Builder::new(None).build().await.unwrap();
     let entry = |index| Entry {
         log_id: id(index),
-        payload: Payload::Normal(Commands(vec![0; 100_000].into())),
+        payload: Payload::Normal(Commands(vec![0; bytes].into())),
     };
     log.blocking_append((0..=100).map(entry)).await.unwrap();
+    (guard, log, machine)
+}
+
+#[tokio::test]
+async fn of_entries_that_were_not_taken_one_is_read_again() {
+    let (_guard, mut log, _machine) = with_entries(100).await;
+    let mut reader = log.get_log_reader().await;
+    for (start, count) in [(0, 100), (10, 1), (10, 1), (11, 89)] {
+        let read = reader.limited_get_log_entries(start, 100).await;
+        assert_eq!(read.unwrap().len(), count);
+    }
+}
+
+#[tokio::test]
+async fn a_long_backlog_stays_on_disk_and_holds_up_neither_closing_nor_opening() {
+    let (guard, mut log, mut machine) = with_entries(100_000).await;
     let mut reader = log.get_log_reader().await;
     let mut read = async |indices: std::ops::Range<u64>| {
         let entries = reader.entries_stream(indices).await;

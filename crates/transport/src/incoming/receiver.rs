@@ -1,9 +1,9 @@
 //! Carries out what comes on a stream that another node dialled.
 //!
 //! Promises: requests reach the handler, and their futures are first polled, in the order in which
-//! they were sent; from then on they run side by side on this stream's one task. What runs is
-//! bounded (`lanes.rs`), and while too many answers wait nothing further is read, so that
-//! the sender is held back by flow control.
+//! they were sent, and so do calls; from then on they run side by side on this stream's one task.
+//! What runs is bounded (`lanes.rs`), and while too many answers wait nothing further is read, so
+//! that the sender is held back by flow control.
 
 use std::pin::Pin;
 use std::sync::Arc;
