@@ -47,7 +47,7 @@ pub type Pieces =
 /// Carries messages to other nodes.
 ///
 /// To be correct, an implementation must queue a request when it is called, not when the answer is
-/// first polled, and deliver requests and calls to one node in the order of the calls; it may lose
+/// first polled, and deliver the requests to one node in their order, and so its calls; it may lose
 /// any of them, and says `NotSent` only of what the node certainly did not get. It must end every
 /// answer in bounded time, and bound what waits for a node.
 pub trait Peers: Send + Sync + 'static {
