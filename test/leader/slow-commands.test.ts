@@ -3,7 +3,7 @@ import { expect, it, vi } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../ts/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { startCluster } from "../node/support/cluster.ts";
-import { inPlace } from "../node/support/placement.ts";
+import { cutOff, inPlace } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 const PATIENT = { timeout: 60_000 };
@@ -101,7 +101,7 @@ it("the rest of it fails once the shard commits no more", async () => {
   );
   const ends = Promise.allSettled(calls);
   await eventually("their time to be over", () => seen.slowRuns > 1.5 * HASTY.timeout);
-  await Promise.all([follower, other].map((node) => coreOf(node).close()));
+  cutOff(leader, [follower, other]);
   const reason = { code: expect.stringMatching(/TIMEOUT|NO_LEADER/) };
   expect((await ends).at(-1)).toMatchObject({ reason });
 });
