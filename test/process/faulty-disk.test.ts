@@ -97,6 +97,12 @@ async function expectAll(node: ProcessNode, report: LoadReport, keys = KEYS): Pr
   expect(checkCounts(await eventually("all counts", counts), report)).toEqual([]);
 }
 
+function comesToLead(node: ProcessNode): Promise<boolean> {
+  return eventually("its lead", () =>
+    node.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+  );
+}
+
 async function restart(node: ProcessNode): Promise<void> {
   await node.kill();
   await node.activate();
@@ -149,9 +155,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     follower.mend("unreadable");
     const report = await leader.call<LoadReport>("stopLoad");
     expect(report.errors).toEqual({});
-    await eventually("its lead", () =>
-      follower.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-    );
+    await comesToLead(follower);
     await expectAll(follower, report);
   });
 
@@ -169,9 +173,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     expect((await slow.call<LoadReport>("stopLoad")).errors).toEqual({});
     expect(await slow.call("counts", "counts", 4)).toHaveLength(4);
     slow.mend("stuck");
-    await eventually("its lead", () =>
-      slow.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-    );
+    await comesToLead(slow);
     const lines = await slow.call<string[]>("logged");
     const told = (what: string) => lines.filter((line) => line.includes(what)).length;
     expect(told("took over a snapshot")).toBe(1 + told("was sent a snapshot"));
@@ -204,9 +206,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     expect(report.errors).toEqual({});
     expect(logBytesIn(slow.directory)).toBeLessThan(200 * MIB);
     slow.mend("stuck");
-    await eventually("its lead", () =>
-      slow.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-    );
+    await comesToLead(slow);
     await expectAll(slow, report, 10 * KEYS);
   });
 

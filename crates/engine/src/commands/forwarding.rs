@@ -121,7 +121,8 @@ impl Forward {
         } = self;
         let mut hint = 0;
         for attempt in 1..=FORWARD_ATTEMPTS_MAX {
-            let outcome = answered(&to, &[asked, leader], answer).await;
+            let answered = unless_replaced(answer, to.wait_until_over(&[asked, leader])).await;
+            let outcome = answered.map_or(Ok(Outcome::Unknown), |it| it.map(Outcome::decode));
             to.found(
                 asked,
                 matches!(outcome, Ok(Outcome::Applied(_) | Outcome::OutOfTurn)),
@@ -157,20 +158,19 @@ impl Forward {
     }
 }
 
-/// What a node answers. Once another leads than the `former` ones it is not waited for long:
-/// nothing else of this node may go to the new leader before that.
-async fn answered(
-    to: &Destination,
-    former: &[u64],
-    answer: Answer<Bytes>,
-) -> Result<Outcome, PeerError> {
+/// What a leader answers. Once it is `replaced` that is not waited for long: nothing else of the
+/// sender may go to the new leader before that.
+pub(crate) async fn unless_replaced<T>(
+    answer: impl Future<Output = T> + Unpin,
+    replaced: impl Future<Output = ()>,
+) -> Option<T> {
     let over = async {
-        to.wait_until_over(former).await;
+        replaced.await;
         sleep(FORMER_LEADER_WAIT).await;
     };
     match select(answer, pin!(over)).await {
-        Either::Left((answer, _)) => answer.map(Outcome::decode),
-        Either::Right(_) => Ok(Outcome::Unknown),
+        Either::Left((answer, _)) => Some(answer),
+        Either::Right(_) => None,
     }
 }
 

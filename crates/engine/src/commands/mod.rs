@@ -6,7 +6,7 @@ mod routes;
 mod submission;
 mod written;
 
-pub(crate) use forwarding::{ADDRESS_BYTES, Outcome};
+pub(crate) use forwarding::{ADDRESS_BYTES, Outcome, unless_replaced};
 pub(crate) use proposer::Proposer;
 pub(crate) use routes::Routes;
 pub(crate) use submission::{Groups, Submission};

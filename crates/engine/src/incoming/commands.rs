@@ -1,20 +1,18 @@
 //! Commands that other nodes sent on: proposed here, where this node leads their group.
 
-use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use futures::future::{Either, select};
 use openraft::errors::ClientWriteError;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::commands::{ADDRESS_BYTES, Outcome};
+use crate::commands::{ADDRESS_BYTES, Outcome, unless_replaced};
 use crate::entries::{STORED_HEADER_BYTES, Stamper, is_whole, word};
 use crate::error::EngineError;
 use crate::groups::{Group, wake_group};
 use crate::host::Event;
-use crate::limits::{FORMER_LEADER_WAIT, RESULTS_WAIT};
+use crate::limits::RESULTS_WAIT;
 use crate::node::Shared;
 use crate::raft::{Applied, Callback, Commands};
 
@@ -69,14 +67,8 @@ async fn propose(
         let outcome = shared.proposer.have_run(group.id, &stored, results);
         drop(turn);
         // Its sender gives up then, and a host that stands still would keep the place of further calls.
-        let given_up = async {
-            replica.wait_until_over(&[replica.node]).await;
-            sleep(FORMER_LEADER_WAIT).await;
-        };
-        return match select(outcome, pin!(given_up)).await {
-            Either::Left((Ok(outcome), _)) => outcome,
-            _ => Outcome::Unknown,
-        };
+        let outcome = unless_replaced(outcome, replica.wait_until_over(&[replica.node])).await;
+        return outcome.and_then(Result::ok).unwrap_or(Outcome::Unknown);
     }
     let entry = body.slice(STORED_HEADER_BYTES..);
     let (sender, receiver) = oneshot::channel();

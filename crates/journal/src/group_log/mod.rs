@@ -34,6 +34,15 @@ enum Found {
     Stored(u64, Place),
 }
 
+impl Found {
+    fn cached(self) -> Option<Bytes> {
+        match self {
+            Self::Cached(entry) => Some(entry),
+            Self::Stored(..) => None,
+        }
+    }
+}
+
 impl GroupLog {
     pub(crate) fn new(running: Arc<Running>, group: u32) -> GroupLog {
         let life = Life::present(running, group);
@@ -75,10 +84,10 @@ impl GroupLog {
     /// The present entries of `range`, in order, until they are `max_bytes` together, but at least
     /// one if there is any. Entries before the oldest present one are left out.
     pub fn entries(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Bytes>, JournalError> {
-        if let Some(cached) = self.cached_entries(range.clone(), max_bytes) {
-            return Ok(cached);
-        }
         let found = self.find(range, max_bytes);
+        if found.iter().all(|found| matches!(found, Found::Cached(_))) {
+            return Ok(found.into_iter().filter_map(Found::cached).collect());
+        }
         let read = self.life.shared().with_store(|store| {
             let mut reader = RecordReader::new(store);
             let mut entries = Vec::with_capacity(found.len());
@@ -101,13 +110,9 @@ impl GroupLog {
     /// The same without a wait for the disk; `None` unless all of them are in memory.
     #[must_use]
     pub fn cached_entries(&self, range: Range<u64>, max_bytes: usize) -> Option<Vec<Bytes>> {
-        let cached = |found| match found {
-            Found::Cached(entry) => Some(entry),
-            Found::Stored(..) => None,
-        };
         self.find(range, max_bytes)
             .into_iter()
-            .map(cached)
+            .map(Found::cached)
             .collect()
     }
 
