@@ -13,6 +13,7 @@ import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { outage } from "./workloads/outage.ts";
+import { overload } from "./workloads/overload.ts";
 import { queue } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
@@ -29,7 +30,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts, overload, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

@@ -1,19 +1,23 @@
 /** What a node does that has commands which take long. */
-import type { RaftKVNode, ValuePerKey } from "raft-kv";
+import type { CallOptions, RaftKVNode, ValuePerKey } from "raft-kv";
 
-const PATIENT = { timeout: 30_000 };
+export const PATIENT: CallOptions = { timeout: 30_000 };
 
 function holdEventLoop(milliseconds: number): void {
   const end = performance.now() + milliseconds;
   while (performance.now() < end);
 }
 
-const slow: ValuePerKey<number, number, number, number, null, number> = {
+/** Counters whose calls take as many milliseconds as they are told. */
+export const slow: ValuePerKey<number, number, number, number, number, number> = {
   command(count = 0, _size, _key, milliseconds) {
     holdEventLoop(milliseconds);
     return [count + 1, 1, count + 1, 1];
   },
-  query: (count) => [count, 1],
+  query(count, _size, _key, milliseconds) {
+    holdEventLoop(milliseconds);
+    return [count, 1];
+  },
 };
 
 /** Holds the event loop, or makes commands of a millisecond at once, on so many keys from a first one on. */

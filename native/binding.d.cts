@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (9662b31a80dc927f) by `npm run build`. Private.
+// Generated from crates/addon/src (c316d8ca0b66673f) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -29,6 +29,11 @@ export declare class NativeEngine {
   identity(): NativeIdentity
   /** Takes the first `byteLength` bytes of `records`, which are copied. */
   submit(records: Uint8Array, byteLength: number, acknowledged: number): void
+  /**
+   * Drops those of these requests that still wait for a group, and says which: none, once the
+   * engine is closed.
+   */
+  withdraw(group: number, requests: Array<number>): Array<number>
   /**
    * Takes note that the oldest unheard event "commands refused" was handled. Once the engine is
    * closed there is nothing to note.

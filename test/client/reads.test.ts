@@ -1,4 +1,5 @@
 /** Reads find the leader wherever it is, and nobody who does not lead answers them. */
+import { setTimeout as sleep, setImmediate as turn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
@@ -387,4 +388,34 @@ test("few ask while the leader's program stands still, and all take its late ans
   goOn();
   await pass(2);
   expect(ended).toEqual(Array(500).fill("new"));
+});
+
+test("a late answer does not have all ask around that wait for theirs", async () => {
+  const { one, two, three } = cluster();
+  const reads: { arrive: () => void; asking: Promise<unknown> }[] = [];
+  while (reads.length < 100) {
+    reads.push({ arrive: slow(three), asking: read(one, "value", HASTY) });
+    await expect.poll(() => three.called, { interval: 1 }).toBe(reads.length);
+  }
+  const asked = vi.spyOn(two.host, "replica");
+  for (const { arrive, asking } of reads) {
+    await sleep(2 * HASTY.timeout);
+    arrive();
+    expect(await asking).toBe("new");
+  }
+  expect(asked.mock.calls.length).toBeLessThan(10 * reads.length);
+});
+
+test("reads for a node that is far behind share few calls", async () => {
+  const { one, three } = cluster();
+  await read(one);
+  const arrive = slow(three);
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const reads: Promise<unknown>[] = [];
+  for (; reads.length < 2_000; await turn()) reads.push(read(one));
+  await vi.advanceTimersByTimeAsync(50);
+  expect(three.called).toBeLessThan(300);
+  arrive();
+  expect(new Set(await Promise.all(reads))).toEqual(new Set(["new"]));
 });

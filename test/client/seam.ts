@@ -15,6 +15,13 @@ export interface Sent {
 }
 
 export let sent: Sent[];
+/** What the engine has yet to send on, and what leaders were told not to run. */
+export let unsent: Set<number>;
+export let withdrawn: {
+  group: number;
+  requests: readonly number[];
+  heard(applied: number): void;
+}[];
 export let groups: Map<number, number>;
 export let client: Client;
 export let openClient: () => Client;
@@ -24,6 +31,8 @@ const hashOf = (key: Uint8Array) => key[key.length - 1] as number;
 
 function open(): void {
   sent = [];
+  unsent = new Set();
+  withdrawn = [];
   groups = new Map([
     [KEYSPACE, GROUP],
     [OTHER, GROUP + 1],
@@ -40,6 +49,7 @@ function open(): void {
         });
       }
     },
+    withdraw: (_group: number, requests: number[]) => requests.filter((it) => unsent.delete(it)),
     hashKey: (keyspace: number, key: Uint8Array) => ({
       ...{ hash: hashOf(key), fingerprint: 0 },
       group: groups.get(keyspace) ?? null,
@@ -51,6 +61,7 @@ function open(): void {
       target: () => ({}),
       storageError: () => undefined,
       missed: () => undefined,
+      withdraw: (group, requests, heard) => withdrawn.push({ group, requests, heard }),
       absence: (route) =>
         route === KEYSPACE && !groups.has(route)
           ? new RaftKVError("NO_SUCH_KEYSPACE", "removed")

@@ -49,6 +49,7 @@ export class EngineNode implements HostListener {
       storageError: () => undefined,
       missed: () => undefined,
       absence: () => undefined,
+      withdraw: () => undefined,
     });
   }
 

@@ -2,8 +2,8 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
-import { Slice } from "../../ts/leader/slice.ts";
 import { EFFECTS_WAITING_BYTES_MAX, UNSETTLED_RESULTS_MS } from "../../ts/limits.ts";
+import { Slice } from "../../ts/machine/slice.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";

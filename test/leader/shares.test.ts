@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { Shares, type Work } from "../../ts/leader/shares.ts";
-import type { Slice } from "../../ts/leader/slice.ts";
+import type { Slice } from "../../ts/machine/slice.ts";
 
 function start() {
   vi.useFakeTimers({ toFake: ["performance"] });

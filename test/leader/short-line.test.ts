@@ -39,7 +39,10 @@ it("has the bytes of a line that is written part by part", () => {
       const written = new Writer(64);
       writeByte(written, 7);
       const key = { ...it, identity: keyIdentity(it.key) };
-      const sender = { ...{ node: 1, incarnation: 1, settled: 0, lastBatch: 0 }, ...it };
+      const sender = {
+        ...{ node: 1, incarnation: 1, settled: 0, lastBatch: 0, withdrawn: null },
+        ...it,
+      };
       const encoded = it.isEncoded ? encodeValue(it.value) : null;
       if (!writeShortLine(written, 3, it.isSet, key, { ...it, sender }, encoded)) {
         expect(written.length).toBe(1);

@@ -1,59 +1,13 @@
 /** However many commands come at once, and however long they take together, others have their turns at the leader. */
 import { expect, it, vi } from "vitest";
-import type { RaftKVNode, ValuePerKey } from "../../ts/index.ts";
+import type { RaftKVNode } from "../../ts/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
-import { startCluster } from "../node/support/cluster.ts";
-import { cutOff, inPlace } from "../node/support/placement.ts";
-import { eventually } from "../node/support/waiting.ts";
+import { cutOff } from "../node/support/placement.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { HASTY, PATIENT, start } from "./slow-shard.ts";
 
-const PATIENT = { timeout: 60_000 };
-const HASTY = { timeout: 1_000, retry: 0 };
 /** Each takes a millisecond at least, so a slower machine has fewer in a turn. */
 const IN_A_TURN_MAX = 400;
-
-/** Three nodes with one shard of counters, whose commands are slow until one says otherwise. */
-async function start() {
-  const seen = { isSlow: true, slowRuns: 0, inTurn: 0, mostInTurn: 0 };
-  const work = () => {
-    if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
-    seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
-    seen.slowRuns++;
-    for (const end = performance.now() + 1; performance.now() < end; );
-  };
-  // A number is the time of an alarm, or how many milliseconds a query takes.
-  const counters: ValuePerKey<
-    number,
-    number,
-    "add" | "hurry" | number,
-    number,
-    number | null,
-    number
-  > = {
-    command(count = 0, _size, _key, what, context) {
-      seen.isSlow &&= what === "add";
-      if (seen.isSlow) work();
-      if (typeof what === "number") context.alarms = { due: what };
-      return [count + 1, 1, count + 1, 1];
-    },
-    alarm(count) {
-      work();
-      return [count, 1, count, 1];
-    },
-    query(count, _size, _key, milliseconds) {
-      for (let left = milliseconds ?? 0; left > 0; left--) work();
-      return [count, 1];
-    },
-  };
-  const { nodes } = await startCluster(3, { electionTimeout: 3_000 });
-  await Promise.all(nodes.map(({ kv }) => kv.init()));
-  for (const { kv } of nodes) await kv.openKeyspace("kv", counters, null, { maxShards: 1 });
-  await inPlace(nodes);
-  const group = coreOf(nodes[0]!).group("kv_0")!.id;
-  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
-  await eventually("one to lead", () => nodes.some(leads));
-  const [follower, other] = nodes.filter((node) => !leads(node)) as [RaftKVNode, RaftKVNode];
-  return { leader: nodes.find(leads)!, follower, other, group, seen, counters };
-}
 
 /** Adds to new keys, all at once: each command counts once, and in its order. */
 async function burst(
@@ -154,3 +108,18 @@ it.each(["follower", "leader"] as const)(
     await all;
   },
 );
+
+it("results are told while the leader's program makes more commands than run", async () => {
+  const { seen, leader } = await start();
+  await leader.kv.query("kv", 0, null, PATIENT);
+  const calls: Promise<unknown>[] = [];
+  let told = 0;
+  for (; seen.slowRuns < 3_000; await sleep(1)) {
+    for (let left = 400; left > 0; left--)
+      calls.push(leader.kv.command("kv", calls.length, "add", PATIENT).then(() => told++));
+  }
+  seen.isSlow = false;
+  const early = told;
+  await Promise.all(calls);
+  expect(early).toBeGreaterThan(2_000);
+});

@@ -12,6 +12,7 @@ import type { Place, Whims } from "./whims.ts";
 const FAILED = 0.05;
 /** How many have a time limit or a signal. */
 const WITH_OPTIONS = 0.2;
+export const OWN_TIMEOUT = 700;
 
 /** A node, as its callers have it. */
 export interface CallingNode extends Place {
@@ -81,7 +82,7 @@ export class Callers {
   private options(owner: Owner): CallOptions | undefined {
     const { time } = this.world;
     if (!time.chance(WITH_OPTIONS)) return undefined;
-    if (time.chance(0.5)) return { timeout: 700 };
+    if (time.chance(0.5)) return { timeout: OWN_TIMEOUT };
     const caller = new AbortController();
     time.schedule(owner, time.pick([0, 1, 5, 50])! * time.between(0, 1), () => caller.abort());
     return { signal: caller.signal };

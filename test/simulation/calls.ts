@@ -51,7 +51,7 @@ const SLOW_MS = 2_000;
 /** Why calls may fail while nodes and shards come and go. */
 export const EXPECTED: readonly string[] = [
   ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE"],
-  "ABORTED",
+  ...["ABORTED", "OVERLOADED"],
 ];
 
 /** Is it such a failure? */

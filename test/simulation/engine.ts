@@ -55,6 +55,11 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     }
   }
 
+  withdraw(group: number, requests: number[]): number[] {
+    const line = this.lines.get(group);
+    return line instanceof KeptLine ? line.withdraw(requests) : [];
+  }
+
   /** What kind of line a group needs is not known before it is made. */
   private knows(group: number): boolean {
     const isMade = this.lines.has(group) || this.world.groups.has(group);

@@ -23,7 +23,7 @@ const LOOK_MS = 50;
 
 interface Batch {
   readonly number: number;
-  readonly bytes: Uint8Array;
+  readonly acknowledged: number;
   readonly records: readonly SubmittedRecord[];
 }
 
@@ -74,9 +74,18 @@ export class KeptLine implements CommandLine {
     if (early.length > 0) this.refuse(early, false);
     const taken = records.filter((record) => !early.includes(record));
     if (taken.length === 0) return;
-    const bytes = batchOf(this.engine.session, number, acknowledged, taken);
-    this.pending.push({ number, bytes, records: taken });
+    this.pending.push({ number, acknowledged, records: taken });
     this.goOn();
+  }
+
+  /** Drops those of these requests that have not set out, and says which. */
+  withdraw(requests: readonly number[]): number[] {
+    const waiting = this.pending.flatMap(({ records }) => records.map(({ request }) => request));
+    const stays = ({ request }: SubmittedRecord) => !requests.includes(request);
+    this.pending = this.pending
+      .map((batch) => ({ ...batch, records: batch.records.filter(stays) }))
+      .filter(({ records }) => records.length > 0);
+    return waiting.filter((request) => requests.includes(request));
   }
 
   end(): void {
@@ -112,7 +121,9 @@ export class KeptLine implements CommandLine {
     }
     this.last = batches[0]?.number ?? 0;
     const flight: Flight = {
-      entry: entryOf(batches.map(({ bytes }) => bytes)),
+      entry: entryOf(
+        batches.map((it) => batchOf(this.engine.session, it.number, it.acknowledged, it.records)),
+      ),
       follows: this.world.chaos.keepsOrder ? follows : 0,
       records: batches.flatMap(({ records }) => records),
       isOver: false,

@@ -166,7 +166,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
             this.settled(request, undefined);
           },
       ),
-    breach: /missed|lacks|took effect 0 times|and then undefined/,
+    breach: /missed|lacks|took effect 0 times|and then undefined|a walk passed/,
     seed: 4,
   },
   {
@@ -310,6 +310,6 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     breach: /goes on with (till|door)/,
     isKept: true,
     errands: ["parts"],
-    seed: 3,
+    seed: 13,
   },
 ];

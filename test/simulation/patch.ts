@@ -1,14 +1,18 @@
 /** Other methods in place of the product's, for a while. */
+import type { CallSettings } from "../../ts/client/call.ts";
+import { Client } from "../../ts/client/client.ts";
+import type { SlowRequest } from "../../ts/client/slow-request.ts";
 import { Admission } from "../../ts/leader/admission.ts";
 import { Crowd } from "../../ts/leader/crowd.ts";
 import { LiveHeap } from "../../ts/leader/live-heap.ts";
 import type { LiveKey } from "../../ts/leader/live-key.ts";
 import type { LiveKeys } from "../../ts/leader/live-keys.ts";
 import { Shares } from "../../ts/leader/shares.ts";
-import { Slice } from "../../ts/leader/slice.ts";
 import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
+import { Slice } from "../../ts/machine/slice.ts";
 import { Gathering } from "../../ts/native/gathering.ts";
 import { CloseDelays } from "../../ts/node/close-delays.ts";
+import { OWN_TIMEOUT } from "./callers.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
 
@@ -54,7 +58,27 @@ export function slowCommands(): () => void {
   return together([
     patch(Slice.prototype, "isOver", byChance),
     patch(Shares.prototype, "isBurstOver", byChance),
+    patch(Client.prototype, "addFast", takenBackSoon),
   ]);
+}
+
+interface TakingBack extends Pick<Client, "sent" | "clock"> {
+  readonly withdrawals: { add(state: SlowRequest): void; flush(now: number): void };
+  slow(request: number): SlowRequest | undefined;
+}
+
+/** Commands with a time limit of their own are taken back at any point of their way, as from a shard that is too busy. */
+function takenBackSoon(real: (...rest: unknown[]) => void) {
+  return function (this: TakingBack, chunk: unknown, resolve: unknown, call: CallSettings): void {
+    real.call(this, chunk, resolve, call);
+    const request = this.sent;
+    const takeBack = () => {
+      const state = this.slow(request);
+      if (state?.waiting === false) this.withdrawals.add(state);
+      this.withdrawals.flush(this.clock.now());
+    };
+    if (call.timeout === OWN_TIMEOUT) setTimeout(takeBack, 10 * Math.random() ** 3);
+  };
 }
 
 /** Has each entry count as a crowd, so that a few shards wait for their turns as hundreds do. */

@@ -25,6 +25,7 @@ import {
   WILL_PASS,
 } from "./slow-request.ts";
 import type { UnderWay } from "./under-way.ts";
+import type { Withdrawals } from "./withdrawals.ts";
 
 /** What they share with the client. */
 interface Shared {
@@ -32,6 +33,7 @@ interface Shared {
   readonly lanes: Lanes;
   readonly underWay: UnderWay;
   readonly retries: Retries;
+  readonly withdrawals: Withdrawals;
   readonly clock: CallClock;
   readonly metrics: CallMetrics;
 }
@@ -42,6 +44,7 @@ export class Attempts {
   private readonly lanes: Lanes;
   private readonly underWay: UnderWay;
   private readonly retries: Retries;
+  private readonly withdrawals: Withdrawals;
   private readonly clock: CallClock;
   private readonly metrics: CallMetrics;
   private readonly context: ClientContext;
@@ -53,6 +56,7 @@ export class Attempts {
     this.lanes = shared.lanes;
     this.underWay = shared.underWay;
     this.retries = shared.retries;
+    this.withdrawals = shared.withdrawals;
     this.clock = shared.clock;
     this.metrics = shared.metrics;
     this.context = context;
@@ -168,6 +172,7 @@ export class Attempts {
     code: Parameters<typeof callError>[0],
     outcome: Outcome = outcomeOf(state),
   ): void {
+    if (code === "TIMEOUT" || code === "ABORTED") this.withdrawals.givenUp(state);
     this.withdraw(state, callError(code, outcome, this.context.target(state.home)));
   }
 

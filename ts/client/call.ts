@@ -51,6 +51,8 @@ export interface ClientContext {
   missed(): void;
   /** Why nothing will answer for a route: MODULE_NOT_BOUND, NO_SUCH_SHARD ..., if that is known. */
   absence(route: number): RaftKVError | undefined;
+  /** Tells a group's leader not to run these requests. If it answers, that is with the last entry that it has applied. */
+  withdraw(group: number, requests: readonly number[], heard: (applied: number) => void): void;
 }
 
 /** The default settings, as in RaftKV. */

@@ -45,6 +45,7 @@ import { Requests, type Resolve } from "./requests.ts";
 import { Retries } from "./retries.ts";
 import { homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
 import { type Moves, UnderWay } from "./under-way.ts";
+import { Withdrawals } from "./withdrawals.ts";
 
 let captured: Resolve = () => {};
 const capture = (resolve: Resolve) => {
@@ -67,6 +68,7 @@ export class Client {
   private readonly underWay: UnderWay;
   private encoding = false;
   private readonly retries: Retries;
+  private readonly withdrawals: Withdrawals;
   private readonly attempts: Attempts;
   private closed: RaftKVError | undefined;
   private readonly gathering = new Gathering(
@@ -98,7 +100,13 @@ export class Client {
       sent: () => this.clock.start(),
     });
     const { requests, lanes, underWay, retries, clock, metrics } = this;
-    this.attempts = new Attempts({ requests, lanes, underWay, retries, clock, metrics }, context);
+    this.withdrawals = new Withdrawals({
+      withdraw: context.withdraw,
+      ...{ engine, requests, underWay, clock },
+      turnAway: (state) => this.attempts.giveUp(state, "OVERLOADED"),
+    });
+    const shared = { requests, lanes, underWay, retries, clock, metrics };
+    this.attempts = new Attempts({ ...shared, withdrawals: this.withdrawals }, context);
   }
 
   /** How many requests are not settled. */
@@ -351,6 +359,7 @@ export class Client {
     this.outbox.reclaim(this.requests.ringTail);
     this.retries.givenUp.forget(this.requests.acknowledged(), this.requests.next);
     this.attempts.checkTimeLimits(now);
+    if (this.closed === undefined) this.withdrawals.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
     this.attempts.workedOffAt.clear();

@@ -3,11 +3,13 @@ import { RaftKVError } from "../errors.ts";
 import { Refusal } from "../machine/machine.ts";
 import { causeOf, thrownText } from "../machine/thrown.ts";
 import { isUnreadable } from "../shard/unreadable.ts";
+import { isWithdrawn } from "../shard/withdrawn.ts";
 import { type CallTarget, type ClientContext, callError } from "./call.ts";
 
 /** The error of a command that was refused for good. `id` is what its program gave it, if anything. */
 export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
   const details = { outcome: "not applied", ...target } as const;
+  if (isWithdrawn(refusal)) return callError("OVERLOADED", "not applied", target);
   if (id !== undefined && isUnreadable(refusal)) return noIdsYet(target);
   if (id !== undefined && refusal.code === "REJECTED") {
     const advice =

@@ -7,7 +7,6 @@ import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { Slice } from "../leader/slice.ts";
 import {
   ANSWER_BYTES,
   ANSWER_BYTES_MAX,
@@ -18,11 +17,16 @@ import {
 } from "../limits.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
+import { Slice } from "../machine/slice.ts";
 import { Gathering } from "../native/gathering.ts";
 import { ENDED, within } from "./within.ts";
 
 /** Type of the calls. */
 export const READ_CALL = "read";
+
+/** With so many calls under way to a node, reads gather for so many milliseconds. */
+const CALLS_MANY = 256;
+const AMONG_MANY_MS = 20;
 
 /** What is asked for: an answer that is up to date, any answer, or only who leads. */
 export const READ_KIND = { linearizable: 0, stale: 1, leader: 2 } as const;
@@ -60,7 +64,10 @@ class Room {
 /** The calls between hosts, as far as reads need them. */
 export interface NodeCalls {
   call(node: number, message: { readonly type: string }, timeoutMs: number): Promise<unknown>;
-  handle(type: string, handler: (message: { readonly type: string }) => unknown): void;
+  handle(
+    type: string,
+    handler: (message: { readonly type: string }, caller: { readonly node: number }) => unknown,
+  ): void;
 }
 
 /** What is asked of another node. */
@@ -70,6 +77,8 @@ export interface Question {
   readonly request: Uint8Array;
   /** Was it put off? Then it may be a slow one, and shares a call only with its like. */
   isPutOff: boolean;
+  /** How many milliseconds it may wait there for its turn (`read-queue.ts`). */
+  waitMs: number;
 }
 
 interface Waiter {
@@ -85,6 +94,7 @@ interface Batch {
   readonly reads: WireRead[];
   readonly waiting: Waiter[];
   limitMs: number;
+  waitMs: number;
   bytes: number;
 }
 
@@ -93,14 +103,13 @@ export class ReadCalls {
   private readonly calls: NodeCalls;
   /** Mostly one for each node. */
   private readonly open: Batch[] = [];
-  /** How many calls have no answer yet. */
-  private underWay = 0;
+  /** How many calls have no answer yet, by node. */
+  private readonly underWay = new Map<number, number>();
   private readonly gathering = new Gathering(
-    () => {
-      for (const batch of this.open.splice(0)) this.send(batch);
-    },
-    () => this.underWay > 0,
+    () => this.sendOpen(false),
+    () => this.underWay.size > 0,
   );
+  private timer: NodeJS.Timeout | undefined;
 
   constructor(calls: NodeCalls) {
     this.calls = calls;
@@ -109,7 +118,7 @@ export class ReadCalls {
   /** Asks a node; rejects as the call does, which may take `limitMs` or more. After `timeoutMs` it is overdue. */
   ask(
     node: number,
-    { group, kind, request, isPutOff }: Question,
+    { group, kind, request, isPutOff, waitMs }: Question,
     timeoutMs: number,
     limitMs: number,
   ): Promise<ReadAnswer | Overdue> {
@@ -118,6 +127,7 @@ export class ReadCalls {
       batch.reads.push([group, kind, request]);
       batch.waiting.push({ timeoutMs: Math.ceil(timeoutMs), resolve, reject });
       batch.limitMs = Math.max(batch.limitMs, Math.ceil(limitMs));
+      batch.waitMs = Math.max(batch.waitMs, Math.ceil(waitMs));
       batch.bytes += request.length;
       this.gathering.add();
       if (batch.reads.length >= READS_PER_CALL_MAX || batch.bytes >= READ_BYTES_PER_CALL) {
@@ -129,17 +139,33 @@ export class ReadCalls {
 
   private batch(node: number, apart: number | null): Batch {
     for (const open of this.open) if (open.node === node && open.apart === apart) return open;
-    const batch: Batch = { node, apart, reads: [], waiting: [], limitMs: 0, bytes: 0 };
+    const batch: Batch = { node, apart, reads: [], waiting: [], limitMs: 0, waitMs: 0, bytes: 0 };
     this.open.push(batch);
     return batch;
   }
 
-  private send({ node, apart, limitMs, reads, waiting }: Batch): void {
+  /** A node that is far behind gets few calls: too many would keep all others from its host. */
+  private sendOpen(isDue: boolean): void {
+    if (isDue) this.timer = undefined;
+    for (const batch of this.open.splice(0)) {
+      if (isDue || (this.underWay.get(batch.node) ?? 0) < CALLS_MANY) this.send(batch);
+      else this.open.push(batch);
+    }
+    if (this.open.length > 0) this.timer ??= setTimeout(() => this.sendOpen(true), AMONG_MANY_MS);
+  }
+
+  private count(node: number, calls: number): void {
+    const count = (this.underWay.get(node) ?? 0) + calls;
+    if (count === 0) this.underWay.delete(node);
+    else this.underWay.set(node, count);
+  }
+
+  private send({ node, apart, limitMs, waitMs, reads, waiting }: Batch): void {
     const mayHurry = apart === null;
-    const message = { type: READ_CALL, reads: new Rows(reads), mayPutOff: true, mayHurry };
+    const message = { type: READ_CALL, reads: new Rows(reads), mayPutOff: true, mayHurry, waitMs };
     const call = this.calls.call(node, message, limitMs);
-    const ended = () => this.underWay--;
-    this.underWay++;
+    const ended = () => this.count(node, -1);
+    this.count(node, 1);
     call.then(ended, ended);
     const answers = call.then((reply) => answersIn(reply, waiting.length));
     // Those that follow one another mostly have the same time, and share its timer.

@@ -16,6 +16,7 @@ import {
   TIME_LIMIT_CHECK_MS,
 } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
+import { Allowance, overrunOf } from "./allowance.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { withOutcome } from "./failure.ts";
@@ -32,6 +33,7 @@ import {
   type ReadKind,
 } from "./read-calls.ts";
 import { Place, ReadLines } from "./read-lines.ts";
+import { ReadQueue } from "./read-queue.ts";
 import { Waits } from "./waits.ts";
 import { ENDED, within } from "./within.ts";
 
@@ -67,6 +69,12 @@ export type Attempt = { readonly result: Result } | Miss;
  */
 export class ReadAttempts extends Place {
   coming: Map<string, Promise<ReadAnswer>> | undefined;
+
+  /** A late answer has come. That is no news for those who wait for theirs: thousands would ask around for each. */
+  came(name: string): void {
+    this.coming?.delete(name);
+    this.giveUp();
+  }
 }
 
 /** The error of a call whose time is over. */
@@ -97,6 +105,7 @@ export class Reads {
   /** The node that last answered for a group. */
   private readonly hints = new Map<number, number>();
   private readonly silentUntil = new Map<number, number>();
+  private readonly allowance = new Allowance();
   private remote = 0;
   private waiting = 0;
 
@@ -106,7 +115,11 @@ export class Reads {
     this.lines = new ReadLines(host);
     this.calls = new ReadCalls(calls);
     this.waits = new Waits(calls, context.node);
-    calls.handle(READ_CALL, (message) => answerReads(host, message));
+    const queue = new ReadQueue();
+    calls.handle(READ_CALL, (message, { node }) => {
+      const waitMs = "waitMs" in message ? Number(message.waitMs) : Number.POSITIVE_INFINITY;
+      return queue.take(node, waitMs, () => answerReads(host, message));
+    });
   }
 
   /** How many reads are not answered yet, those included that wait to be sent again. */
@@ -218,12 +231,12 @@ export class Reads {
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
     if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
     const attempt = await this.elsewhere(
-      { group, kind, request, isPutOff: false },
+      { group, kind, request, isPutOff: false, waitMs: 0 },
       call,
       until,
       late,
     );
-    if (signal?.aborted) throw callError("ABORTED", "not applied", target);
+    if (signal?.aborted) throw this.givenUp(until, call, "no answer", target);
     if (typeof attempt === "object") return attempt;
     // A replica to which nothing was applied yet is better than no answer.
     const here = isStale ? this.host.replica(group) : undefined;
@@ -242,7 +255,13 @@ export class Reads {
   async leader(group: number, call: CallSettings): Promise<number> {
     const replica = this.host.replica(group);
     if (replica !== undefined) return replica.leader;
-    const question = { group, kind: READ_KIND.leader, request: new Uint8Array(0), isPutOff: false };
+    const question = {
+      group,
+      kind: READ_KIND.leader,
+      request: new Uint8Array(0),
+      isPutOff: false,
+      waitMs: call.timeout,
+    };
     const asked = new Set([this.context.node]);
     for (;;) {
       const node = this.next(group, this.hintOf(group), asked);
@@ -270,13 +289,23 @@ export class Reads {
     this.context.missed();
     const { signal, consistency } = call;
     const left = until - this.clock.now();
-    const name = `${consistency} ${group} ${target.keyspace}`;
+    const name = `${consistency} ${group} ${target.keyspace} ${miss}`;
     await this.lines.wait(place, { name, group, interval: LEADER_POLL_MS }, left, signal);
     this.context.checkOpen();
     // An attempt with next to no time would say that a node is silent which had no time to answer.
     if (!signal?.aborted && until - this.clock.now() >= LEADER_POLL_MS) return;
     place.giveUp();
-    throw signal?.aborted ? callError("ABORTED", "not applied", target) : missError(miss, target);
+    throw this.givenUp(until, call, miss, target);
+  }
+
+  /** The error of a read that is not waited for any more. */
+  private givenUp(until: number, call: CallSettings, miss: Miss, target: CallTarget): RaftKVError {
+    const now = this.clock.now();
+    const overrun = overrunOf(call, now - until + leaderLimit(call));
+    if (overrun !== undefined && miss === "no answer") this.allowance.shorten(overrun, now);
+    return call.signal?.aborted
+      ? callError("ABORTED", "not applied", target)
+      : missError(miss, target);
   }
 
   private async isConfirmed(
@@ -307,7 +336,9 @@ export class Reads {
     this.remote++;
     try {
       for (;;) {
-        const time = Math.min(call.timeout, until - this.clock.now());
+        const now = this.clock.now();
+        const time = Math.min(call.timeout, until - now);
+        question.waitMs = Math.min(this.allowance.of(call, now), until - now);
         let node: number | undefined = hint;
         // Nearly always the first hint is right, and nobody else need be thought of.
         if (asked !== undefined || hint === 0 || this.silentUntil.has(hint)) {
@@ -354,23 +385,20 @@ export class Reads {
     return asking.then(
       (answer) => {
         if (typeof answer === "object" && "coming" in answer) {
-          answer.coming.then(
-            () => late?.hurry(),
-            // Nobody may be waiting any more when it fails.
-            () => undefined,
-          );
+          const hurry = () => late?.hurry();
+          if (coming === undefined) answer.coming.then(hurry, hurry);
           if (late !== undefined) {
             late.coming ??= new Map();
             late.coming.set(nameOf(node, group, kind), answer.coming);
           }
           return this.unanswered(node, group, "TIMEOUT");
         }
-        late?.coming?.delete(nameOf(node, group, kind));
+        if (coming !== undefined) late?.came(nameOf(node, group, kind));
         if (this.silentUntil.size > 0) this.silentUntil.delete(node);
         return answer;
       },
       (error: unknown) => {
-        late?.coming?.delete(nameOf(node, group, kind));
+        if (coming !== undefined) late?.came(nameOf(node, group, kind));
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
         if (code !== "OVERLOADED") return this.unanswered(node, group, code);
         if (this.hints.get(group) === node) this.hints.delete(group);

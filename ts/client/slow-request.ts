@@ -24,7 +24,8 @@ export interface SlowRequest {
   readonly lane: string;
   readonly resolve: Resolve;
   readonly call: CallSettings;
-  /** Until when a leader and its answer are waited for, by the client's clock. */
+  /** Since and until when a leader and its answer are waited for, by the client's clock. */
+  readonly since: number;
   until: number;
   /** Refusals since the last long pause. */
   refusals: number;
@@ -39,6 +40,9 @@ export interface SlowRequest {
   behind: boolean;
   /** It is under way, and later ones on its key wait until it is settled. */
   fenced: boolean;
+  /** The group that it went to when that was first looked up, and whether it was taken back: see `withdrawals.ts`. */
+  group: number | null;
+  isWithdrawn: boolean;
   /** The request before it on its key, if this node ran both itself; else below 0. */
   previous: number;
   /** Called once it is settled, whatever became of it. */
@@ -62,6 +66,7 @@ export function slowRequest(
     lane: chunk.lane(request),
     resolve,
     call,
+    since,
     until: since + leaderLimit(call),
     refusals: 0,
     lockAttempts: 0,
@@ -71,6 +76,8 @@ export function slowRequest(
     waiting: false,
     behind: false,
     fenced: false,
+    group: null,
+    isWithdrawn: false,
     previous: chunk.previous(request),
     onSettled: undefined,
   };

@@ -65,6 +65,7 @@ import { GroupRecovery } from "./recovery.ts";
 import { ShardSurvey } from "./shard-survey.ts";
 import { textWithoutData } from "./texts-without-data.ts";
 import { warningOf, warningOfSnapshots } from "./warnings.ts";
+import { withdrawalCalls } from "./withdrawal-calls.ts";
 
 /** See the head of this file. */
 export class Core implements CoreView, HostListener {
@@ -130,17 +131,19 @@ export class Core implements CoreView, HostListener {
     const { logger = consoleLogger(this.nodeName), logLevel } = settings;
     this.lines = new NodeLog(logger, logLevel);
     this.host = new Host(engine, identity, this);
+    this.calls = new HostCalls(engine);
+    const members = (group: number) => holdersOf(this.fleet, group);
     this.client = new Client(engine, {
+      withdraw: withdrawalCalls(this.host, this.calls, identity, members),
       target: (route) => this.target(route),
       storageError: () => this.storageFailure,
       missed: () => this.view?.missed(),
       absence: (route) => this.absence(route),
     });
-    this.calls = new HostCalls(engine);
     this.calls.handle(RESULTS_CALL, ({ results }) => this.host.takeResults(results as Uint8Array));
     this.reads = new Reads(this.host, this.calls, {
       node: identity.node,
-      members: (group) => holdersOf(this.fleet, group),
+      members,
       storageError: () => this.storageFailure,
       missed: () => this.view?.missed(),
       checkOpen: () => this.checkOpen(),

@@ -6,9 +6,11 @@
  * a few milliseconds; what it could not handle waits here, and the engine's queue, which is bounded
  * in bytes, holds back what commits meanwhile.
  */
+
 import { DRAIN_BYTES_MAX, DRAIN_SLICE_MS_MAX, FINISH_MS_MAX } from "../limits.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import { Sessions } from "../machine/sessions.ts";
+import { lengthAfter } from "../machine/slice.ts";
 import { type Drained, drained, readBytes, readLong, readUtf8 } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { EVENT, EVENT_TYPE, LINE_LEVEL, RAN } from "../native/frames.ts";
@@ -199,8 +201,8 @@ export class Host {
     for (const group of [...this.replicas.keys()]) this.detach(group);
   }
 
-  private work(): void {
-    const end = performance.now() + DRAIN_SLICE_MS_MAX;
+  private work(waited = 0): void {
+    const end = performance.now() + lengthAfter(waited, DRAIN_SLICE_MS_MAX);
     for (;;) {
       const { current } = this;
       if (current === undefined) break;
@@ -215,7 +217,8 @@ export class Host {
       this.pulling = true;
       this.engine.hold();
     }
-    this.continuation = setImmediate(() => this.work());
+    const leftAt = performance.now();
+    this.continuation = setImmediate(() => this.work(performance.now() - leftAt));
   }
 
   private pull(): Drained | undefined {

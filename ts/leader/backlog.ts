@@ -1,10 +1,10 @@
 /** The commands that one node has sent for a shard and that its leader has yet to take, in their order. */
 import { BACKLOG_ENTRIES_MAX } from "../limits.ts";
+import type { Slice } from "../machine/slice.ts";
 import { readLong } from "../native/drained.ts";
 import { BATCH, ENTRY, FLAG_HOST, RECORD } from "../native/frames.ts";
-import type { Sender } from "./senders.ts";
+import { type Sender, settleBelow } from "./senders.ts";
 import type { Work } from "./shares.ts";
-import type { Slice } from "./slice.ts";
 import { type Call, readCall, type Ticket } from "./tickets.ts";
 
 /** Who takes them. */
@@ -51,7 +51,7 @@ class Reading {
   private beginBatch(): void {
     const { words, batch, sender } = this;
     this.settled = readLong(words, batch + BATCH.acknowledged);
-    sender.settled = Math.max(sender.settled, this.settled);
+    settleBelow(sender, this.settled);
     this.leftOfBatch = words[batch + BATCH.records] as number;
     this.record = batch + BATCH.headerBytes / 4;
     this.batch += (words[batch + BATCH.length] as number) >> 2;

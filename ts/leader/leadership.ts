@@ -29,14 +29,14 @@ import { OpenTickets } from "./open-tickets.ts";
 import { ParkedCalls } from "./parked-calls.ts";
 import { beingMoved } from "./reads.ts";
 import { Ringing } from "./ringing.ts";
-import { type Sender, Senders } from "./senders.ts";
+import { type Sender, Senders, settleBelow } from "./senders.ts";
 import { ShardClock } from "./shard-clock.ts";
 import type { Shares } from "./shares.ts";
 import { isStep, noLeader, type StepCommand } from "./steps.ts";
 import { Sweeps } from "./sweeps.ts";
 import type { SendResults } from "./ticket-results.ts";
 import { type Call, type Callers, encodedKey, parkedArgument, readArgument } from "./tickets.ts";
-import { type Answer, PARKED, RUN_AGAIN, readTold } from "./told.ts";
+import { type Answer, PARKED, RUN_AGAIN, readTold, stale } from "./told.ts";
 
 /** What a leader acts through. */
 export interface LeadershipContext {
@@ -81,7 +81,7 @@ export class Leadership {
   private readonly sweeps: Sweeps;
   private readonly endings: Endings;
   private readonly ringing: Ringing;
-  private readonly senders = new Senders();
+  readonly senders: Senders = new Senders();
   private readonly tickets: OpenTickets;
   private readonly parked = new ParkedCalls();
   /** Who waits for steps of transfers, and hears that nobody knows what came of them. */
@@ -98,7 +98,7 @@ export class Leadership {
     this.lines = new Lines({
       observer: () => shard.observer,
       ...{ engine, group, node, runner, ringer, time, crowd: context.crowd, heap: context.heap },
-      expiry: context.expiry,
+      ...{ shares, expiry: context.expiry, resume: (run) => this.resume(run) },
       endComes: (due, isAlarm) => this.endings.expect(due, isAlarm),
       took: ({ load, hash }, isChanged) => {
         shard.load += load;
@@ -240,7 +240,7 @@ export class Leadership {
   private ownSender(): Sender {
     const { callers, node, incarnation } = this.context;
     const sender = this.senders.own(node, incarnation);
-    sender.settled = Math.max(sender.settled, callers.acknowledged());
+    settleBelow(sender, callers.acknowledged());
     return sender;
   }
 
@@ -410,7 +410,9 @@ export class Leadership {
   private take(call: Call): void {
     const { shard, keys } = this.context;
     if (shard.owns(call.hash)) {
-      this.lines.take(keys.get(call), call);
+      // The shard would say the same, and refuse the whole line.
+      if (call.request < call.sender.settled) this.settled(call, stale());
+      else this.lines.take(keys.get(call), call);
       return;
     }
     // What was called before it on the key hears first of the key's move.

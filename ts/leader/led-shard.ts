@@ -9,7 +9,7 @@
 import { decodeValue, encodeBriefly, encodeValue, isPrimitive, Reader } from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
-import { type EventBytes, KeptMachine } from "../machine/kept-machine.ts";
+import { type EventBytes, KeptMachine, type Session } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { readBytes, readLong } from "../native/drained.ts";
 import type {
@@ -315,6 +315,10 @@ export class LedShard extends KeptMachine implements HostedShard {
     } else {
       leadership.notTaken();
     }
+  }
+
+  withdraw(sender: Session, requests: readonly number[]): void {
+    this.leadership.senders.withdraw(sender, requests);
   }
 
   flush(): void {

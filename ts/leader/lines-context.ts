@@ -7,6 +7,7 @@ import type { Crowd } from "./crowd.ts";
 import type { LiveKey } from "./live-key.ts";
 import type { LookupsContext } from "./lookups.ts";
 import type { RunningContext } from "./running.ts";
+import type { Shares } from "./shares.ts";
 import type { Call } from "./tickets.ts";
 
 /** What lines are run and written with. */
@@ -16,6 +17,7 @@ export interface LinesContext
     Pick<NativeEngine, "findRecord" | "idStanding" | "propose" | "untold">;
   readonly group: number;
   readonly crowd: Crowd;
+  readonly shares: Shares;
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
   readonly node: number;
@@ -33,7 +35,9 @@ export interface LinesContext
   rested(key: LiveKey): void;
   /** A key's value counts for so many bytes, see `weight.ts`. */
   weighed(key: LiveKey, bytes: number): void;
-  /** Commands ran that had waited for the values of their keys. */
+  /** Has commands run in a turn of their own. It does not throw. */
+  resume(run: () => void): void;
+  /** Commands ran that had waited for the values of their keys, or for time. */
   wentOn(): void;
   failed(error: unknown): void;
   readonly alarmFailed: AlarmContext["alarmFailed"];

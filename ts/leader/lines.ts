@@ -60,21 +60,29 @@ export class Lines {
 
   constructor(context: LinesContext) {
     this.context = context;
-    const { engine, group, failed, heap, weighed, take, workedOff } = context;
+    const { engine, group, failed, heap, weighed, take, workedOff, shares } = context;
+    const wentOn = () => {
+      this.tellIdle();
+      context.wentOn();
+    };
     const found = (keys: readonly LiveKey[], committed: readonly Committed[]) => {
       this.overtime.begin();
       for (const [at, key] of keys.entries()) {
         if (!key.isFresh && at < committed.length) this.found(key, committed[at] as Committed);
         this.goOn(key, NOTHING);
       }
-      this.tellIdle();
-      context.wentOn();
+      wentOn();
     };
     this.lookups = new Lookups({ engine, group, found, failed });
     const goOn = (key: LiveKey) => this.goOn(key, NOTHING);
     this.admission = new Admission({ heap, weighed, goOn });
     const expectsCommit = () => this.open.length + this.written.size > 0;
-    this.overtime = new Overtime({ expectsCommit, take, workedOff, goOn });
+    const resume = (run: () => void) =>
+      context.resume(() => {
+        run();
+        wentOn();
+      });
+    this.overtime = new Overtime({ expectsCommit, shares, take, resume, workedOff, goOn });
     const refresh = (key: LiveKey) => this.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({

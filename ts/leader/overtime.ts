@@ -1,17 +1,25 @@
 /**
  * Bounds how long commands that have waited hold the event loop when they go on: for their key's line, its value, or
- * room. To wait costs them no time, so there may be thousands. Those for which none is left go on behind the shard's next commit.
+ * room. To wait costs them no time, so there may be thousands. Those for which none is left go on behind the shard's next commit,
+ * in turns of their own: else each commit would be heard of later than the one before.
  */
 import { COMMANDS_PER_LOOK, GOING_ON_MS_MAX } from "../limits.ts";
+import { Slice } from "../machine/slice.ts";
 import type { LiveKey } from "./live-key.ts";
-import { Slice } from "./slice.ts";
+import type { Shares, Work } from "./shares.ts";
 import type { Call } from "./tickets.ts";
+
+/** Stands for a node in the shares: on a key wait commands of any. */
+const ANYBODY = 0;
 
 /** Whose keys wait. */
 export interface OvertimeContext {
   /** Is an entry of the shard on its way, or to be written? */
   expectsCommit(): boolean;
+  readonly shares: Shares;
   take(call: Call): void;
+  /** Has keys go on for which no event has come just now. */
+  resume(goOn: () => void): void;
   /** The shard gets on, though commands have had to wait for time. */
   workedOff(): void;
   /** What waits on a key is to run. */
@@ -19,12 +27,12 @@ export interface OvertimeContext {
 }
 
 /** See the head of this file. */
-export class Overtime {
+export class Overtime implements Work {
   private readonly context: OvertimeContext;
   /** Of all keys that go on together, and of one line. */
   private readonly slice = new Slice();
   private readonly lineSlice = new Slice();
-  /** The keys that wait for a commit. */
+  /** The keys that wait for their turn. */
   waiting: LiveKey[] = [];
   /** Has a command had to wait for time, or for a further line, since the last commit? */
   isShort = false;
@@ -83,15 +91,25 @@ export class Overtime {
     const { waiting, context } = this;
     if (this.isShort || waiting.length > 0) context.workedOff();
     this.isShort = false;
-    if (waiting.length === 0) return;
-    this.begin();
+    if (waiting.length > 0) context.shares.take(ANYBODY, this);
+  }
+
+  run(slice: Slice): boolean {
+    const { waiting, context } = this;
     let gone = 0;
     for (const key of waiting) {
-      if (this.slice.isOver() && context.expectsCommit()) break;
+      this.begin();
       context.goOn(key);
       gone++;
+      if (slice.isOver()) break;
     }
     waiting.splice(0, gone);
+    return !this.isIdle;
+  }
+
+  resume(slice: Slice): boolean {
+    if (!this.isIdle) this.context.resume(() => this.run(slice));
+    return !this.isIdle;
   }
 
   /** Forgets all. */

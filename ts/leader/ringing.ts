@@ -3,11 +3,11 @@
  * them and the next, everything else has its turn.
  */
 import { ENDINGS_LOOK_MS_MIN, GOING_ON_MS_MAX, KEYS_RUNG_AT_ONCE } from "../limits.ts";
+import { Slice } from "../machine/slice.ts";
 import type { Lines } from "./lines.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
 import type { LiveKeys } from "./live-keys.ts";
-import { Slice } from "./slice.ts";
 import type { Sweeps } from "./sweeps.ts";
 
 /** What it acts through. */

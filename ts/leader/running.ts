@@ -10,6 +10,7 @@ import type { CommandRunner } from "../shard/command.ts";
 import { type Expiry, endOf } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import { unreadable } from "../shard/unreadable.ts";
+import { WITHDRAWN } from "../shard/withdrawn.ts";
 import type { CommandId } from "./command-id.ts";
 import type { Committed } from "./committed.ts";
 import { unstorable } from "./line.ts";
@@ -75,6 +76,10 @@ export class Running {
       (key.rung === null ? observer.hearsCommands !== false : observer.rang !== undefined);
     const before = isShown ? this.before(key) : null;
     if (call.id !== null && this.isRepeated(key, call, call.id)) return;
+    if (call.sender.withdrawn?.has(call.request) && !call.isSwept) {
+      addUnrun(key, call, WITHDRAWN);
+      return;
+    }
     parts?.watch(true);
     const refusal = (observer?.effect && this.context.overfull()) ?? this.called(key, call);
     const { next, result } = runner;
@@ -138,9 +143,7 @@ export class Running {
     key.hasIds = true;
     const known = this.context.known(key, id);
     if (known === RUN_AGAIN) return false;
-    call.result = known;
-    call.shown = null;
-    key.add(call);
+    addUnrun(key, call, known);
     return true;
   }
 
@@ -199,6 +202,13 @@ export class Running {
       key.isClosed = true;
     }
   }
+}
+
+/** A command has its outcome without running. */
+function addUnrun(key: LiveKey, call: Call, result: Result): void {
+  call.result = result;
+  call.shown = null;
+  key.add(call);
 }
 
 /** Makes a checkpoint. `false`: a command has left what cannot be stored, and is sought when the line is written. */

@@ -5,8 +5,8 @@
  * loop: the nodes take turns, and within a node's slices its shards do.
  */
 import { BURST_MS_MAX, COMMANDS_PER_LOOK, SHARE_MS } from "../limits.ts";
+import { lengthAfter, Slice } from "../machine/slice.ts";
 import { atTickEnd } from "../native/gathering.ts";
-import { Slice } from "./slice.ts";
 
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
@@ -83,8 +83,7 @@ export class Shares {
     const { waiting, slice } = this;
     const [node, works] = waiting.entries().next().value as [number, Set<Work>];
     const now = performance.now();
-    // Beside a program with long turns a third of the time is still theirs.
-    slice.renew(Math.max(this.length, Math.min((now - this.leftAt) / 2, BURST_MS_MAX)), now);
+    slice.renew(lengthAfter(now - this.leftAt, this.length), now);
     for (const work of works) {
       works.delete(work);
       if (work.resume(slice)) works.add(work);

@@ -18,6 +18,12 @@ export interface EventBytes {
   readonly floats: DataView;
 }
 
+/** One node in one opening of its data directory. */
+export interface Session {
+  readonly node: number;
+  readonly incarnation: number;
+}
+
 /** See the head of this file. */
 export abstract class KeptMachine implements StateMachine {
   gate: ReadGate | null = null;
@@ -26,6 +32,8 @@ export abstract class KeptMachine implements StateMachine {
   abstract lead(isLeading: boolean, isElected: boolean): void;
   /** Handles an event about commands; its rest begins at word `at`. */
   abstract handle(type: number, from: EventBytes, at: number): void;
+  /** Those of these requests that have yet to run here are not to. */
+  abstract withdraw(sender: Session, requests: readonly number[]): void;
   /** Hands over what came of the commands since this was last called. */
   abstract flush(): void;
   /** Something failed that should not have. The state is as it was: what is under way is asked for again. */

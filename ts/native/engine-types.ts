@@ -396,6 +396,8 @@ export interface NativeEngine extends NativeGroups, NativeLinks, NativeShards {
    * lowest request number that is not settled.
    */
   submit(records: Uint8Array, byteLength: number, acknowledged: number): void;
+  /** Drops those of these requests that still wait here for a group, and says which. Nothing more is heard of them. */
+  withdraw(group: number, requests: number[]): number[];
   /**
    * To be called after each event "commands refused": what is submitted from now on stands behind
    * those commands. Until then further ones on their keys are refused as well.

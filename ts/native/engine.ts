@@ -345,6 +345,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.answerCall(ticket, body));
   }
 
+  withdraw(group: number, requests: number[]): number[] {
+    return typed(() => this.#native.withdraw(group, requests));
+  }
+
   submit(records: Uint8Array, byteLength: number, acknowledged: number): void {
     try {
       this.#native.submit(records, byteLength, acknowledged);

@@ -145,6 +145,19 @@ impl NativeEngine {
         })
     }
 
+    /// Drops those of these requests that still wait for a group, and says which: none, once the
+    /// engine is closed.
+    #[napi(catch_unwind)]
+    pub fn withdraw(&self, group: f64, requests: Vec<f64>) -> Result<Vec<f64>> {
+        let group = id("group", group)?;
+        let requests = requests.into_iter().map(|it| number("requests", it));
+        let requests = requests.collect::<Result<Vec<u64>>>()?;
+        let dropped = self
+            .delivery
+            .with_engine(|engine| Ok(engine.withdraw(group, &requests)));
+        Ok(dropped.into_iter().flatten().map(|it| it as f64).collect())
+    }
+
     /// Takes note that the oldest unheard event "commands refused" was handled. Once the engine is
     /// closed there is nothing to note.
     #[napi(catch_unwind)]

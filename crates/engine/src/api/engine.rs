@@ -122,6 +122,12 @@ impl Engine {
         self.0.submit(records, acknowledged)
     }
 
+    /// Drops those of these requests that still wait for a group, and says which. Nothing more is
+    /// heard of them.
+    pub fn withdraw(&self, group: u32, requests: &[u64]) -> Vec<u64> {
+        self.0.withdraw(group, requests)
+    }
+
     /// The host has handled the oldest event "commands refused" that it had not: what it calls from
     /// now on is behind the commands that were refused.
     pub fn refusal_heard(&self) {

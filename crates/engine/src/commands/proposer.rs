@@ -275,6 +275,15 @@ impl Proposer {
             .fetch_sub(record_bytes as u64, Ordering::SeqCst);
     }
 
+    /// Drops those of these requests that were taken and not proposed, and says which.
+    pub(crate) fn withdraw(&self, queue: &CommandQueue, requests: &[u64]) -> Vec<u64> {
+        let requests = requests.iter().copied().collect();
+        let (dropped, record_bytes) = queue.intake.lock().pending.remove(&requests);
+        self.release(dropped.len(), record_bytes);
+        queue.flight.settled.notify_waiters();
+        dropped
+    }
+
     /// Refuses commands that were taken and never proposed, and takes no more.
     pub(crate) fn refuse_pending(&self, queue: &CommandQueue, reason: Reason) {
         let mut intake = queue.intake.lock();

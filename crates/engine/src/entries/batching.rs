@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raft_kv_routing::KeyHash;
+use rustc_hash::FxHashSet;
 
-use crate::entries::entry_layout::STORED_HEADER_BYTES;
+use crate::entries::entry_layout::{BatchOrigin, STORED_HEADER_BYTES, batches};
 use crate::entries::frames::{
-    BATCH_HEADER_BYTES, ENTRY_HEADER_BYTES, ENTRY_VERSION, RECORD_HASH_OFFSET, Record,
+    BATCH_HEADER_BYTES, ENTRY_HEADER_BYTES, ENTRY_VERSION, RECORD_HASH_OFFSET, Record, Records,
 };
 use crate::entries::order::Calls;
 use crate::entries::stamping::Stamper;
@@ -61,6 +62,27 @@ impl Builder {
             batch_records: 0,
             batch_acknowledged: 0,
         }
+    }
+
+    /// An entry once more, without some of its commands.
+    fn without(stored: &[u8], requests: &FxHashSet<u64>) -> Self {
+        let mut builder = Self::new(0);
+        for batch in batches(&stored[STORED_HEADER_BYTES..]) {
+            let BatchOrigin {
+                node,
+                incarnation,
+                number,
+            } = batch.origin;
+            let records = Records::new(batch.records, batch.acknowledged).flatten();
+            let left = records.filter(|record| !requests.contains(&record.request));
+            for (at, record) in left.enumerate() {
+                if at == 0 {
+                    builder.begin_batch(Session { node, incarnation }, number, batch.acknowledged);
+                }
+                builder.push(&record, None);
+            }
+        }
+        builder
     }
 
     fn has_room(&self, bytes: usize) -> bool {
@@ -189,6 +211,23 @@ impl Pending {
         Some(proposal)
     }
 
+    /// Takes commands out. Returns those that were there, and the bytes of their records.
+    pub(crate) fn remove(&mut self, requests: &FxHashSet<u64>) -> (Vec<u64>, usize) {
+        let is_meant = |request: &&u64| requests.contains(request);
+        let has_any = |calls: &Calls| calls.requests.iter().any(|it| is_meant(&it));
+        let open = self.open.take_if(|builder| has_any(&builder.calls));
+        self.full.extend(open.map(|it| it.finish(&self.stamper)));
+        let (mut removed, mut record_bytes) = (Vec::new(), 0);
+        for proposal in self.full.iter_mut().filter(|it| has_any(&it.calls)) {
+            removed.extend(proposal.calls.requests.iter().filter(is_meant));
+            let rest = Builder::without(&proposal.stored, requests).finish(&self.stamper);
+            record_bytes += proposal.record_bytes - rest.record_bytes;
+            *proposal = rest;
+        }
+        self.full.retain(|it| !it.calls.requests.is_empty());
+        (removed, record_bytes)
+    }
+
     /// Whether nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.full.is_empty() && self.open.is_none()
@@ -216,6 +255,33 @@ mod tests {
             bytes.resize(bytes.len() + length as usize - 28, 7);
         }
         bytes
+    }
+
+    #[test]
+    fn what_is_taken_out_leaves_the_rest_whole_and_in_order() {
+        let (mut pending, mut numbers) = (pending(), 0);
+        // Four records fill an entry.
+        let frame = frame(3, ENTRY_BYTES_MAX / 5);
+        for acknowledged in [10, 20, 30, 40, 50] {
+            fill(&mut pending, &frame, acknowledged, &mut numbers);
+        }
+        let gone = [10, 11, 12, 21, 22, 30, 31, 51];
+        let asked = gone.into_iter().chain([99]).collect();
+        let record = frame.len() / 3;
+        assert_eq!(pending.remove(&asked), (gone.to_vec(), 8 * record));
+        assert_eq!(pending.remove(&asked), (vec![], 0));
+        for requests in [&[20][..], &[32, 40, 41, 42], &[50, 52]] {
+            let proposal = pending.take().unwrap();
+            let entry = &proposal.stored[STORED_HEADER_BYTES..];
+            assert!(crate::entries::is_whole(entry));
+            let records = batches(entry).flat_map(|it| Records::new(it.records, it.acknowledged));
+            let written: Vec<u64> = records.map(|it| it.unwrap().request).collect();
+            assert_eq!(written, requests);
+            assert_eq!(proposal.calls.requests, requests);
+            assert_eq!(proposal.calls.keys, vec![0xaa; requests.len()]);
+            assert_eq!(proposal.record_bytes, requests.len() * record);
+        }
+        assert!(pending.is_empty());
     }
 
     fn fill(pending: &mut Pending, frame: &[u8], acknowledged: u64, batches: &mut u64) {

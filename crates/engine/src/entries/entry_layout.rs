@@ -43,14 +43,37 @@ pub(crate) struct BatchOrigin {
     pub(crate) number: u64,
 }
 
-/// The origin of an entry's first batch, if it has any. All are of one session.
-pub(crate) fn first_batch(entry: &[u8]) -> Option<BatchOrigin> {
-    let (batch, _) = split(entry.get(ENTRY_HEADER_BYTES..)?, BATCH_HEADER_BYTES)?;
-    Some(BatchOrigin {
-        node: long(batch, 4),
-        incarnation: word(batch, 12),
-        number: long(batch, 16),
+/// A batch of an entry.
+pub(crate) struct Batch<'a> {
+    /// Who gathered it.
+    pub(crate) origin: BatchOrigin,
+    /// What its request numbers count from.
+    pub(crate) acknowledged: u64,
+    /// Its records, as in a frame.
+    pub(crate) records: &'a [u8],
+}
+
+/// The batches of an entry of commands. All are of one session.
+pub(crate) fn batches(entry: &[u8]) -> impl Iterator<Item = Batch<'_>> {
+    let mut rest = entry.get(ENTRY_HEADER_BYTES..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let batch;
+        (batch, rest) = split(rest, BATCH_HEADER_BYTES)?;
+        Some(Batch {
+            origin: BatchOrigin {
+                node: long(batch, 4),
+                incarnation: word(batch, 12),
+                number: long(batch, 16),
+            },
+            acknowledged: long(batch, 24),
+            records: &batch[BATCH_HEADER_BYTES..],
+        })
     })
+}
+
+/// The origin of an entry's first batch, if it has any.
+pub(crate) fn first_batch(entry: &[u8]) -> Option<BatchOrigin> {
+    batches(entry).next().map(|batch| batch.origin)
 }
 
 /// Whether an entry has commands that were called at this node, whose callers wait for them.
@@ -59,14 +82,7 @@ pub(crate) fn is_of_callers_at(entry: &[u8], node: u64) -> bool {
     if entry.len() < ENTRY_HEADER_BYTES || word(entry, 0) != ENTRY_VERSION {
         return false;
     }
-    let mut rest = entry.get(ENTRY_HEADER_BYTES..).unwrap_or_default();
-    while let Some((batch, later)) = split(rest, BATCH_HEADER_BYTES) {
-        if long(batch, 4) == node {
-            return true;
-        }
-        rest = later;
-    }
-    false
+    batches(entry).any(|batch| batch.origin.node == node)
 }
 
 fn is_whole_batch(batch: &[u8]) -> bool {

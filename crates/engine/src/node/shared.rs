@@ -241,6 +241,12 @@ impl Shared {
             .submit(records, acknowledged, &groups, &self.routes)
     }
 
+    /// Drops those of these requests that still wait for a group, and says which.
+    pub(crate) fn withdraw(&self, group: u32, requests: &[u64]) -> Vec<u64> {
+        let to = self.groups.read().get(&group).cloned();
+        to.map_or_else(Vec::new, |to| self.proposer.withdraw(to.queue(), requests))
+    }
+
     /// An open group.
     pub(crate) fn find(&self, id: u32) -> Option<Arc<Group>> {
         match self.groups.read().get(&id)? {

@@ -1,5 +1,10 @@
 /** How long the functions of a program run before others have their turn. */
-import { COMMANDS_PER_LOOK } from "../limits.ts";
+import { BURST_MS_MAX, COMMANDS_PER_LOOK } from "../limits.ts";
+
+/** The milliseconds of work that has waited so long for its turn. Beside a program with long turns it still has a third of the time. */
+export function lengthAfter(waited: number, usual: number): number {
+  return Math.max(usual, Math.min(waited / 2, BURST_MS_MAX));
+}
 
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
 export class Slice {

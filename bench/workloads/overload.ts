@@ -1,0 +1,67 @@
+/** What is served of calls that keep coming, whether earlier ones were answered or not, faster than their leader runs them. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { startCluster } from "../contenders/cluster.ts";
+import { PATIENT, slow } from "../slow-node.ts";
+import type { Measure, Workload } from "../suite.ts";
+
+const KEYS = 500;
+const TIMES = 4;
+/** For how many of its calls' time limits a flood lasts. */
+const LIMITS = 10;
+const PAUSE_MS = 5;
+
+/** How many succeed in a millisecond, of so many that are made in each. */
+async function flood(call: (at: number) => Promise<unknown>, rate: number, milliseconds: number) {
+  const begun = performance.now();
+  let [made, served, time] = [0, 0, 0];
+  for (; time < milliseconds; time = performance.now() - begun) {
+    for (; made < rate * time; made++) {
+      call(made).then(
+        () => served++,
+        () => undefined,
+      );
+    }
+    await sleep(PAUSE_MS);
+  }
+  return served / time;
+}
+
+async function timeOf(work: () => Promise<unknown>): Promise<number> {
+  const begun = performance.now();
+  await work();
+  return performance.now() - begun;
+}
+
+export const overload: Workload = {
+  name: "overload",
+  title: `${TIMES} times the calls of a millisecond that another process gets through, for ${LIMITS} times their time limit`,
+  run: async ({ directory, extent }) => {
+    const { node, members, ledElsewhere, close } = await startCluster(directory);
+    try {
+      const { name } = ledElsewhere.keyspace;
+      const one = { keyspace: name, commands: 1, first: 0, keys: 1 };
+      for (const member of members) await member.ask({ call: "run", slow: one });
+      const keyspace = await node.kv.bindKeyspace(name, slow);
+      const limit = { timeout: Math.ceil(extent.seconds * 1000), retry: 0 };
+      const measures: Measure[] = [];
+      for (const kind of ["command", "query"] as const) {
+        const call = (at: number, options = PATIENT) => keyspace[kind](at % KEYS, 1, options);
+        const all = () => Promise.all(Array.from({ length: KEYS }, (_, at) => call(at)));
+        const most = KEYS / (await timeOf(all));
+        const served = await flood((at) => call(at, limit), TIMES * most, LIMITS * limit.timeout);
+        const after = (await timeOf(() => call(0))) / limit.timeout;
+        measures.push(
+          {
+            what: `${kind}: served, to the most that can be`,
+            unit: "times",
+            values: [served / most],
+          },
+          { what: `${kind}: wait of the next, to that limit`, unit: "x", values: [after] },
+        );
+      }
+      return { cases: [], measures };
+    } finally {
+      await close();
+    }
+  },
+};

@@ -1,0 +1,62 @@
+/** Which commands a client takes back, and when. */
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
+import { WITHDRAWN } from "../../ts/shard/withdrawn.ts";
+import { client, KEYSPACE, OTHER, settled, unsent, withClients, withdrawn } from "./seam.ts";
+
+withClients();
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const TURNED_AWAY = [{ code: "OVERLOADED", outcome: "not applied" }];
+const pass = (milliseconds: number) => vi.advanceTimersByTimeAsync(milliseconds);
+const told = () => withdrawn.flatMap(({ requests }) => requests);
+
+function call(settings: CallSettings = DEFAULT_CALL, route = KEYSPACE): unknown[] {
+  const end = settled(client.command(route, client.sent, null, settings));
+  client.flush();
+  return end;
+}
+
+/** Requests 1 and 2 get no answer, and their leader says that it has applied so much at each. */
+async function overrun(applied: readonly number[], settings = () => DEFAULT_CALL): Promise<void> {
+  call(settings());
+  await pass(200);
+  call(settings());
+  await pass(5_100);
+  expect(told()).toEqual([1, 2]);
+  for (const [at, { heard }] of withdrawn.splice(0).entries()) heard(applied[at] as number);
+}
+
+it("takes back what waits long at a busy shard, and leaves it to the leader what came of it", async () => {
+  await overrun([7, 8]);
+  const [kept, skipped, run] = [call(), call(), call()];
+  const others = [call({ ...DEFAULT_CALL, timeout: 9_000 }), call(DEFAULT_CALL, OTHER)];
+  unsent.add(3);
+  await pass(1_200);
+  expect([told(), kept]).toEqual([[], []]);
+  await pass(1_000);
+  expect([told(), kept, skipped, run]).toMatchObject([[4, 5], TURNED_AWAY, [], []]);
+  client.settled(4, WITHDRAWN);
+  client.settled(5, "done");
+  await pass(0);
+  expect([skipped, run, others.flat()]).toMatchObject([TURNED_AWAY, ["done"], []]);
+});
+
+/** Settings with a signal that is aborted after some seconds, for no reason of time. */
+function cancelled(): CallSettings {
+  const caller = new AbortController();
+  setTimeout(() => caller.abort(), 4_000);
+  return { ...DEFAULT_CALL, signal: caller.signal };
+}
+
+it.each([
+  ["the shard stood still", () => overrun([7, 7])],
+  ["callers have changed their minds", () => overrun([7, 8], cancelled)],
+  ["no call has run out of time for long", () => overrun([7, 8]).then(() => pass(40_000))],
+])("leaves calls all their time where %s", async (_, before) => {
+  await before();
+  const end = call({ ...DEFAULT_CALL, signal: new AbortController().signal });
+  await pass(4_900);
+  expect([told(), end]).toEqual([[], []]);
+});

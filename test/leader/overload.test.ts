@@ -1,0 +1,95 @@
+/** More calls than a shard gets through cost those that do not fit, and no others. */
+import { expect, it, vi } from "vitest";
+import type { CallOptions, RaftKVError } from "../../ts/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { HASTY, PATIENT, start } from "./slow-shard.ts";
+
+const TURNED_AWAY = "OVERLOADED, not applied";
+const LIMITS: Readonly<Record<string, () => CallOptions>> = {
+  timeout: () => HASTY,
+  signal: () => ({ signal: AbortSignal.timeout(HASTY.timeout) }),
+};
+
+function endOf(call: Promise<unknown>): Promise<string> {
+  return call.then(
+    () => "ok",
+    ({ code, outcome }: RaftKVError) => `${code}, ${outcome}`,
+  );
+}
+
+/** Makes three calls in a millisecond, until a thousand have succeeded that were made after the first failure. */
+async function flood(call: (at: number) => Promise<unknown>): Promise<string[]> {
+  const ends: Promise<string>[] = [];
+  let [firstLate, served] = [Number.POSITIVE_INFINITY, 0];
+  for (const begun = performance.now(); served < 1_000 && ends.length < 60_000; await sleep(5)) {
+    for (let at = ends.length, due = 3 * (performance.now() - begun); at < due; at++) {
+      ends.push(endOf(call(at)));
+      void ends[at]?.then((end) => {
+        if (end !== "ok") firstLate = Math.min(firstLate, ends.length);
+        else if (at >= firstLate) served++;
+      });
+    }
+  }
+  expect(served).toBeGreaterThanOrEqual(1_000);
+  return Promise.all(ends);
+}
+
+it.each([
+  { from: "follower", keys: 1, limit: "timeout" },
+  { from: "follower", keys: 10_000, limit: "signal" },
+  { from: "leader", keys: 1, limit: "signal" },
+  { from: "leader", keys: 10_000, limit: "signal" },
+] as const)("commands that nobody waits for do not run: %j", async ({ from, keys, limit }) => {
+  const { seen, [from]: node } = await start();
+  const options = LIMITS[limit]?.();
+  await Promise.allSettled(
+    Array.from({ length: 10_000 }, (_, at) => node.kv.command("kv", at % keys, "add", options)),
+  );
+  await node.kv.command("kv", keys - 1, "add", PATIENT);
+  expect(seen.slowRuns).toBeLessThan(5_000);
+});
+
+it("nor are those sent that their own engine still has", async () => {
+  const { follower, leader } = await start();
+  const { engine } = coreOf(follower);
+  using ran = vi.spyOn(coreOf(leader).engine, "ran");
+  // 80 entries' worth.
+  const keyOf = (at: number) => String(at).padEnd(1_000);
+  await Promise.allSettled(
+    Array.from({ length: 20_000 }, (_, at) => follower.kv.command("kv", keyOf(at), "add", HASTY)),
+  );
+  await eventually("all room to be free", () => engine.statistics().pendingBytes === 0);
+  expect(ran.mock.calls.length).toBeLessThan(40);
+});
+
+it.each(["timeout", "signal"])("a flood of commands with a %s is served in part", async (limit) => {
+  const { seen, follower } = await start();
+  const isPatient = (key: number) => key % 100 === 0;
+  const add = (key: number, options = isPatient(key) ? PATIENT : LIMITS[limit]?.()) =>
+    follower.kv.command("kv", key, "add", key % 10 === 1 ? { id: "once", ...options } : options);
+  const ends = await flood(add);
+  seen.isSlow = false;
+  const counts = await Promise.all(ends.map((_, key) => add(key, PATIENT)));
+  const countsAfter = (end: string) =>
+    new Set(counts.filter((_, key) => ends[key] === end && key % 10 !== 1));
+  expect(countsAfter("ok")).toEqual(new Set([2]));
+  expect(countsAfter(TURNED_AWAY)).toEqual(new Set([1]));
+  expect(new Set(counts.filter((_, key) => key % 10 === 1))).toEqual(new Set([1]));
+  expect(new Set(ends.filter((_, key) => isPatient(key)))).toEqual(new Set(["ok"]));
+});
+
+it.each(["timeout", "signal"])(
+  "so is one of queries with a %s, beside another node's",
+  async (limit) => {
+    const { follower, other } = await start();
+    await follower.kv.command("kv", 0, "hurry", PATIENT);
+    const others: Promise<string>[] = [];
+    const ends = await flood((at) => {
+      if (at % 300 === 0) others.push(endOf(other.kv.query("kv", 0, null)));
+      return follower.kv.query("kv", 0, 1, LIMITS[limit]?.());
+    });
+    expect(ends).toContain(TURNED_AWAY);
+    expect(new Set(await Promise.all(others))).toEqual(new Set(["ok"]));
+  },
+);
