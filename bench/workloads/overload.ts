@@ -42,7 +42,7 @@ export const overload: Workload = {
       const one = { keyspace: name, commands: 1, first: 0, keys: 1 };
       for (const member of members) await member.ask({ call: "run", slow: one });
       const keyspace = await node.kv.bindKeyspace(name, slow);
-      const limit = { timeout: Math.ceil(extent.seconds * 1000), retry: 0 };
+      const limit = { timeout: Math.ceil(extent.seconds * 3000), retry: 0 };
       const measures: Measure[] = [];
       for (const kind of ["command", "query"] as const) {
         const call = (at: number, options = PATIENT) => keyspace[kind](at % KEYS, 1, options);
