@@ -10,13 +10,11 @@ import { callError } from "./call.ts";
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
 
-/** Behind a message that took fewer milliseconds the next is answered at once. */
-const QUICK_MS = 1;
-
 /** See the head of this file. */
 export class ReadQueue {
   /** By node, in the order of their turns. */
   private readonly waiting = new Map<number, (() => void)[]>();
+  /** Behind a message that took less than a slice the next is answered at once. */
   private wasQuick = true;
 
   /** Answers a node's message, now or in its turn. @throws `OVERLOADED` where that takes more than `waitMs` */
@@ -38,7 +36,7 @@ export class ReadQueue {
   private timed<T>(answer: () => Promise<T>): Promise<T> {
     const begun = performance.now();
     const answered = answer();
-    this.wasQuick = performance.now() - begun < QUICK_MS;
+    this.wasQuick = performance.now() - begun < SHARE_MS;
     return answered;
   }
 
