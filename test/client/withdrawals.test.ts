@@ -1,8 +1,18 @@
 /** Which commands a client takes back, and when. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
+import { RaftKVError } from "../../ts/errors.ts";
 import { WITHDRAWN } from "../../ts/shard/withdrawn.ts";
-import { client, KEYSPACE, OTHER, settled, unsent, withClients, withdrawn } from "./seam.ts";
+import {
+  client,
+  groups,
+  KEYSPACE,
+  OTHER,
+  settled,
+  unsent,
+  withClients,
+  withdrawn,
+} from "./seam.ts";
 
 withClients();
 beforeEach(() => void vi.useFakeTimers());
@@ -59,4 +69,12 @@ it.each([
   const end = call({ ...DEFAULT_CALL, signal: new AbortController().signal });
   await pass(4_900);
   expect([told(), end]).toEqual([[], []]);
+});
+
+it("asks nothing of an engine that is closing", async () => {
+  const end = call(cancelled());
+  client.refuseNew(new RaftKVError("CLOSED", "over"));
+  const asked = vi.spyOn(groups, "get");
+  await pass(4_500);
+  expect([end, told(), asked.mock.calls]).toMatchObject([[{ code: "ABORTED" }], [], []]);
 });

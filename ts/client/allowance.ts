@@ -12,6 +12,8 @@ const AT_FIRST = 0.25;
 const GROWTH = 0.1;
 /** A line that is shorter than this, in milliseconds, is none. */
 const WAIT_MS_MIN = 50;
+/** A signal that ends a call sooner may have had most of its time before. */
+const SIGNAL_MS_MIN = 400;
 
 /** A call that has run out of time. */
 export interface Overrun {
@@ -25,33 +27,35 @@ export interface Overrun {
 /** What a call says that ends without an answer after so long; nothing, if its caller has changed their mind. */
 export function overrunOf(call: CallSettings, time: number): Overrun | undefined {
   const isBySignal = call.signal?.aborted === true;
-  if (isBySignal && call.signal?.reason?.name !== "TimeoutError") return undefined;
+  if (isBySignal && (time < SIGNAL_MS_MIN || call.signal?.reason?.name !== "TimeoutError"))
+    return undefined;
   return { time, limit: leaderLimit(call), isBySignal };
 }
 
 /** See the head of this file. Moments are readings of the callers' clock. */
 export class Allowance {
-  private overrun: Overrun = { time: 0, limit: 0, isBySignal: false };
-  private since = 0;
+  /** The last of each order of magnitude of time: neither hasty nor patient calls lift the limit of the others. */
+  private readonly overruns = new Map<number, Overrun & { readonly at: number }>();
 
-  /** A call has run out of time. One that is much hastier does not lift the limit of others. */
+  /** A call has run out of time. */
   shorten(overrun: Overrun, now: number): void {
-    if (Number.isFinite(this.at(now)) && overrun.time < this.overrun.time / 2) return;
-    this.overrun = overrun;
-    this.since = now;
+    this.overruns.set(Math.clz32(overrun.time), { at: now, ...overrun });
   }
 
-  /** The milliseconds for calls like that one. */
-  at(now: number): number {
-    const { time } = this.overrun;
-    const allowed = Math.max(WAIT_MS_MIN, time * AT_FIRST + (now - this.since) * GROWTH);
-    return allowed < time ? allowed : Number.POSITIVE_INFINITY;
+  /** The milliseconds that a call may wait; without one, the least that any may. */
+  at(now: number, call?: CallSettings): number {
+    let least = Number.POSITIVE_INFINITY;
+    if (this.overruns.size === 0) return least;
+    for (const [magnitude, overrun] of this.overruns) {
+      const allowed = Math.max(WAIT_MS_MIN, overrun.time * AT_FIRST + (now - overrun.at) * GROWTH);
+      if (allowed >= overrun.time) this.overruns.delete(magnitude);
+      else if (call === undefined || isLike(call, overrun)) least = Math.min(least, allowed);
+    }
+    return least;
   }
+}
 
-  /** The same for any call: those that are more patient wait as long as they like. */
-  of(call: CallSettings, now: number): number {
-    const { limit, isBySignal } = this.overrun;
-    const isLike = leaderLimit(call) <= limit && (!isBySignal || call.signal !== undefined);
-    return isLike ? this.at(now) : Number.POSITIVE_INFINITY;
-  }
+/** Is a call no more patient, as far as can be seen? */
+function isLike(call: CallSettings, { limit, isBySignal }: Overrun): boolean {
+  return leaderLimit(call) <= limit && (!isBySignal || call.signal !== undefined);
 }

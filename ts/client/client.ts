@@ -263,6 +263,7 @@ export class Client {
   refuseNew(error: RaftKVError): void {
     this.flush();
     this.retries.close();
+    this.withdrawals.isClosed = true;
     this.closed ??= error;
   }
 
@@ -359,7 +360,7 @@ export class Client {
     this.outbox.reclaim(this.requests.ringTail);
     this.retries.givenUp.forget(this.requests.acknowledged(), this.requests.next);
     this.attempts.checkTimeLimits(now);
-    if (this.closed === undefined) this.withdrawals.flush(now);
+    this.withdrawals.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
     this.attempts.workedOffAt.clear();

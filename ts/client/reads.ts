@@ -338,7 +338,7 @@ export class Reads {
       for (;;) {
         const now = this.clock.now();
         const time = Math.min(call.timeout, until - now);
-        question.waitMs = Math.min(this.allowance.of(call, now), until - now);
+        question.waitMs = Math.min(this.allowance.at(now, call), until - now);
         let node: number | undefined = hint;
         // Nearly always the first hint is right, and nobody else need be thought of.
         if (asked !== undefined || hint === 0 || this.silentUntil.has(hint)) {

@@ -37,6 +37,8 @@ interface Progress {
 
 /** See the head of this file. */
 export class Withdrawals {
+  /** The engine is closing, and is not to be asked any more. */
+  isClosed = false;
   private readonly context: Context;
   /** Both by group. */
   private readonly rounds = new Map<number, Round>();
@@ -48,7 +50,7 @@ export class Withdrawals {
 
   /** Nobody waits for a request any more. */
   givenUp(state: SlowRequest): void {
-    const round = state.waiting ? undefined : this.add(state);
+    const round = state.waiting || this.isClosed ? undefined : this.add(state);
     if (round === undefined) return;
     const overrun = overrunOf(state.call, this.context.clock.now() - state.since);
     if ((overrun?.time ?? 0) > (round.overrun?.time ?? 0)) round.overrun = overrun;
@@ -56,6 +58,7 @@ export class Withdrawals {
 
   /** Takes back all that is to be by now. */
   flush(now: number): void {
+    if (this.isClosed) return;
     if (this.progress.size > 0) this.addOverdue(now);
     const { engine, requests: unsettled, turnAway, withdraw } = this.context;
     for (const [group, { requests, overrun }] of this.rounds) {
@@ -84,7 +87,7 @@ export class Withdrawals {
       if (now - state.since < least || (state.isWithdrawn && !state.waiting)) continue;
       state.group ??= underWay.destination(state);
       const allowance = this.progress.get(state.group ?? -1)?.allowance;
-      if (allowance === undefined || now - state.since < allowance.of(state.call, now)) continue;
+      if (allowance === undefined || now - state.since < allowance.at(now, state.call)) continue;
       if (state.waiting) turnAway(state);
       else this.add(state);
     }
