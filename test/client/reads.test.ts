@@ -5,6 +5,7 @@ import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { resultValue } from "../../ts/host/replica.ts";
+import { READ_BYTES_PER_CALL } from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { EVENT_TYPE } from "../../ts/native/frames.ts";
@@ -419,3 +420,50 @@ test("reads for a node that is far behind share few calls", async () => {
   arrive();
   expect(new Set(await Promise.all(reads))).toEqual(new Set(["new"]));
 });
+
+test.each(["timeout", "signal"])(
+  "once a read has run into its %s, slow ones that wait for long are turned away, and no others",
+  async (limit) => {
+    const { one, two, three } = cluster();
+    await read(one);
+    vi.useFakeTimers({
+      toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
+    });
+    onTestFinished(() => void vi.useRealTimers());
+    one.reads.clock.stop();
+    const limited = (): CallSettings => {
+      if (limit === "timeout") return { ...DEFAULT_CALL, timeout: 1_000, retry: 0 };
+      const caller = new AbortController();
+      setTimeout(() => caller.abort(new DOMException("", "TimeoutError")), 1_000);
+      return { ...DEFAULT_CALL, signal: caller.signal };
+    };
+    const { machine } = three.host.replica(GROUP)!;
+    const ran = vi.spyOn(machine, "query").mockImplementation(() => {
+      vi.advanceTimersByTime(40);
+      return "new";
+    });
+    // Each fills a call.
+    const long = "x".repeat(READ_BYTES_PER_CALL);
+    const eleven = (call: CallSettings) =>
+      Promise.all(
+        Array.from({ length: 11 }, () => read(one, long, call).catch(({ code }) => code)),
+      );
+    expect(new Set(await eleven(limited()))).toEqual(new Set(["new"]));
+
+    three.state = "silent";
+    const lost = read(one, 0, limited()).catch(({ code }) => code);
+    await turn();
+    await vi.advanceTimersByTimeAsync(1_010);
+    expect(await lost).toMatch(/TIMEOUT|ABORTED/);
+    three.state = "up";
+    await read(one);
+
+    ran.mockClear();
+    const ends = eleven(limited());
+    await read(two, long);
+    expect(ran).toHaveBeenCalledTimes(2);
+    expect(await ends).toEqual([...Array(6).fill("new"), ...Array(5).fill("OVERLOADED")]);
+    expect(ran).toHaveBeenCalledTimes(7);
+    expect(new Set(await eleven(DEFAULT_CALL))).toEqual(new Set(["new"]));
+  },
+);

@@ -1,8 +1,10 @@
 /** More calls than a shard gets through cost those that do not fit, and no others. */
+import { setImmediate as turn } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
 import type { CallOptions, RaftKVError } from "../../ts/index.ts";
+import { SHARE_MS } from "../../ts/limits.ts";
 import { coreOf } from "../node/support/checksums.ts";
-import { eventually, sleep } from "../node/support/waiting.ts";
+import { eventually } from "../node/support/waiting.ts";
 import { HASTY, PATIENT, start } from "./slow-shard.ts";
 
 const TURNED_AWAY = "OVERLOADED, not applied";
@@ -18,12 +20,12 @@ function endOf(call: Promise<unknown>): Promise<string> {
   );
 }
 
-/** Makes three calls in a millisecond, until a thousand have succeeded that were made after the first failure. */
+/** Makes more calls in each turn than run in one, until a thousand have succeeded that were made after the first failure. */
 async function flood(call: (at: number) => Promise<unknown>): Promise<string[]> {
   const ends: Promise<string>[] = [];
   let [firstLate, served] = [Number.POSITIVE_INFINITY, 0];
-  for (const begun = performance.now(); served < 1_000 && ends.length < 60_000; await sleep(5)) {
-    for (let at = ends.length, due = 3 * (performance.now() - begun); at < due; at++) {
+  for (; served < 1_000 && ends.length < 60_000; await turn()) {
+    for (let at = ends.length, end = at + 4 * SHARE_MS; at < end; at++) {
       ends.push(endOf(call(at)));
       void ends[at]?.then((end) => {
         if (end !== "ok") firstLate = Math.min(firstLate, ends.length);
@@ -78,18 +80,3 @@ it.each(["timeout", "signal"])("a flood of commands with a %s is served in part"
   expect(new Set(counts.filter((_, key) => key % 10 === 1))).toEqual(new Set([1]));
   expect(new Set(ends.filter((_, key) => isPatient(key)))).toEqual(new Set(["ok"]));
 });
-
-it.each(["timeout", "signal"])(
-  "so is one of queries with a %s, beside another node's",
-  async (limit) => {
-    const { follower, other } = await start();
-    await follower.kv.command("kv", 0, "hurry", PATIENT);
-    const others: Promise<string>[] = [];
-    const ends = await flood((at) => {
-      if (at % 300 === 0) others.push(endOf(other.kv.query("kv", 0, null)));
-      return follower.kv.query("kv", 0, 1, LIMITS[limit]?.());
-    });
-    expect(ends).toContain(TURNED_AWAY);
-    expect(new Set(await Promise.all(others))).toEqual(new Set(["ok"]));
-  },
-);
