@@ -122,3 +122,14 @@ Object.defineProperty(RaftKVError.prototype, "name", {
   writable: true,
   configurable: true,
 });
+
+/** Makes an error without its places in the code: to find them costs more than a call that succeeds. */
+export function withoutStack<T extends Error>(make: () => T): T {
+  const { stackTraceLimit } = Error;
+  Reflect.set(Error, "stackTraceLimit", 0);
+  try {
+    return make();
+  } finally {
+    Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  }
+}

@@ -3,6 +3,7 @@
 export * from "./admin-limits.ts";
 export * from "./change-limits.ts";
 export * from "./pace-limits.ts";
+export * from "./read-limits.ts";
 
 // Keys and values
 
@@ -48,6 +49,8 @@ export const REFUSED_RETRY_MS_MIN = 20;
 export const REFUSED_RETRIES_PER_MS = 20;
 /** How often the time limits of commands are looked at, in milliseconds. */
 export const TIME_LIMIT_CHECK_MS = 50;
+/** So many errors of calls that were not served get a stack in one second. */
+export const STACKS_PER_SECOND_MAX = 1_000;
 /** Calls that have waited so many milliseconds for others of the event loop's turn go with the next one. */
 export const GATHERING_MS_MAX = 1;
 /** Bytes in the outbox that are handed over before the tick ends. */
@@ -101,12 +104,6 @@ export const CALLS_IN_FLIGHT_MAX = 10_000;
 export const CALL_WAIT_MS_MAX = 300_000;
 /** Calls of other nodes' hosts that a node answers at a time. */
 export const CALLS_ANSWERED_AT_ONCE_MAX = 10_000;
-/** For how many milliseconds answers to reads wait for slower ones of their call. */
-export const READS_HELD_UP_MS_MAX = 5;
-/** Reads that one call takes to another node. */
-export const READS_PER_CALL_MAX = 256;
-/** Bytes of the reads that one call takes to another node; a single read may be longer. */
-export const READ_BYTES_PER_CALL = 64 * 1024;
 /** With so many bytes of results a message to another node takes no further one. */
 export const ANSWER_BYTES: number = 4 * 1024 * 1024;
 /** Bytes of one answer to a query: with those before it it is no more than nodes send at once. */
@@ -114,8 +111,6 @@ export const ANSWER_BYTES_MAX: number = 60 * 1024 * 1024;
 /** How long a message with results of commands is tried, and the pause where a large one finds no room, in milliseconds. */
 export const RESULTS_AHEAD_MS = 5_000;
 export const CALL_ROOM_PAUSE_MS = 20;
-/** Reads of this node's callers that other nodes are asked for, at a time. */
-export const REMOTE_READS_MAX = 100_000;
 /** So many commands on one key find out whether there is a leader again: each one's end would have thousands sent in vain. */
 export const LANE_SCOUTS_MAX = 64;
 /** Groups whose leader a node without a replica keeps in mind. */

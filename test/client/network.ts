@@ -36,9 +36,9 @@ export class Node {
     this.id = id;
     this.made = hostOf(id);
     this.calls = new HostCalls({
-      callNode: (node, body, timeoutMs) => network.call(this, node, body, timeoutMs),
+      callNode: (node, body, timeoutMs) => network.call(this, node, body.slice(), timeoutMs),
       callAddress: () => Promise.reject(new Error("no addresses here")),
-      answerCall: (ticket, body) => network.answer(ticket, body),
+      answerCall: (ticket, body) => network.answer(ticket, body.slice()),
     });
     this.reads = new Reads(this.made.host, this.calls, {
       node: id,

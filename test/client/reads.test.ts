@@ -458,12 +458,17 @@ test.each(["timeout", "signal"])(
     three.state = "up";
     await read(one);
 
+    // They are taken for quick ones again, and are sent at once.
+    await ran.withImplementation(
+      () => "new",
+      () => Promise.all(Array.from({ length: 500 }, () => read(one))),
+    );
     ran.mockClear();
     const ends = eleven(limited());
     await read(two, long);
-    expect(ran).toHaveBeenCalledTimes(2);
-    expect(await ends).toEqual([...Array(6).fill("new"), ...Array(5).fill("OVERLOADED")]);
-    expect(ran).toHaveBeenCalledTimes(7);
+    expect(ran).toHaveBeenCalledTimes(3);
+    expect(await ends).toEqual([...Array(7).fill("new"), ...Array(4).fill("OVERLOADED")]);
+    expect(ran).toHaveBeenCalledTimes(8);
     expect(new Set(await eleven(DEFAULT_CALL))).toEqual(new Set(["new"]));
   },
 );

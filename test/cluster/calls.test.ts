@@ -12,7 +12,7 @@ function pair(isMember = true) {
   const callNode = (_node: number, body: Uint8Array) =>
     new Promise<Buffer>((resolve) => {
       answers.set(++ticket, (answer) => resolve(Buffer.from(answer)));
-      callee.receive({ ticket, node: 1, incarnation: 4, isMember, body });
+      callee.receive({ ticket, node: 1, incarnation: 4, isMember, body: body.slice() });
     });
   const engine: CallEngine = {
     callNode,

@@ -4,7 +4,8 @@
  */
 import { fc, test as property } from "@fast-check/vitest";
 import { describe, expect, test } from "vitest";
-import { answerReads, READ_CALL } from "../../ts/client/read-calls.ts";
+import { answerReads } from "../../ts/client/read-answers.ts";
+import { READ_CALL } from "../../ts/client/read-calls.ts";
 import { type CallEngine, HostCalls } from "../../ts/cluster/calls.ts";
 import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
 import { settleResults } from "../../ts/host/foreign-results.ts";

@@ -348,12 +348,12 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   }
 
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer> {
-    return this.world.call(this, node, body, timeoutMs);
+    return this.world.call(this, node, body.slice(), timeoutMs);
   }
 
   async callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<AddressAnswer> {
     const node = this.world.addresses.get(address) ?? 0;
-    const answer = await this.world.call(this, node, body, timeoutMs);
+    const answer = await this.world.call(this, node, body.slice(), timeoutMs);
     const { incarnation, cluster } = this.world.engine(node)?.disk ?? this.disk;
     return { node, incarnation, cluster, address, body: answer };
   }

@@ -1,5 +1,6 @@
 /** How long and how often a call is tried, and what a caller learns when it fails. */
-import { RaftKVError } from "../errors.ts";
+import { RaftKVError, withoutStack } from "../errors.ts";
+import { STACKS_PER_SECOND_MAX } from "../limits.ts";
 
 /** The options of one call, complete. Times are milliseconds. */
 export interface CallSettings {
@@ -91,6 +92,16 @@ const ADVICE = {
   MODULE_NOT_BOUND: "this node's program has not bound the code; call openKeyspace first",
 } as const;
 
+/** How many calls have failed in which second. */
+const failed = { second: 0, calls: 0 };
+
+/** Do so many fail that their stacks would leave no time for those that could succeed? */
+function isOneOfMany(): boolean {
+  const second = Math.floor(performance.now() / 1000);
+  if (second !== failed.second) Object.assign(failed, { second, calls: 0 });
+  return ++failed.calls > STACKS_PER_SECOND_MAX;
+}
+
 /** The error of a call that ended for the reason `code`. */
 export function callError(
   code: keyof typeof ADVICE,
@@ -101,9 +112,7 @@ export function callError(
   const where = target.keyspace ?? target.group;
   const place = where === undefined ? "" : ` (${where})`;
   const effect = outcome === "unknown" ? "; the command may have been applied" : "";
-  return new RaftKVError(code, `${ADVICE[code]}${place}${effect}`, {
-    outcome,
-    ...target,
-    ...(cause === undefined ? {} : { cause }),
-  });
+  const make = () =>
+    new RaftKVError(code, `${ADVICE[code]}${place}${effect}`, { outcome, cause, ...target });
+  return isOneOfMany() ? withoutStack(make) : make();
 }

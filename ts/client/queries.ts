@@ -29,7 +29,7 @@ import {
 } from "./call.ts";
 import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
-import { isServing } from "./read-calls.ts";
+import { isServing } from "./read-answers.ts";
 import { Place } from "./read-lines.ts";
 import { type Miss, ReadAttempts, type Reads } from "./reads.ts";
 import type { WaitRound } from "./wait-for.ts";

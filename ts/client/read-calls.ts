@@ -1,24 +1,16 @@
 /**
- * Reads as they cross between hosts: those for one node share a call (`gathering.ts`), and the node that
- * answers does for each what it would do for a read of its own, or says who leads. Once its answers are
- * as much as a message should take, it puts the others off; so it does those that would hold up the rest.
+ * Reads on their way to other hosts: those for one node share a call (`gathering.ts`), once there is room for
+ * their answers (`read-windows.ts`).
  */
 import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
-import type { Host } from "../host/host.ts";
-import type { Replica } from "../host/replica.ts";
-import {
-  ANSWER_BYTES,
-  ANSWER_BYTES_MAX,
-  BURST_MS_MAX,
-  READ_BYTES_PER_CALL,
-  READS_HELD_UP_MS_MAX,
-  READS_PER_CALL_MAX,
-} from "../limits.ts";
-import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
-import { type PackedAnswer, packAnswer, unpackAnswer } from "../machine/result.ts";
-import { Slice } from "../machine/slice.ts";
+import { READ_BYTES_PER_CALL, READ_WEIGHT_PER_CALL, READS_PER_CALL_MAX } from "../limits.ts";
+import { bytesOf, type Result } from "../machine/machine.ts";
+import { type PackedAnswer, unpackAnswer } from "../machine/result.ts";
 import { Gathering } from "../native/gathering.ts";
+import { type CallSettings, type CallTarget, leaderLimit } from "./call.ts";
+import type { CallClock } from "./call-clock.ts";
+import { type ReadWindow, ReadWindows } from "./read-windows.ts";
 import { ENDED, within } from "./within.ts";
 
 /** Type of the calls. */
@@ -35,7 +27,10 @@ export const READ_KIND = { linearizable: 0, stale: 1, leader: 2 } as const;
 export type ReadKind = (typeof READ_KIND)[keyof typeof READ_KIND];
 
 /** A result, who leads as far as the node knows that was asked (0: nobody, or not known), or to be asked again at once. */
-export type ReadAnswer = { readonly result: Result } | { readonly leader: number } | "put off";
+export type ReadAnswer =
+  | { readonly result: Result; readonly weight: number }
+  | { readonly leader: number }
+  | "put off";
 
 /** The attempt's time is over, and the answer may still come. */
 export interface Overdue {
@@ -43,23 +38,12 @@ export interface Overdue {
 }
 
 /** Group, kind, request. */
-type WireRead = readonly [number, ReadKind, Uint8Array];
-/** A result, a leader, or put off. */
-type WireAnswer = readonly [0, PackedAnswer] | readonly [1, number] | readonly [2];
+export type WireRead = readonly [number, ReadKind, Uint8Array];
+/** A result with the weight of its time, where that counts; a leader; or put off. */
+export type WireAnswer = readonly [0, PackedAnswer, number?] | readonly [1, number] | readonly [2];
 
-/** What the answer to a call may still take: bytes of results, and time. */
-class Room {
-  isUsedUp = false;
-  private bytes = 0;
-  private count = 0;
-  private readonly slice = new Slice().renew(BURST_MS_MAX);
-
-  /** A read was answered with so many bytes. */
-  take(bytes: number): void {
-    this.bytes += bytes;
-    this.isUsedUp ||= this.bytes >= ANSWER_BYTES || this.slice.isOverBehind(++this.count);
-  }
-}
+/** How asking ends. With the last two the read was not sent. */
+type Asked = ReadAnswer | Overdue | "no answer" | "turned away";
 
 /** The calls between hosts, as far as reads need them. */
 export interface NodeCalls {
@@ -77,13 +61,19 @@ export interface Question {
   readonly request: Uint8Array;
   /** Was it put off? Then it may be a slow one, and shares a call only with its like. */
   isPutOff: boolean;
-  /** How many milliseconds it may wait there for its turn (`read-queue.ts`). */
-  waitMs: number;
+  readonly call: CallSettings;
+  readonly target: CallTarget;
+  /** When its time is over, by the callers' clock. */
+  readonly until: number;
+  /** Will it be asked again? Then an answer counts beyond the time of an attempt. */
+  readonly persists: boolean;
 }
 
 interface Waiter {
-  readonly timeoutMs: number;
-  resolve(answer: ReadAnswer | Overdue): void;
+  readonly window: ReadWindow;
+  weight: number;
+  timeoutMs: number;
+  resolve(answer: Asked): void;
   reject(error: unknown): void;
 }
 
@@ -94,13 +84,17 @@ interface Batch {
   readonly reads: WireRead[];
   readonly waiting: Waiter[];
   limitMs: number;
+  /** How long it may wait there for its turn (`read-queue.ts`). */
   waitMs: number;
   bytes: number;
+  weight: number;
 }
 
 /** Sends reads to other nodes, see the head of this file. */
 export class ReadCalls {
+  readonly windows: ReadWindows = new ReadWindows(() => this.clock.now());
   private readonly calls: NodeCalls;
+  private readonly clock: CallClock;
   /** Mostly one for each node. */
   private readonly open: Batch[] = [];
   /** How many calls have no answer yet, by node. */
@@ -111,35 +105,77 @@ export class ReadCalls {
   );
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(calls: NodeCalls) {
+  constructor(calls: NodeCalls, clock: CallClock) {
     this.calls = calls;
+    this.clock = clock;
   }
 
-  /** Asks a node; rejects as the call does, which may take `limitMs` or more. After `timeoutMs` it is overdue. */
-  ask(
-    node: number,
-    { group, kind, request, isPutOff, waitMs }: Question,
-    timeoutMs: number,
-    limitMs: number,
-  ): Promise<ReadAnswer | Overdue> {
+  /** Asks a node, and rejects as the call does. After the time of an attempt it is overdue. */
+  ask(node: number, question: Question, now: number): Promise<Asked> {
     return new Promise((resolve, reject) => {
-      const batch = this.batch(node, isPutOff ? group : null);
-      batch.reads.push([group, kind, request]);
-      batch.waiting.push({ timeoutMs: Math.ceil(timeoutMs), resolve, reject });
-      batch.limitMs = Math.max(batch.limitMs, Math.ceil(limitMs));
-      batch.waitMs = Math.max(batch.waitMs, Math.ceil(waitMs));
-      batch.bytes += request.length;
-      this.gathering.add();
-      if (batch.reads.length >= READS_PER_CALL_MAX || batch.bytes >= READ_BYTES_PER_CALL) {
-        this.open.splice(this.open.indexOf(batch), 1);
-        this.send(batch);
-      }
+      const window = this.windows.of(question.group, node);
+      const waiter = { window, weight: 0, timeoutMs: 0, resolve, reject };
+      if (this.windows.isOpen(window)) this.add(question, waiter, now);
+      else this.hold(question, waiter, now);
     });
+  }
+
+  /** A read keeps its place for as long as those before it are answered. */
+  private hold(question: Question, waiter: Waiter, since: number): void {
+    const { call, until, isPutOff, persists } = question;
+    const { window, resolve } = waiter;
+    const { allowance } = window.group;
+    const goesFirst = isPutOff || !persists;
+    if (!goesFirst && this.windows.isInVain(window, allowance.at(since, call), until - since)) {
+      resolve("turned away");
+      return;
+    }
+    const lapses = (now: number) => {
+      const isSilent = now - Math.max(since, window.heardAt) >= call.timeout;
+      if (isSilent || now >= until || call.signal?.aborted) resolve("no answer");
+      else if (window.heardAt - since > allowance.at(now, call)) resolve("turned away");
+      else return false;
+      return true;
+    };
+    const go = (now: number) => this.add(question, waiter, now);
+    this.windows.hold(window, { lapses, go }, goesFirst);
+  }
+
+  private add(question: Question, waiter: Waiter, now: number): void {
+    const { group, kind, request, call } = question;
+    const { window } = waiter;
+    const left = Math.ceil(question.until - now);
+    waiter.timeoutMs = Math.min(Math.ceil(call.timeout), left);
+    waiter.weight = this.windows.enter(window);
+    const batch = this.batch(window.node, question.isPutOff ? group : null);
+    batch.reads.push([group, kind, request]);
+    batch.waiting.push(waiter);
+    batch.limitMs = Math.max(
+      batch.limitMs,
+      question.persists ? Math.ceil(leaderLimit(call)) : waiter.timeoutMs,
+    );
+    batch.waitMs = Math.max(batch.waitMs, Math.min(left, window.group.allowance.at(now, call)));
+    batch.bytes += request.length;
+    batch.weight += waiter.weight;
+    this.gathering.add();
+    if (isFull(batch)) {
+      this.open.splice(this.open.indexOf(batch), 1);
+      this.send(batch);
+    }
   }
 
   private batch(node: number, apart: number | null): Batch {
     for (const open of this.open) if (open.node === node && open.apart === apart) return open;
-    const batch: Batch = { node, apart, reads: [], waiting: [], limitMs: 0, waitMs: 0, bytes: 0 };
+    const batch: Batch = {
+      node,
+      apart,
+      reads: [],
+      waiting: [],
+      limitMs: 0,
+      waitMs: 0,
+      bytes: 0,
+      weight: 0,
+    };
     this.open.push(batch);
     return batch;
   }
@@ -164,10 +200,12 @@ export class ReadCalls {
     const mayHurry = apart === null;
     const message = { type: READ_CALL, reads: new Rows(reads), mayPutOff: true, mayHurry, waitMs };
     const call = this.calls.call(node, message, limitMs);
-    const ended = () => this.count(node, -1);
-    this.count(node, 1);
-    call.then(ended, ended);
     const answers = call.then((reply) => answersIn(reply, waiting.length));
+    this.count(node, 1);
+    answers.then(
+      (come) => this.ended(node, waiting, come),
+      () => this.ended(node, waiting, []),
+    );
     // Those that follow one another mostly have the same time, and share its timer.
     let from = 0;
     for (const [at, { timeoutMs }] of waiting.entries()) {
@@ -176,6 +214,26 @@ export class ReadCalls {
       from = at + 1;
     }
   }
+
+  private ended(node: number, waiting: readonly Waiter[], answers: readonly ReadAnswer[]): void {
+    const now = this.clock.now();
+    answers.forEach((answer, at) => {
+      if (typeof answer !== "object" || !("result" in answer)) return;
+      const { window } = waiting[at] as Waiter;
+      window.heardAt = now;
+      window.group.weigh(answer.weight);
+    });
+    this.count(node, -1);
+    this.windows.leave(waiting);
+  }
+}
+
+function isFull({ reads, bytes, weight }: Batch): boolean {
+  return (
+    reads.length >= READS_PER_CALL_MAX ||
+    bytes >= READ_BYTES_PER_CALL ||
+    weight >= READ_WEIGHT_PER_CALL
+  );
 }
 
 /** Gives those who wait the answers from a place on, or tells them after so long that these are overdue. */
@@ -228,105 +286,8 @@ function answersIn(reply: unknown, count: number): ReadAnswer[] {
     throw new RaftKVError("INTERNAL", "another node's answer to reads cannot be read");
   }
   return (reply as WireAnswer[]).map((answer) => {
-    if (answer[0] === 0) return { result: unpackAnswer(answer[1]) };
-    return answer[0] === 2 ? "put off" : { leader: Number(answer[1]) || 0 };
+    if (answer[0] !== 0) return answer[0] === 2 ? "put off" : { leader: Number(answer[1]) || 0 };
+    const result = unpackAnswer(answer[1]);
+    return { result, weight: Math.max(bytesOf(result), Number(answer[2]) | 0) };
   });
-}
-
-/** Answers a call of another node's `ReadCalls`. @throws `INVALID_ARGUMENT` when it is none */
-export async function answerReads(host: Host, message: object): Promise<Rows> {
-  const { reads, mayPutOff, mayHurry } = message as Readonly<Record<string, unknown>>;
-  if (!Array.isArray(reads) || !reads.every(isRead)) {
-    throw new RaftKVError("INVALID_ARGUMENT", "the reads cannot be read");
-  }
-  // Earlier releases would take it for an answer of a node that does not lead.
-  const room = mayPutOff === true ? new Room() : null;
-  const answers = reads.map((read) => answerRead(host, read, room));
-  if (answers.every(Array.isArray)) return new Rows(answers);
-  return new Rows(
-    await (room && mayHurry === true ? hurried(answers, room) : Promise.all(answers)),
-  );
-}
-
-/** Puts off what has no answer soon after the first has one: a group without its majority may take seconds. */
-async function hurried(
-  coming: readonly (WireAnswer | Promise<WireAnswer>)[],
-  room: Room,
-): Promise<WireAnswer[]> {
-  const answers = coming.map((): WireAnswer => [2]);
-  const noted = coming.map(async (answer, at) => {
-    answers[at] = await answer;
-  });
-  await Promise.race(noted);
-  await within(Promise.all(noted), READS_HELD_UP_MS_MAX, undefined);
-  // Their queries are not to run for nobody.
-  room.isUsedUp = true;
-  return answers;
-}
-
-function isRead(read: unknown): read is WireRead {
-  return Array.isArray(read) && Number.isInteger(read[0]) && read[2] instanceof Uint8Array;
-}
-
-/**
- * What a replica answers. A promise: the key is fetched from the disk while others go on; then the read begins anew,
- * for this node may not be the one to answer it any more.
- */
-export function queried(
-  { machine }: Replica,
-  request: Uint8Array,
-  isFetched: boolean,
-): Result | Promise<void> {
-  return isFetched || machine.queryAtHand === undefined
-    ? machine.query(request)
-    : machine.queryAtHand(request);
-}
-
-function answerRead(
-  host: Host,
-  read: WireRead,
-  room: Room | null,
-  isFetched = false,
-): WireAnswer | Promise<WireAnswer> {
-  const [group, kind, request] = read;
-  const replica = host.replica(group);
-  if (replica === undefined) return [1, 0];
-  if (kind === READ_KIND.leader) return [1, replica.leader];
-  const answer = (): WireAnswer | Promise<WireAnswer> => {
-    if (room?.isUsedUp) return [2];
-    const result = queried(replica, request, isFetched);
-    if (result instanceof Promise) {
-      const again = () => answerRead(host, read, room, true);
-      return result.then(again, again);
-    }
-    const bytes = bytesOf(result);
-    room?.take(bytes);
-    return [0, packAnswer(bytes > ANSWER_BYTES_MAX ? tooLong(bytes) : result)];
-  };
-  if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);
-  if (replica.canRead()) return answer();
-  if (!replica.leading) return elsewhere(replica);
-  return replica.readable().then(
-    () => {
-      // It may have lost the lead, been taken away, or begun to install a snapshot, since it was confirmed.
-      if (host.replica(group) !== replica || !replica.leading || !replica.whole) return [1, 0];
-      return answer();
-    },
-    () => elsewhere(replica),
-  );
-}
-
-function tooLong(bytes: number): Refusal {
-  const most = `at most ${ANSWER_BYTES_MAX} reach another node: have the query return a part`;
-  return new Refusal("QUERY_FAILED", `the answer takes ${bytes} bytes, and ${most}`);
-}
-
-/** Has the replica a state that is worth to be told, even if it is behind? */
-export function isServing(replica: Replica): boolean {
-  return replica.whole && (replica.canRead() || replica.reached > 0);
-}
-
-/** A leader that nobody confirmed is no answer to who leads. */
-function elsewhere(replica: Replica): WireAnswer {
-  return [1, replica.leading ? 0 : replica.leader];
 }

@@ -16,16 +16,14 @@ import {
   TIME_LIMIT_CHECK_MS,
 } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
-import { Allowance, overrunOf } from "./allowance.ts";
+import { overrunOf } from "./allowance.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { withOutcome } from "./failure.ts";
+import { answerReads, isServing, queried } from "./read-answers.ts";
 import {
-  answerReads,
-  isServing,
   type NodeCalls,
   type Question,
-  queried,
   READ_CALL,
   READ_KIND,
   type ReadAnswer,
@@ -105,7 +103,6 @@ export class Reads {
   /** The node that last answered for a group. */
   private readonly hints = new Map<number, number>();
   private readonly silentUntil = new Map<number, number>();
-  private readonly allowance = new Allowance();
   private remote = 0;
   private waiting = 0;
 
@@ -113,7 +110,7 @@ export class Reads {
     this.host = host;
     this.context = context;
     this.lines = new ReadLines(host);
-    this.calls = new ReadCalls(calls);
+    this.calls = new ReadCalls(calls, this.clock);
     this.waits = new Waits(calls, context.node);
     const queue = new ReadQueue();
     calls.handle(READ_CALL, (message, { node }) => {
@@ -230,13 +227,10 @@ export class Reads {
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
     if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
-    const attempt = await this.elsewhere(
-      { group, kind, request, isPutOff: false, waitMs: 0 },
-      call,
-      until,
-      late,
-    );
-    if (signal?.aborted) throw this.givenUp(until, call, "no answer", target);
+    const persists = late !== undefined;
+    const question = { group, kind, request, isPutOff: false, call, target, until, persists };
+    const attempt = await this.elsewhere(question, late);
+    if (signal?.aborted) throw this.givenUp(group, until, call, "no answer", target);
     if (typeof attempt === "object") return attempt;
     // A replica to which nothing was applied yet is better than no answer.
     const here = isStale ? this.host.replica(group) : undefined;
@@ -260,14 +254,17 @@ export class Reads {
       kind: READ_KIND.leader,
       request: new Uint8Array(0),
       isPutOff: false,
-      waitMs: call.timeout,
+      call,
+      target: {},
+      until: Number.POSITIVE_INFINITY,
+      persists: false,
     };
     const asked = new Set([this.context.node]);
     for (;;) {
       const node = this.next(group, this.hintOf(group), asked);
       if (node === undefined) return 0;
       asked.add(node);
-      const answer = await this.ask(node, question, call.timeout).catch(() => undefined);
+      const answer = await this.ask(node, question, this.clock.now()).catch(() => undefined);
       if (typeof answer === "object" && "leader" in answer && answer.leader !== 0) {
         return answer.leader;
       }
@@ -295,14 +292,21 @@ export class Reads {
     // An attempt with next to no time would say that a node is silent which had no time to answer.
     if (!signal?.aborted && until - this.clock.now() >= LEADER_POLL_MS) return;
     place.giveUp();
-    throw this.givenUp(until, call, miss, target);
+    throw this.givenUp(group, until, call, miss, target);
   }
 
   /** The error of a read that is not waited for any more. */
-  private givenUp(until: number, call: CallSettings, miss: Miss, target: CallTarget): RaftKVError {
+  private givenUp(
+    group: number | null,
+    until: number,
+    call: CallSettings,
+    miss: Miss,
+    target: CallTarget,
+  ): RaftKVError {
     const now = this.clock.now();
     const overrun = overrunOf(call, now - until + leaderLimit(call));
-    if (overrun !== undefined && miss === "no answer") this.allowance.shorten(overrun, now);
+    if (overrun !== undefined && miss === "no answer" && group !== null)
+      this.calls.windows.group(group).allowance.shorten(overrun, now);
     return call.signal?.aborted
       ? callError("ABORTED", "not applied", target)
       : missError(miss, target);
@@ -322,14 +326,8 @@ export class Reads {
     return outcome === true && isHere && replica.leading && replica.whole;
   }
 
-  private async elsewhere(
-    question: Question,
-    call: CallSettings,
-    until: number,
-    late: ReadAttempts | undefined,
-  ): Promise<Attempt> {
-    const { group } = question;
-    const limit = leaderLimit(call);
+  private async elsewhere(question: Question, late: ReadAttempts | undefined): Promise<Attempt> {
+    const { group, call, until } = question;
     let asked: Set<number> | undefined;
     let miss: Miss = "no leader";
     let hint = this.hintOf(group);
@@ -337,16 +335,14 @@ export class Reads {
     try {
       for (;;) {
         const now = this.clock.now();
-        const time = Math.min(call.timeout, until - now);
-        question.waitMs = Math.min(this.allowance.at(now, call), until - now);
         let node: number | undefined = hint;
         // Nearly always the first hint is right, and nobody else need be thought of.
         if (asked !== undefined || hint === 0 || this.silentUntil.has(hint)) {
           asked ??= new Set([this.context.node]);
           node = this.next(group, hint, asked);
         }
-        if (node === undefined || time <= 0 || call.signal?.aborted) return miss;
-        const asking = this.ask(node, question, time, late, limit);
+        if (node === undefined || now >= until || call.signal?.aborted) return miss;
+        const asking = this.ask(node, question, now, late);
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
@@ -368,22 +364,24 @@ export class Reads {
     }
   }
 
-  /** With `late` an answer counts for `limitMs`, though it is not waited for that long at a time. */
   private ask(
     node: number,
     question: Question,
-    timeoutMs: number,
+    now: number,
     late?: ReadAttempts,
-    limitMs = timeoutMs,
   ): Promise<ReadAnswer | Miss> {
-    const { group, kind } = question;
+    const { group, kind, call, until } = question;
     const coming = late?.coming?.get(nameOf(node, group, kind));
     const asking =
       coming === undefined
-        ? this.calls.ask(node, question, timeoutMs, late ? limitMs : timeoutMs)
-        : within(coming, timeoutMs, undefined).then((come) => (come === ENDED ? { coming } : come));
+        ? this.calls.ask(node, question, now)
+        : within(coming, Math.min(call.timeout, until - now), undefined).then((come) =>
+            come === ENDED ? { coming } : come,
+          );
     return asking.then(
       (answer) => {
+        if (answer === "no answer") return answer;
+        if (answer === "turned away") throw callError("OVERLOADED", "not applied", question.target);
         if (typeof answer === "object" && "coming" in answer) {
           const hurry = () => late?.hurry();
           if (coming === undefined) answer.coming.then(hurry, hurry);
@@ -401,8 +399,7 @@ export class Reads {
         if (coming !== undefined) late?.came(nameOf(node, group, kind));
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
         if (code !== "OVERLOADED") return this.unanswered(node, group, code);
-        if (this.hints.get(group) === node) this.hints.delete(group);
-        throw withOutcome(error as RaftKVError, "not applied");
+        throw callError("OVERLOADED", "not applied", question.target, error);
       },
     );
   }

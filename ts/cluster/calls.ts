@@ -6,7 +6,7 @@
  * does not answer ends by the caller's time limit. Only nodes of this cluster may call, except for
  * types that say otherwise.
  */
-import { decodeMessage, encodeValue } from "../codec/value.ts";
+import { decodeMessage, lendEncoded } from "../codec/value.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import type { HostCall } from "../host/host.ts";
 import { CALL_WAIT_MS_MAX, CALLS_ANSWERED_AT_ONCE_MAX, CALLS_IN_FLIGHT_MAX } from "../limits.ts";
@@ -45,7 +45,7 @@ export interface AddressReply {
   readonly reply: unknown;
 }
 
-/** What calls need of the engine. */
+/** What calls need of the engine. It copies a body before it returns. */
 export type CallEngine = Pick<NativeEngine, "callNode" | "callAddress" | "answerCall">;
 
 interface ErrorImage {
@@ -144,7 +144,7 @@ export class HostCalls {
     if (this.calling >= CALLS_IN_FLIGHT_MAX) {
       throw overloaded("too many calls to other nodes are under way");
     }
-    const body = encodeValue(message);
+    const body = lendEncoded(message);
     this.calling++;
     return body;
   }
@@ -167,9 +167,9 @@ export class HostCalls {
   private answer(ticket: number, answer: Answer): void {
     let body: Uint8Array;
     try {
-      body = encodeValue(answer);
+      body = lendEncoded(answer);
     } catch (error) {
-      body = encodeValue(failure(error));
+      body = lendEncoded(failure(error));
     }
     try {
       this.engine.answerCall(ticket, body);

@@ -147,6 +147,12 @@ export function encodeValue(value: unknown): Uint8Array {
   return writtenValue(value).copy();
 }
 
+/** The same until the next one is encoded. */
+export function lendEncoded(value: unknown): Uint8Array {
+  const { bytes, length } = writtenValue(value);
+  return bytes.subarray(0, length);
+}
+
 /** So many bytes are shared by values that are needed briefly. */
 const SHARED_BYTES = 16 * 1024;
 const SHARED_LEFT_MIN = 512;

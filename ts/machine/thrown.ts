@@ -4,6 +4,7 @@
  * It is never the thing itself, which may hold parts of the replicated state. Nor does it get into
  * that state: a stack differs from node to node. Nothing here throws, whatever was thrown.
  */
+import { withoutStack } from "../errors.ts";
 import { THROWN_MESSAGE_CHARACTERS_MAX, THROWN_STACK_CHARACTERS_MAX } from "../limits.ts";
 
 /** Name, message and stack of an error, or the text of what is none. */
@@ -40,11 +41,7 @@ export function thrownText(thrown: unknown): ThrownText | undefined {
 export function causeOf(text: ThrownText | undefined): Error | string | undefined {
   if (text === undefined || text.length === 1) return text?.[0];
   const [name, message, stack] = text;
-  // Its own places would be found, and put into words as they are replaced: that costs more than a command.
-  const { stackTraceLimit } = Error;
-  Reflect.set(Error, "stackTraceLimit", 0);
-  const error = new (KINDS.get(name) ?? Error)(message);
-  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  const error = withoutStack(() => new (KINDS.get(name) ?? Error)(message));
   const hidden = { writable: true, enumerable: false, configurable: true };
   if (error.name !== name) Object.defineProperty(error, "name", { ...hidden, value: name });
   return Object.defineProperty(error, "stack", { ...hidden, value: stack });

@@ -1,0 +1,169 @@
+/** More reads than another node answers wait where they are made, and hold up no others. */
+import { setImmediate as turn } from "node:timers/promises";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { type CallSettings, callError, DEFAULT_CALL } from "../../ts/client/call.ts";
+import { encodeValue } from "../../ts/codec/value.ts";
+import { READS_HELD_MANY, READS_WEIGHT_MAX, STACKS_PER_SECOND_MAX } from "../../ts/limits.ts";
+import { DataMachine } from "../../ts/machine/data-machine.ts";
+import { Network, type Node } from "./network.ts";
+
+const [GROUP, OTHER] = [9, 10];
+/** So many large answers may be under way. */
+const ROOM = 16;
+const LARGE = "x".repeat(READS_WEIGHT_MAX / ROOM);
+const PATIENT = { timeout: 600_000 };
+
+/** Node 1 asks, and has had one answer. Node 3 leads both groups; its further answers arrive as the test says. */
+async function cluster(answer: () => string = () => LARGE) {
+  vi.useFakeTimers({
+    toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
+  });
+  onTestFinished(() => void vi.useRealTimers());
+  const network = new Network([1, 2, 3]);
+  const [one, two, three] = [1, 2, 3].map((id) => network.node(id)) as [Node, Node, Node];
+  const ran: unknown[] = [];
+  const query = (_state: unknown, argument: unknown) => ran.push(argument) && answer();
+  for (const group of [GROUP, OTHER]) {
+    network.members.set(group, [3, 2]);
+    for (const node of [two, three]) {
+      node.attach(group, () => new DataMachine({ init: () => 0, command: () => [0, 0], query }));
+      node.follow(group, 3);
+    }
+    three.lease(group, true);
+  }
+  let arrive = () => {};
+
+  /** Makes reads, and counts how they end. */
+  function read(count: number, call: Partial<CallSettings> = {}, group = GROUP) {
+    const ends: Record<string, number> = {};
+    const note = (end: string) => Object.assign(ends, { [end]: (ends[end] ?? 0) + 1 });
+    for (let at = 0; at < count; at++) {
+      one.reads.read(group, encodeValue(at), { ...DEFAULT_CALL, ...call }, {}).then(
+        () => note("ok"),
+        ({ code }) => note(code),
+      );
+    }
+    return ends;
+  }
+
+  async function pass(milliseconds = 0) {
+    await vi.advanceTimersByTimeAsync(milliseconds);
+    for (let left = 20; left > 0; left--) await turn();
+  }
+
+  /** What was answered arrives so often, each time after so long. */
+  async function rounds(count: number, milliseconds = 0) {
+    for (let left = count; left > 0; left--) {
+      await pass(milliseconds);
+      arrive();
+      three.slowUntil = new Promise<void>((resolve) => {
+        arrive = resolve;
+      });
+      await pass();
+    }
+  }
+
+  read(1);
+  await rounds(1);
+  ran.length = 0;
+  return { two, three, ran, read, pass, rounds };
+}
+
+test("large answers are asked for as earlier ones arrive, each once, in their order, and of nobody else", async () => {
+  const { two, ran, read, rounds } = await cluster();
+  const ends = read(5 * ROOM);
+  await rounds(1, 300);
+  expect([ends, ran.length]).toEqual([{ ok: ROOM }, 2 * ROOM]);
+  await rounds(4, 300);
+  expect(ends).toEqual({ ok: 5 * ROOM });
+  expect(ran).toEqual([...Array(5 * ROOM).keys()]);
+  expect(two.called).toBe(0);
+});
+
+test("so are slow ones", async () => {
+  const { ran, read, pass } = await cluster(() => vi.advanceTimersByTime(10) && "");
+  read(100, PATIENT);
+  await pass();
+  expect(ran).toHaveLength(21);
+});
+
+test("thousands of small ones go at once", async () => {
+  const { ran, read, pass } = await cluster(() => "");
+  read(10_000);
+  await pass();
+  expect(ran).toHaveLength(10_000);
+});
+
+test("a group whose answers do not come leaves room for others", async () => {
+  const { three, read, pass } = await cluster();
+  const stuck = read(10 * ROOM);
+  await pass();
+  three.slowUntil = undefined;
+  const others = read(2 * ROOM, {}, OTHER);
+  await pass();
+  expect([stuck, others]).toEqual([{}, { ok: 2 * ROOM }]);
+});
+
+test("those that wait end at their own time or signal, and never run", async () => {
+  const { ran, read, rounds } = await cluster();
+  const caller = new AbortController();
+  const ends = [
+    read(5 * ROOM),
+    read(3, { timeout: 250, retry: 0 }),
+    read(3, { signal: caller.signal }),
+  ];
+  await rounds(3, 100);
+  caller.abort();
+  expect(ends[1]).toEqual({ TIMEOUT: 3 });
+  await rounds(3);
+  expect(ends).toEqual([{ ok: 5 * ROOM }, { TIMEOUT: 3 }, { ABORTED: 3 }]);
+  expect(ran).toHaveLength(5 * ROOM);
+});
+
+test("they find the next leader when theirs falls silent", async () => {
+  const { two, three, read, pass } = await cluster();
+  three.state = "silent";
+  const ends = read(4 * ROOM);
+  two.lead(GROUP);
+  await pass(DEFAULT_CALL.timeout + 100);
+  expect(ends).toEqual({ ok: 4 * ROOM });
+});
+
+test("once one has run out of time, those that have waited for long are turned away, and so are those that would", async () => {
+  const { read, pass, rounds } = await cluster();
+  const hasty = { timeout: 2_000, retry: 0 };
+  const patient = read(20 * ROOM, PATIENT);
+  const first = read(1, hasty);
+  await rounds(4, 250);
+  const later = read(5, hasty);
+  await rounds(5, 250);
+  const last = read(5, hasty);
+  await pass();
+  expect([first, later, last]).toEqual([{ TIMEOUT: 1 }, { OVERLOADED: 5 }, { OVERLOADED: 5 }]);
+  await rounds(11);
+  expect(patient).toEqual({ ok: 20 * ROOM });
+});
+
+test("behind very many, one that cannot be in time is turned away at once, though not for one pause", async () => {
+  const { read, pass, rounds } = await cluster();
+  read(READS_HELD_MANY + 10 * ROOM, PATIENT);
+  await rounds(2, 400);
+  const early = read(1);
+  await rounds(3, 400);
+  const ends = [early, read(1), read(1, PATIENT)];
+  await pass();
+  expect(ends).toEqual([{}, { OVERLOADED: 1 }, {}]);
+});
+
+test("of very many errors in a second only the first have a stack", async () => {
+  await cluster();
+  const { stackTraceLimit } = Error;
+  const hasStack = () => callError("OVERLOADED", "not applied", {}).stack?.includes("\n");
+  for (const _second of [1, 2]) {
+    vi.advanceTimersByTime(60_000);
+    expect(Array.from({ length: 2 * STACKS_PER_SECOND_MAX }).filter(hasStack)).toHaveLength(
+      STACKS_PER_SECOND_MAX,
+    );
+  }
+  expect(Error.stackTraceLimit).toBe(stackTraceLimit);
+});
