@@ -14,6 +14,8 @@ export const PACE_WINDOW_MS = 20;
 export const TIMED_FROM_LINES = 4;
 /** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
 export const ADMITTED_BYTES_MIN: number = 256 * 1024;
+/** With so many bytes of a shard on their way through the log, commands on further keys wait. */
+export const LOGGING_BYTES_MAX: number = 16 * 1024 * 1024;
 /** A value of up to so many bytes stays in the heap while its key waits for room there. */
 export const LIGHT_VALUE_BYTES_MAX = 1024;
 /** For so many keys on disk threads wait at once, as many as the engine has for that. */
@@ -34,6 +36,8 @@ export const BURST_MS_MAX = 100;
 export const GOING_ON_MS_MAX = 25;
 /** Commands between two looks at the clock: quick ones would feel one each. */
 export const COMMANDS_PER_LOOK = 16;
+/** Results for another node wait for the others of their entry for so many milliseconds, or twice as many. */
+export const RESULTS_LOOK_MS = 100;
 /** Entries of one node that wait at a shard's leader. Its engine has eight under way, and further ones once it has given these up. */
 export const BACKLOG_ENTRIES_MAX = 16;
 /** Ends of lives and alarms are worked off in rounds of so many times what callers have added during the last one, */

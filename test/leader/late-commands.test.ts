@@ -8,6 +8,7 @@ import type { LedShard } from "../../ts/leader/led-shard.ts";
 import { LiveKey } from "../../ts/leader/live-key.ts";
 import { LiveKeys } from "../../ts/leader/live-keys.ts";
 import type { EventBytes, KeptMachine } from "../../ts/machine/kept-machine.ts";
+import { drained } from "../../ts/native/drained.ts";
 import { EVENT_TYPE, RAN } from "../../ts/native/frames.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { startCluster } from "../node/support/cluster.ts";
@@ -21,12 +22,7 @@ const numbers: ValuePerKey<number, number, number, number | null, null, number> 
 };
 
 function copyOf({ bytes }: EventBytes): EventBytes {
-  const copy = bytes.slice();
-  return {
-    bytes: copy,
-    words: new Int32Array(copy.buffer, 0, copy.length >> 2),
-    floats: new DataView(copy.buffer),
-  };
+  return drained(bytes.slice());
 }
 
 /** Three nodes with a shard of numbers, and the number of its group. */

@@ -1,6 +1,7 @@
 /** A range stays where it is, and is served, while its keys or what goes along with them could not arrive. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { Admission } from "../../ts/leader/admission.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
 import { EFFECTS_WAITING_BYTES_MAX, UNSETTLED_RESULTS_MS } from "../../ts/limits.ts";
 import { Slice } from "../../ts/machine/slice.ts";
@@ -44,6 +45,11 @@ async function open(
   };
 }
 
+/** Has all commands of a burst run before any is settled: so their results are kept together. */
+function inOneGo() {
+  return vi.spyOn(Admission.prototype, "admits").mockReturnValue(true);
+}
+
 it("does not begin to split while a hook is far behind, and does once it has caught up", async () => {
   const { promise: isUp, resolve: comeUp } = withResolvers();
   const { node, commandAll, split, warned, sizes } = await open({
@@ -81,6 +87,7 @@ it.each([
 ])("gives a split up at the last moment for results that %s", async (_what, isAwaited) => {
   const { node, commandAll, split, warned, sizes } = await open(null);
   await commandAll({});
+  using _burst = inOneGo();
   // On busy cores the last ones would not have run by then, and would follow their keys.
   using _ = vi.spyOn(Slice.prototype, "isOver").mockReturnValue(false);
   let commanded: Promise<unknown> | undefined;
@@ -105,6 +112,7 @@ it.each([
 it.each(["begin", "handOver"])(
   "forgets in step %s the results of a node that has been silent for long, and takes its next commands",
   async (type) => {
+    using _burst = inOneGo();
     await using cluster = await createTestCluster({ nodes: 1 });
     const [node] = cluster.nodes as readonly [TestNode];
     const keyspace = await node.kv.openKeyspace("bags", bags, null, { maxShards: 2 });

@@ -7,10 +7,11 @@ import { eventually } from "../node/support/waiting.ts";
 
 export const PATIENT = { timeout: 60_000 };
 export const HASTY = { timeout: 1_000, retry: 0 };
+export const LONG_RESULT = "x".repeat(1_000_000);
 
 /** Three nodes with one shard of counters, whose commands are slow until one says otherwise. */
 export async function start() {
-  const seen = { isSlow: true, slowRuns: 0, inTurn: 0, mostInTurn: 0 };
+  const seen = { isSlow: true, slowRuns: 0, longRuns: 0, inTurn: 0, mostInTurn: 0 };
   const work = () => {
     if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
     seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
@@ -21,8 +22,8 @@ export async function start() {
   const counters: ValuePerKey<
     number,
     number,
-    "add" | "hurry" | number,
-    number,
+    "add" | "hurry" | "tell" | number,
+    number | string,
     number | null,
     number
   > = {
@@ -30,7 +31,8 @@ export async function start() {
       seen.isSlow &&= what === "add";
       if (seen.isSlow) work();
       if (typeof what === "number") context.alarms = { due: what };
-      return [count + 1, 1, count + 1, 1];
+      if (what === "tell") seen.longRuns++;
+      return [what === "tell" ? LONG_RESULT : count + 1, 1, count + 1, 1];
     },
     alarm(count) {
       work();

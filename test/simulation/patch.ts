@@ -8,6 +8,7 @@ import { LiveHeap } from "../../ts/leader/live-heap.ts";
 import type { LiveKey } from "../../ts/leader/live-key.ts";
 import type { LiveKeys } from "../../ts/leader/live-keys.ts";
 import { Shares } from "../../ts/leader/shares.ts";
+import { TicketResults } from "../../ts/leader/ticket-results.ts";
 import { ADMITTED_BYTES_MIN, CROWD_ENTRIES_MAX, LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
 import { Slice } from "../../ts/machine/slice.ts";
 import { Gathering } from "../../ts/native/gathering.ts";
@@ -25,6 +26,14 @@ export function patch(owner: object, name: string, patched: (real: never) => unk
   return () => {
     methods[name] = real;
   };
+}
+
+/** The same for a getter. */
+function patchGetter(owner: object, name: string, get: (this: never) => unknown): () => void {
+  const real = Object.getOwnPropertyDescriptor(owner, name);
+  if (real === undefined) throw new Error(`there is no ${name} any more`);
+  Object.defineProperty(owner, name, { get });
+  return () => Object.defineProperty(owner, name, real);
 }
 
 /**
@@ -52,12 +61,13 @@ function together(patches: readonly (() => void)[]): () => void {
   };
 }
 
-/** Has a leader's time be over at any command, as it is where they take long. */
+/** Has a leader's time be over at any command, and results go ahead, as where they take long. */
 export function slowCommands(): () => void {
   const byChance = () => () => Math.random() < 0.5;
   return together([
     patch(Slice.prototype, "isOver", byChance),
     patch(Shares.prototype, "isBurstOver", byChance),
+    patchGetter(TicketResults.prototype, "areMany", byChance()),
     patch(Client.prototype, "addFast", takenBackSoon),
   ]);
 }
@@ -92,17 +102,22 @@ export function crowdEntries(): () => void {
 
 /** Has the heap be overfull and each value heavy, so that keys wait for room as those with large values do. */
 export function fillHeaps(): () => void {
-  const overfull = Object.getOwnPropertyDescriptor(LiveHeap.prototype, "isOverfull");
-  Object.defineProperty(LiveHeap.prototype, "isOverfull", { get: () => true });
-  const heavily = (real: (key: LiveKey) => void) =>
-    function (this: Admission, key: LiveKey) {
+  const heavily = (real: Admission["ran"]) =>
+    function (this: { bytes: number }, key: LiveKey, before?: number) {
       (key.holder as LiveKeys | null)?.weigh(key, 2 * LIGHT_VALUE_BYTES_MAX);
-      real.call(this, key);
-      this.wrote(ADMITTED_BYTES_MIN / 2);
+      real.call(this, key, before);
+      this.bytes += ADMITTED_BYTES_MIN / 2;
     };
-  const takeBack = patch(Admission.prototype, "ran", heavily);
-  return () => {
-    takeBack();
-    Object.defineProperty(LiveHeap.prototype, "isOverfull", overfull as PropertyDescriptor);
-  };
+  return together([
+    patchGetter(LiveHeap.prototype, "isOverfull", () => true),
+    patch(Admission.prototype, "ran", heavily),
+  ]);
+}
+
+/** Has a few lines be as much as may be on its way through a log. */
+export function fillLogs(): () => void {
+  function isBehind(this: { logging: number; brought: number }): boolean {
+    return this.logging + this.brought > 300;
+  }
+  return patchGetter(Admission.prototype, "isLogBehind", isBehind);
 }

@@ -24,7 +24,7 @@ import { Served } from "./invariants/served.ts";
 import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
-import { crowdEntries, fillHeaps, simulateTurns, slowCommands } from "./patch.ts";
+import { crowdEntries, fillHeaps, fillLogs, simulateTurns, slowCommands } from "./patch.ts";
 import { changePolicies, FEW } from "./policies.ts";
 import { messageOf, runIn } from "./running.ts";
 import type { RunOptions, Summary } from "./summary.ts";
@@ -72,6 +72,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   makeEarlierShards(!options.isKept);
   const uncrowd = seed % 3 === 0 ? crowdEntries() : undefined;
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
+  const unclog = seed % 7 === 6 ? fillLogs() : undefined;
   const hasten = seed % 26 > 12 ? slowCommands() : undefined;
   const realTurns = simulateTurns(seed % 5 < 2);
   const { duration = DURATION, isKept } = options;
@@ -83,6 +84,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
     makeEarlierShards(false);
     uncrowd?.();
     unfill?.();
+    unclog?.();
     hasten?.();
     realTurns();
   }

@@ -172,7 +172,6 @@ export class Attempts {
     code: Parameters<typeof callError>[0],
     outcome: Outcome = outcomeOf(state),
   ): void {
-    if (code === "TIMEOUT" || code === "ABORTED") this.withdrawals.givenUp(state);
     this.withdraw(state, callError(code, outcome, this.context.target(state.home)));
   }
 
@@ -189,6 +188,7 @@ export class Attempts {
   }
 
   private withdraw(state: SlowRequest, error: RaftKVError): void {
+    if (error.code === "TIMEOUT" || error.code === "ABORTED") this.withdrawals.givenUp(state);
     this.retries.givenUp.add(state);
     // What is sent waits for the last command that runs here on its key: that was this one.
     this.fence(state.previous);

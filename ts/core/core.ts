@@ -140,7 +140,10 @@ export class Core implements CoreView, HostListener {
       missed: () => this.view?.missed(),
       absence: (route) => this.absence(route),
     });
-    this.calls.handle(RESULTS_CALL, ({ results }) => this.host.takeResults(results as Uint8Array));
+    this.calls.handle(RESULTS_CALL, ({ results }) => {
+      this.host.takeResults(results as Uint8Array);
+      return { incarnation: identity.incarnation, acknowledged: this.client.here.acknowledged() };
+    });
     this.reads = new Reads(this.host, this.calls, {
       node: identity.node,
       members,

@@ -3,16 +3,16 @@ import { type ClientContext, DEFAULT_CALL_MS } from "../client/call.ts";
 import type { CallMessage, HostCalls } from "../cluster/calls.ts";
 import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
-import { KeptMachine, type Session } from "../machine/kept-machine.ts";
+import type { SessionId } from "../machine/kept-machine.ts";
 
 /** Type of the calls. */
-export const WITHDRAW_CALL = "withdraw";
+const WITHDRAW_CALL = "withdraw";
 
 /** Answers such calls from now on, and returns what makes them. `members` may have a replica of a group. */
 export function withdrawalCalls(
   host: Host,
   calls: HostCalls,
-  own: Session,
+  own: SessionId,
   members: (group: number) => readonly number[],
 ): ClientContext["withdraw"] {
   calls.handle(WITHDRAW_CALL, (message, caller) => answer(host, message, caller));
@@ -32,12 +32,12 @@ export function withdrawalCalls(
 }
 
 /** The last entry that the group has applied, if this node runs its commands. */
-function answer(host: Host, { group, requests }: CallMessage, sender: Session): number | null {
+function answer(host: Host, { group, requests }: CallMessage, sender: SessionId): number | null {
   if (typeof group !== "number" || !Array.isArray(requests) || !requests.every(Number.isInteger)) {
     throw new RaftKVError("INVALID_ARGUMENT", "the word of withdrawn commands cannot be read");
   }
   const replica = host.replica(group);
-  if (!replica?.leading || !(replica.machine instanceof KeptMachine)) return null;
-  replica.machine.withdraw(sender, requests);
-  return replica.machine.applied;
+  if (!replica?.leading || replica.kept === null) return null;
+  replica.kept.withdraw(sender, requests);
+  return replica.kept.applied;
 }

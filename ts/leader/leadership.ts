@@ -259,8 +259,8 @@ export class Leadership {
     this.sweeps.hold(callback);
   }
 
-  /** An entry of this leader was applied; `told` is what the engine says of it. */
-  taken(number: number, index: number, since: number, told: Uint8Array): void {
+  /** An entry of this leader was applied; `told` is what the engine has said of it, at a moment. */
+  taken(number: number, index: number, since: number, told: Uint8Array, toldAt: number): void {
     if (!this.lines.written.has(number)) {
       // It was given up, and may have changed keys that were read since, or what the shard owns.
       this.context.keys.forgetValues();
@@ -269,7 +269,7 @@ export class Leadership {
       this.context.missed();
     }
     const { effects, released } = readTold(told);
-    this.lines.committed(number, index, since, effects);
+    this.lines.committed(number, index, since, effects, toldAt);
     for (const command of released) {
       for (const call of this.parked.take(command)) this.answered(call, command.answer);
     }
@@ -336,6 +336,7 @@ export class Leadership {
   close(): void {
     for (const step of this.steps) step();
     this.intake.clear();
+    this.tickets.clear();
     this.lines.effects.stop();
     this.lines.clear();
     this.ringing.clear();

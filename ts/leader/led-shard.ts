@@ -9,7 +9,7 @@
 import { decodeValue, encodeBriefly, encodeValue, isPrimitive, Reader } from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
-import { type EventBytes, KeptMachine, type Session } from "../machine/kept-machine.ts";
+import { type EventBytes, KeptMachine, type SessionId } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { readBytes, readLong } from "../native/drained.ts";
 import type {
@@ -309,15 +309,14 @@ export class LedShard extends KeptMachine implements HostedShard {
       if (this.known === null && this.isElected) this.early.push(run);
       else run();
     } else if (type === EVENT_TYPE.taken) {
-      const { words } = from;
-      const [number, index, since] = [at, at + 2, at + 4].map((word) => readLong(words, word));
-      leadership.taken(number as number, index as number, since as number, readBytes(from, at + 6));
+      const long = (word: number) => readLong(from.words, at + word);
+      leadership.taken(long(0), long(2), long(4), readBytes(from, at + 6), from.cameAt);
     } else {
       leadership.notTaken();
     }
   }
 
-  withdraw(sender: Session, requests: readonly number[]): void {
+  withdraw(sender: SessionId, requests: readonly number[]): void {
     this.leadership.senders.withdraw(sender, requests);
   }
 

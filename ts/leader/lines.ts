@@ -27,7 +27,7 @@ import { Overtime } from "./overtime.ts";
 import { Pace } from "./pace.ts";
 import { settleRefused } from "./refused-line.ts";
 import { Running } from "./running.ts";
-import { type Sender, sessionIn } from "./senders.ts";
+import { type Sender, sessionIn, settleBelow } from "./senders.ts";
 import { changesIn, showCommand, showEnd } from "./showing.ts";
 import type { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
@@ -257,8 +257,7 @@ export class Lines {
 
   /** Has the next entry say that a sender's results are settled. */
   settle({ node, incarnation, settled }: Unsettled): void {
-    const sender = sessionIn(this.senders, node, incarnation);
-    sender.settled = Math.max(sender.settled, settled);
+    settleBelow(sessionIn(this.senders, node, incarnation), settled);
   }
 
   private heard({ sender }: Call): void {
@@ -321,11 +320,12 @@ export class Lines {
     index: number,
     since: number,
     effects: ReadonlyMap<number, Effect>,
+    toldAt?: number,
   ): void {
-    const { parts, first, round, onTold } = this.written.take(number);
+    const { parts, first, round, bytes, onTold } = this.written.take(number);
     this.context.crowd.arrived(round);
     this.pace.arrived(parts.length);
-    this.overtime.begin();
+    this.overtime.begin(toldAt);
     let version = since;
     let place = first;
     for (const part of parts) {
@@ -340,7 +340,7 @@ export class Lines {
       else this.refused(part, answersIn(effects, place, end));
       place = end;
     }
-    this.admission.committed();
+    this.admission.committed(bytes);
     this.overtime.committed();
     onTold?.();
     this.tellIdle();
@@ -454,9 +454,10 @@ export class Lines {
   private run(key: LiveKey, call: Call): void {
     this.heard(call);
     this.openLine(key);
+    const { brought } = key;
     this.running.run(this.refresh(key), call);
-    this.admission.ran(key);
-    if (key.isFull) key.isClosed = true;
+    this.admission.ran(key, brought);
+    if (key.isFull || this.admission.hasMuchToWrite) key.isClosed = true;
   }
 
   /** Writes one entry of the parts from a place on, and returns the place behind them. */
@@ -482,11 +483,10 @@ export class Lines {
         part.call?.written();
       }
     }
-    const isAll = end - from === parts.length;
+    const written = end - from === parts.length ? parts : parts.slice(from, end);
     this.pace.wrote(end - from);
     this.admission.wrote(writer.length);
-    this.written.bytes += writer.length;
-    const number = this.written.add(isAll ? parts : parts.slice(from, end), first, crowd.wrote());
+    const number = this.written.add(written, first, crowd.wrote(), writer.length);
     writer.propose(engine, group, number);
     return end;
   }

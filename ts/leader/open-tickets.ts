@@ -2,6 +2,7 @@
  * The tickets of which some commands have no outcome yet. A ticket is answered once all have one, and nothing
  * that is to come again would overtake what an earlier ticket asks for.
  */
+import { RESULTS_LOOK_MS } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import type { SendResults } from "./ticket-results.ts";
 import type { Call, Ticket } from "./tickets.ts";
@@ -10,6 +11,7 @@ import type { Call, Ticket } from "./tickets.ts";
 export class OpenTickets {
   private readonly tickets = new Set<Ticket>();
   private readonly send: SendResults;
+  private timer: NodeJS.Timeout | undefined;
 
   constructor(send: SendResults) {
     this.send = send;
@@ -18,6 +20,7 @@ export class OpenTickets {
   /** Adds a ticket behind the others. */
   add(ticket: Ticket): void {
     this.tickets.add(ticket);
+    this.timer ??= setInterval(() => this.look(), RESULTS_LOOK_MS).unref();
   }
 
   /** A command of a ticket has its outcome. */
@@ -29,12 +32,32 @@ export class OpenTickets {
   /** What has no outcome will have none here. */
   giveUp(): void {
     const tickets = [...this.tickets];
-    this.tickets.clear();
+    this.clear();
     for (const ticket of tickets) ticket.giveUp();
   }
 
-  private advance(ticket: Ticket): void {
+  /** Forgets all. */
+  clear(): void {
+    this.tickets.clear();
+    clearInterval(this.timer);
+    this.timer = undefined;
+  }
+
+  /** Callers are not to run out of time behind thousands that were made with theirs. */
+  private look(): void {
+    if (this.tickets.size === 0) this.clear();
+    for (const ticket of this.tickets) {
+      if (ticket.results?.wereSeen) this.sendAhead(ticket);
+      else if (ticket.results !== null) ticket.results.wereSeen = true;
+    }
+  }
+
+  private sendAhead(ticket: Ticket): void {
     ticket.results?.sendAhead(this.send, () => this.tickets.has(ticket) && this.advance(ticket));
+  }
+
+  private advance(ticket: Ticket): void {
+    if (ticket.results?.areMany) this.sendAhead(ticket);
     if (ticket.isDone) this.answer(ticket);
   }
 

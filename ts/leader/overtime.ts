@@ -1,12 +1,12 @@
 /**
  * Bounds how long commands that have waited hold the event loop when they go on: for their key's line, its value, or
- * room. To wait costs them no time, so there may be thousands. Those for which none is left go on behind the shard's next commit,
+ * room. To wait costs them no time, so there may be thousands. Those for which none is left go on
  * in turns of their own: else each commit would be heard of later than the one before.
  */
 import { COMMANDS_PER_LOOK, GOING_ON_MS_MAX } from "../limits.ts";
 import { Slice } from "../machine/slice.ts";
 import type { LiveKey } from "./live-key.ts";
-import type { Shares, Work } from "./shares.ts";
+import type { LeftOver, Shares } from "./shares.ts";
 import type { Call } from "./tickets.ts";
 
 /** Stands for a node in the shares: on a key wait commands of any. */
@@ -27,7 +27,7 @@ export interface OvertimeContext {
 }
 
 /** See the head of this file. */
-export class Overtime implements Work {
+export class Overtime implements LeftOver {
   private readonly context: OvertimeContext;
   /** Of all keys that go on together, and of one line. */
   private readonly slice = new Slice();
@@ -46,9 +46,9 @@ export class Overtime implements Work {
     return this.waiting.length === 0;
   }
 
-  /** Some keys are about to go on. */
-  begin(): void {
-    this.slice.renew(GOING_ON_MS_MAX);
+  /** Some keys are about to go on. Those of commits that were told together, at a moment, share their time. */
+  begin(toldAt?: number): void {
+    this.slice.renew(GOING_ON_MS_MAX, toldAt);
   }
 
   /** Is their time over, behind so many of them with one command each? */
@@ -58,8 +58,11 @@ export class Overtime implements Work {
 
   /** Has one of them wait, if their time is over. Whether it does. */
   defers(key: LiveKey): boolean {
-    if (key.waiting.length > 0 && this.slice.isOver()) this.putOff(key);
-    return key.isClosed;
+    if (key.waiting.length === 0 || !this.slice.isOver()) return false;
+    if (!key.isOpen) this.waiting.push(key);
+    key.isClosed = this.isShort = true;
+    this.context.shares.queue(ANYBODY, this);
+    return true;
   }
 
   /** Has further commands on a key wait for a commit, if one is to come. */
@@ -91,10 +94,10 @@ export class Overtime implements Work {
     const { waiting, context } = this;
     if (this.isShort || waiting.length > 0) context.workedOff();
     this.isShort = false;
-    if (waiting.length > 0) context.shares.take(ANYBODY, this);
+    if (waiting.length > 0) context.shares.queue(ANYBODY, this);
   }
 
-  run(slice: Slice): boolean {
+  private run(slice: Slice): void {
     const { waiting, context } = this;
     let gone = 0;
     for (const key of waiting) {
@@ -104,7 +107,6 @@ export class Overtime implements Work {
       if (slice.isOver()) break;
     }
     waiting.splice(0, gone);
-    return !this.isIdle;
   }
 
   resume(slice: Slice): boolean {

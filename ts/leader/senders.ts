@@ -3,10 +3,10 @@
  * order in which they were called.
  */
 import { REQUESTS_IN_FLIGHT_MAX } from "../limits.ts";
-import type { Session } from "../machine/kept-machine.ts";
+import type { SessionId } from "../machine/kept-machine.ts";
 
 /** What a leader knows of a session. */
-export interface Sender extends Session {
+export interface Sender extends SessionId {
   /** All requests below are settled. */
   settled: number;
   /** The first batch of the last entry that was taken. */
@@ -76,7 +76,7 @@ export class Senders {
   }
 
   /** Notes requests that a sender takes back, as far as there is room. */
-  withdraw({ node, incarnation }: Session, requests: readonly number[]): void {
+  withdraw({ node, incarnation }: SessionId, requests: readonly number[]): void {
     const sender = this.byNode.get(node);
     if (sender?.incarnation !== incarnation) return;
     sender.withdrawn ??= new Set();

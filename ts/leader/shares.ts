@@ -11,12 +11,16 @@ import { atTickEnd } from "../native/gathering.ts";
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
 
-/** The commands of one node for one shard. Both functions say whether any are left. */
-export interface Work {
-  /** Takes one, and further ones until the slice is over. */
-  run(slice: Slice): boolean;
-  /** The same in a turn of its own. It does not throw. */
+/** Commands that wait for a slice. */
+export interface LeftOver {
+  /** Takes one in a turn of its own, and further ones until the slice is over. Whether any are left. It does not throw. */
   resume(slice: Slice): boolean;
+}
+
+/** The commands of one node for one shard. */
+export interface Work extends LeftOver {
+  /** As `resume`, in the turn in which they have come. */
+  run(slice: Slice): boolean;
 }
 
 /** See the head of this file. */
@@ -24,7 +28,7 @@ export class Shares {
   private readonly length: number;
   private readonly slice = new Slice();
   /** By node, in the order of their turns. */
-  private readonly waiting = new Map<number, Set<Work>>();
+  private readonly waiting = new Map<number, Set<LeftOver>>();
   /** When the others will have had as much time as each node has had. */
   private readonly evenAt = new Map<number, number>();
   private leftAt = 0;
@@ -46,7 +50,13 @@ export class Shares {
     const isLeft = work.run(this.slice.renew(this.length - ahead, begun));
     const now = performance.now();
     evenAt.set(node, now + Math.min(ahead + now - begun, this.length));
-    if (!isLeft) return;
+    if (isLeft) this.queue(node, work);
+  }
+
+  /** Has commands wait for a node's next slice. */
+  queue(node: number, work: LeftOver): void {
+    const { waiting } = this;
+    if (waiting.get(node)?.add(work) !== undefined) return;
     waiting.set(node, new Set([work]));
     if (waiting.size === 1) this.leave();
   }
@@ -81,7 +91,7 @@ export class Shares {
 
   private readonly turnEnds = (): void => {
     const { waiting, slice } = this;
-    const [node, works] = waiting.entries().next().value as [number, Set<Work>];
+    const [node, works] = waiting.entries().next().value as [number, Set<LeftOver>];
     const now = performance.now();
     slice.renew(lengthAfter(now - this.leftAt, this.length), now);
     for (const work of works) {

@@ -1,9 +1,9 @@
 /**
  * The results that another node waits for with one ticket. They go there with the ticket's answer; where they are more
- * than a message should take, most go ahead in parts, one after the other.
+ * than a message should take, or the last ones are long in coming, they go ahead in parts, one after the other.
  */
 import { ANSWER_BYTES } from "../limits.ts";
-import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
+import { bytesOf, type Result } from "../machine/machine.ts";
 import {
   encodeResults,
   type PackedAnswer,
@@ -11,15 +11,18 @@ import {
   packAnswer,
   unpackResult,
 } from "../machine/result.ts";
-import type { Sender } from "./senders.ts";
+import { isFinal } from "../machine/sessions.ts";
+import { type Sender, settleBelow } from "./senders.ts";
 
-/** Gives a node results of its commands. Rejects unless it has taken them. */
-export type SendResults = (node: number, results: Uint8Array) => Promise<unknown>;
+/** Gives a node results of its commands. Resolves to the request below which all of the session are settled; rejects unless it has taken them. */
+export type SendResults = (to: Sender, results: Uint8Array) => Promise<number>;
 
 /** See the head of this file. */
 export class TicketResults {
   /** Is a part on its way? */
   isSending = false;
+  /** Were there any at the last look at open tickets? */
+  wereSeen = false;
   private readonly sender: Sender;
   /** By their request numbers. */
   private readonly answers = new Map<number, PackedAnswer>();
@@ -38,29 +41,37 @@ export class TicketResults {
     this.bytes += bytesOf(result);
   }
 
-  /** Sends a part ahead if it is time to, and calls back once that is over. */
+  /** Are they more than a message should take? */
+  get areMany(): boolean {
+    return this.bytes > ANSWER_BYTES;
+  }
+
+  /** Sends a part ahead if it can, and calls back once that is over. */
   sendAhead(send: SendResults, then: () => void): void {
     const { answers } = this;
-    if (this.bytes <= ANSWER_BYTES || this.isSending || this.isRefused) return;
+    if (this.isSending || this.isRefused) return;
     const rest = this.bytes - ANSWER_BYTES;
     const requests: number[] = [];
     for (const [request, answer] of answers) {
       if (this.bytes <= rest) break;
       const result = unpackResult(answer as PackedResult);
       // What is to come again has to be heard of in its order.
-      if (result instanceof Refusal) continue;
+      if (!isFinal(result)) continue;
       requests.push(request);
       this.bytes -= bytesOf(result);
     }
+    if (requests.length === 0) return;
     this.isSending = true;
-    const sent = () => {
+    const sent = (settled: number) => {
+      // Entries say only what was so when their commands were made: the shard would keep all results of a burst.
+      settleBelow(this.sender, settled);
       for (const request of requests) answers.delete(request);
     };
     // An earlier release, for one: it gets all with the ticket's answer.
     const refused = () => {
       this.isRefused = true;
     };
-    void send(this.sender.node, this.encoded(requests))
+    void send(this.sender, this.encoded(requests))
       .then(sent, refused)
       .then(() => {
         this.isSending = false;

@@ -21,10 +21,18 @@ export class WrittenEntry {
   readonly first: number;
   /** In which round of the node's crowd it was written. */
   readonly round: number;
+  readonly bytes: number;
   /** To be called once all that it brought has been told of. */
   onTold: (() => void) | null = null;
 
-  constructor(number: number, parts: readonly (LiveKey | Sent)[], first: number, round: number) {
+  constructor(
+    number: number,
+    parts: readonly (LiveKey | Sent)[],
+    first: number,
+    round: number,
+    bytes: number,
+  ) {
+    this.bytes = bytes;
     this.round = round;
     this.number = number;
     this.parts = parts;
@@ -32,7 +40,7 @@ export class WrittenEntry {
   }
 }
 
-const NOTHING = new WrittenEntry(0, [], 0, -1);
+const NOTHING = new WrittenEntry(0, [], 0, -1, 0);
 
 /** See the head of this file. */
 export class Written {
@@ -66,8 +74,9 @@ export class Written {
   }
 
   /** Adds one, and returns its number. */
-  add(parts: readonly (LiveKey | Sent)[], first: number, round: number): number {
-    this.entries.push(new WrittenEntry(++this.last, parts, first, round));
+  add(parts: readonly (LiveKey | Sent)[], first: number, round: number, bytes: number): number {
+    this.bytes += bytes;
+    this.entries.push(new WrittenEntry(++this.last, parts, first, round, bytes));
     return this.last;
   }
 

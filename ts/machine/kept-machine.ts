@@ -16,10 +16,12 @@ export interface EventBytes {
   readonly bytes: Uint8Array;
   readonly words: Int32Array;
   readonly floats: DataView;
+  /** When it gave them. */
+  readonly cameAt: number;
 }
 
 /** One node in one opening of its data directory. */
-export interface Session {
+export interface SessionId {
   readonly node: number;
   readonly incarnation: number;
 }
@@ -33,7 +35,7 @@ export abstract class KeptMachine implements StateMachine {
   /** Handles an event about commands; its rest begins at word `at`. */
   abstract handle(type: number, from: EventBytes, at: number): void;
   /** Those of these requests that have yet to run here are not to. */
-  abstract withdraw(sender: Session, requests: readonly number[]): void;
+  abstract withdraw(sender: SessionId, requests: readonly number[]): void;
   /** Hands over what came of the commands since this was last called. */
   abstract flush(): void;
   /** Something failed that should not have. The state is as it was: what is under way is asked for again. */

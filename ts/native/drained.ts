@@ -7,6 +7,8 @@ export interface Drained {
   readonly bytes: Uint8Array;
   readonly words: Int32Array;
   readonly floats: DataView;
+  /** When the engine gave it. */
+  readonly cameAt: number;
   at: number;
 }
 
@@ -17,6 +19,7 @@ export function drained(bytes: Uint8Array): Drained {
     bytes,
     words: new Int32Array(buffer, byteOffset, length >> 2),
     floats: new DataView(buffer, byteOffset, length),
+    cameAt: performance.now(),
     at: 0,
   };
 }

@@ -5,6 +5,7 @@ import { pause } from "../client/pause.ts";
 import type { CallMessage, HostCalls } from "../cluster/calls.ts";
 import { RESULTS_CALL } from "../host/foreign-results.ts";
 import { CALL_ROOM_PAUSE_MS, RESULTS_AHEAD_MS } from "../limits.ts";
+import type { SessionId } from "../machine/kept-machine.ts";
 
 /** Calls a node; waits so many milliseconds for room, and as long for the answer. */
 export async function callOnceRoom(
@@ -25,6 +26,20 @@ export async function callOnceRoom(
 }
 
 /** Takes results of commands to the node whose callers wait for them, see `leader/ticket-results.ts`. */
-export function sendResults(calls: HostCalls, node: number, results: Uint8Array): Promise<unknown> {
-  return callOnceRoom(calls, node, { type: RESULTS_CALL, results }, RESULTS_AHEAD_MS);
+export async function sendResults(
+  calls: HostCalls,
+  to: SessionId,
+  results: Uint8Array,
+): Promise<number> {
+  const reply = await callOnceRoom(
+    calls,
+    to.node,
+    { type: RESULTS_CALL, results },
+    RESULTS_AHEAD_MS,
+  );
+  // Earlier releases say neither.
+  const { incarnation, acknowledged } = Object(reply) as Readonly<Record<string, unknown>>;
+  return incarnation === to.incarnation && Number.isSafeInteger(acknowledged)
+    ? Number(acknowledged)
+    : 0;
 }

@@ -10,7 +10,7 @@ import { LedShard } from "../leader/led-shard.ts";
 import type { LeaderPlace } from "../leader/place.ts";
 import { checkedOutcome, firstState } from "../machine/data-machine.ts";
 import type { DataHook, DataModule } from "../machine/data-module.ts";
-import { type EventBytes, KeptMachine, type Session } from "../machine/kept-machine.ts";
+import { type EventBytes, KeptMachine, type SessionId } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { answerQuery } from "../shard/answer.ts";
 import { describeThrown } from "../shard/describe.ts";
@@ -103,7 +103,7 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
     this.shard.handle(type, from, at);
   }
 
-  withdraw(sender: Session, requests: readonly number[]): void {
+  withdraw(sender: SessionId, requests: readonly number[]): void {
     this.shard.withdraw(sender, requests);
   }
 

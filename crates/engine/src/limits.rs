@@ -307,6 +307,9 @@ pub const REQUEST_BYTES_A_SECOND: u64 = 128 * 1024;
 /// How long a call of another node's engine may stay unanswered: it may wait for its host.
 pub const CALL_WAIT: Duration = Duration::from_secs(15);
 
+/// The same for commands while their group is seen to get on: tens of thousands may wait for its leader's host.
+pub const BUSY_LEADER_WAIT: Duration = Duration::from_secs(3_600);
+
 /// Calls of other nodes' hosts that wait for this node's host.
 pub const HOST_CALLS_MAX: usize = 4 * 1024;
 

@@ -13,7 +13,7 @@ use futures::future::{Either, select};
 use tokio::time::sleep;
 
 use crate::groups::Destination;
-use crate::limits::{FORMER_LEADER_WAIT, FORWARD_ATTEMPTS_MAX, PROGRESS_INTERVAL};
+use crate::limits::{CALL_WAIT, FORMER_LEADER_WAIT, FORWARD_ATTEMPTS_MAX, PROGRESS_INTERVAL};
 use crate::network::log_ids::{LOG_ID_BYTES, get_log_id, put_log_id};
 use crate::network::{Answer, Links, LogId, Member, PeerError, method};
 
@@ -121,7 +121,14 @@ impl Forward {
         } = self;
         let mut hint = 0;
         for attempt in 1..=FORWARD_ATTEMPTS_MAX {
-            let answered = unless_replaced(answer, to.wait_until_over(&[asked, leader])).await;
+            let over = async {
+                select(
+                    pin!(to.wait_until_over(&[asked, leader])),
+                    pin!(standstill(|| to.applied())),
+                )
+                .await;
+            };
+            let answered = unless_replaced(answer, over).await;
             let outcome = answered.map_or(Ok(Outcome::Unknown), |it| it.map(Outcome::decode));
             to.found(
                 asked,
@@ -174,6 +181,17 @@ pub(crate) async fn unless_replaced<T>(
     }
 }
 
+/// Waits until a group has applied nothing for long. Until then commands that were sent again would only run twice.
+async fn standstill(applied: impl Fn() -> u64) {
+    loop {
+        let before = applied();
+        sleep(CALL_WAIT).await;
+        if applied() == before {
+            return;
+        }
+    }
+}
+
 /// The member to ask: the leader if it is known, or one after the other.
 fn choose(to: &Destination, leader: u64, attempt: usize) -> Option<Member> {
     let others = to.other_members();
@@ -195,6 +213,13 @@ fn address(group: u32, results: bool, mut bytes: BytesMut) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_is_waited_for_as_long_as_the_group_gets_on() {
+        let begun = tokio::time::Instant::now();
+        standstill(|| begun.elapsed().min(CALL_WAIT * 3).as_secs()).await;
+        assert_eq!(begun.elapsed(), CALL_WAIT * 4);
+    }
 
     #[test]
     fn outcomes_come_back_as_they_were() {

@@ -14,7 +14,7 @@ use raft_kv_transport::{
 use rustc_hash::FxHashMap;
 
 use crate::error::EngineError;
-use crate::limits::{CALL_WAIT, REQUEST_BYTES_A_SECOND, REQUEST_WAIT};
+use crate::limits::{BUSY_LEADER_WAIT, CALL_WAIT, REQUEST_BYTES_A_SECOND, REQUEST_WAIT};
 use crate::network::addresses::AddressBook;
 use crate::network::host_calls::{Answered, from_fault};
 use crate::network::links::method;
@@ -209,7 +209,11 @@ impl Peers for Nodes {
         let Some(peer) = self.peer(node.node, &node.address) else {
             return not_sent("nothing says where the node is reached");
         };
-        let answer = peer.call(method, body, until(CALL_WAIT));
+        let wait = match method {
+            method::COMMANDS => BUSY_LEADER_WAIT,
+            _ => CALL_WAIT,
+        };
+        let answer = peer.call(method, body, until(wait));
         answer.map(|answer| answer.map_err(peer_error)).boxed()
     }
 }
