@@ -1,6 +1,7 @@
 /** What a burst leaves waiting on its way stays little, however long it takes: results, entries, and word of commits. */
 import { setImmediate as turn } from "node:timers/promises";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { RESULTS_CALL } from "../../ts/host/foreign-results.ts";
 import { DRAIN_BYTES_MAX, LOGGING_BYTES_MAX } from "../../ts/limits.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
@@ -12,16 +13,30 @@ it("another node hears of its first commands before the last have run, and the s
   const calls = Array.from({ length: 8_000 }, (_, key) =>
     follower.kv.command("kv", key, "add", PATIENT).then(() => told++),
   );
-  await eventually("many to have run", () => seen.slowRuns > 2_000);
-  const early = told;
   const kept = () => coreOf(leader).engine.luggage(group, 0, 2 ** 27).bytes;
-  await eventually("more to have run", () => seen.slowRuns > 3_000);
-  const keptEarly = kept();
+  await eventually("many to have run", () => seen.slowRuns > 3_000);
+  const [early, keptEarly] = [told, kept()];
   seen.isSlow = false;
   await Promise.all(calls);
-  expect(early).toBeGreaterThan(1_000);
+  expect(early).toBeGreaterThan(2_100);
   // By now it has those of the last 5,000 too.
   expect(keptEarly).toBeLessThan(kept() / 4);
+});
+
+it("results that have gone ahead and do not arrive hold nobody up", async () => {
+  const { follower, leader } = await start();
+  const { calls } = coreOf(leader);
+  const call = calls.call.bind(calls);
+  using sent = vi
+    .spyOn(calls, "call")
+    .mockImplementation((node, message, time) =>
+      message.type === RESULTS_CALL ? new Promise(() => {}) : call(node, message, time),
+    );
+  const all = Array.from({ length: 1_000 }, (_, key) =>
+    follower.kv.command("kv", key, "add", PATIENT),
+  );
+  expect(new Set(await Promise.all(all))).toEqual(new Set([1]));
+  expect(sent.mock.calls.map(([, { type }]) => type)).toContain(RESULTS_CALL);
 });
 
 it("commands do not run far ahead of the log", async () => {

@@ -20,7 +20,7 @@ export type SendResults = (to: Sender, results: Uint8Array) => Promise<number>;
 /** See the head of this file. */
 export class TicketResults {
   /** Is a part on its way? */
-  isSending = false;
+  private isSending = false;
   /** Were there any at the last look at open tickets? */
   wereSeen = false;
   private readonly sender: Sender;
@@ -28,6 +28,8 @@ export class TicketResults {
   private readonly answers = new Map<number, PackedAnswer>();
   /** Of those that are not on their way. */
   private bytes = 0;
+  /** Of the last part. */
+  private partBytes = 0;
   /** Has the node not taken a part? */
   private isRefused = false;
 
@@ -46,21 +48,27 @@ export class TicketResults {
     return this.bytes > ANSWER_BYTES;
   }
 
+  /** Has the ticket's answer to wait for a part? A small one it brings again: that may be queued behind calls that wait for this answer. */
+  get holdsTicket(): boolean {
+    return this.isSending && this.bytes + this.partBytes > ANSWER_BYTES;
+  }
+
   /** Sends a part ahead if it can, and calls back once that is over. */
   sendAhead(send: SendResults, then: () => void): void {
     const { answers } = this;
     if (this.isSending || this.isRefused) return;
-    const rest = this.bytes - ANSWER_BYTES;
+    this.partBytes = 0;
     const requests: number[] = [];
     for (const [request, answer] of answers) {
-      if (this.bytes <= rest) break;
+      if (this.partBytes >= ANSWER_BYTES) break;
       const result = unpackResult(answer as PackedResult);
       // What is to come again has to be heard of in its order.
       if (!isFinal(result)) continue;
       requests.push(request);
-      this.bytes -= bytesOf(result);
+      this.partBytes += bytesOf(result);
     }
     if (requests.length === 0) return;
+    this.bytes -= this.partBytes;
     this.isSending = true;
     const sent = (settled: number) => {
       // Entries say only what was so when their commands were made: the shard would keep all results of a burst.

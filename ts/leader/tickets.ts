@@ -158,7 +158,7 @@ export class Ticket {
 
   /** Have all commands their outcome, and can that be told? */
   get isDone(): boolean {
-    return this.left === 0 && this.results?.isSending !== true;
+    return this.left === 0 && this.results?.holdsTicket !== true;
   }
 
   /** A command has its outcome. */
