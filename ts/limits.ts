@@ -31,6 +31,9 @@ export const STORABLE_PARTS_CHECKED = 32;
 
 /** Requests of this node's callers that are not settled. */
 export const REQUESTS_IN_FLIGHT_MAX = 250_000;
+/** While so many bytes of them wait to be sent again, only short ones are taken, which their number bounds. */
+export const WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
+export const SHORT_RECORD_BYTES = 1024;
 /** Requests behind one that is not settled: replicas keep the results of all these, 80 bytes each and more. */
 export const REQUESTS_BEHIND_MAX = 5_000_000;
 /**

@@ -2,10 +2,12 @@
 import { expect, it, vi } from "vitest";
 import { DEFAULT_CALL } from "../../ts/client/call.ts";
 import { GivenUp } from "../../ts/client/given-up.ts";
-import { Chunk } from "../../ts/client/outbox.ts";
+import { Chunk, type Outbox } from "../../ts/client/outbox.ts";
 import type { Requests } from "../../ts/client/requests.ts";
-import { REQUESTS_BEHIND_MAX } from "../../ts/limits.ts";
+import { RaftKVError } from "../../ts/errors.ts";
+import { REQUESTS_BEHIND_MAX, WAITING_BYTES_MAX } from "../../ts/limits.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
+import type { NativeEngine } from "../../ts/native/engine.ts";
 import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
 import {
   client,
@@ -67,6 +69,40 @@ it("ends patient ones once too many results are kept for their sake", async () =
   expect(unanswered).toMatchObject([{ ...error, outcome: "unknown" }]);
   expect(refused).toMatchObject([{ ...error, outcome: "not applied" }]);
   expect(later).toEqual([]);
+});
+
+it("keeps no arguments of those that were answered or refused behind one that is not", async () => {
+  const { outbox, engine } = client as unknown as { outbox: Outbox; engine: NativeEngine };
+  const call = () => settled(client.command(KEYSPACE, "key", new Uint8Array(100_000)));
+  const kept = () => outbox.sent.map(({ first }) => first);
+  for (const _ of [1, 2, 3]) call();
+  vi.spyOn(engine, "submit").mockImplementation(() => {
+    throw new RaftKVError("OVERLOADED", "too many bytes");
+  });
+  call();
+  expect(kept()).toEqual([1, 2, 3]);
+  client.settled(2, null);
+  await expect.poll(kept, { timeout: 30_000 }).toEqual([1, 3]);
+});
+
+it("takes only short ones while many bytes wait for a leader", async () => {
+  const ending = new AbortController();
+  const options = { ...DEFAULT_CALL, timeout: 60_000, signal: ending.signal };
+  const long = new Uint8Array(WAITING_BYTES_MAX / 32);
+  settled(client.command(KEYSPACE, "waits", 1, options));
+  client.refused(1, COMMAND_REFUSAL.notLeader, false);
+  const ends = Array.from({ length: 33 }, () =>
+    settled(client.command(KEYSPACE, "waits", long, options)),
+  );
+  settled(client.command(KEYSPACE, "short", 1, options));
+  expect(client.inFlight).toBe(34);
+  ending.abort();
+  await vi.waitUntil(() => ends[32]?.length, 30_000);
+  expect(ends[32]).toMatchObject([{ code: "OVERLOADED", outcome: "not applied" }]);
+  await vi.waitUntil(
+    () => settled(client.command(KEYSPACE, "waits", long)) && client.inFlight,
+    30_000,
+  );
 });
 
 it("tells all on a key at once that their keyspace is gone", async () => {

@@ -50,6 +50,8 @@ export class Attempts {
   private readonly context: ClientContext;
   /** When shards that this node leads have last committed while they put commands off, by group. */
   readonly workedOffAt: Map<number | null, number> = new Map();
+  /** About how many bytes the requests have that wait here, and so are not counted by the engine. */
+  waitingBytes = 0;
 
   constructor(shared: Shared, context: ClientContext) {
     this.requests = shared.requests;
@@ -87,7 +89,9 @@ export class Attempts {
 
   /** Goes on with those whose attempt or wait is over. */
   checkTimeLimits(now: number): void {
+    this.waitingBytes = 0;
     for (const state of [...this.requests.slow.values()]) {
+      if (state.waiting) this.waitingBytes += state.record.length;
       if (this.requests.next - state.request > REQUESTS_BEHIND_MAX) {
         this.leaveBehind(state);
         continue;

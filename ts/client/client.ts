@@ -18,7 +18,9 @@ import {
   OUTBOX_FLUSH_BYTES,
   OUTBOX_FLUSH_COMMANDS,
   REQUESTS_IN_FLIGHT_MAX,
+  SHORT_RECORD_BYTES,
   TIME_LIMIT_CHECK_MS,
+  WAITING_BYTES_MAX,
 } from "../limits.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
 import { CallMetrics } from "../metrics/call-metrics.ts";
@@ -131,9 +133,7 @@ export class Client {
     known?: LiveKey | KeyHash,
   ): Promise<unknown> {
     if (this.closed !== undefined) return this.refuse(this.closed);
-    if (this.inFlight >= REQUESTS_IN_FLIGHT_MAX) {
-      return this.refuse(callError("OVERLOADED", "not applied", this.context.target(route)));
-    }
+    if (this.inFlight >= REQUESTS_IN_FLIGHT_MAX) return this.turnAway(route);
     if (call.signal?.aborted) {
       return this.refuse(callError("ABORTED", "not applied", this.context.target(route)));
     }
@@ -155,6 +155,10 @@ export class Client {
       return this.refuse(error);
     } finally {
       this.encoding = false;
+    }
+    if (this.attempts.waitingBytes > WAITING_BYTES_MAX && chunk.lastBytes > SHORT_RECORD_BYTES) {
+      chunk.removeLast();
+      return this.turnAway(route);
     }
     const isOnKey = (route & ROUTE_GROUP) === 0;
     if (isOnKey) this.here.sends(known);
@@ -188,6 +192,10 @@ export class Client {
   refuse(error: unknown): Promise<never> {
     this.metrics.failed(asError(error).code);
     return refuse(error);
+  }
+
+  private turnAway(route: number): Promise<never> {
+    return this.refuse(callError("OVERLOADED", "not applied", this.context.target(route)));
   }
 
   /** Gives a request its answer. */
@@ -328,6 +336,7 @@ export class Client {
     this.requests.addSlow(state);
     this.lanes.enter(state);
     this.attempts.putBehind(state);
+    this.attempts.waitingBytes += state.record.length;
     // Its number is used up: the chunk ends.
     chunk.removeLast();
     this.flush();
@@ -350,6 +359,7 @@ export class Client {
       this.requests.failed(request);
       this.take(request)?.(this.refuse(withOutcome(cause, "not applied")));
     }
+    this.outbox.dropSettled(this.requests, -1);
   }
 
   private checkTimeLimits(now: number): void {
@@ -358,11 +368,13 @@ export class Client {
       if (!this.attempts.prolong(state, now)) this.attempts.giveUp(state, "TIMEOUT", "unknown");
     }
     this.outbox.reclaim(this.requests.ringTail);
+    this.outbox.dropSettled(this.requests);
     this.retries.givenUp.forget(this.requests.acknowledged(), this.requests.next);
     this.attempts.checkTimeLimits(now);
     this.withdrawals.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
     this.attempts.workedOffAt.clear();
+    this.attempts.waitingBytes = 0;
   }
 }

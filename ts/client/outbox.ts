@@ -123,6 +123,11 @@ export class Chunk {
     this.writer.length = this.offsets.pop() as number;
   }
 
+  /** How long the last record is. */
+  get lastBytes(): number {
+    return this.writer.length - (this.offsets.at(-1) as number);
+  }
+
   /** The numbers of the requests that were written. */
   written(): number[] {
     return this.offsets.flatMap((start, at) => (start < 0 ? [] : [this.first + at]));
@@ -253,6 +258,14 @@ export class Outbox {
       chunk.release();
     }
     if (settled > 0) sent.splice(0, settled);
+  }
+
+  /** Lets go of the chunks from a place on that have none of the `open` requests: an earlier one may take seconds. */
+  dropSettled(open: { has(request: number): boolean }, from = 0): void {
+    const { sent } = this;
+    for (const chunk of sent.splice(from)) {
+      if (chunk.offsets.some((_, at) => open.has(chunk.first + at))) sent.push(chunk);
+    }
   }
 
   /** Forgets everything. */
