@@ -9,6 +9,7 @@ import { filling } from "./workloads/filling.ts";
 import { growing } from "./workloads/growing.ts";
 import { idle } from "./workloads/idle.ts";
 import { large } from "./workloads/large.ts";
+import { largeAnswers } from "./workloads/large-answers.ts";
 import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
@@ -30,7 +31,8 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts, overload, idle],
+  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts],
+  ...[overload, largeAnswers, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */
