@@ -1,5 +1,5 @@
 /** Queries on keys from a node that has no replica: over shards that split, with stale routes. */
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { type KeyspaceReplica, Queries } from "../../ts/client/queries.ts";
 import { type Key, writeKey } from "../../ts/codec/key.ts";
@@ -268,4 +268,54 @@ test("a shard without a leader is waited for, and named by its keyspace when tim
     const asked = queriesOf(node).query("a", 1, { ...DEFAULT_CALL, signal });
     await expect(asked).rejects.toMatchObject({ code: "ABORTED" });
   }
+});
+
+/** Node 1 knows who leads. */
+async function withKnownLeader() {
+  const made = cluster();
+  const queries = made.queriesOf(made.one);
+  await queries.query("a", 1);
+  return { queries, ran: vi.spyOn(made.two.host.replica(LOWER)!.machine, "query"), ...made };
+}
+
+test("a leader that is known is asked once, whether it answers, refuses, or is late", async () => {
+  const { one, two, queries, ran } = await withKnownLeader();
+  const attempts = vi.spyOn(one.reads, "attempt");
+  expect(await queries.query("a", 1, { ...DEFAULT_CALL, timeout: 60_000 })).toMatchObject({
+    arg: 1,
+  });
+  expect(attempts).not.toHaveBeenCalled();
+  await expect(queries.query("a", "fail")).rejects.toMatchObject({ code: "QUERY_FAILED" });
+  two.slowUntil = vi.waitUntil(() => attempts.mock.calls.length > 3, 30_000);
+  expect(await queries.query("a", 2, { ...SHORT, retry: 1_000 })).toMatchObject({ arg: 2 });
+  expect([ran.mock.calls.length, one.reads.underWay]).toEqual([3, 0]);
+});
+
+test.each([
+  ["silent", "TIMEOUT"],
+  ["down", "NO_LEADER"],
+] as const)("where it is %s, a query ends with %s in its own time", async (state, code) => {
+  const { one, two, queries } = await withKnownLeader();
+  vi.useFakeTimers({
+    toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
+  });
+  onTestFinished(() => void vi.useRealTimers());
+  one.reads.clock.stop();
+  two.state = state;
+  const failed = vi.fn();
+  queries.query("a", 1, { ...DEFAULT_CALL, retry: 0 }).catch(failed);
+  await vi.advanceTimersByTimeAsync(DEFAULT_CALL.timeout + 10);
+  expect(failed.mock.calls).toMatchObject([[{ code }]]);
+});
+
+test("a node that leads by the time that the former leader is overdue answers itself, and minds that call no more", async () => {
+  const { one, two, queries, attach, set } = await withKnownLeader();
+  const called = vi.spyOn(one.calls, "call");
+  two.state = "silent";
+  const asking = queries.query("a", 1, SHORT);
+  attach(one, LOWER);
+  one.lead(LOWER);
+  set(one, LOWER, "a", "second");
+  expect(await asking).toMatchObject({ value: { kept: "second" } });
+  await expect(called.mock.results[0]?.value).rejects.toMatchObject({ code: "TIMEOUT" });
 });

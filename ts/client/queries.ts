@@ -31,7 +31,7 @@ import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
 import { isServing } from "./read-answers.ts";
 import { Place } from "./read-lines.ts";
-import { type Miss, ReadAttempts, type Reads } from "./reads.ts";
+import { type FirstAsked, type Miss, ReadAttempts, type Reads } from "./reads.ts";
 import type { WaitRound } from "./wait-for.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
@@ -251,8 +251,14 @@ export class Queries {
     call: CallSettings,
     first: number | null,
   ): Promise<unknown> {
-    const attempts = new ReadAttempts();
-    return this.reads.counted(this.follow(attempts, hash, request, call, first), attempts);
+    const { reads, target } = this;
+    const goOn = (asked?: FirstAsked) => {
+      const attempts = new ReadAttempts();
+      attempts.first = asked;
+      return reads.counted(this.follow(attempts, hash, request, call, first), attempts);
+    };
+    if (first === null || this.keyspace.absence() !== undefined) return goOn();
+    return reads.askLeader(first, request, call, target, goOn) ?? goOn();
   }
 
   private async follow(
@@ -263,7 +269,7 @@ export class Queries {
     first: number | null,
   ): Promise<unknown> {
     const { reads, target } = this;
-    const until = reads.clock.now() + leaderLimit(call);
+    const until = attempts.first?.question.until ?? reads.clock.now() + leaderLimit(call);
     const transferLimit = call.timeout + call.shardLockRetry * call.shardLockRetryInterval;
     let settings = call;
     let transferSince: number | undefined;

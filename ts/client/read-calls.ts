@@ -43,7 +43,7 @@ export type WireRead = readonly [number, ReadKind, Uint8Array];
 export type WireAnswer = readonly [0, PackedAnswer, number?] | readonly [1, number] | readonly [2];
 
 /** How asking ends. With the last two the read was not sent. */
-type Asked = ReadAnswer | Overdue | "no answer" | "turned away";
+export type Asked = ReadAnswer | Overdue | "no answer" | "turned away";
 
 /** The calls between hosts, as far as reads need them. */
 export interface NodeCalls {
@@ -111,13 +111,17 @@ export class ReadCalls {
   }
 
   /** Asks a node, and rejects as the call does. After the time of an attempt it is overdue. */
-  ask(node: number, question: Question, now: number): Promise<Asked> {
-    return new Promise((resolve, reject) => {
-      const window = this.windows.of(question.group, node);
-      const waiter = { window, weight: 0, timeoutMs: 0, resolve, reject };
-      if (this.windows.isOpen(window)) this.add(question, waiter, now);
-      else this.hold(question, waiter, now);
-    });
+  ask(
+    node: number,
+    question: Question,
+    now: number,
+    resolve: (answer: Asked) => void,
+    reject: (error: unknown) => void,
+  ): void {
+    const window = this.windows.of(question.group, node);
+    const waiter = { window, weight: 0, timeoutMs: 0, resolve, reject };
+    if (this.windows.isOpen(window)) this.add(question, waiter, now);
+    else this.hold(question, waiter, now);
   }
 
   /** A read keeps its place for as long as those before it are answered. */
@@ -246,17 +250,20 @@ function tell(
   within(answers, timeoutMs, undefined).then(
     (come) => {
       for (const [at, { resolve }] of waiting.entries()) {
-        resolve(
-          come === ENDED
-            ? { coming: answers.then((all) => all[from + at] as ReadAnswer) }
-            : (come[from + at] as ReadAnswer),
-        );
+        resolve(come === ENDED ? overdue(answers, from + at) : (come[from + at] as ReadAnswer));
       }
     },
     (error: unknown) => {
       for (const { reject } of waiting) reject(error);
     },
   );
+}
+
+function overdue(answers: Promise<ReadAnswer[]>, at: number): Overdue {
+  const coming = answers.then((all) => all[at] as ReadAnswer);
+  // The read may have no use for it any more.
+  coming.catch(() => undefined);
+  return { coming };
 }
 
 /** What reads at an address need of the calls between hosts. */

@@ -8,20 +8,17 @@
  */
 import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
-import type { Replica } from "../host/replica.ts";
-import {
-  ANSWER_BYTES_MAX,
-  LEADER_HINTS_MAX,
-  REMOTE_READS_MAX,
-  TIME_LIMIT_CHECK_MS,
-} from "../limits.ts";
-import type { Result } from "../machine/machine.ts";
+import { type Replica, resultValue } from "../host/replica.ts";
+import { ANSWER_BYTES_MAX, REMOTE_READS_MAX, TIME_LIMIT_CHECK_MS } from "../limits.ts";
+import { Refusal, type Result } from "../machine/machine.ts";
 import { overrunOf } from "./allowance.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { withOutcome } from "./failure.ts";
+import { type HintsContext, LeaderHints } from "./leader-hints.ts";
 import { answerReads, isServing, queried } from "./read-answers.ts";
 import {
+  type Asked,
   type NodeCalls,
   type Question,
   READ_CALL,
@@ -37,15 +34,9 @@ import { ENDED, within } from "./within.ts";
 
 /** How long to wait before members are asked again for a leader, in milliseconds. */
 const LEADER_POLL_MS = 20;
-/** How long a node that did not answer is asked after all others, in milliseconds. */
-const SILENT_MS = 1000;
 
 /** What reads ask the rest of the node. */
-export interface ReadsContext {
-  /** This node's id. */
-  readonly node: number;
-  /** The nodes that may hold a replica of the group, in the order in which to ask them. */
-  members(group: number): readonly number[];
+export interface ReadsContext extends HintsContext {
   /** The error that this node's storage failed with, if it did. */
   storageError(): RaftKVError | undefined;
   /** A read was not answered where this node looked: what it knows may be old. */
@@ -60,6 +51,13 @@ export type Miss = "no leader" | "no answer";
 /** What one look for an answer gave. */
 export type Attempt = { readonly result: Result } | Miss;
 
+/** What the supposed leader has said to `Reads.askLeader`, if that was no value. */
+export interface FirstAsked {
+  readonly node: number;
+  readonly question: Question;
+  outcome(): Promise<Asked>;
+}
+
 /**
  * The place of one read, and what its attempts have asked, and got no answer to in their time. Later ones wait for that: asked anew,
  * a node that is far or has much to say would never be in time, and each answer would hold up the next.
@@ -67,6 +65,8 @@ export type Attempt = { readonly result: Result } | Miss;
  */
 export class ReadAttempts extends Place {
   coming: Map<string, Promise<ReadAnswer>> | undefined;
+  /** The next attempt begins with this. */
+  first: FirstAsked | undefined;
 
   /** A late answer has come. That is no news for those who wait for theirs: thousands would ask around for each. */
   came(name: string): void {
@@ -82,6 +82,10 @@ export function missError(miss: Miss, target: CallTarget): RaftKVError {
 
 function nameOf(node: number, group: number, kind: ReadKind): string {
   return `${node}/${group}/${kind}`;
+}
+
+function isValue(answer: Asked): answer is Asked & { result: Exclude<Result, Refusal> } {
+  return typeof answer === "object" && "result" in answer && !(answer.result instanceof Refusal);
 }
 
 function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
@@ -100,15 +104,14 @@ export class Reads {
   private readonly host: Host;
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
-  /** The node that last answered for a group. */
-  private readonly hints = new Map<number, number>();
-  private readonly silentUntil = new Map<number, number>();
+  private readonly hints: LeaderHints;
   private remote = 0;
   private waiting = 0;
 
   constructor(host: Host, calls: NodeCalls, context: ReadsContext) {
     this.host = host;
     this.context = context;
+    this.hints = new LeaderHints(host, context);
     this.lines = new ReadLines(host);
     this.calls = new ReadCalls(calls, this.clock);
     this.waits = new Waits(calls, context.node);
@@ -154,6 +157,58 @@ export class Reads {
   /** A read was not answered where this node looked. */
   missed(): void {
     this.context.missed();
+  }
+
+  /**
+   * The usual read of a group that another node leads, with a fraction of what attempts allocate: the value that it answers, or else
+   * what `goOn` makes of it. `undefined`: it is not so usual.
+   */
+  askLeader(
+    group: number,
+    request: Uint8Array,
+    call: CallSettings,
+    target: CallTarget,
+    goOn: (first: FirstAsked) => Promise<unknown>,
+  ): Promise<unknown> | undefined {
+    const node = this.hints.of(group);
+    if (!this.hints.isGood(node) || this.host.replica(group)?.leading) return;
+    if (call.signal !== undefined || call.consistency === "stale") return;
+    if (this.remote >= REMOTE_READS_MAX || request.length > ANSWER_BYTES_MAX) return;
+    return new Promise((resolve, reject) => {
+      this.checkOpen();
+      this.clock.start();
+      const now = this.clock.now();
+      const [kind, until] = [READ_KIND.linearizable, now + leaderLimit(call)];
+      const question = {
+        group,
+        kind,
+        request,
+        isPutOff: false,
+        call,
+        target,
+        until,
+        persists: true,
+      };
+      const answered = (answer: Asked) => {
+        this.count(-1);
+        try {
+          if (isValue(answer)) resolve(resultValue(answer.result));
+          else resolve(goOn({ node, question, outcome: () => Promise.resolve(answer) }));
+        } catch (error) {
+          reject(error);
+        }
+      };
+      this.count(1);
+      this.calls.ask(node, question, now, answered, (error) => {
+        this.count(-1);
+        resolve(goOn({ node, question, outcome: () => Promise.reject(error) }));
+      });
+    });
+  }
+
+  private count(reads: number): void {
+    this.waiting += reads;
+    this.remote += reads;
   }
 
   /**
@@ -259,11 +314,11 @@ export class Reads {
       until: Number.POSITIVE_INFINITY,
       persists: false,
     };
-    const asked = new Set([this.context.node]);
+    const asked = [this.context.node];
     for (;;) {
-      const node = this.next(group, this.hintOf(group), asked);
+      const node = this.hints.next(group, this.hints.of(group), asked);
       if (node === undefined) return 0;
-      asked.add(node);
+      asked.push(node);
       const answer = await this.ask(node, question, this.clock.now()).catch(() => undefined);
       if (typeof answer === "object" && "leader" in answer && answer.leader !== 0) {
         return answer.leader;
@@ -328,25 +383,22 @@ export class Reads {
 
   private async elsewhere(question: Question, late: ReadAttempts | undefined): Promise<Attempt> {
     const { group, call, until } = question;
-    let asked: Set<number> | undefined;
+    const asked: number[] = [this.context.node];
     let miss: Miss = "no leader";
-    let hint = this.hintOf(group);
+    let hint = this.hints.of(group);
     this.remote++;
     try {
       for (;;) {
         const now = this.clock.now();
-        let node: number | undefined = hint;
-        // Nearly always the first hint is right, and nobody else need be thought of.
-        if (asked !== undefined || hint === 0 || this.silentUntil.has(hint)) {
-          asked ??= new Set([this.context.node]);
-          node = this.next(group, hint, asked);
-        }
-        if (node === undefined || now >= until || call.signal?.aborted) return miss;
-        const asking = this.ask(node, question, now, late);
+        const first = late?.first?.question.group === group ? late.first : undefined;
+        if (late !== undefined) late.first = undefined;
+        const node = first?.node ?? (now < until ? this.hints.next(group, hint, asked) : undefined);
+        if (node === undefined || call.signal?.aborted) return miss;
+        const asking = this.ask(node, question, now, late, first);
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
-          this.remember(group, node);
+          this.hints.remember(group, node);
           return answer;
         }
         if (answer === "put off") {
@@ -355,8 +407,7 @@ export class Reads {
           continue;
         }
         if (answer === "no answer") miss = answer;
-        asked ??= new Set([this.context.node]);
-        asked.add(node);
+        asked.push(node);
         hint = typeof answer === "object" ? answer.leader : 0;
       }
     } finally {
@@ -369,12 +420,16 @@ export class Reads {
     question: Question,
     now: number,
     late?: ReadAttempts,
+    first?: FirstAsked,
   ): Promise<ReadAnswer | Miss> {
     const { group, kind, call, until } = question;
     const coming = late?.coming?.get(nameOf(node, group, kind));
     const asking =
       coming === undefined
-        ? this.calls.ask(node, question, now)
+        ? (first?.outcome() ??
+          new Promise<Asked>((resolve, reject) =>
+            this.calls.ask(node, question, now, resolve, reject),
+          ))
         : within(coming, Math.min(call.timeout, until - now), undefined).then((come) =>
             come === ENDED ? { coming } : come,
           );
@@ -392,7 +447,7 @@ export class Reads {
           return this.unanswered(node, group, "TIMEOUT");
         }
         if (coming !== undefined) late?.came(nameOf(node, group, kind));
-        if (this.silentUntil.size > 0) this.silentUntil.delete(node);
+        this.hints.heard(node);
         return answer;
       },
       (error: unknown) => {
@@ -405,34 +460,7 @@ export class Reads {
   }
 
   private unanswered(node: number, group: number, code: ErrorCode): Miss {
-    if (this.hints.get(group) === node) this.hints.delete(group);
-    this.silentUntil.set(node, performance.now() + SILENT_MS);
+    this.hints.silent(group, node);
     return code === "TIMEOUT" ? "no answer" : "no leader";
-  }
-
-  private hintOf(group: number): number {
-    const leader = this.host.replica(group)?.leader ?? 0;
-    return leader !== 0 && leader !== this.context.node ? leader : (this.hints.get(group) ?? 0);
-  }
-
-  /** The node to ask next: the hint, then members; those that were silent of late come last. */
-  private next(group: number, hint: number, asked: ReadonlySet<number>): number | undefined {
-    const candidates = hint === 0 ? [] : [hint];
-    candidates.push(...this.context.members(group));
-    const open = candidates.filter((node) => !asked.has(node));
-    const now = performance.now();
-    return open.find((node) => (this.silentUntil.get(node) ?? 0) <= now) ?? open[0];
-  }
-
-  private remember(group: number, node: number): void {
-    const { hints } = this;
-    if (hints.get(group) === node) return;
-    hints.delete(group);
-    hints.set(group, node);
-    if (hints.size <= LEADER_HINTS_MAX) return;
-    for (const oldest of hints.keys()) {
-      hints.delete(oldest);
-      break;
-    }
   }
 }

@@ -1,0 +1,68 @@
+/** Whom to ask for a read of a group: who is known to lead, who has answered last, and who has been silent. */
+import type { Host } from "../host/host.ts";
+import { LEADER_HINTS_MAX } from "../limits.ts";
+
+/** How long a node that did not answer is asked after all others, in milliseconds. */
+const SILENT_MS = 1000;
+
+/** What is known of the cluster. */
+export interface HintsContext {
+  /** This node's id. */
+  readonly node: number;
+  /** The nodes that may hold a replica of the group, in the order in which to ask them. */
+  members(group: number): readonly number[];
+}
+
+/** See the head of this file. */
+export class LeaderHints {
+  private readonly host: Pick<Host, "replica">;
+  private readonly context: HintsContext;
+  /** The node that last answered for a group. */
+  private readonly hints = new Map<number, number>();
+  private readonly silentUntil = new Map<number, number>();
+
+  constructor(host: Pick<Host, "replica">, context: HintsContext) {
+    this.host = host;
+    this.context = context;
+  }
+
+  /** The other node that is likely to lead; 0: none. */
+  of(group: number): number {
+    const leader = this.host.replica(group)?.leader ?? 0;
+    return leader !== 0 && leader !== this.context.node ? leader : (this.hints.get(group) ?? 0);
+  }
+
+  /** Need nobody else be thought of? */
+  isGood(hint: number): boolean {
+    return hint !== 0 && !this.silentUntil.has(hint);
+  }
+
+  /** The node to ask next: the hint, then members; those that were silent of late come last. */
+  next(group: number, hint: number, asked: readonly number[]): number | undefined {
+    if (this.isGood(hint) && !asked.includes(hint)) return hint;
+    const candidates = [hint, ...this.context.members(group)];
+    const open = candidates.filter((node) => node !== 0 && !asked.includes(node));
+    const now = performance.now();
+    return open.find((node) => (this.silentUntil.get(node) ?? 0) <= now) ?? open[0];
+  }
+
+  /** A node has said anything. */
+  heard(node: number): void {
+    if (this.silentUntil.size > 0) this.silentUntil.delete(node);
+  }
+
+  /** It has not. */
+  silent(group: number, node: number): void {
+    if (this.hints.get(group) === node) this.hints.delete(group);
+    this.silentUntil.set(node, performance.now() + SILENT_MS);
+  }
+
+  /** It has answered for a group. */
+  remember(group: number, node: number): void {
+    const { hints } = this;
+    if (hints.get(group) === node) return;
+    hints.delete(group);
+    hints.set(group, node);
+    if (hints.size > LEADER_HINTS_MAX) hints.delete(hints.keys().next().value as number);
+  }
+}
