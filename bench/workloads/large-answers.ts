@@ -5,7 +5,7 @@ import { PATIENT } from "../slow-node.ts";
 import type { Workload } from "../suite.ts";
 
 const BYTES = 100_000;
-const GETS = 10_000;
+const GETS = 30_000;
 const FEW = 64;
 
 export const largeAnswers: Workload = {
