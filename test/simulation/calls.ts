@@ -51,7 +51,7 @@ const SLOW_MS = 2_000;
 /** Why calls may fail while nodes and shards come and go. */
 export const EXPECTED: readonly string[] = [
   ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE"],
-  ...["ABORTED", "OVERLOADED"],
+  "ABORTED",
 ];
 
 /** Is it such a failure? */
@@ -99,7 +99,12 @@ export class Calls {
       this.tookEffect(call);
     } catch (error) {
       const hasFailed = error instanceof RaftKVError && error.code === "COMMAND_FAILED" && fails;
-      const outcome = hasFailed ? "not applied" : this.judged(error);
+      // Those with a time limit of their own may be taken back.
+      const isTakenBack =
+        error instanceof RaftKVError &&
+        error.code === "OVERLOADED" &&
+        options?.timeout !== undefined;
+      const outcome = hasFailed ? "not applied" : isTakenBack ? error.outcome : this.judged(error);
       call.outcome = outcome === "not applied" ? outcome : "unknown";
     }
     this.pending.delete(call);

@@ -166,8 +166,8 @@ const KEPT_BUGS: readonly KnownBug[] = [
             this.settled(request, undefined);
           },
       ),
-    breach: /missed|lacks|took effect 0 times|and then undefined|a walk passed/,
-    seed: 4,
+    breach: /missed|lacks|took effect 0 times|and then undefined/,
+    seed: 1,
   },
   {
     name: "a line is run on a value that is not committed",
