@@ -321,6 +321,15 @@ test("questions of one tick about who leads share a call per node", async () => 
   expect([network.node(2).called, network.node(3).called]).toEqual([1, 0]);
 });
 
+test("a node that has too much is not taken for the leader any more", async () => {
+  const { one, two } = cluster();
+  await read(one);
+  vi.spyOn(one.calls, "call").mockRejectedValueOnce(new RaftKVError("OVERLOADED", "too many"));
+  await expect(read(one)).rejects.toMatchObject({ code: "OVERLOADED" });
+  expect(await read(one)).toBe("new");
+  expect(two.called).toBe(2);
+});
+
 test("a call of reads that is none is refused", async () => {
   const { one } = cluster();
   for (const reads of [undefined, 5, [5], [["9", 0, new Uint8Array(0)]], [[9, 0, "x"]]]) {
@@ -463,12 +472,14 @@ test.each(["timeout", "signal"])(
       () => "new",
       () => Promise.all(Array.from({ length: 500 }, () => read(one))),
     );
+    // Behind a slow one all wait for their turn.
+    await read(two);
     ran.mockClear();
     const ends = eleven(limited());
     await read(two, long);
-    expect(ran).toHaveBeenCalledTimes(3);
-    expect(await ends).toEqual([...Array(7).fill("new"), ...Array(4).fill("OVERLOADED")]);
-    expect(ran).toHaveBeenCalledTimes(8);
+    expect(ran).toHaveBeenCalledTimes(2);
+    expect(await ends).toEqual([...Array(6).fill("new"), ...Array(5).fill("OVERLOADED")]);
+    expect(ran).toHaveBeenCalledTimes(7);
     expect(new Set(await eleven(DEFAULT_CALL))).toEqual(new Set(["new"]));
   },
 );

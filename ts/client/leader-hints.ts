@@ -53,8 +53,13 @@ export class LeaderHints {
 
   /** It has not. */
   silent(group: number, node: number): void {
-    if (this.hints.get(group) === node) this.hints.delete(group);
+    this.forget(group, node);
     this.silentUntil.set(node, performance.now() + SILENT_MS);
+  }
+
+  /** It may not be the one to ask any more. */
+  forget(group: number, node: number): void {
+    if (this.hints.get(group) === node) this.hints.delete(group);
   }
 
   /** It has answered for a group. */

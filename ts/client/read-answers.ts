@@ -33,7 +33,8 @@ export async function answerReads(host: Host, message: object): Promise<Rows> {
   const room = { left: mayPutOff === true ? ANSWER_BYTES : Number.POSITIVE_INFINITY };
   const answers = reads.map((read) => answerRead(host, read, room));
   if (answers.every(Array.isArray)) return new Rows(answers);
-  return new Rows(await (mayHurry === true ? hurried(answers, room) : Promise.all(answers)));
+  const isHurried = mayPutOff === true && mayHurry === true;
+  return new Rows(await (isHurried ? hurried(answers, room) : Promise.all(answers)));
 }
 
 /** Puts off what has no answer soon after the first has one: a group without its majority may take seconds. */

@@ -454,6 +454,7 @@ export class Reads {
         if (coming !== undefined) late?.came(nameOf(node, group, kind));
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
         if (code !== "OVERLOADED") return this.unanswered(node, group, code);
+        this.hints.forget(group, node);
         throw callError("OVERLOADED", "not applied", question.target, error);
       },
     );
