@@ -44,7 +44,7 @@ export const largeAnswers: Workload = {
             unit: "x",
             values: [all.resident / few.resident],
           },
-          { what: "its longest turn", unit: "ms", values: [all.turn] },
+          { what: "its longest turn once all are made", unit: "ms", values: [all.turn] },
         ],
       };
     } finally {

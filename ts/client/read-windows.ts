@@ -1,6 +1,6 @@
 /**
  * Bounds what the reads that are under way to other nodes will take: bytes of answers here, and time there. Further ones
- * wait in this process, where they cost next to nothing and can still be given up.
+ * wait in this process, where they can still be given up.
  *
  * Nobody knows an answer before it comes, so a read weighs what those of its group have of late. A group that is
  * flooded, or does not answer, leaves each of the others its share.

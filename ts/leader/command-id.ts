@@ -7,7 +7,7 @@
  * from others with its id.
  */
 import { createHash, hash } from "node:crypto";
-import { encodeValue, writtenValue } from "../codec/value.ts";
+import { encodeValue, lendEncoded } from "../codec/value.ts";
 import { ID_RESULT_BYTES_MAX } from "../limits.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
@@ -38,8 +38,7 @@ export class CommandId {
   private session: Sender | null = null;
 
   constructor(key: Uint8Array, id: string, argument: Uint8Array) {
-    const { bytes, length } = writtenValue(id);
-    const name = sha256(key, bytes.subarray(0, length));
+    const name = sha256(key, lendEncoded(id));
     this.request = name.readUIntBE(0, 6) * 16 + ((name[6] as number) >> 4);
     this.checksum = sha256(name, argument).subarray(0, CHECKSUM_BYTES);
   }

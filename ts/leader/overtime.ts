@@ -59,15 +59,17 @@ export class Overtime implements LeftOver {
   /** Has one of them wait, if their time is over. Whether it does. */
   defers(key: LiveKey): boolean {
     if (key.waiting.length === 0 || !this.slice.isOver()) return false;
-    if (!key.isOpen) this.waiting.push(key);
-    key.isClosed = this.isShort = true;
+    this.close(key);
     this.context.shares.queue(ANYBODY, this);
     return true;
   }
 
   /** Has further commands on a key wait for a commit, if one is to come. */
   putOff(key: LiveKey): void {
-    if (key.isClosed || !this.context.expectsCommit()) return;
+    if (!key.isClosed && this.context.expectsCommit()) this.close(key);
+  }
+
+  private close(key: LiveKey): void {
     if (!key.isOpen) this.waiting.push(key);
     key.isClosed = this.isShort = true;
   }
