@@ -1,7 +1,7 @@
 /** More reads than another node answers wait where they are made, and hold up no others. */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { type CallSettings, callError, DEFAULT_CALL } from "../../ts/client/call.ts";
+import { type CallSettings, callError, DEFAULT_CALL, OWN_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { READS_HELD_MANY, READS_WEIGHT_MAX, STACKS_PER_SECOND_MAX } from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
@@ -102,6 +102,16 @@ test("a group whose answers do not come leaves room for others", async () => {
   const others = read(2 * ROOM, {}, OTHER);
   await pass();
   expect([stuck, others]).toEqual([{}, { ok: 2 * ROOM }]);
+});
+
+test("raft-kv's own reads pass those that wait", async () => {
+  const { three, read, pass } = await cluster();
+  const stuck = read(10 * ROOM);
+  await pass();
+  three.slowUntil = undefined;
+  const own = read(2 * ROOM, OWN_CALL);
+  await pass();
+  expect([stuck, own]).toEqual([{}, { ok: 2 * ROOM }]);
 });
 
 test("those that wait end at their own time or signal, and never run", async () => {

@@ -1,6 +1,6 @@
 /** Which commands a client takes back, and when. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
-import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
+import { type CallSettings, DEFAULT_CALL, OWN_CALL } from "../../ts/client/call.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { WITHDRAWN } from "../../ts/shard/withdrawn.ts";
 import {
@@ -41,7 +41,11 @@ async function overrun(applied: readonly number[], settings = () => DEFAULT_CALL
 it("takes back what waits long at a busy shard, and leaves it to the leader what came of it", async () => {
   await overrun([7, 8]);
   const [kept, skipped, run] = [call(), call(), call()];
-  const others = [call({ ...DEFAULT_CALL, timeout: 9_000 }), call(DEFAULT_CALL, OTHER)];
+  const others = [
+    call({ ...DEFAULT_CALL, timeout: 9_000 }),
+    call(DEFAULT_CALL, OTHER),
+    call(OWN_CALL),
+  ];
   unsent.add(3);
   await pass(1_200);
   expect([told(), kept]).toEqual([[], []]);

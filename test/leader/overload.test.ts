@@ -1,6 +1,6 @@
 /** More calls than a shard gets through cost those that do not fit, and no others. */
 import { setImmediate as turn } from "node:timers/promises";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import type { CallOptions, RaftKVError } from "../../ts/index.ts";
 import { SHARE_MS } from "../../ts/limits.ts";
 import { coreOf } from "../node/support/checksums.ts";
@@ -79,4 +79,46 @@ it.each(["timeout", "signal"])("a flood of commands with a %s is served in part"
   expect(countsAfter(TURNED_AWAY)).toEqual(new Set([1]));
   expect(new Set(counts.filter((_, key) => key % 10 === 1))).toEqual(new Set([1]));
   expect(new Set(ends.filter((_, key) => isPatient(key)))).toEqual(new Set(["ok"]));
+});
+
+it("a shard with too many queries is walked over, looked into and split", async () => {
+  const { leader, follower, other } = await start();
+  await Promise.all(
+    Array.from({ length: 1_000 }, (_, key) => leader.kv.command("kv", key, "hurry")),
+  );
+  const ends = new Set<string>();
+  const timer = setInterval(() => {
+    for (let key = 0; key < 80; key++)
+      void endOf((key % 2 === 0 ? follower : other).kv.query("kv", key, 1)).then((end) =>
+        ends.add(end),
+      );
+  }, 10);
+  onTestFinished(() => clearInterval(timer));
+  await eventually("queries to be turned away", () => ends.has(TURNED_AWAY), 30_000);
+  const keys = [];
+  for await (const key of follower.kv.keys("kv")) keys.push(key);
+  expect(keys).toHaveLength(1_000);
+  expect(await follower.fleet.admin.get("kv", 999)).toMatchObject({ value: 1 });
+  await follower.kv.setKeyspacePolicy("kv", { maxShards: 2 });
+  await follower.fleet.admin.split("kv_0");
+  expect(await follower.fleet.admin.shards("kv")).toHaveLength(2);
+}, 90_000);
+
+it("a command on all keys is not left half done behind a line that grows", async () => {
+  const { follower } = await start();
+  const keys = Array.from({ length: 100 }, (_, at) => at + 1);
+  await Promise.all(keys.map((key) => follower.kv.command("kv", key, "add")));
+  const { client } = coreOf(follower);
+  const send = client.command.bind(client);
+  const lines = [700, 1_500, 2_300];
+  using _steps = vi.spyOn(client, "command").mockImplementation((...step) => {
+    const ahead = step[3]?.place === undefined ? 0 : (lines.shift() ?? 0);
+    for (let left = ahead; left > 0; left--) void follower.kv.command("kv", 0, "add", PATIENT);
+    return send(...step);
+  });
+  await follower.kv.commandOnAllKeysInShard("kv_0", "add", { timeout: 2_000, retry: 0 });
+  expect(lines).toEqual([]);
+  expect(new Set(await Promise.all(keys.map((key) => follower.kv.query("kv", key, null))))).toEqual(
+    new Set([2]),
+  );
 });

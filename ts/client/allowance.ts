@@ -45,7 +45,7 @@ export class Allowance {
   /** The milliseconds that a call may wait; without one, the least that any may. */
   at(now: number, call?: CallSettings): number {
     let least = Number.POSITIVE_INFINITY;
-    if (this.overruns.size === 0) return least;
+    if (this.overruns.size === 0 || call?.isOwn) return least;
     for (const [magnitude, overrun] of this.overruns) {
       const allowed = Math.max(WAIT_MS_MIN, overrun.time * AT_FIRST + (now - overrun.at) * GROWTH);
       if (allowed >= overrun.time) this.overruns.delete(magnitude);

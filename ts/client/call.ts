@@ -24,6 +24,8 @@ export interface CallSettings {
   readonly trace?: { attempts: number } | undefined;
   /** For a command without a key that follows a hash from shard to shard; no caller sets it. */
   readonly place?: CallPlace;
+  /** A step of raft-kv's own work, such as a split or a walk over keys: a shard with too many calls does not turn it away. */
+  readonly isOwn?: true;
 }
 
 /** Where a command without a key begins in a keyspace's hash space: at the shard that owns a hash. */
@@ -65,6 +67,9 @@ export const DEFAULT_CALL: CallSettings = {
   shardLockRetryInterval: 200,
   consistency: "linearizable",
 };
+
+/** Those of raft-kv's own calls. */
+export const OWN_CALL: CallSettings = { ...DEFAULT_CALL, isOwn: true };
 
 /** How long a call waits for a leader in all, in milliseconds. */
 export function leaderLimit({ timeout, retry, retryInterval }: CallSettings): number {

@@ -26,6 +26,7 @@ import {
   callError,
   DEFAULT_CALL,
   leaderLimit,
+  OWN_CALL,
 } from "./call.ts";
 import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
@@ -155,7 +156,7 @@ export class Queries {
   /** What the key's shard stores under it, without the module's code: a `ValueReply`. */
   async stored(
     key: unknown,
-    call: CallSettings = DEFAULT_CALL,
+    call: CallSettings = OWN_CALL,
   ): Promise<{ readonly hash: number; readonly reply: unknown }> {
     const found = this.hashOf(key);
     if (found === null) {

@@ -81,6 +81,8 @@ interface Batch {
   readonly node: number;
   /** The group of reads that were put off; `null`: others, of any groups. */
   readonly apart: number | null;
+  /** Those of raft-kv itself have turns of their own there. */
+  readonly isOwn: boolean;
   readonly reads: WireRead[];
   readonly waiting: Waiter[];
   limitMs: number;
@@ -118,7 +120,7 @@ export class ReadCalls {
     resolve: (answer: Asked) => void,
     reject: (error: unknown) => void,
   ): void {
-    const window = this.windows.of(question.group, node);
+    const window = this.windows.of(question.group, question.call, node);
     const waiter = { window, weight: 0, timeoutMs: 0, resolve, reject };
     if (this.windows.isOpen(window)) this.add(question, waiter, now);
     else this.hold(question, waiter, now);
@@ -151,7 +153,7 @@ export class ReadCalls {
     const left = Math.ceil(question.until - now);
     waiter.timeoutMs = Math.min(Math.ceil(call.timeout), left);
     waiter.weight = this.windows.enter(window);
-    const batch = this.batch(window.node, question.isPutOff ? group : null);
+    const batch = this.batch(window.node, question.isPutOff ? group : null, call.isOwn === true);
     batch.reads.push([group, kind, request]);
     batch.waiting.push(waiter);
     batch.limitMs = Math.max(
@@ -168,11 +170,13 @@ export class ReadCalls {
     }
   }
 
-  private batch(node: number, apart: number | null): Batch {
-    for (const open of this.open) if (open.node === node && open.apart === apart) return open;
+  private batch(node: number, apart: number | null, isOwn: boolean): Batch {
+    for (const open of this.open)
+      if (open.node === node && open.apart === apart && open.isOwn === isOwn) return open;
     const batch: Batch = {
       node,
       apart,
+      isOwn,
       reads: [],
       waiting: [],
       limitMs: 0,
@@ -200,9 +204,16 @@ export class ReadCalls {
     else this.underWay.set(node, count);
   }
 
-  private send({ node, apart, limitMs, waitMs, reads, waiting }: Batch): void {
+  private send({ node, apart, isOwn, limitMs, waitMs, reads, waiting }: Batch): void {
     const mayHurry = apart === null;
-    const message = { type: READ_CALL, reads: new Rows(reads), mayPutOff: true, mayHurry, waitMs };
+    const message = {
+      type: READ_CALL,
+      reads: new Rows(reads),
+      mayPutOff: true,
+      mayHurry,
+      waitMs,
+      isOwn,
+    };
     const call = this.calls.call(node, message, limitMs);
     const answers = call.then((reply) => answersIn(reply, waiting.length));
     this.count(node, 1);

@@ -3,7 +3,8 @@
  * wait in this process, where they can still be given up.
  *
  * Nobody knows an answer before it comes, so a read weighs what those of its group have of late. A group that is
- * flooded, or does not answer, leaves each of the others its share.
+ * flooded, or does not answer, leaves each of the others its share. raft-kv's own reads of a group count as another group:
+ * the split that would end a flood is not to wait in it.
  */
 import {
   LEADER_HINTS_MAX,
@@ -14,6 +15,7 @@ import {
   TIME_LIMIT_CHECK_MS,
 } from "../limits.ts";
 import { Allowance } from "./allowance.ts";
+import type { CallSettings } from "./call.ts";
 
 /** Of how many answers the mean counts. */
 const ANSWERS_OF_LATE = 64;
@@ -91,19 +93,20 @@ export class ReadWindows {
     this.now = now;
   }
 
-  /** What is known of a group's reads. */
-  group(id: number): GroupReads {
-    let group = this.groups.get(id);
+  /** What is known of such reads of a group. */
+  group(id: number, { isOwn }: CallSettings): GroupReads {
+    const key = isOwn ? ~id : id;
+    let group = this.groups.get(key);
     if (group !== undefined) return group;
     if (this.groups.size >= LEADER_HINTS_MAX) this.groups.clear();
     group = new GroupReads();
-    this.groups.set(id, group);
+    this.groups.set(key, group);
     return group;
   }
 
   /** The window of a group at a node. */
-  of(id: number, node: number): ReadWindow {
-    const group = this.group(id);
+  of(id: number, call: CallSettings, node: number): ReadWindow {
+    const group = this.group(id, call);
     for (const window of group.windows) if (window.node === node) return window;
     const window = { group, node, weight: 0, heardAt: 0, line: undefined };
     group.windows = [window, ...group.windows.filter(({ weight }) => weight > 0)];

@@ -118,7 +118,8 @@ export class Reads {
     const queue = new ReadQueue();
     calls.handle(READ_CALL, (message, { node }) => {
       const waitMs = "waitMs" in message ? Number(message.waitMs) : Number.POSITIVE_INFINITY;
-      return queue.take(node, waitMs, () => answerReads(host, message));
+      const isOwn = "isOwn" in message && message.isOwn === true;
+      return queue.take(isOwn ? ~node : node, waitMs, () => answerReads(host, message));
     });
   }
 
@@ -361,7 +362,7 @@ export class Reads {
     const now = this.clock.now();
     const overrun = overrunOf(call, now - until + leaderLimit(call));
     if (overrun !== undefined && miss === "no answer" && group !== null)
-      this.calls.windows.group(group).allowance.shorten(overrun, now);
+      this.calls.windows.group(group, call).allowance.shorten(overrun, now);
     return call.signal?.aborted
       ? callError("ABORTED", "not applied", target)
       : missError(miss, target);

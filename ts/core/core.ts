@@ -4,7 +4,7 @@
  */
 import { BackupReadings } from "../admin/backup/readings.ts";
 import { NodeReports } from "../admin/reports.ts";
-import { type CallSettings, type CallTarget, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, type CallTarget, OWN_CALL } from "../client/call.ts";
 import { Client } from "../client/client.ts";
 import { withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
@@ -284,7 +284,7 @@ export class Core implements CoreView, HostListener {
   }
 
   /** Sends a command to a group as a whole. */
-  command(group: number, argument: unknown, call: CallSettings = DEFAULT_CALL): Promise<unknown> {
+  command(group: number, argument: unknown, call: CallSettings = OWN_CALL): Promise<unknown> {
     return this.client.command(groupRoute(group), NO_KEY, argument, call);
   }
 

@@ -3,7 +3,7 @@
  * not what their leaders' are, and has them rebuilt. The system's own groups are left out: their
  * code is raft-kv's.
  */
-import { DEFAULT_CALL } from "../client/call.ts";
+import { OWN_CALL } from "../client/call.ts";
 import type { Client } from "../client/client.ts";
 import { FOR_HOSTS, groupRoute } from "../client/outbox.ts";
 import { Comparisons } from "../cluster/comparisons.ts";
@@ -21,7 +21,7 @@ import type { LocalGroups } from "./groups.ts";
 import { schedule } from "./schedule.ts";
 
 /** A comparison is done again at its next turn rather than sent again. */
-const ONE_ATTEMPT = { ...DEFAULT_CALL, timeout: COMPARISON_COMMAND_MS, retry: 0 };
+const ONE_ATTEMPT = { ...OWN_CALL, timeout: COMPARISON_COMMAND_MS, retry: 0 };
 
 /** A leader tells a follower what the checksum of its state is. */
 const COMPARE_CALL = "replicaIsCompared";

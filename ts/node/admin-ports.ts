@@ -1,7 +1,7 @@
 /** What administration is given of this node. */
 import type { AdminPorts } from "../admin/ports.ts";
 import type { ShardInformation } from "../admin/types.ts";
-import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { FOR_HOSTS, groupRoute } from "../client/outbox.ts";
 import type { Key } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
@@ -28,7 +28,7 @@ import { NodeScheduleReads } from "./schedule-reads.ts";
 
 /** A command with megabytes of entries may take long on a busy disk. */
 const SHARD_COMMAND_CALL: CallSettings = {
-  ...DEFAULT_CALL,
+  ...OWN_CALL,
   timeout: 5_000,
   retry: 2,
   retryInterval: 200,
@@ -105,7 +105,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   leader(group: number): Promise<number> {
-    return this.core.reads.leader(group, DEFAULT_CALL);
+    return this.core.reads.leader(group, OWN_CALL);
   }
 
   async fleetCommand(command: FleetCommand): Promise<void> {
@@ -129,7 +129,12 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   async beginChecksums(group: number): Promise<number> {
-    const begin = this.core.client.command(groupRoute(group), FOR_HOSTS, { type: "begin" });
+    const begin = this.core.client.command(
+      groupRoute(group),
+      FOR_HOSTS,
+      { type: "begin" },
+      OWN_CALL,
+    );
     return Number(await begin);
   }
 
@@ -139,7 +144,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   async shardRead(group: number, read: ShardRead): Promise<ShardReadReply> {
-    const result = await this.core.reads.read(group, encodeValue(read), DEFAULT_CALL, {});
+    const result = await this.core.reads.read(group, encodeValue(read), OWN_CALL, {});
     if (result instanceof EncodedResult) return decodeValue(result.bytes) as ShardReadReply;
     const message = result instanceof Refusal ? result.message : "a shard gave a plain value";
     throw new RaftKVError("INTERNAL", message);

@@ -62,6 +62,8 @@ export class AllKeys {
   ): Promise<void> {
     const { engine, client } = this.core;
     const patience = new Patience(EFFECTS_ROOM_WAIT_MS);
+    // A step also has the time that the last one took: behind a line that grows, the work would be left half done.
+    let { timeout } = call;
     for (let from = start; from < end; ) {
       const hash = from;
       const route = () => {
@@ -71,12 +73,15 @@ export class AllKeys {
       };
       const first = route();
       const command = shardCommand.allWithin(argument, { start: hash, end });
-      const placed = { ...call, place: { keyspace: keyspace.number, hash, route } };
+      const place = { keyspace: keyspace.number, hash, route };
+      const placed: CallSettings = { ...call, timeout, place, isOwn: true };
+      const begun = performance.now();
       try {
         if (engine.isEnding) throw callError("CLOSED", "not applied", { keyspace: keyspace.name });
         if (first === undefined) throw this.missing(keyspace.name);
         const reply = (await client.command(first, NO_KEY, command, placed)) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
+        timeout = call.timeout + (performance.now() - begun) / (call.retry + 1);
         // Its hook is far behind.
         if (reply.end === from) await waitForHook(keyspace.name, patience, call.signal);
         else patience.renew();

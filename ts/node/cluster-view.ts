@@ -3,7 +3,7 @@
  * there are. It reads that from the members of the fleet and of the directory, again when a call did
  * not find its group, and now and then; unless it has a replica.
  */
-import { DEFAULT_CALL } from "../client/call.ts";
+import { OWN_CALL } from "../client/call.ts";
 import { readAt } from "../client/read-calls.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -80,7 +80,7 @@ export class ClusterView implements GroupFinder {
     const { reads } = this.core;
     // Where it is led by a node that is not known yet, what any other says of it helps as well.
     for (const consistency of ["linearizable", "stale"] as const) {
-      const call = { ...DEFAULT_CALL, consistency };
+      const call = { ...OWN_CALL, consistency };
       const until = reads.clock.now() + call.timeout;
       const reading = reads.attempt(id, STATE, call, until, { group });
       const attempt = await reading.catch(() => undefined);
@@ -94,7 +94,7 @@ export class ClusterView implements GroupFinder {
   private async readAtSeeds(): Promise<Uint8Array | undefined> {
     const { calls, settings } = this.core;
     for (const seed of settings.seeds) {
-      const reading = readAt(calls, seed, FLEET_GROUP, STATE, DEFAULT_CALL.timeout);
+      const reading = readAt(calls, seed, FLEET_GROUP, STATE, OWN_CALL.timeout);
       const answer = await reading.catch(() => undefined);
       const state = typeof answer === "object" && "result" in answer ? answer.result : undefined;
       if (state instanceof EncodedResult) return state.bytes;

@@ -3,7 +3,7 @@
  * of from the nodes that lead. So it does while a replica has yet to catch up, as after the node's start: that would
  * give old values as present and old changes as new, and then lose its readers with a snapshot.
  */
-import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
@@ -26,7 +26,7 @@ import {
 } from "../shard/requests.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
-const READ_CALL: CallSettings = { ...DEFAULT_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };
+const READ_CALL: CallSettings = { ...OWN_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };
 /** Asks only where a group stands. */
 const HEAD: ShardRead = shardRead.feed({ after: -1, known: 0, bytes: 0 });
 
@@ -171,7 +171,7 @@ class NodeFeeds {
     const request = encodeValue(read);
     const once = async () => {
       const until = reads.clock.now() + READ_CALL.timeout;
-      const attempt = await reads.attempt(group, request, DEFAULT_CALL, until, {});
+      const attempt = await reads.attempt(group, request, OWN_CALL, until, {});
       return typeof attempt === "string" ? null : attempt.result;
     };
     const result = await (waits ? reads.read(group, request, READ_CALL, {}) : once()).catch(

@@ -1,5 +1,5 @@
 /** Reads the keys of a keyspace in the order of their hashes, from whichever shard owns them by then. */
-import { callError, DEFAULT_CALL } from "../client/call.ts";
+import { callError, OWN_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { type Miss, missError, ReadAttempts } from "../client/reads.ts";
 import { type Key, writeKey } from "../codec/key.ts";
@@ -77,7 +77,7 @@ export class KeyPages {
       if (this.isGone(keyspace)) return undefined;
       let miss: Miss | undefined;
       if (group !== null) {
-        const attempt = await core.reads.attempt(group, request, DEFAULT_CALL, end, target, late);
+        const attempt = await core.reads.attempt(group, request, OWN_CALL, end, target, late);
         if (typeof attempt === "string") miss = attempt;
         const reply = typeof attempt === "object" ? attempt.result : undefined;
         if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;
@@ -88,7 +88,7 @@ export class KeyPages {
       }
       core.checkOpen();
       // An attempt with next to no time would blame a leader that had no time to answer.
-      const left = end - DEFAULT_CALL.timeout - core.reads.clock.now();
+      const left = end - OWN_CALL.timeout - core.reads.clock.now();
       if (left < 0) {
         late.giveUp();
         if (miss !== undefined) throw missError(miss, target);

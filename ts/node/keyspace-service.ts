@@ -6,7 +6,7 @@
 import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
-import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, callError, OWN_CALL } from "../client/call.ts";
 import { afterEffect, asError, withOutcome } from "../client/failure.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
@@ -222,7 +222,7 @@ export class KeyspaceService {
     const { shards } = this.known(name);
     const { reads, shardSurvey, duties } = this.core;
     const groups = shards.map(({ group }) => group);
-    const leading = groups.map(async (group) => [group, await reads.leader(group, DEFAULT_CALL)]);
+    const leading = groups.map(async (group) => [group, await reads.leader(group, OWN_CALL)]);
     const leaders = new Map((await Promise.all(leading)) as [number, number][]);
     const standing = await shardSurvey.ask(leaders);
     // Without a majority nobody takes the place of a leader that is gone.

@@ -1,6 +1,6 @@
 /** Reads schedules for those who look at the cluster, see `ScheduleReads`. */
 import type { ScheduleReads, SomeKeys } from "../admin/ports.ts";
-import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, callError, OWN_CALL } from "../client/call.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import { EncodedResult } from "../machine/machine.ts";
@@ -13,7 +13,7 @@ import {
 } from "../shard/requests.ts";
 import type { LocalKeyspaces } from "./keyspaces.ts";
 
-const NEAREST: CallSettings = { ...DEFAULT_CALL, consistency: "stale", retry: 0 };
+const NEAREST: CallSettings = { ...OWN_CALL, consistency: "stale", retry: 0 };
 
 /** See the head of this file. */
 export class NodeScheduleReads implements ScheduleReads {

@@ -2,7 +2,7 @@
  * Takes steps of range transfers to the nodes that lead the shards, beside the commands of callers: these may
  * wait in a shard for the very keys that a step brings, and nothing that comes behind them gets through.
  */
-import { DEFAULT_CALL } from "../client/call.ts";
+import { OWN_CALL } from "../client/call.ts";
 import { ENDED, within } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
@@ -36,7 +36,7 @@ export class ShardSteps {
    */
   async carryOut(group: number, step: StepCommand): Promise<ShardReply | Refusal | undefined> {
     const { core } = this;
-    const leader = await core.reads.leader(group, DEFAULT_CALL);
+    const leader = await core.reads.leader(group, OWN_CALL);
     if (leader === core.nodeId) return this.here(group, step);
     if (leader === 0) throw notTaken();
     const message = { type: CALL, group, step };

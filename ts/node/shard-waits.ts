@@ -1,6 +1,6 @@
 /** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
 
-import { callError, DEFAULT_CALL } from "../client/call.ts";
+import { callError, OWN_CALL } from "../client/call.ts";
 import { Patience } from "../client/patience.ts";
 import { pause, pauseLonger } from "../client/pause.ts";
 import { ReadAttempts } from "../client/reads.ts";
@@ -35,7 +35,7 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     const asked = entry.shards.filter(({ group }) => !serving.has(group));
     const end = reads.clock.now() + GROUP_WAIT_MS_MAX - patience.spent;
     const attempts = asked.map(async ({ group }) => {
-      const answer = await reads.attempt(group, request, DEFAULT_CALL, end, target, late);
+      const answer = await reads.attempt(group, request, OWN_CALL, end, target, late);
       if (typeof answer === "object") serving.add(group);
     });
     await Promise.all(attempts);

@@ -1,6 +1,6 @@
 /** What workflows act through on this node: its client, its fleet and its replicas. */
 
-import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { refusalOf } from "../client/failure.ts";
 import { decodeMessage, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -31,7 +31,7 @@ import { ShardSteps } from "./shard-steps.ts";
 
 /** A read waits for the shard's leader for five seconds in all. */
 const SHARD_READ_CALL: CallSettings = {
-  ...DEFAULT_CALL,
+  ...OWN_CALL,
   timeout: 1000,
   retry: 4,
   retryInterval: 0,
@@ -104,7 +104,7 @@ export class NodePorts implements WorkflowPorts {
   /** A keyspace as the directory's leader has it, which this node's replica may be behind. */
   async keyspace(name: string): Promise<KeyspaceEntry | null> {
     const request = encodeValue({ type: "keyspace", name } satisfies DirectoryQuery);
-    const result = await this.core.reads.read(this.directoryGroup, request, DEFAULT_CALL, {});
+    const result = await this.core.reads.read(this.directoryGroup, request, OWN_CALL, {});
     if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
     return resultValue(result) as KeyspaceEntry | null;
   }
