@@ -1,4 +1,4 @@
-/** The limits of reads that other nodes are asked for; `limits.ts` gives them on. */
+/** The limits of reads that are not answered at once; `limits.ts` gives them on. */
 
 /** Reads of this node's callers that other nodes are asked for, at a time. */
 export const REMOTE_READS_MAX = 100_000;
@@ -20,3 +20,7 @@ export const READ_WEIGHT_PER_CALL: number = 1024 * 1024;
 export const READS_WEIGHT_MAX: number = 8 * 1024 * 1024;
 /** Where so many wait, no further one does that would not be in time: V8 would do little but look through them. */
 export const READS_HELD_MANY = 10_000;
+/** A query that runs for so many milliseconds is a slow one: to have it wait costs a fraction of that. */
+export const SLOW_QUERY_MS = 0.05;
+/** Queries of this node's callers that wait for their turn here. */
+export const SLOW_QUERIES_MAX = 100_000;

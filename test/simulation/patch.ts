@@ -1,6 +1,7 @@
 /** Other methods in place of the product's, for a while. */
 import type { CallSettings } from "../../ts/client/call.ts";
 import { Client } from "../../ts/client/client.ts";
+import { SlowQueries } from "../../ts/client/slow-queries.ts";
 import type { SlowRequest } from "../../ts/client/slow-request.ts";
 import { Admission } from "../../ts/leader/admission.ts";
 import { Crowd } from "../../ts/leader/crowd.ts";
@@ -51,6 +52,7 @@ export function simulateTurns(areLong: boolean): () => void {
   return together([
     patch(Gathering.prototype, "atTurnEnd", () => atEnd),
     patch(Shares.prototype, "atTurnEnd", () => atEnd),
+    patch(SlowQueries.prototype, "atTurnEnd", () => atEnd),
     patch(CloseDelays.prototype, "wait", () => wait),
   ]);
 }
@@ -67,6 +69,8 @@ export function slowCommands(): () => void {
   return together([
     patch(Slice.prototype, "isOver", byChance),
     patch(Shares.prototype, "isBurstOver", byChance),
+    patch(SlowQueries.prototype, "isTurnSpent", byChance),
+    patch(SlowQueries.prototype, "ran", () => () => true),
     patchGetter(TicketResults.prototype, "areMany", byChance()),
     patch(Client.prototype, "addFast", takenBackSoon),
   ]);

@@ -31,8 +31,9 @@ import {
 import { afterTurn, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
 import { isServing } from "./read-answers.ts";
+import { type FirstAsked, type Miss, ReadAttempts } from "./read-attempts.ts";
 import { Place } from "./read-lines.ts";
-import { type FirstAsked, type Miss, ReadAttempts, type Reads } from "./reads.ts";
+import type { Reads } from "./reads.ts";
 import type { WaitRound } from "./wait-for.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
@@ -69,6 +70,8 @@ export class Queries {
   private readonly writer = new Writer();
   /** The number of the next query that looks at the clock. */
   private nextTimed = TIMED_EVERY;
+  /** How many of the next answers here may be slow ones. */
+  private suspects = 0;
 
   constructor(host: Host, engine: NativeEngine, reads: Reads, keyspace: KeyspaceReplica) {
     this.host = host;
@@ -90,6 +93,7 @@ export class Queries {
   private watched(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     const start = performance.now();
     const turn = turnDue(start);
+    this.suspects ||= 1;
     const answer = this.ask(key, argument, call);
     if (turn !== undefined) {
       // Every query waits for the turn now, or many callers would take long to come to rest.
@@ -170,6 +174,35 @@ export class Queries {
   }
 
   private answer(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
+    return this.suspects === 0
+      ? this.answerNow(entry, argument, call)
+      : this.answerSuspect(entry, argument, call);
+  }
+
+  private answerSuspect(
+    entry: ShardEntry,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<unknown> {
+    const { slow } = this.reads;
+    const replica = this.host.replica(entry.shard.group);
+    if (replica !== undefined && slow.holds(replica, call)) {
+      this.suspects = TIMED_EVERY;
+      const own = copyValue(argument);
+      return slow.take(replica, call, this.target, (isReadable) =>
+        isReadable && findEntry(this.keyspace.index, entry.identity) === entry
+          ? this.answerNow(entry, own, call)
+          : this.ask(entry.key, own, call),
+      );
+    }
+    this.suspects--;
+    const begun = performance.now();
+    const answer = this.answerNow(entry, argument, call);
+    if (slow.ran(begun)) this.suspects = TIMED_EVERY;
+    return answer;
+  }
+
+  private answerNow(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
     const result = entry.shard.answer(
       entry,
       isPrimitive(argument) ? argument : copyValue(argument),
@@ -286,7 +319,14 @@ export class Queries {
       moved = undefined;
       if (call.trace !== undefined && sent++ > 0) call.trace.attempts++;
       if (group !== null && reads.isReachable(group)) {
-        const attempt = await reads.attempt(group, request, settings, until, target, attempts);
+        const attempt = await reads.attempt(
+          group,
+          request,
+          settings,
+          until + attempts.stood,
+          target,
+          attempts,
+        );
         if (typeof attempt === "string") {
           miss = attempt;
         } else if (!(attempt.result instanceof Refusal)) {
@@ -304,7 +344,7 @@ export class Queries {
       const now = reads.clock.now();
       if (miss !== "transfer") {
         transferSince = undefined;
-        await reads.wait(attempts, group, until, call, miss, target);
+        await reads.wait(attempts, group, until + attempts.stood, call, miss, target);
         continue;
       }
       moves = 0;

@@ -16,11 +16,10 @@ import {
 } from "../limits.ts";
 import { Allowance } from "./allowance.ts";
 import type { CallSettings } from "./call.ts";
+import { LinePace } from "./line-pace.ts";
 
 /** Of how many answers the mean counts. */
 const ANSWERS_OF_LATE = 64;
-/** Over how many milliseconds the pace of a line is measured. */
-const PACE_MS = 250;
 
 /** A read that waits for room. */
 export interface Held {
@@ -61,21 +60,7 @@ export interface ReadWindow {
 class Line {
   /** Those that go first, and the others. */
   readonly held: readonly [Set<Held>, Set<Held>] = [new Set(), new Set()];
-  /** The milliseconds from one to the next, in the last stretches of time. The best counts: a pause says little. */
-  paces = [0, 0, 0, 0];
-  private since: number | undefined;
-  private gone = 0;
-
-  /** One has gone. Long turns of the event loop count here: those who wait make them longer. */
-  moved(): void {
-    const now = performance.now();
-    this.since ??= now;
-    if (now - this.since >= PACE_MS) {
-      this.paces = [...this.paces.slice(1), (now - this.since) / this.gone];
-      [this.since, this.gone] = [now, 0];
-    }
-    this.gone++;
-  }
+  readonly pace: LinePace = new LinePace();
 }
 
 /** See the head of this file. Moments are readings of the callers' clock. */
@@ -121,7 +106,7 @@ export class ReadWindows {
   /** Would a further one wait for longer than is allowed, or among very many for longer than it has left? */
   isInVain({ line }: ReadWindow, allowed: number, left: number): boolean {
     if (line === undefined) return false;
-    const wait = line.held[1].size * Math.min(...line.paces);
+    const wait = line.pace.waitBehind(line.held[1].size);
     return wait > allowed || (wait > left && this.held >= READS_HELD_MANY);
   }
 
@@ -168,7 +153,7 @@ export class ReadWindows {
         held.delete(read);
         this.held--;
         if (read.lapses(now)) continue;
-        line.moved();
+        line.pace.moved();
         read.go(now);
       }
     }

@@ -12,11 +12,24 @@ import { type Replica, resultValue } from "../host/replica.ts";
 import { ANSWER_BYTES_MAX, REMOTE_READS_MAX, TIME_LIMIT_CHECK_MS } from "../limits.ts";
 import { Refusal, type Result } from "../machine/machine.ts";
 import { overrunOf } from "./allowance.ts";
-import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
+import {
+  type CallSettings,
+  type CallTarget,
+  callError,
+  DEFAULT_CALL,
+  leaderLimit,
+} from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { withOutcome } from "./failure.ts";
 import { type HintsContext, LeaderHints } from "./leader-hints.ts";
 import { answerReads, isServing, queried } from "./read-answers.ts";
+import {
+  type Attempt,
+  type FirstAsked,
+  type Miss,
+  missError,
+  ReadAttempts,
+} from "./read-attempts.ts";
 import {
   type Asked,
   type NodeCalls,
@@ -27,8 +40,9 @@ import {
   ReadCalls,
   type ReadKind,
 } from "./read-calls.ts";
-import { Place, ReadLines } from "./read-lines.ts";
+import { type Place, ReadLines } from "./read-lines.ts";
 import { ReadQueue } from "./read-queue.ts";
+import { SlowQueries } from "./slow-queries.ts";
 import { Waits } from "./waits.ts";
 import { ENDED, within } from "./within.ts";
 
@@ -43,41 +57,6 @@ export interface ReadsContext extends HintsContext {
   missed(): void;
   /** @throws `CLOSED` once the node is being closed */
   checkOpen(): void;
-}
-
-/** Why nobody answered a read: no node says that it leads, or the one that was asked is silent. */
-export type Miss = "no leader" | "no answer";
-
-/** What one look for an answer gave. */
-export type Attempt = { readonly result: Result } | Miss;
-
-/** What the supposed leader has said to `Reads.askLeader`, if that was no value. */
-export interface FirstAsked {
-  readonly node: number;
-  readonly question: Question;
-  outcome(): Promise<Asked>;
-}
-
-/**
- * The place of one read, and what its attempts have asked, and got no answer to in their time. Later ones wait for that: asked anew,
- * a node that is far or has much to say would never be in time, and each answer would hold up the next.
- * No other read may use them, for they may be older than it is.
- */
-export class ReadAttempts extends Place {
-  coming: Map<string, Promise<ReadAnswer>> | undefined;
-  /** The next attempt begins with this. */
-  first: FirstAsked | undefined;
-
-  /** A late answer has come. That is no news for those who wait for theirs: thousands would ask around for each. */
-  came(name: string): void {
-    this.coming?.delete(name);
-    this.giveUp();
-  }
-}
-
-/** The error of a call whose time is over. */
-export function missError(miss: Miss, target: CallTarget): RaftKVError {
-  return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
 }
 
 function nameOf(node: number, group: number, kind: ReadKind): string {
@@ -101,6 +80,11 @@ export class Reads {
   });
   readonly waits: Waits;
   readonly lines: ReadLines;
+  readonly slow: SlowQueries = new SlowQueries({
+    isElsewhere: (group) => this.isElsewhere(group),
+    isReadable: (replica) => this.isConfirmed(replica, DEFAULT_CALL.timeout, undefined),
+    checkOpen: () => this.checkOpen(),
+  });
   private readonly host: Host;
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
@@ -125,7 +109,7 @@ export class Reads {
 
   /** How many reads are not answered yet, those included that wait to be sent again. */
   get underWay(): number {
-    return this.waiting;
+    return this.waiting + this.slow.waiting;
   }
 
   /** Counts a read among those under way until it ends; then it leaves its place. */
@@ -237,11 +221,18 @@ export class Reads {
   ): Promise<Result> {
     const until = this.clock.now() + leaderLimit(call);
     for (;;) {
-      const attempt = await this.attempt(group, request, call, until, target, attempts);
+      const attempt = await this.attempt(
+        group,
+        request,
+        call,
+        until + attempts.stood,
+        target,
+        attempts,
+      );
       if (typeof attempt === "object") return attempt.result;
       check?.();
       if (call.trace !== undefined) call.trace.attempts++;
-      await this.wait(attempts, group, until, call, attempt, target);
+      await this.wait(attempts, group, until + attempts.stood, call, attempt, target);
     }
   }
 
@@ -271,14 +262,16 @@ export class Reads {
       isTimeSpent = until - this.clock.now() < LEADER_POLL_MS;
     }
     if (isHere && replica !== undefined) {
-      // With very many that wait, further ones hold their callers up.
-      const result = queried(replica, request, isFetched || this.waiting > REMOTE_READS_MAX);
-      if (!(result instanceof Promise)) return { result };
-      const fetched = await within(result, Math.max(1, until - this.clock.now()), signal);
-      this.checkOpen();
-      return fetched === ENDED
-        ? "no answer"
-        : this.attempt(group, request, call, until, target, late, true);
+      if (late === undefined || isFetched || !this.slow.holds(replica, call))
+        return this.here(replica, request, call, until, target, late, isFetched);
+      const since = this.clock.now();
+      return this.slow.take(replica, call, target, (isReadable) => {
+        const stood = this.clock.now() - since;
+        late.stood += stood;
+        return isReadable
+          ? this.here(replica, request, call, until + stood, target, late, false)
+          : this.attempt(group, request, call, until + stood, target, late);
+      });
     }
     const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
@@ -296,6 +289,29 @@ export class Reads {
     if (failure !== undefined) throw withOutcome(failure, "not applied");
     // Others are not silent where the wait for a majority has left them next to no time.
     return isTimeSpent ? "no leader" : attempt;
+  }
+
+  /** Has this node's replica answer, which may do so now. */
+  private here(
+    replica: Replica,
+    request: Uint8Array,
+    call: CallSettings,
+    until: number,
+    target: CallTarget,
+    late: ReadAttempts | undefined,
+    isFetched: boolean,
+  ): Attempt | Promise<Attempt> {
+    const begun = performance.now();
+    // With very many that wait, further ones hold their callers up.
+    const result = queried(replica, request, isFetched || this.waiting > REMOTE_READS_MAX);
+    this.slow.ran(begun);
+    if (!(result instanceof Promise)) return { result };
+    return within(result, Math.max(1, until - this.clock.now()), call.signal).then((fetched) => {
+      this.checkOpen();
+      return fetched === ENDED
+        ? "no answer"
+        : this.attempt(replica.group, request, call, until, target, late, true);
+    });
   }
 
   /**

@@ -1,7 +1,7 @@
 /** Reads the keys of a keyspace in the order of their hashes, from whichever shard owns them by then. */
 import { callError, OWN_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
-import { type Miss, missError, ReadAttempts } from "../client/reads.ts";
+import { type Miss, missError, ReadAttempts } from "../client/read-attempts.ts";
 import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";

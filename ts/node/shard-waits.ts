@@ -3,7 +3,7 @@
 import { callError, OWN_CALL } from "../client/call.ts";
 import { Patience } from "../client/patience.ts";
 import { pause, pauseLonger } from "../client/pause.ts";
-import { ReadAttempts } from "../client/reads.ts";
+import { ReadAttempts } from "../client/read-attempts.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";

@@ -1,0 +1,120 @@
+/** Slow queries that a node answers for its own program leave its event loop to others too. */
+import { setImmediate as turn } from "node:timers/promises";
+import { expect, it, vi } from "vitest";
+import type { CallOptions, RaftKVNode } from "../../ts/index.ts";
+import { BURST_MS_MAX } from "../../ts/limits.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { startCluster } from "../node/support/cluster.ts";
+import { eventually } from "../node/support/waiting.ts";
+import { HASTY, PATIENT, start } from "./slow-shard.ts";
+
+const KEYS = 20;
+/** Some run before the first one is looked at, and a slice may follow. */
+const IN_A_TURN_MAX = 3 * BURST_MS_MAX;
+
+/** A cluster whose keys have counted to one on all nodes. */
+async function filled() {
+  const cluster = await start();
+  for (let key = 0; key < KEYS; key++) await cluster.leader.kv.command("kv", key, "hurry");
+  await eventually("the last key", () =>
+    cluster.follower.kv.query("kv", KEYS - 1, null, { consistency: "stale" }),
+  );
+  return cluster;
+}
+
+/** The answers of so many queries of a millisecond, and the codes of their errors. */
+async function burst(
+  { kv }: RaftKVNode,
+  length: number,
+  options?: CallOptions,
+): Promise<unknown[]> {
+  const ends = Array.from({ length }, (_, at) =>
+    kv.query("kv", at % KEYS, 1, options).catch(({ code }) => code),
+  );
+  return [...new Set(await Promise.all(ends))];
+}
+
+it.each([
+  { from: "leader", consistency: "linearizable", hasLease: true },
+  { from: "leader", consistency: "linearizable", hasLease: false },
+  { from: "follower", consistency: "stale", hasLease: false },
+] as const)(
+  "a burst that is longer than its time is served in short turns: %j",
+  async ({ from, consistency, hasLease }) => {
+    const { [from]: node, group, seen } = await filled();
+    if (!hasLease) vi.spyOn(coreOf(node).host.replica(group)!, "canRead").mockReturnValue(false);
+    expect(await burst(node, 1_500, { ...HASTY, consistency })).toEqual([1]);
+    expect(seen.slowRuns).toBe(1_500);
+    expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+  },
+);
+
+it("behind a line that is longer than its time a query is turned away, and those with an aborted signal do not run", async () => {
+  const { leader, seen } = await filled();
+  const caller = new AbortController();
+  const first = burst(leader, 20_000, { signal: caller.signal });
+  await eventually("the line to show its pace", () => seen.slowRuns > 2_000);
+  expect(await burst(leader, 1)).toEqual(["OVERLOADED"]);
+  const patient = burst(leader, 1, { ...PATIENT, retry: 100 });
+  const runs = seen.slowRuns;
+  caller.abort();
+  expect([await first, await patient, seen.slowRuns]).toEqual([[1, "ABORTED"], [1], runs + 1]);
+  expect(coreOf(leader).reads.underWay).toBe(0);
+});
+
+it("one that waits keeps its argument as it was", async () => {
+  const { leader, seen } = await filled();
+  const argument = [3];
+  const asked = [burst(leader, 500), leader.kv.query("kv", 0, argument)];
+  argument[0] = 100;
+  await Promise.all(asked);
+  expect(seen.slowRuns).toBe(503);
+});
+
+it.each(["leader", "shard"])("those that wait follow their keys to another %s", async (place) => {
+  const { leader, follower, seen } = await filled();
+  const { admin } = follower.fleet;
+  await follower.kv.setKeyspacePolicy("kv", { maxShards: 2 });
+  const caller = new AbortController();
+  const ahead = burst(leader, 30_000, { ...PATIENT, signal: caller.signal });
+  const last = burst(leader, KEYS, PATIENT);
+  const core = coreOf(follower);
+  await (place === "shard"
+    ? admin.split("kv_0")
+    : admin.transferLeader("kv_0", core.nameOf(core.nodeId)));
+  caller.abort();
+  expect([await last, await ahead]).toEqual([[1], [1, "ABORTED"]]);
+  expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
+});
+
+it.each([
+  ["CLOSED", (node: RaftKVNode) => node.close()],
+  ["NO_SUCH_KEYSPACE", (node: RaftKVNode) => node.kv.deregisterKeyspace("kv")],
+])("they end with %s", async (code, end) => {
+  const { leader } = await filled();
+  const ends = burst(leader, 20_000, PATIENT);
+  await end(leader);
+  expect(await ends).toEqual([1, code]);
+});
+
+it("none is answered by a leader that nobody confirms any more", async () => {
+  const { leader, group, seen } = await filled();
+  const replica = coreOf(leader).host.replica(group)!;
+  const ends = burst(leader, 2_000, HASTY);
+  await eventually("some to run", () => seen.slowRuns > 0);
+  using _lease = vi.spyOn(replica, "canRead").mockReturnValue(false);
+  using _round = vi.spyOn(replica, "readable").mockRejectedValue(new Error("cut off"));
+  expect(await ends).toContain("NO_LEADER");
+  expect(seen.slowRuns).toBeLessThan(1_000);
+});
+
+it("a node by itself answers all in the same tick", async () => {
+  const { counters, seen } = await start();
+  const [node] = (await startCluster(1)).nodes as [RaftKVNode];
+  await node.kv.init();
+  await node.kv.openKeyspace("kv", counters, null, { maxShards: 1 });
+  for (let key = 0; key < KEYS; key++) await node.kv.command("kv", key, "hurry");
+  await turn();
+  await burst(node, 500);
+  expect(seen.mostInTurn).toBe(500);
+});

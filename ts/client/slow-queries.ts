@@ -1,0 +1,141 @@
+/**
+ * Bounds how long slow queries of this node's own callers hold its event loop: other nodes would get no answers meanwhile, and
+ * take its groups over. Further ones wait in a line for each group, and run in slices.
+ *
+ * Promises: that wait is not counted as a call's time, so a burst of any length is served. Quick queries never begin a line.
+ */
+import type { Replica } from "../host/replica.ts";
+import { BURST_MS_MAX, SHARE_MS, SLOW_QUERIES_MAX, SLOW_QUERY_MS } from "../limits.ts";
+import { lengthAfter, Slice } from "../machine/slice.ts";
+import { forgetAborted, onceAborted } from "./abort-signals.ts";
+import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
+import { refuse } from "./event-loop.ts";
+import { LinePace } from "./line-pace.ts";
+
+/** Taken now: a test may fake timers. */
+const { setImmediate } = globalThis;
+
+/** What they ask of the node's reads. */
+export interface SlowQueriesContext {
+  /** Has the group other nodes? */
+  isElsewhere(group: number): boolean;
+  /** May a replica answer the reads that have begun by now? It does not reject. */
+  isReadable(replica: Replica): Promise<boolean>;
+  /** @throws `CLOSED` once the node is being closed */
+  checkOpen(): void;
+}
+
+interface Line {
+  readonly queries: Set<(isReadable: boolean) => void>;
+  readonly pace: LinePace;
+}
+
+/** See the head of this file. */
+export class SlowQueries {
+  /** How many wait. */
+  waiting = 0;
+  private readonly context: SlowQueriesContext;
+  private readonly lines = new Map<Replica, Line>();
+  /** The milliseconds that they have taken in this turn of the event loop, outside of slices. */
+  private spent = 0;
+  private isInSlice = false;
+
+  constructor(context: SlowQueriesContext) {
+    this.context = context;
+  }
+
+  /** A query has run since a moment. Whether it was a slow one. */
+  ran(begun: number): boolean {
+    const took = performance.now() - begun;
+    if (took < SLOW_QUERY_MS) return false;
+    if (this.isInSlice) return true;
+    if (this.spent === 0) this.atTurnEnd(this.turnEnds);
+    this.spent += took;
+    return true;
+  }
+
+  /** Has a query to wait that a replica could answer now? With very many that do, further ones hold their callers up. */
+  holds(replica: Replica, call: CallSettings): boolean {
+    if (!this.isTurnSpent() && !this.lines.has(replica)) return false;
+    if (this.isInSlice || call.isOwn || this.waiting >= SLOW_QUERIES_MAX) return false;
+    return this.context.isElsewhere(replica.group);
+  }
+
+  /**
+   * Has it wait. `goOn` hears whether the replica may still answer; if not, the query begins anew.
+   * @throws `OVERLOADED` behind a line that is longer than its time; `ABORTED`; `CLOSED`
+   */
+  take<T>(
+    replica: Replica,
+    call: CallSettings,
+    target: CallTarget,
+    goOn: (isReadable: boolean) => T | Promise<T>,
+  ): Promise<T> {
+    const { signal } = call;
+    if (signal?.aborted) return Promise.reject(callError("ABORTED", "not applied", target));
+    const { queries, pace } = this.lines.get(replica) ?? this.begin(replica);
+    if (pace.waitBehind(queries.size) > leaderLimit(call))
+      return refuse(callError("OVERLOADED", "not applied", target));
+    return new Promise((resolve, reject) => {
+      const leave = () => {
+        queries.delete(run);
+        this.waiting--;
+        if (signal !== undefined) forgetAborted(signal, abort);
+      };
+      const abort = () => {
+        leave();
+        reject(callError("ABORTED", "not applied", target));
+      };
+      const run = (isReadable: boolean) => {
+        leave();
+        try {
+          this.context.checkOpen();
+          resolve(goOn(isReadable));
+        } catch (error) {
+          reject(error);
+        }
+      };
+      queries.add(run);
+      this.waiting++;
+      if (signal !== undefined) onceAborted(signal, abort);
+    });
+  }
+
+  private begin(replica: Replica): Line {
+    const line: Line = { queries: new Set(), pace: new LinePace() };
+    this.lines.set(replica, line);
+    void this.workOff(replica, line);
+    return line;
+  }
+
+  private async workOff(replica: Replica, { queries, pace }: Line): Promise<void> {
+    const slice = new Slice();
+    do {
+      const leftAt = performance.now();
+      await new Promise<void>((resolve) => this.atTurnEnd(resolve));
+      const isReadable = replica.canRead() || (await this.context.isReadable(replica));
+      const now = performance.now();
+      slice.renew(lengthAfter(now - leftAt, SHARE_MS) / this.lines.size, now);
+      this.isInSlice = true;
+      for (const run of queries) {
+        pace.moved();
+        run(isReadable);
+        if (slice.isOver()) break;
+      }
+      this.isInSlice = false;
+    } while (queries.size > 0);
+    this.lines.delete(replica);
+  }
+
+  private isTurnSpent(): boolean {
+    return this.spent >= BURST_MS_MAX;
+  }
+
+  private atTurnEnd(callback: () => void): void {
+    setImmediate(callback);
+  }
+
+  private readonly turnEnds = (): void => {
+    this.spent = 0;
+  };
+}
