@@ -23,6 +23,21 @@ it("another node hears of its first commands before the last have run, and the s
   expect(keptEarly).toBeLessThan(kept() / 4);
 });
 
+it("commands that wait for longer than a call may are not sent again, with a replica or without", async () => {
+  const { nodes, seen, leader, group } = await start(4);
+  const others = nodes.filter((node) => node !== leader);
+  await eventually("one without a replica", () =>
+    others.some((node) => coreOf(node).host.replica(group) === undefined),
+  );
+  const calls = Array.from({ length: 18_000 }, (_, at) =>
+    others[at % 3]!.kv.command("kv", at, "add", PATIENT),
+  );
+  await Promise.all(calls);
+  // Behind whatever was sent again.
+  for (const { kv } of others) await kv.command("kv", 0, "add", PATIENT);
+  expect(seen.slowRuns).toBe(18_003);
+}, 90_000);
+
 it("results that have gone ahead and do not arrive hold nobody up", async () => {
   const { follower, leader } = await start();
   const { calls } = coreOf(leader);

@@ -9,8 +9,8 @@ export const PATIENT = { timeout: 60_000 };
 export const HASTY = { timeout: 1_000, retry: 0 };
 export const LONG_RESULT = "x".repeat(1_000_000);
 
-/** Three nodes with one shard of counters, whose commands are slow until one says otherwise. */
-export async function start() {
+/** Nodes with one shard of counters, whose commands are slow until one says otherwise. */
+export async function start(count = 3) {
   const seen = { isSlow: true, slowRuns: 0, longRuns: 0, inTurn: 0, mostInTurn: 0 };
   const work = () => {
     if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
@@ -43,7 +43,7 @@ export async function start() {
       return [count, 1];
     },
   };
-  const { nodes } = await startCluster(3, { electionTimeout: 3_000 });
+  const { nodes } = await startCluster(count, { electionTimeout: 3_000 });
   await Promise.all(nodes.map(({ kv }) => kv.init()));
   for (const { kv } of nodes) await kv.openKeyspace("kv", counters, null, { maxShards: 1 });
   await inPlace(nodes);
@@ -51,5 +51,5 @@ export async function start() {
   const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
   await eventually("one to lead", () => nodes.some(leads));
   const [follower, other] = nodes.filter((node) => !leads(node)) as [RaftKVNode, RaftKVNode];
-  return { leader: nodes.find(leads)!, follower, other, group, seen, counters };
+  return { nodes, leader: nodes.find(leads)!, follower, other, group, seen, counters };
 }

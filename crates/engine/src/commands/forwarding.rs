@@ -7,6 +7,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{Either, select};
@@ -124,7 +125,7 @@ impl Forward {
             let over = async {
                 select(
                     pin!(to.wait_until_over(&[asked, leader])),
-                    pin!(standstill(|| to.applied())),
+                    pin!(standstill(|| progress(&to, &links, asked))),
                 )
                 .await;
             };
@@ -182,14 +183,31 @@ pub(crate) async fn unless_replaced<T>(
 }
 
 /// Waits until a group has applied nothing for long. Until then commands that were sent again would only run twice.
-async fn standstill(applied: impl Fn() -> u64) {
+async fn standstill<F: Future<Output = u64>>(applied: impl Fn() -> F) {
+    // To ask may cost a call, and nearly all answers have come by then.
+    sleep(CALL_WAIT / 2).await;
+    let (mut before, mut pause) = (applied().await, CALL_WAIT / 2);
     loop {
-        let before = applied();
-        sleep(CALL_WAIT).await;
-        if applied() == before {
+        sleep(pause).await;
+        let now = applied().await;
+        if now <= before {
             return;
         }
+        (before, pause) = (now, CALL_WAIT);
     }
+}
+
+/// The last entry of a group that was applied: here, or else by the leader that was `asked`. 0 if that does not say.
+async fn progress(to: &Destination, links: &Links, asked: u64) -> u64 {
+    if let Destination::Here(group) = to {
+        return group.replica.given.load(Ordering::SeqCst);
+    }
+    let Some(leader) = to.other_members().into_iter().find(|it| it.node == asked) else {
+        return 0;
+    };
+    let group = Bytes::copy_from_slice(&to.queue().group.to_le_bytes());
+    let answer = links.call(&leader, method::PROGRESS, group).await;
+    answer.unwrap_or_default().try_get_u64_le().unwrap_or(0)
 }
 
 /// The member to ask: the leader if it is known, or one after the other.
@@ -217,7 +235,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_answer_is_waited_for_as_long_as_the_group_gets_on() {
         let begun = tokio::time::Instant::now();
-        standstill(|| begun.elapsed().min(CALL_WAIT * 3).as_secs()).await;
+        standstill(|| async { begun.elapsed().min(CALL_WAIT * 3).as_secs() }).await;
         assert_eq!(begun.elapsed(), CALL_WAIT * 4);
     }
 

@@ -77,14 +77,6 @@ impl Destination {
         }
     }
 
-    /// The last entry that was applied here; 0 without a replica.
-    pub(crate) fn applied(&self) -> u64 {
-        match self {
-            Destination::Here(group) => group.replica.given.load(Ordering::SeqCst),
-            Destination::Elsewhere(_) => 0,
-        }
-    }
-
     /// Waits until none of these leads any more, or this node hears of no leaders any more.
     pub(crate) async fn wait_until_over(&self, former: &[u64]) {
         match self {

@@ -1,6 +1,7 @@
 //! What engines ask each other beside Raft's requests.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::{Buf, Bytes};
 
@@ -58,6 +59,14 @@ pub(crate) async fn answer_call(
         method::STANDING => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
             answer_doubt(shared, group).await
+        }
+        method::PROGRESS => {
+            let group = body.try_get_u32_le().map_err(|_| malformed())?;
+            let led = shared
+                .find(group)
+                .filter(|it| it.replica.leadership.leader() == shared.identity.node);
+            let applied = led.map_or(0, |it| it.replica.given.load(Ordering::SeqCst));
+            Ok(Bytes::copy_from_slice(&applied.to_le_bytes()))
         }
         _ => Err(malformed()),
     }

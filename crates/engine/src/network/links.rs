@@ -34,6 +34,8 @@ pub(crate) mod method {
     pub(crate) const SILENCE: u32 = 7;
     /// How the receiving node's member stands, for one that may have forgotten entries: a group.
     pub(crate) const STANDING: u32 = 8;
+    /// The last entry that the receiving node has applied, if it leads, or 0: a group. Earlier releases refuse it.
+    pub(crate) const PROGRESS: u32 = 9;
 }
 
 /// Another node said that this one is no member of a group any more, which is to be seen to.
