@@ -269,6 +269,8 @@ export const SESSIONS_MAX = 1024;
 export const SYSTEM_VOTERS_MAX = 5;
 /** Groups that get their next target in one balancing interval. */
 export const BALANCED_GROUPS = 32;
+/** Leaders are spread once the fleet has not changed for so many milliseconds: splits, starts and deployments come in rows. */
+export const SPREAD_AFTER_MS = 10_000;
 /** Milliseconds after a round that moves no data, while nodes leave. */
 export const LEAVING_ROUND_MS = 50;
 /** Voters with which a group outlives the loss of any one. */

@@ -2,7 +2,12 @@
 import { describe, expect, test } from "vitest";
 import { NodeWatch, type WatchCommand } from "../../ts/cluster/watch.ts";
 import { nextTargets } from "../../ts/fleet/targets.ts";
-import { PURGE_OBSERVED_MS, UNREACHABLE_AFTER_MS, WATCH_RETRY_MS } from "../../ts/limits.ts";
+import {
+  PURGE_OBSERVED_MS,
+  SPREAD_AFTER_MS,
+  UNREACHABLE_AFTER_MS,
+  WATCH_RETRY_MS,
+} from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
 import { Timers } from "./timers.ts";
 
@@ -122,6 +127,23 @@ class World {
 }
 
 describe("watch", () => {
+  test("spreads leaders once the fleet has been calm, again if that was lost, and then rests", async () => {
+    const world = new World(3);
+    world.change(() => world.fleet.addShards(3));
+    await world.settle();
+    world.change(() => world.fleet.haveLead(1, { spreads: true }));
+    await world.run(SPREAD_AFTER_MS - INTERVAL);
+    world.change(() => world.fleet.add("g", "t"));
+    await world.run(SPREAD_AFTER_MS - INTERVAL);
+    expect(world.types()).not.toContain("preferLeader");
+    world.loses = () => true;
+    await world.run(SPREAD_AFTER_MS);
+    world.loses = () => false;
+    await world.run(10 * SPREAD_AFTER_MS);
+    expect(world.fleet.leads()).toEqual([1, 1, 1]);
+    expect(world.types().filter((type) => type === "preferLeader")).toHaveLength(4);
+  });
+
   test("moves no members while a node is away that the fleet takes for reachable", async () => {
     const world = new World(4);
     world.change(() => {

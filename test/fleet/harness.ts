@@ -1,5 +1,10 @@
 /** A fleet's state machine by itself, with short names for what tests do to it. */
-import type { FleetCommand, FleetReplies, JoiningNode } from "../../ts/fleet/commands.ts";
+import type {
+  FleetCommand,
+  FleetReplies,
+  JoiningNode,
+  PreferLeader,
+} from "../../ts/fleet/commands.ts";
 import { fleetModule } from "../../ts/fleet/fleet.ts";
 import type { FleetGroup } from "../../ts/fleet/group.ts";
 import { FLEET_NAME, type FleetState, groupById } from "../../ts/fleet/state.ts";
@@ -46,6 +51,29 @@ export class Fleet {
   add(name: string, token: string, replicas = 3, system = false) {
     const command = { type: "addGroup", name, replicas, module: "m", settings: {}, token } as const;
     return this.send(system ? { ...command, system } : command);
+  }
+
+  /** Adds so many shards of one keyspace. */
+  addShards(count: number): void {
+    const shard = { replicas: 3, module: "m", settings: { keyspace: "k" } };
+    for (let at = 0; at < count; at++)
+      this.send({ type: "addGroup", name: `k_${at}`, token: `k${at}`, ...shard });
+  }
+
+  private get shards(): FleetGroup[] {
+    return this.state.groups.values().filter(({ settings }) => settings.keyspace !== undefined);
+  }
+
+  /** Has one node lead all of them. */
+  haveLead(node: number, why: Pick<PreferLeader, "spreads"> = {}): void {
+    for (const { name } of this.shards) this.send({ type: "preferLeader", name, node, ...why });
+  }
+
+  /** How many of them each node is to lead. */
+  leads(): number[] {
+    return [...this.state.nodes.keys()].map(
+      (node) => this.shards.filter(({ members }) => members[0] === node).length,
+    );
   }
 
   group(name: string): FleetGroup {

@@ -5,7 +5,8 @@
  * The fleet hears of a node once it was out of reach for a while, and at once when it is back; it
  * replaces one that stays away for the window that the options give. While groups are not where
  * they should be, they are balanced one round each interval, and at once where one has a single
- * voter and could have more. Nothing is sent, and no timer runs, while there is nothing to tell:
+ * voter and could have more. When all has been calm for a while, leaders are spread.
+ * Nothing is sent, and no timer runs, while there is nothing to tell:
  * what would change is asked of the fleet's state first.
  *
  * Moments here are those of a clock that never goes back, for wall clocks jump; only what the fleet
@@ -13,6 +14,7 @@
  */
 import { type BalancingCommand, balancingRound, isAnyAlone } from "../fleet/balancing.ts";
 import type { FleetCommand } from "../fleet/commands.ts";
+import { spreadingRound } from "../fleet/spreading.ts";
 import { type FleetNode, type FleetState, replacedAfter } from "../fleet/state.ts";
 import {
   BALANCED_GROUPS,
@@ -21,6 +23,7 @@ import {
   OPTION_TIME_MAX_MS,
   PURGE_OBSERVED_MS,
   RETURN_MS_MAX,
+  SPREAD_AFTER_MS,
   UNREACHABLE_AFTER_MS,
   UNREACHABLE_KNOWN_MS,
   WATCH_RETRY_MS,
@@ -30,7 +33,10 @@ import { Returns } from "./returns.ts";
 
 /** What the watch tells the fleet. */
 export type WatchCommand =
-  | Extract<FleetCommand, { type: "markUnreachable" | "markReachable" | "purgeNode" }>
+  | Extract<
+      FleetCommand,
+      { type: "markUnreachable" | "markReachable" | "purgeNode" | "preferLeader" }
+    >
   | BalancingCommand;
 
 /** What the watch acts through. */
@@ -75,6 +81,8 @@ export class NodeWatch {
   private readonly gone = new Set<number>();
   /** A state in which every group was found where it should be. */
   private inOrder: FleetState | undefined;
+  /** When the leaders of that state are to be spread. */
+  private spreadAt = Number.POSITIVE_INFINITY;
   private nextBalance = 0;
   private retryAt = 0;
   /** Since when this node leads the fleet, or `null`. */
@@ -225,15 +233,26 @@ export class NodeWatch {
 
   private aboutGroups(now: number): readonly WatchCommand[] {
     const fleet = this.ports.fleet();
-    if (fleet === this.inOrder || this.missesSome()) return [];
+    if (this.missesSome()) return [];
+    if (fleet === this.inOrder) return now < this.spreadAt ? [] : this.planSpreading(now);
     if (now < this.nextBalance && !isAnyAlone(fleet)) return [];
     const limit = this.returns.movable(fleet, BALANCED_GROUPS, now);
     const { commands, makesPair, movesData } = balancingRound(fleet, limit);
-    if (commands.length === 0 && limit > 0) this.inOrder = fleet;
+    if (commands.length === 0 && limit > 0) {
+      this.inOrder = fleet;
+      this.planSpreading(now);
+    }
     // A group with two voters stops with either: rather one for a moment, and then three.
     const wait = makesPair ? this.ports.arriving() : 0;
     this.nextBalance = now + (wait > 0 ? wait : this.pauseAfter(movesData));
     return wait > 0 ? [] : commands;
+  }
+
+  /** The moves that would spread leaders. If there are any, they are looked for again after a while. */
+  private planSpreading(now: number): readonly WatchCommand[] {
+    const moves = spreadingRound(this.ports.fleet()).slice(0, BALANCED_GROUPS);
+    this.spreadAt = moves.length === 0 ? Number.POSITIVE_INFINITY : now + SPREAD_AFTER_MS;
+    return moves;
   }
 
   /** Fleet and directory let one node go in each round, and many may wait for that to end their processes. */
@@ -291,8 +310,8 @@ export class NodeWatch {
 
   private nextMoment(now: number): number {
     const fleet = this.ports.fleet();
-    const rests = fleet === this.inOrder || this.missesSome();
-    let next = rests ? Number.POSITIVE_INFINITY : this.nextBalance;
+    const due = fleet === this.inOrder ? this.spreadAt : this.nextBalance;
+    let next = this.missesSome() ? Number.POSITIVE_INFINITY : due;
     for (const node of fleet.nodes.values()) {
       const marked = node.unreachableSince !== null;
       next = Math.min(next, marked ? this.purgeAt(node) : this.markAt(node.id));

@@ -112,6 +112,8 @@ export interface PreferLeader {
   readonly type: "preferLeader";
   readonly name: string;
   readonly node: number;
+  /** It is no operator's wish, and only spreads leaders. */
+  readonly spreads?: true;
 }
 
 /** These groups are to have other options from now on; what is not named stays. */

@@ -20,6 +20,7 @@ import type {
   FleetQuery,
   FleetReply,
   KeepMembers,
+  PreferLeader,
   ReachedTarget,
   RemoveGroup,
   SetGroupOptions,
@@ -66,7 +67,7 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
     case "keepMembers":
       return keepMembers(state, command);
     case "preferLeader":
-      return preferLeader(state, command.name, command.node);
+      return preferLeader(state, command);
     case "setGroupOptions":
       return setGroupOptions(state, command);
     case "renewGroup":
@@ -243,7 +244,7 @@ function keepMembers(state: FleetState, { group: id, version, members }: KeepMem
   return [{ ok: true }, withGroup(state, retarget(group, { members: ordered, learners }))];
 }
 
-function preferLeader(state: FleetState, name: string, node: number): Outcome {
+function preferLeader(state: FleetState, { name, node, spreads }: PreferLeader): Outcome {
   const group = state.groups.get(name);
   if (group?.state !== "active") return refuse(state, "NOT_FOUND", `there is no group ${name}`);
   const { members, learners, version, confirmed } = group;
@@ -251,8 +252,10 @@ function preferLeader(state: FleetState, name: string, node: number): Outcome {
     const message = `the node is no voter of group ${name}, so it cannot lead it`;
     return refuse(state, "INVALID_ARGUMENT", message);
   }
-  if (group.preferred === node && members[0] === node) return [{ ok: true }, state];
-  const preferred = { ...group, preferred: node };
+  const { spreadTo, ...chosen } = { ...group, preferred: node };
+  const preferred: FleetGroup = spreads ? { ...chosen, spreadTo: node } : chosen;
+  const isKnown = group.preferred === node && spreadTo === preferred.spreadTo;
+  if (isKnown && members[0] === node) return [{ ok: true }, state];
   // While the members change, the next target has the order.
   if (version !== confirmed || members[0] === node) {
     return [{ ok: true }, withGroup(state, preferred)];

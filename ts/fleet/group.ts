@@ -18,8 +18,10 @@ export interface FleetGroup extends OwnOptions {
   readonly replicas: number;
   /** Node ids of the voters, the preferred leader first. While removing: all not yet confirmed. */
   readonly members: readonly number[];
-  /** The voter that an operator wants to lead, for as long as it is placed here. */
+  /** The voter that is wanted to lead, for as long as it is placed here. */
   readonly preferred?: number;
+  /** The same, where no operator has chosen it (`spreading.ts`). Earlier releases do not note that, so no command's effect may depend on it. */
+  readonly spreadTo?: number;
   /** Node ids of members that do not vote; only system groups have them. */
   readonly learners: readonly number[];
   /** Nodes that may still hold a replica of an earlier target. */

@@ -1,0 +1,49 @@
+/**
+ * Spreads the leaders of each keyspace's shards evenly over their voters. Only leaders run a program's functions, and placement
+ * goes by chance: one time in nine it has three shards on three nodes led by the same.
+ *
+ * Promises: a leader moves only to a node that leads two fewer, or away from one without the code, so moves end. What an operator has chosen stays.
+ */
+import type { PreferLeader } from "./commands.ts";
+import type { FleetGroup } from "./group.ts";
+import { canLead, eligibleNodes, type FleetState, isReachable } from "./state.ts";
+
+/** The next moves, for a fleet whose members are where they should be. */
+export function spreadingRound(state: FleetState): PreferLeader[] {
+  const keyspaces = new Map<string, FleetGroup[]>();
+  for (const group of state.groups.values()) {
+    if (group.settings.keyspace === undefined || group.state !== "active") continue;
+    const shards = keyspaces.get(group.module) ?? [];
+    keyspaces.set(group.module, shards);
+    shards.push(group);
+  }
+  return [...keyspaces].flatMap(([module, shards]) => spread(state, module, shards));
+}
+
+function spread(state: FleetState, module: string, shards: readonly FleetGroup[]): PreferLeader[] {
+  const able = new Set(eligibleNodes(state, module).map(({ id }) => id));
+  const counts = new Map<number, number>();
+  const led = (node: number) => counts.get(node) ?? 0;
+  for (const from of shards.map(leaderOf)) counts.set(from, led(from) + 1);
+  const moves: PreferLeader[] = [];
+  const busiestFirst = shards.filter(isMovable).sort((a, b) => led(leaderOf(b)) - led(leaderOf(a)));
+  for (const shard of busiestFirst) {
+    const from = leaderOf(shard);
+    const [to] = shard.members.filter((node) => able.has(node)).sort((a, b) => led(a) - led(b));
+    // One that is away leads again once it is back.
+    if (to === undefined || !isReachable(state, from)) continue;
+    if (canLead(state, shard, from) && led(from) - led(to) < 2) continue;
+    counts.set(from, led(from) - 1).set(to, led(to) + 1);
+    moves.push({ type: "preferLeader", name: shard.name, node: to, spreads: true });
+  }
+  return moves;
+}
+
+function leaderOf({ members }: FleetGroup): number {
+  return members[0] ?? 0;
+}
+
+function isMovable(shard: FleetGroup): boolean {
+  const { preferred, spreadTo, confirmed, version } = shard;
+  return confirmed === version && (preferred !== leaderOf(shard) || preferred === spreadTo);
+}
