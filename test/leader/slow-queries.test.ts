@@ -49,6 +49,17 @@ it.each([
   },
 );
 
+it("those of other nodes do not run all at once behind a confirmation", async () => {
+  const { leader, follower, other, group, seen } = await filled();
+  for (const node of [follower, other]) await burst(node, 200);
+  const replica = coreOf(leader).host.replica(group)!;
+  vi.spyOn(replica, "canRead").mockReturnValue(false);
+  vi.spyOn(replica, "readable").mockImplementation(() => turn());
+  seen.mostInTurn = 0;
+  await Promise.all([follower, other].map((node) => burst(node, 1_000, PATIENT)));
+  expect(seen.mostInTurn).toBeLessThan(BURST_MS_MAX);
+});
+
 it("behind a line that is longer than its time a query is turned away, and those with an aborted signal do not run", async () => {
   const { leader, seen } = await filled();
   const caller = new AbortController();

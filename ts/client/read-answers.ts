@@ -24,7 +24,7 @@ interface Room {
 }
 
 /** Answers a call of another node's `ReadCalls`. @throws `INVALID_ARGUMENT` when it is none */
-export async function answerReads(host: Host, message: object): Promise<Rows> {
+export function answerReads(host: Host, message: object): Rows | Promise<Rows> {
   const { reads, mayPutOff, mayHurry } = message as Readonly<Record<string, unknown>>;
   if (!Array.isArray(reads) || !reads.every(isRead)) {
     throw new RaftKVError("INVALID_ARGUMENT", "the reads cannot be read");
@@ -34,7 +34,7 @@ export async function answerReads(host: Host, message: object): Promise<Rows> {
   const answers = reads.map((read) => answerRead(host, read, room));
   if (answers.every(Array.isArray)) return new Rows(answers);
   const isHurried = mayPutOff === true && mayHurry === true;
-  return new Rows(await (isHurried ? hurried(answers, room) : Promise.all(answers)));
+  return (isHurried ? hurried(answers, room) : Promise.all(answers)).then((all) => new Rows(all));
 }
 
 /** Puts off what has no answer soon after the first has one: a group without its majority may take seconds. */

@@ -204,7 +204,7 @@ export class ReadCalls {
     else this.underWay.set(node, count);
   }
 
-  private send({ node, apart, isOwn, limitMs, waitMs, reads, waiting }: Batch): void {
+  private send({ node, apart, isOwn, limitMs, waitMs, weight, reads, waiting }: Batch): void {
     const mayHurry = apart === null;
     const message = {
       type: READ_CALL,
@@ -213,6 +213,7 @@ export class ReadCalls {
       mayHurry,
       waitMs,
       isOwn,
+      weight,
     };
     const call = this.calls.call(node, message, limitMs);
     const answers = call.then((reply) => answersIn(reply, waiting.length));

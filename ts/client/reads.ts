@@ -100,11 +100,9 @@ export class Reads {
     this.calls = new ReadCalls(calls, this.clock);
     this.waits = new Waits(calls, context.node);
     const queue = new ReadQueue();
-    calls.handle(READ_CALL, (message, { node }) => {
-      const waitMs = "waitMs" in message ? Number(message.waitMs) : Number.POSITIVE_INFINITY;
-      const isOwn = "isOwn" in message && message.isOwn === true;
-      return queue.take(isOwn ? ~node : node, waitMs, () => answerReads(host, message));
-    });
+    calls.handle(READ_CALL, (message, { node }) =>
+      queue.take(node, message, () => answerReads(host, message)),
+    );
   }
 
   /** How many reads are not answered yet, those included that wait to be sent again. */

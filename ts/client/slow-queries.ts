@@ -6,7 +6,7 @@
  */
 import type { Replica } from "../host/replica.ts";
 import { BURST_MS_MAX, SHARE_MS, SLOW_QUERIES_MAX, SLOW_QUERY_MS } from "../limits.ts";
-import { lengthAfter, Slice } from "../machine/slice.ts";
+import { Slice } from "../machine/slice.ts";
 import { forgetAborted, onceAborted } from "./abort-signals.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
 import { refuse } from "./event-loop.ts";
@@ -111,17 +111,18 @@ export class SlowQueries {
   private async workOff(replica: Replica, { queries, pace }: Line): Promise<void> {
     const slice = new Slice();
     do {
-      const leftAt = performance.now();
+      slice.leave();
       await new Promise<void>((resolve) => this.atTurnEnd(resolve));
       const isReadable = replica.canRead() || (await this.context.isReadable(replica));
-      const now = performance.now();
-      slice.renew(lengthAfter(now - leftAt, SHARE_MS) / this.lines.size, now);
+      const runSome = () => {
+        for (const run of queries) {
+          pace.moved();
+          run(isReadable);
+          if (slice.isOver()) break;
+        }
+      };
       this.isInSlice = true;
-      for (const run of queries) {
-        pace.moved();
-        run(isReadable);
-        if (slice.isOver()) break;
-      }
+      slice.resume(SHARE_MS, runSome, this.lines.size);
       this.isInSlice = false;
     } while (queries.size > 0);
     this.lines.delete(replica);

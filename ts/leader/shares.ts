@@ -5,7 +5,7 @@
  * loop: the nodes take turns, and within a node's slices its shards do.
  */
 import { BURST_MS_MAX, COMMANDS_PER_LOOK, SHARE_MS } from "../limits.ts";
-import { lengthAfter, Slice } from "../machine/slice.ts";
+import { Slice } from "../machine/slice.ts";
 import { atTickEnd } from "../native/gathering.ts";
 
 /** Taken now: a test may fake timers. */
@@ -31,7 +31,6 @@ export class Shares {
   private readonly waiting = new Map<number, Set<LeftOver>>();
   /** When the others will have had as much time as each node has had. */
   private readonly evenAt = new Map<number, number>();
-  private leftAt = 0;
   private readonly burst = new Slice();
   private sinceLook = 0;
   private tick: "unwatched" | "short" | "long" = "unwatched";
@@ -81,7 +80,7 @@ export class Shares {
   };
 
   private leave(): void {
-    this.leftAt = performance.now();
+    this.slice.leave();
     this.atTurnEnd(this.turnEnds);
   }
 
@@ -92,13 +91,13 @@ export class Shares {
   private readonly turnEnds = (): void => {
     const { waiting, slice } = this;
     const [node, works] = waiting.entries().next().value as [number, Set<LeftOver>];
-    const now = performance.now();
-    slice.renew(lengthAfter(now - this.leftAt, this.length), now);
-    for (const work of works) {
-      works.delete(work);
-      if (work.resume(slice)) works.add(work);
-      if (slice.isOver()) break;
-    }
+    slice.resume(this.length, () => {
+      for (const work of works) {
+        works.delete(work);
+        if (work.resume(slice)) works.add(work);
+        if (slice.isOver()) break;
+      }
+    });
     waiting.delete(node);
     if (works.size > 0) waiting.set(node, works);
     else this.evenAt.clear();

@@ -6,16 +6,41 @@ export function lengthAfter(waited: number, usual: number): number {
   return Math.max(usual, Math.min(waited / 2, BURST_MS_MAX));
 }
 
+/** The milliseconds that work which was left over has had in this process. */
+let resumed = 0;
+
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
 export class Slice {
   private length = 0;
   private begun = -1;
+  /** By a clock that stands during `resume`: else several kinds of work would lengthen each other's slices without end. */
+  private leftAt = 0;
 
   /** The next one has so many milliseconds; from this moment on, if one is given. */
   renew(length: number, begun = -1): this {
     this.length = length;
     this.begun = begun;
     return this;
+  }
+
+  /** Work is left for a later turn. */
+  leave(): void {
+    this.leftAt = performance.now() - resumed;
+  }
+
+  /** Gives it a slice, or one of so many parts of that. */
+  resume(usual: number, work: () => void, parts = 1): void {
+    const now = performance.now();
+    const waited = now - resumed - this.leftAt;
+    const length = lengthAfter(waited, usual) / parts;
+    this.renew(length, now);
+    work();
+    resumed += Math.min(performance.now() - now, length);
+  }
+
+  /** So many of its milliseconds will be used later. */
+  reserve(milliseconds: number): void {
+    this.length -= milliseconds;
   }
 
   /** Is it over behind so many calls of the program's functions, of which only some look at the clock? */
