@@ -12,7 +12,7 @@ export const READ_BYTES_PER_CALL = 64 * 1024;
 export const READ_WEIGHT_PER_MS: number = 40 * 1024;
 /** but no less than this. */
 export const READ_WEIGHT_MIN = 512;
-/** What it is taken to weigh until its group has answered one. */
+/** What it is taken to weigh until its group has answered one. Heavier ones share no call with lighter ones. */
 export const READ_WEIGHT_AT_FIRST: number = 4 * 1024;
 /** With this weight a call takes no further read. */
 export const READ_WEIGHT_PER_CALL: number = 1024 * 1024;

@@ -87,6 +87,15 @@ test("so are slow ones", async () => {
   expect(ran).toHaveLength(21);
 });
 
+test("a light read does not wait at the leader behind the slow ones of its node", async () => {
+  const { ran, read, pass } = await cluster(() => vi.advanceTimersByTime(10) && "");
+  read(20, PATIENT);
+  read(1, PATIENT, OTHER);
+  await pass();
+  expect(ran).toHaveLength(21);
+  expect(ran.lastIndexOf(0)).toBeLessThan(10);
+});
+
 test("thousands of small ones go at once", async () => {
   const { ran, read, pass } = await cluster(() => "");
   read(10_000);

@@ -4,7 +4,12 @@
  */
 import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
-import { READ_BYTES_PER_CALL, READ_WEIGHT_PER_CALL, READS_PER_CALL_MAX } from "../limits.ts";
+import {
+  READ_BYTES_PER_CALL,
+  READ_WEIGHT_AT_FIRST,
+  READ_WEIGHT_PER_CALL,
+  READS_PER_CALL_MAX,
+} from "../limits.ts";
 import { bytesOf, type Result } from "../machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../machine/result.ts";
 import { Gathering } from "../native/gathering.ts";
@@ -77,12 +82,14 @@ interface Waiter {
   reject(error: unknown): void;
 }
 
+/** The calls of each have turns of their own at the node that is asked. */
+type Lane = "own" | "light" | "heavy";
+
 interface Batch {
   readonly node: number;
   /** The group of reads that were put off; `null`: others, of any groups. */
   readonly apart: number | null;
-  /** Those of raft-kv itself have turns of their own there. */
-  readonly isOwn: boolean;
+  readonly lane: Lane;
   readonly reads: WireRead[];
   readonly waiting: Waiter[];
   limitMs: number;
@@ -153,7 +160,7 @@ export class ReadCalls {
     const left = Math.ceil(question.until - now);
     waiter.timeoutMs = Math.min(Math.ceil(call.timeout), left);
     waiter.weight = this.windows.enter(window);
-    const batch = this.batch(window.node, question.isPutOff ? group : null, call.isOwn === true);
+    const batch = this.batch(window.node, question.isPutOff ? group : null, laneOf(call, waiter));
     batch.reads.push([group, kind, request]);
     batch.waiting.push(waiter);
     batch.limitMs = Math.max(
@@ -170,13 +177,13 @@ export class ReadCalls {
     }
   }
 
-  private batch(node: number, apart: number | null, isOwn: boolean): Batch {
+  private batch(node: number, apart: number | null, lane: Lane): Batch {
     for (const open of this.open)
-      if (open.node === node && open.apart === apart && open.isOwn === isOwn) return open;
+      if (open.node === node && open.apart === apart && open.lane === lane) return open;
     const batch: Batch = {
       node,
       apart,
-      isOwn,
+      lane,
       reads: [],
       waiting: [],
       limitMs: 0,
@@ -204,7 +211,7 @@ export class ReadCalls {
     else this.underWay.set(node, count);
   }
 
-  private send({ node, apart, isOwn, limitMs, waitMs, weight, reads, waiting }: Batch): void {
+  private send({ node, apart, lane, limitMs, waitMs, weight, reads, waiting }: Batch): void {
     const mayHurry = apart === null;
     const message = {
       type: READ_CALL,
@@ -212,7 +219,7 @@ export class ReadCalls {
       mayPutOff: true,
       mayHurry,
       waitMs,
-      isOwn,
+      lane,
       weight,
     };
     const call = this.calls.call(node, message, limitMs);
@@ -242,6 +249,11 @@ export class ReadCalls {
     this.count(node, -1);
     this.windows.leave(waiting);
   }
+}
+
+function laneOf({ isOwn }: CallSettings, { weight }: Waiter): Lane {
+  if (isOwn) return "own";
+  return weight > READ_WEIGHT_AT_FIRST ? "heavy" : "light";
 }
 
 function isFull({ reads, bytes, weight }: Batch): boolean {

@@ -1,20 +1,25 @@
 /**
  * Messages of reads that may come faster than this node answers them. They wait here and not among the engine's events,
- * which they would hold up. The nodes take turns, with further ones for raft-kv's own reads, and
+ * which they would hold up. The lanes of all nodes take turns of about the same length, and
  * what has waited for longer than its sender allows does not run.
  */
 
-import { READ_WEIGHT_PER_MS, SHARE_MS } from "../limits.ts";
+import { READ_WEIGHT_PER_CALL, READ_WEIGHT_PER_MS, SHARE_MS } from "../limits.ts";
 import { Slice } from "../machine/slice.ts";
 import { callError } from "./call.ts";
 
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
 
+/** A turn is as long as a full message takes: else a node with many short ones would get next to nothing. */
+const TURN_MS = READ_WEIGHT_PER_CALL / READ_WEIGHT_PER_MS;
+
 /** See the head of this file. */
 export class ReadQueue {
-  /** By node, in the order of their turns. */
-  private readonly waiting = new Map<number, (() => void)[]>();
+  /** By node and lane, in the order of their turns. */
+  private readonly waiting = new Map<string, (() => void)[]>();
+  /** The milliseconds that the first of them has had in its turn. */
+  private had = 0;
   /** Behind a message that took less than a slice the next is answered at once. */
   private wasQuick = true;
   private readonly slice = new Slice();
@@ -22,12 +27,12 @@ export class ReadQueue {
   /** Answers a node's message, now or in its turn. @throws `OVERLOADED` where that takes more than its `waitMs` */
   take<T>(node: number, message: object, answer: () => T | Promise<T>): Promise<T> {
     const { waiting } = this;
-    const { waitMs, weight, isOwn } = message as Readonly<Record<string, unknown>>;
+    const { waitMs, weight, lane } = message as Readonly<Record<string, unknown>>;
     const expected = (Number(weight) || 0) / READ_WEIGHT_PER_MS;
     if (waiting.size === 0 && this.wasQuick) return this.timed(answer, expected);
     if (waiting.size === 0) this.leave();
     const until = performance.now() + Number(waitMs ?? Number.POSITIVE_INFINITY);
-    const turn = isOwn === true ? -node : node;
+    const turn = `${node} ${typeof lane === "string" && lane}`;
     const line = waiting.get(turn) ?? [];
     waiting.set(turn, line);
     return new Promise((resolve, reject) => {
@@ -44,7 +49,9 @@ export class ReadQueue {
     const answered = answer();
     const later = answered instanceof Promise ? expected : 0;
     this.slice.reserve(later);
-    this.wasQuick = performance.now() - begun + later < SHARE_MS;
+    const took = performance.now() - begun + later;
+    this.wasQuick = took < SHARE_MS;
+    if (this.waiting.size > 0) this.had += took;
     return answered;
   }
 
@@ -58,11 +65,13 @@ export class ReadQueue {
 
   private goOn(): void {
     const { waiting } = this;
-    for (const [node, line] of waiting) {
-      waiting.delete(node);
+    do {
+      const [turn, line] = waiting.entries().next().value as [string, (() => void)[]];
       line.shift()?.();
-      if (line.length > 0) waiting.set(node, line);
-      if (this.slice.isOver()) break;
-    }
+      if (line.length > 0 && this.had < TURN_MS) continue;
+      this.had = 0;
+      waiting.delete(turn);
+      if (line.length > 0) waiting.set(turn, line);
+    } while (waiting.size > 0 && !this.slice.isOver());
   }
 }
