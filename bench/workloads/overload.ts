@@ -1,5 +1,7 @@
 /** What is served of calls that keep coming, whether earlier ones were answered or not, faster than their leader runs them. */
+import { monitorEventLoopDelay } from "node:perf_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { RaftKVNode } from "raft-kv";
 import { startCluster } from "../contenders/cluster.ts";
 import { PATIENT, slow } from "../slow-node.ts";
 import type { Measure, Workload } from "../suite.ts";
@@ -9,6 +11,7 @@ const TIMES = 4;
 /** For how many of its calls' time limits a flood lasts. */
 const LIMITS = 10;
 const PAUSE_MS = 5;
+const OWN_QUERIES = 3_000;
 
 /** How many succeed in a millisecond, of so many that are made in each. */
 async function flood(call: (at: number) => Promise<unknown>, rate: number, milliseconds: number) {
@@ -32,11 +35,27 @@ async function timeOf(work: () => Promise<unknown>): Promise<number> {
   return performance.now() - begun;
 }
 
+/** How long a leader's event loop is held by its own program's queries. */
+async function ownQueries({ kv }: RaftKVNode, name: string): Promise<Measure> {
+  const keyspace = await kv.bindKeyspace(name, slow);
+  await keyspace.command(0, 0);
+  const turns = monitorEventLoopDelay({ resolution: 1 });
+  turns.enable();
+  await sleep(PAUSE_MS);
+  const all = await timeOf(() =>
+    Promise.all(Array.from({ length: OWN_QUERIES }, () => keyspace.query(0, 1))),
+  );
+  await sleep(PAUSE_MS);
+  turns.disable();
+  const what = `${OWN_QUERIES} queries at once at their leader: longest turn, to the time of all`;
+  return { what, unit: "x", values: [turns.max / 1e6 / all] };
+}
+
 export const overload: Workload = {
   name: "overload",
   title: `${TIMES} times the calls of a millisecond that another process gets through, for ${LIMITS} times their time limit`,
   run: async ({ directory, extent }) => {
-    const { node, members, ledElsewhere, close } = await startCluster(directory);
+    const { node, members, ledHere, ledElsewhere, close } = await startCluster(directory);
     try {
       const { name } = ledElsewhere.keyspace;
       const one = { keyspace: name, commands: 1, first: 0, keys: 1 };
@@ -59,6 +78,7 @@ export const overload: Workload = {
           { what: `${kind}: wait of the next, to that limit`, unit: "x", values: [after] },
         );
       }
+      measures.push(await ownQueries(node, ledHere.keyspace.name));
       return { cases: [], measures };
     } finally {
       await close();

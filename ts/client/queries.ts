@@ -93,7 +93,7 @@ export class Queries {
   private watched(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     const start = performance.now();
     const turn = turnDue(start);
-    this.suspects ||= 1;
+    if (turn === undefined || this.asked % TIMED_EVERY === 0) this.suspects ||= 1;
     const answer = this.ask(key, argument, call);
     if (turn !== undefined) {
       // Every query waits for the turn now, or many callers would take long to come to rest.
@@ -112,7 +112,11 @@ export class Queries {
     try {
       const entry = findEntry(this.keyspace.index, keyIdentity(key as Key));
       if (entry !== undefined) {
-        if (entry.shard.gate?.canRead()) return this.answer(entry, argument, call);
+        if (entry.shard.gate?.canRead()) {
+          return this.suspects === 0
+            ? this.answer(entry, argument, call)
+            : this.answerSuspect(entry, argument, call);
+        }
         // Behind or not, what is known of the key here says whom to ask, without a crossing.
         if (call.consistency !== "stale") {
           const { hash, shard } = entry;
@@ -173,12 +177,7 @@ export class Queries {
     return { hash, reply };
   }
 
-  private answer(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
-    return this.suspects === 0
-      ? this.answerNow(entry, argument, call)
-      : this.answerSuspect(entry, argument, call);
-  }
-
+  /** The same as `answer` for a query that may be a slow one. */
   private answerSuspect(
     entry: ShardEntry,
     argument: unknown,
@@ -191,18 +190,17 @@ export class Queries {
       const own = copyValue(argument);
       return slow.take(replica, call, this.target, (isReadable) =>
         isReadable && findEntry(this.keyspace.index, entry.identity) === entry
-          ? this.answerNow(entry, own, call)
+          ? this.answer(entry, own, call)
           : this.ask(entry.key, own, call),
       );
     }
-    this.suspects--;
     const begun = performance.now();
-    const answer = this.answerNow(entry, argument, call);
-    if (slow.ran(begun)) this.suspects = TIMED_EVERY;
+    const answer = this.answer(entry, argument, call);
+    this.suspects = slow.ran(begun) ? TIMED_EVERY : Math.max(0, this.suspects - 1);
     return answer;
   }
 
-  private answerNow(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
+  private answer(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
     const result = entry.shard.answer(
       entry,
       isPrimitive(argument) ? argument : copyValue(argument),
@@ -241,7 +239,7 @@ export class Queries {
       if (entry) {
         // A value that is not in use may take long to read: the clock is asked for each.
         const turn = turnDue();
-        const answer = this.answer(entry, argument, call);
+        const answer = this.answerSuspect(entry, argument, call);
         return turn === undefined ? answer : afterTurn(answer, turn);
       }
     }
