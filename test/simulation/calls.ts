@@ -178,7 +178,10 @@ export class Calls {
   }
 
   private judged(error: unknown): string | undefined {
-    if (!isExpected(error)) {
+    // Once calls have run out of time, those that wait for long are turned away.
+    const isTurnedAway =
+      error instanceof RaftKVError && error.code === "OVERLOADED" && this.failures.has("TIMEOUT");
+    if (!isTurnedAway && !isExpected(error)) {
       this.time.fail(error);
       throw error;
     }
