@@ -49,14 +49,14 @@ const WITH_ID = 0.25;
 const SLOW_MS = 2_000;
 
 /** Why calls may fail while nodes and shards come and go. */
-export const EXPECTED: readonly string[] = [
+export const EXPECTED: Set<string> = new Set([
   ...["NO_LEADER", "TIMEOUT", "SHARD_TRANSITION_TIMEOUT", "CLOSED", "NOT_ACTIVE"],
   "ABORTED",
-];
+]);
 
 /** Is it such a failure? */
 export function isExpected(error: unknown): error is RaftKVError {
-  return error instanceof RaftKVError && EXPECTED.includes(error.code);
+  return error instanceof RaftKVError && EXPECTED.has(error.code);
 }
 
 /** See the head of this file. */
@@ -178,10 +178,7 @@ export class Calls {
   }
 
   private judged(error: unknown): string | undefined {
-    // Once calls have run out of time, those that wait for long are turned away.
-    const isTurnedAway =
-      error instanceof RaftKVError && error.code === "OVERLOADED" && this.failures.has("TIMEOUT");
-    if (!isTurnedAway && !isExpected(error)) {
+    if (!isExpected(error)) {
       this.time.fail(error);
       throw error;
     }

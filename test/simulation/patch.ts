@@ -1,4 +1,6 @@
 /** Other methods in place of the product's, for a while. */
+
+import { Allowance } from "../../ts/client/allowance.ts";
 import type { CallSettings } from "../../ts/client/call.ts";
 import { Client } from "../../ts/client/client.ts";
 import { SlowQueries } from "../../ts/client/slow-queries.ts";
@@ -15,6 +17,7 @@ import { Slice } from "../../ts/machine/slice.ts";
 import { Gathering } from "../../ts/native/gathering.ts";
 import { CloseDelays } from "../../ts/node/close-delays.ts";
 import { OWN_TIMEOUT } from "./callers.ts";
+import { EXPECTED } from "./calls.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
 
@@ -54,6 +57,19 @@ export function simulateTurns(areLong: boolean): () => void {
     patch(Shares.prototype, "atTurnEnd", () => atEnd),
     patch(SlowQueries.prototype, "atTurnEnd", () => atEnd),
     patch(CloseDelays.prototype, "wait", () => wait),
+  ]);
+}
+
+/** Expects `OVERLOADED` from when a call has run out of time at a shard that gets on: those that wait for long are turned away then. */
+export function expectTurningAway(): () => void {
+  const noted = (real: Allowance["shorten"]) =>
+    function (this: Allowance, ...overrun: Parameters<typeof real>) {
+      EXPECTED.add("OVERLOADED");
+      real.apply(this, overrun);
+    };
+  return together([
+    patch(Allowance.prototype, "shorten", noted),
+    () => EXPECTED.delete("OVERLOADED"),
   ]);
 }
 

@@ -24,7 +24,14 @@ import { Served } from "./invariants/served.ts";
 import { Told } from "./invariants/told.ts";
 import { type Accounts, judge } from "./judge.ts";
 import { Lives } from "./lives.ts";
-import { crowdEntries, fillHeaps, fillLogs, simulateTurns, slowCommands } from "./patch.ts";
+import {
+  crowdEntries,
+  expectTurningAway,
+  fillHeaps,
+  fillLogs,
+  simulateTurns,
+  slowCommands,
+} from "./patch.ts";
 import { changePolicies, FEW } from "./policies.ts";
 import { messageOf, runIn } from "./running.ts";
 import type { RunOptions, Summary } from "./summary.ts";
@@ -74,6 +81,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
   const unclog = seed % 7 === 6 ? fillLogs() : undefined;
   const hasten = seed % 26 > 12 ? slowCommands() : undefined;
+  const expectLess = expectTurningAway();
   const realTurns = simulateTurns(seed % 5 < 2);
   const { duration = DURATION, isKept } = options;
   const way = isKept ? "kept" : "run";
@@ -86,6 +94,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
     unfill?.();
     unclog?.();
     hasten?.();
+    expectLess();
     realTurns();
   }
 }
