@@ -105,14 +105,18 @@ it("a shard with too many queries is walked over, looked into and split", async 
 }, 90_000);
 
 it("a command on all keys is not left half done behind a line that grows", async () => {
-  const { follower } = await start();
-  const keys = Array.from({ length: 100 }, (_, at) => at + 1);
-  await Promise.all(keys.map((key) => follower.kv.command("kv", key, "add")));
+  const { follower, seen } = await start();
+  const keys = Array.from({ length: 1_100 }, (_, at) => at + 1);
+  await Promise.all(keys.map((key) => follower.kv.command("kv", key, "hurry")));
   const { client } = coreOf(follower);
   const send = client.command.bind(client);
   const lines = [700, 1_500, 2_300];
   using _steps = vi.spyOn(client, "command").mockImplementation((...step) => {
     const ahead = step[3]?.place === undefined ? 0 : (lines.shift() ?? 0);
+    if (ahead === 0) return send(...step);
+    // On a busy machine too the line takes so many milliseconds.
+    seen.isSlow = true;
+    setTimeout(() => Object.assign(seen, { isSlow: false }), ahead);
     for (let left = ahead; left > 0; left--) void follower.kv.command("kv", 0, "add", PATIENT);
     return send(...step);
   });
