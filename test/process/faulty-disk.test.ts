@@ -198,6 +198,8 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const nodes = await counting(OnDisk, 3);
     const leader = await leaderOf(nodes, "counts_0");
     const slow = nodes.find((node) => node !== leader) as OnDisk;
+    // The fleet may still be about to want another leader.
+    await comesToLead(leader);
     slow.suffer("stuck", ".index");
     // 300 MB, on so many keys that it slows down further and further.
     await leader.call("load", { ...LOAD, clients: 16, keys: 10 * KEYS });
