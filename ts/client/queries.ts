@@ -182,6 +182,7 @@ export class Queries {
     entry: ShardEntry,
     argument: unknown,
     call: CallSettings,
+    begun: number = performance.now(),
   ): Promise<unknown> {
     const { slow } = this.reads;
     const replica = this.host.replica(entry.shard.group);
@@ -194,7 +195,6 @@ export class Queries {
           : this.ask(entry.key, own, call),
       );
     }
-    const begun = performance.now();
     const answer = this.answer(entry, argument, call);
     this.suspects = slow.ran(begun) ? TIMED_EVERY : Math.max(0, this.suspects - 1);
     return answer;
@@ -238,8 +238,9 @@ export class Queries {
       }
       if (entry) {
         // A value that is not in use may take long to read: the clock is asked for each.
-        const turn = turnDue();
-        const answer = this.answerSuspect(entry, argument, call);
+        const now = performance.now();
+        const turn = turnDue(now);
+        const answer = this.answerSuspect(entry, argument, call, now);
         return turn === undefined ? answer : afterTurn(answer, turn);
       }
     }

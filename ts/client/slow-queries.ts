@@ -2,7 +2,7 @@
  * Bounds how long slow queries of this node's own callers hold its event loop: other nodes would get no answers meanwhile, and
  * take its groups over. Further ones wait in a line for each group, and run in slices.
  *
- * Promises: that wait is not counted as a call's time, so a burst of any length is served. Quick queries never begin a line.
+ * Promises: that wait is not counted as a call's time, so a burst of any length is served. Quick queries wait only behind slow ones.
  */
 import type { Replica } from "../host/replica.ts";
 import { BURST_MS_MAX, SHARE_MS, SLOW_QUERIES_MAX, SLOW_QUERY_MS } from "../limits.ts";
