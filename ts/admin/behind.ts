@@ -8,9 +8,10 @@ export function catchingUp({ groupsCatchingUp: groups }: EngineStatistics): stri
   return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
 }
 
-/** That it has fallen behind since, if it has. */
-export function fallenBehind({ lagSeconds }: EngineStatistics): string[] {
-  if (lagSeconds <= REPLICA_LAG_SECONDS_MAX) return [];
+/** That it or its disk has fallen behind since, if so. */
+export function fallenBehind({ lagSeconds, isDiskSlow }: EngineStatistics): string[] {
+  const disk = isDiskSlow ? ["the disk does not keep up: other nodes lead where they can"] : [];
+  if (lagSeconds <= REPLICA_LAG_SECONDS_MAX) return disk;
   const far = `a replica is up to ${Math.ceil(lagSeconds)} s behind its leader`;
-  return [`${far}: if that lasts, the node's network, disk or memory does not keep up`];
+  return [...disk, `${far}: if that lasts, the node's network, disk or memory does not keep up`];
 }

@@ -12,6 +12,8 @@ export interface EngineStatistics {
   readonly groupsCatchingUp: number;
   /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */
   readonly lagSeconds: number;
+  /** Has the disk not kept up lately, so that others lead where they can? */
+  readonly isDiskSlow: boolean;
   /** Commands taken. */
   readonly commands: number;
   readonly entriesProposed: number;

@@ -121,6 +121,8 @@ pub struct NativeStatistics {
     pub groups_catching_up: f64,
     /// How old the state is, at most, of the member that has fallen furthest behind since it was level.
     pub lag_seconds: f64,
+    /// Whether the disk has not kept up lately, so that others lead where they can.
+    pub is_disk_slow: bool,
     /// Commands taken.
     pub commands: f64,
     /// Entries proposed.
@@ -160,6 +162,7 @@ impl From<EngineStatistics> for NativeStatistics {
             groups_in_doubt: statistics.groups_in_doubt as f64,
             groups_catching_up: statistics.groups_catching_up as f64,
             lag_seconds: statistics.lag.as_secs_f64(),
+            is_disk_slow: statistics.is_disk_slow,
             commands: statistics.commands as f64,
             entries_proposed: statistics.entries_proposed as f64,
             entries_applied: statistics.entries_applied as f64,

@@ -139,10 +139,19 @@ pub const HAND_OVER_WAIT: Duration = Duration::from_millis(500);
 /// for longer than this and a transfer take, so callers of other nodes notice a wait and no error.
 pub const HOST_STANDSTILL_MAX: Duration = Duration::from_millis(1_500);
 
-/// How long the disk may take for as much as may wait for it, before others are to lead in the node's place.
+/// How long the disk may take for as much as may wait for it, or for one read, before others are to lead in the node's place.
 pub const DISK_BEHIND_MAX: Duration = Duration::from_secs(2);
 
-/// How long it counts as behind from then on: without load it soon has caught up, and is no faster for that.
+/// A read that has waited so long holds its shard up: a disk that spins takes half of that.
+pub const DISK_READ_SLOW: Duration = Duration::from_millis(20);
+
+/// A disk is slow once so many more looks have found shards held up than not.
+pub const DISK_SLOW_LOOKS: u32 = 4;
+
+/// At each look a node with a slow disk offers others one in so many of the shards that it has.
+pub const DISK_SLOW_OFFERED_PART: usize = 12;
+
+/// How long it counts as slow or behind from then on: without load it soon has caught up, and is no faster for that.
 pub const DISK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
 
 /// How often groups that wait for the disk are looked at.

@@ -18,6 +18,8 @@ pub struct EngineStatistics {
     pub groups_catching_up: u64,
     /// How old the state is, at most, of the member that has fallen furthest behind since it was level.
     pub lag: Duration,
+    /// Whether the disk has not kept up lately, so that others lead where they can.
+    pub is_disk_slow: bool,
     /// Commands taken.
     pub commands: u64,
     /// Entries proposed.

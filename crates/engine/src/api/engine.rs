@@ -13,7 +13,9 @@ use tracing::dispatcher::with_default;
 use crate::error::EngineError;
 use crate::host::{EventQueue, StateMachineHost, dispatch, lease_slots};
 use crate::lifecycle::{self, Opening};
-use crate::node::{EngineOptions, NodeIdentity, Shared, Work, listen_to_journal, open_journal};
+use crate::node::{
+    DiskState, EngineOptions, NodeIdentity, Shared, Work, listen_to_journal, open_journal,
+};
 use crate::statistics::EngineStatistics;
 use crate::world::blocking;
 
@@ -229,6 +231,7 @@ impl Engine {
                 .filter(|it| it.replica.is_catching_up() && shared.returned.lock().contains(&it.id))
                 .count() as u64,
             lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),
+            is_disk_slow: *shared.disk.lock() >= DiskState::Slow,
             groups_in_doubt: all.iter().filter(|it| it.is_in_doubt()).count() as u64,
             groups_left_over: shared.journal.left_over().len() as u64,
             event_bytes: shared.events.bytes() as u64,

@@ -49,7 +49,8 @@ pub(crate) async fn answer_call(
                     "leads in place of a node whose event loop stands still"
                 );
             }
-            Ok(Bytes::copy_from_slice(&[answer as u8, is_behind.into()]))
+            let disk = *shared.disk.lock() as u8;
+            Ok(vec![answer as u8, is_behind.into(), disk].into())
         }
         method::SILENCE => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;

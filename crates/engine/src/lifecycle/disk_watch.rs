@@ -3,15 +3,17 @@
 //! A leader needs no disk of its own to commit: two followers are a majority. What it has not written waits in
 //! memory, so its groups take nothing more once that is much (`GroupLog::outruns_disk`). Where that
 //! lasts, they would go at the pace of the slowest disk, and others are to lead them.
+//!
+//! Keys that rest it does need its own disk for: to read them, and to have more come to rest where memory is full.
 
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use raft_kv_journal::{Backlog, UNWRITTEN_BYTES_MAX};
 use tokio::time::Instant;
 
 use crate::host::Event;
-use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR};
-use crate::node::Shared;
+use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR, DISK_READ_SLOW, DISK_SLOW_LOOKS};
+use crate::node::{DiskState, Shared};
 use crate::shards::KeptShard;
 
 /// See the module.
@@ -19,27 +21,58 @@ use crate::shards::KeptShard;
 pub(super) struct DiskWatch {
     /// Since when much waits, and how many bytes will have been written with it.
     awaited: Option<(Instant, u64)>,
-    was_late: Option<Instant>,
+    /// Goes up with each look that finds shards held up, and down with each other one.
+    strain: u32,
+    was_slow: Option<Instant>,
+    was_behind: Option<Instant>,
+}
+
+/// What one look finds.
+#[derive(Clone, Copy)]
+struct Look {
+    log: Backlog,
+    longest_read: Duration,
+    memory_holds_up: bool,
 }
 
 impl DiskWatch {
-    /// Sees to what the disk has done since the last look; whether others are to lead.
-    pub(super) fn look(&mut self, shared: &Shared) -> bool {
+    /// Sees to what the disk has done since the last look.
+    pub(super) fn look(&mut self, shared: &Shared) -> DiskState {
         stop_misread(shared);
-        let is_behind = self.is_behind(shared.journal.backlog(), Instant::now());
-        if !shared.disk_is_behind.swap(is_behind, Ordering::Relaxed) && is_behind {
+        let look = Look {
+            log: shared.journal.backlog(),
+            longest_read: shared.memory.reads.longest(),
+            memory_holds_up: shared.memory.holds_up(),
+        };
+        let state = self.judge(look, Instant::now());
+        let before = std::mem::replace(&mut *shared.disk.lock(), state);
+        if before < DiskState::Slow && state >= DiskState::Slow {
             tracing::warn!("the disk does not keep up: other nodes lead where they can");
         }
-        is_behind
+        state
     }
 
-    /// Whether the disk is late, or was a short while ago.
-    fn is_behind(&mut self, backlog: Backlog, now: Instant) -> bool {
-        if self.is_late(backlog, now) {
-            self.was_late = Some(now);
+    /// How the disk is, or was a short while ago if that is worse.
+    fn judge(&mut self, look: Look, now: Instant) -> DiskState {
+        // A single look may follow a time in which the whole process stood still.
+        let is_stuck = self.strain > 0 && look.longest_read >= DISK_BEHIND_MAX;
+        if self.is_late(look.log, now) || is_stuck {
+            self.was_behind = Some(now);
         }
-        self.was_late
-            .is_some_and(|then| now - then < DISK_DISTRUSTED_FOR)
+        self.strain = match look.memory_holds_up || look.longest_read >= DISK_READ_SLOW {
+            true => DISK_SLOW_LOOKS.min(self.strain + 1),
+            false => self.strain.saturating_sub(1),
+        };
+        if self.strain == DISK_SLOW_LOOKS {
+            self.was_slow = Some(now);
+        }
+        let lately = |was: Option<Instant>| was.is_some_and(|it| now - it < DISK_DISTRUSTED_FOR);
+        match self.strain {
+            _ if lately(self.was_behind) => DiskState::Behind,
+            _ if lately(self.was_slow) => DiskState::Slow,
+            0 => DiskState::Quick,
+            _ => DiskState::Busy,
+        }
     }
 
     /// Whether much waits, and has for too long.
@@ -70,17 +103,55 @@ fn stop_misread(shared: &Shared) {
 
 #[cfg(test)]
 mod tests {
+    use super::DiskState::{Behind, Busy, Quick, Slow};
     use super::*;
+
+    const CALM: Look = Look {
+        log: Backlog {
+            written_bytes: 0,
+            unwritten_bytes: 0,
+        },
+        longest_read: Duration::ZERO,
+        memory_holds_up: false,
+    };
+
+    /// What a watch says that finds reads of so many milliseconds.
+    fn reads<const N: usize>(ages: [u64; N]) -> [DiskState; N] {
+        let (mut watch, now) = (DiskWatch::default(), Instant::now());
+        let ages = ages.map(Duration::from_millis);
+        ages.map(|longest_read| {
+            watch.judge(
+                Look {
+                    longest_read,
+                    ..CALM
+                },
+                now,
+            )
+        })
+    }
+
+    #[test]
+    fn a_disk_is_slow_whose_reads_mostly_are() {
+        assert_eq!(reads([10; 9]), [Quick; 9]);
+        assert_eq!(reads([50, 0, 50, 0, 50, 0, 50, 0])[6..], [Busy, Quick]);
+        assert_eq!(reads([50, 50, 0, 50, 50, 50, 0])[4..], [Busy, Slow, Slow]);
+    }
+
+    #[test]
+    fn a_disk_is_behind_of_which_a_read_is_seen_not_to_return() {
+        assert_eq!(reads([1_500, 2_000, 0]), [Busy, Behind, Behind]);
+        assert_eq!(reads([9_000, 0]), [Busy, Quick]);
+    }
 
     /// What a watch says of a disk that writes so much between its looks, while so much waits.
     fn looks(written: u64, unwritten_bytes: u64) -> Vec<bool> {
         let (mut watch, begun) = (DiskWatch::default(), Instant::now());
         let look = |at: u32| {
-            let backlog = Backlog {
+            let log = Backlog {
                 written_bytes: written * u64::from(at),
                 unwritten_bytes,
             };
-            watch.is_behind(backlog, begun + DISK_BEHIND_MAX / 2 * at)
+            watch.judge(Look { log, ..CALM }, begun + DISK_BEHIND_MAX / 2 * at) == Behind
         };
         (0..4).map(look).collect()
     }
@@ -98,11 +169,11 @@ mod tests {
     fn one_that_has_caught_up_is_not_trusted_at_once() {
         let (mut watch, begun) = (DiskWatch::default(), Instant::now());
         let mut look = |unwritten_bytes, after| {
-            let backlog = Backlog {
+            let log = Backlog {
                 written_bytes: 0,
                 unwritten_bytes,
             };
-            watch.is_behind(backlog, begun + after)
+            watch.judge(Look { log, ..CALM }, begun + after) == Behind
         };
         assert!(!look(UNWRITTEN_BYTES_MAX, DISK_BEHIND_MAX));
         assert!(look(UNWRITTEN_BYTES_MAX, 2 * DISK_BEHIND_MAX));

@@ -1,7 +1,7 @@
 //! A node hands what it leads to others before it closes: they would wait for a lease, and then for
 //! an election, before anybody leads it again. It does so too while its host stands still: then it
 //! would go on leading, and no read of what it leads would be answered on any node. And with groups whose
-//! code its host does not have, or in which it was elected with much to apply, and while its disk is behind.
+//! code its host does not have, or in which it was elected with much to apply, and while its disk is slow.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -15,10 +15,10 @@ use crate::groups::{Group, wake_group};
 use crate::lifecycle::disk_watch::DiskWatch;
 use crate::lifecycle::transfer::{Serves, check_could_lead, voters_by_progress};
 use crate::limits::{
-    HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX, LEADER_LAG_MAX,
-    LEVEL_WAIT,
+    DISK_SLOW_OFFERED_PART, HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX,
+    LEADER_LAG_MAX, LEVEL_WAIT,
 };
-use crate::node::Shared;
+use crate::node::{DiskState, Shared};
 
 /// Why a node hands over.
 #[derive(Clone, Copy)]
@@ -37,13 +37,17 @@ impl Why {
             Self::StandsStill => "stands still",
             Self::HasNoCode => "has not the group's code",
             Self::HasMuchToApply => "has much to apply",
-            Self::HasSlowDisk => "has a disk that is behind",
+            Self::HasSlowDisk => "has a disk that does not keep up",
         }
     }
 
-    /// Whether a member that has much to apply is better than this one.
-    fn takes_any_heir(self) -> bool {
-        !matches!(self, Self::HasMuchToApply | Self::HasSlowDisk)
+    /// Whether a member that serves so is better than this one.
+    fn takes(self, heir: Serves) -> bool {
+        match heir {
+            Serves::AtOnce => true,
+            Serves::NoBetter => !matches!(self, Self::HasSlowDisk),
+            Serves::Later => !matches!(self, Self::HasMuchToApply | Self::HasSlowDisk),
+        }
     }
 }
 
@@ -76,12 +80,14 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
             let replica = &group.replica;
             !replica.is_bound() && replica.beats()
         });
-        join_all(unserved.map(|group| hand_over_unserved(&shared, group))).await;
+        join_all(unserved.map(|group| offer(&shared, group, Why::HasNoCode))).await;
         let mut behind = shared.all();
         behind.retain(|group| group.replica.beats() && group.replica.lag() > LEADER_LAG_MAX);
         hand_over(&shared, &behind, Why::HasMuchToApply).await;
-        if disk.look(&shared) {
-            hand_over(&shared, &shared.all(), Why::HasSlowDisk).await;
+        match disk.look(&shared) {
+            DiskState::Behind => hand_over(&shared, &shared.all(), Why::HasSlowDisk).await,
+            DiskState::Slow => offer_some(&shared).await,
+            DiskState::Busy | DiskState::Quick => {}
         }
         if shared.host_stands_still() {
             let groups = shared.all();
@@ -104,15 +110,27 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
     }
 }
 
-/// It may be long until a member has the code. So each is asked once, and the group is free to change them meanwhile.
-async fn hand_over_unserved(shared: &Shared, group: Arc<Group>) {
+/// Offers a few shards, until the others' disks are busy too. Were it all at once, a load that is too much for three disks
+/// would go round, and have one at a time.
+async fn offer_some(shared: &Shared) {
+    let mut shards = shared.all();
+    shards.retain(|group| group.replica.shard.is_some());
+    let count = shards.len().div_ceil(DISK_SLOW_OFFERED_PART);
+    shards.retain(|group| group.replica.beats());
+    shards.sort_by_cached_key(|_| shared.options.world.random());
+    let offered = shards.into_iter().take(count);
+    join_all(offered.map(|group| offer(shared, group, Why::HasSlowDisk))).await;
+}
+
+/// It may be long until a member is better. So each is asked once, and the group is free to change them meanwhile.
+async fn offer(shared: &Shared, group: Arc<Group>, why: Why) {
     let others = group.replica.other_members();
     let asked: FuturesUnordered<_> = (others.iter())
         .map(|member| check_could_lead(shared, &group.replica, member.node))
         .collect();
-    let has_heir = asked.any(|answer| ready(answer.is_ok()));
+    let has_heir = asked.any(|answer| ready(answer.is_ok_and(|it| why.takes(it))));
     if timeout(HAND_OVER_WAIT, has_heir).await == Ok(true) {
-        hand_over(shared, &[group], Why::HasNoCode).await;
+        hand_over(shared, &[group], why).await;
     }
 }
 
@@ -133,8 +151,8 @@ async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: Why) -> Option<
             .filter(|voter| lease.heard_since(*voter, asked));
         for heir in heard {
             match check_could_lead(shared, &group.replica, heir).await {
-                Ok(Serves::AtOnce) => {}
-                Ok(Serves::Later) if why.takes_any_heir() && lease.now() >= asked + LEVEL_WAIT => {}
+                Ok(Serves::Later) if lease.now() < asked + LEVEL_WAIT => continue,
+                Ok(serves) if why.takes(serves) => {}
                 _ => continue,
             }
             tracing::info!(

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::{BufMut, BytesMut};
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +13,7 @@ use crate::groups::wake_group;
 use crate::lifecycle::leader::{matching, not_leader, opened, stopped};
 use crate::limits::{LEVEL_WAIT, MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::method;
-use crate::node::Shared;
+use crate::node::{DiskState, Shared};
 use crate::raft::{Raft, Replica};
 
 /// What a member answers that is asked whether it could lead.
@@ -30,8 +29,22 @@ pub(crate) enum Readiness {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Serves {
     AtOnce,
-    /// Once it has applied what its log has, or is rebuilt.
+    /// At once, and no better than this node, whose disk is slow.
+    NoBetter,
+    /// Once it has applied what its log has, is rebuilt, or has a disk that keeps up as this node's does.
     Later,
+}
+
+impl Serves {
+    fn of(is_level: bool, its: DiskState, own: DiskState) -> Self {
+        if !is_level || (its >= DiskState::Slow && own < its) {
+            Self::Later
+        } else if own == DiskState::Slow && its != DiskState::Quick {
+            Self::NoBetter
+        } else {
+            Self::AtOnce
+        }
+    }
 }
 
 /// Who may take over from a leader that has the code.
@@ -139,7 +152,10 @@ async fn wait_until_level(shared: &Shared, replica: &Replica, to: u64) -> Result
     let end = Instant::now() + LEVEL_WAIT;
     while check_could_lead(shared, replica, to).await? == Serves::Later {
         if Instant::now() >= end {
-            let what = format!("node {to} has not caught up with group {}", replica.id);
+            let what = format!(
+                "node {to} has not caught up with group {}, or its disk is slow",
+                replica.id
+            );
             return Err(EngineError::TimedOut(what));
         }
         sleep(PROGRESS_INTERVAL).await;
@@ -165,10 +181,12 @@ pub(crate) async fn check_could_lead(
         .call(&member, method::COULD_LEAD, asked.freeze());
     match timeout(MEMBERSHIP_WAIT, answer).await {
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => {
-            match answer.get(1) {
-                Some(1) => Ok(Serves::Later),
-                _ => Ok(Serves::AtOnce),
-            }
+            let disk = DiskState::told(answer.get(2).copied());
+            Ok(Serves::of(
+                answer.get(1) != Some(&1),
+                disk,
+                *shared.disk.lock(),
+            ))
         }
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::StandsStill as u8)) => {
             Err(EngineError::TimedOut(format!(
@@ -192,11 +210,26 @@ pub(crate) fn readiness(shared: &Shared, id: u32) -> Readiness {
     if shared.host_stands_still() {
         return Readiness::StandsStill;
     }
-    if shared.disk_is_behind.load(Ordering::Relaxed) {
+    if *shared.disk.lock() == DiskState::Behind {
         return Readiness::CannotLead;
     }
     match shared.find(id) {
         Some(group) if group.replica.is_bound() && group.raft().is_some() => Readiness::CouldLead,
         _ => Readiness::CannotLead,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DiskState::{Behind, Busy, Quick, Slow};
+    use super::Serves::{self, AtOnce, Later, NoBetter};
+
+    #[test]
+    fn a_slow_disk_counts_only_beside_a_better_one() {
+        let heirs = |own| [Quick, Busy, Slow].map(|its| Serves::of(true, its, own));
+        assert_eq!(heirs(Quick), [AtOnce, AtOnce, Later]);
+        assert_eq!(heirs(Busy), [AtOnce, AtOnce, Later]);
+        assert_eq!(heirs(Slow), [AtOnce, NoBetter, NoBetter]);
+        assert_eq!(heirs(Behind), [AtOnce; 3]);
     }
 }

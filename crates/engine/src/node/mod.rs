@@ -1,5 +1,6 @@
 //! What all parts of an engine share: who this node is, its open groups, its storage.
 
+mod disk_state;
 mod gone;
 mod group_locks;
 mod identity;
@@ -8,6 +9,7 @@ mod options;
 mod shared;
 mod storage;
 
+pub(crate) use disk_state::DiskState;
 pub use gone::Existing;
 pub use identity::NodeIdentity;
 pub use options::{Durability, EngineOptions, Location};

@@ -25,6 +25,7 @@ use crate::groups::{Destination, Group, RemoteGroup, Sleeper, Timer, Watches};
 use crate::host::{CallDesk, Desk, EventQueue, LeaseClock};
 use crate::limits::{HELD_ANSWERS_BYTES_MAX, HOST_STANDSTILL_MAX, LEASE_MARGIN_DIVISOR};
 use crate::network::{AddressBook, LeftOut, Links, Nodes};
+use crate::node::DiskState;
 use crate::node::gone::GoneGroups;
 use crate::node::group_locks::GroupLocks;
 use crate::node::identity::NodeIdentity;
@@ -82,8 +83,7 @@ pub(crate) struct Shared {
     pub(crate) runtime: Handle,
     /// What this node's tasks say their lines to.
     pub(crate) log: Dispatch,
-    /// See `lifecycle/disk_watch.rs`.
-    pub(crate) disk_is_behind: AtomicBool,
+    pub(crate) disk: Mutex<DiskState>,
     pub(crate) closing: AtomicBool,
     pub(crate) closed: tokio::sync::Mutex<Option<Result<(), EngineError>>>,
 }
@@ -154,7 +154,7 @@ impl Shared {
             routes: Routes::default(),
             runtime,
             log,
-            disk_is_behind: AtomicBool::new(false),
+            disk: Mutex::default(),
             closing: AtomicBool::new(false),
             closed: tokio::sync::Mutex::new(None),
         };

@@ -12,18 +12,23 @@ use raft_kv_state::{Disk, PIECE_LENGTH, Restoring, Shard, Snapshot, SnapshotErro
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot_failures::journal_error;
-use crate::shards::{KeptShard, Room};
+use crate::shards::{KeptShard, Memory, Room};
 
 /// The pieces of a layer as the state crate reads them.
 #[derive(Debug)]
 struct Pieces {
     file: raft_kv_journal::SnapshotPieces,
     misread: Arc<AtomicBool>,
+    memory: Arc<Memory>,
 }
 
 impl SnapshotFile for Pieces {
     fn read(&self, piece: u64, from: usize, into: &mut [u8], disk: Disk) -> io::Result<()> {
-        let read = self.file.read(piece, from, into, disk == Disk::WaitedFor);
+        let Self { file, memory, .. } = self;
+        let read = match disk {
+            Disk::WaitedFor => memory.reads.during(|| file.read(piece, from, into, true)),
+            Disk::NotWaitedFor => file.read(piece, from, into, false),
+        };
         // The system's word, and not that the file is cut off, or would have to be waited for.
         if read.as_ref().is_err_and(|it| it.raw_os_error().is_some()) {
             self.misread.store(true, Ordering::Relaxed);
@@ -133,8 +138,11 @@ fn resting(
     reading: Restoring,
     layer: &SnapshotFileReader,
 ) -> io::Result<Restoring> {
-    let (file, misread) = (layer.pieces(PIECE_LENGTH)?, shard.misread.clone());
-    Ok(reading.resting(Box::new(Pieces { file, misread })))
+    Ok(reading.resting(Box::new(Pieces {
+        file: layer.pieces(PIECE_LENGTH)?,
+        misread: shard.misread.clone(),
+        memory: shard.memory.clone(),
+    })))
 }
 
 /// Takes a layer in by its index, if it has one that is of use.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::limits::{
     FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX, KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART,
 };
+use crate::shards::disk_reads::DiskReads;
 use crate::shards::loans::Loans;
 use crate::shards::slowing::{Slowing, pace};
 
@@ -25,6 +26,8 @@ pub(crate) struct Memory {
     pub(crate) waking: tokio::sync::Mutex<()>,
     /// So many at a time bring a key from the disk into the system's.
     pub(crate) fetching: tokio::sync::Semaphore,
+    /// Of what it has no room for.
+    pub(crate) reads: DiskReads,
 }
 
 /// Room that is kept for a state while it is read.
@@ -49,6 +52,7 @@ impl Memory {
             feed_loans: Arc::new(Loans::new(FEED_BYTES_MAX)),
             waking: tokio::sync::Mutex::default(),
             fetching: tokio::sync::Semaphore::new(FETCHES_AT_ONCE_MAX),
+            reads: DiskReads::default(),
         }
     }
 
@@ -91,6 +95,11 @@ impl Memory {
     pub(crate) async fn slow_down(&self, bytes: u64, helps: impl Fn() -> bool) {
         let pace = || pace(self.used(), self.limit).filter(|_| helps());
         self.slowing.wait(bytes, pace).await;
+    }
+
+    /// Whether an entry waits just now, and keys are long overdue to rest.
+    pub(crate) fn holds_up(&self) -> bool {
+        self.used() / 5 * 4 > self.limit && self.slowing.is_waiting()
     }
 
     /// Whether resting begins with a shard that takes so many bytes: no less than the others.

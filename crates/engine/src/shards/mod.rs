@@ -5,6 +5,7 @@
 
 mod checks;
 pub(crate) mod descriptor;
+mod disk_reads;
 mod feed;
 mod finding;
 mod loans;

@@ -23,6 +23,11 @@ pub(super) fn pace(used: u64, limit: u64) -> Option<u64> {
 }
 
 impl Slowing {
+    /// Whether a shard waits just now.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.owed.try_lock().is_err()
+    }
+
     /// Waits as long as so many bytes take at a pace, or until there is none any more.
     pub(super) async fn wait(&self, bytes: u64, pace: impl Fn() -> Option<u64>) {
         let mut owed = self.owed.lock().await;
