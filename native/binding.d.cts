@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c316d8ca0b66673f) by `npm run build`. Private.
+// Generated from crates/addon/src (144ca9b82941bbde) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -75,14 +75,8 @@ export declare class NativeEngine {
    * whose keys have `unwanted` hashes come without their values.
    */
   changes(group: number, after: number, known: number, maxBytes: number, unwanted?: Uint32Array | undefined | null): Buffer | null
-  /**
-   * The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
-   * entry; null if the shard does not own that hash. First stand the index of the entry, a double, and the
-   * hash to go on from, 4 bytes; then the keys, as `changes` gives such that were created.
-   */
-  presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null
-  /** Whether this node's member of a group has come level with a leader since it was opened. */
-  hasCaughtUp(group: number): boolean
+  /** Whether this node's member of a group has come level with a leader since it was opened, and is not far behind. */
+  keepsUp(group: number): boolean
   /** Waits until a shard has applied an entry behind this one; false when none came for so many milliseconds. */
   changesCome(group: number, after: number, wait: number): Promise<boolean>
   /** The groups that the journal holds. */
@@ -167,6 +161,34 @@ export declare class NativeEngine {
   answerCall(ticket: number, body: Uint8Array): void
   /** What would go along with the keys of a range. */
   luggage(group: number, start: number, end: number): NativeLuggage
+  /**
+   * The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
+   * entry; null if the shard does not own that hash. First stand the index of the entry, a double, and the
+   * hash to go on from, 4 bytes; then the keys, as `changes` gives such that were created.
+   */
+  presentKeys(group: number, from: number, now: number, maxBytes: number, waits: boolean): Buffer | null | Promise<Buffer | null>
+  /**
+   * Keys of a range that a shard moves away, for the step "install": those that changed after a
+   * version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
+   * Before them stand, little-endian: how many there are and the hash to go on from, 0 after the last
+   * one, as 4 bytes each, and the shard's number of changes, a double.
+   */
+  copyShard(group: number, transfer: number, after: number, from: number, maxBytes: number, waits: boolean): Buffer | null | Promise<Buffer | null>
+  /**
+   * Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them and all
+   * that have the hash of the last one; null if the shard does not own that hash. Before them stand, as
+   * little-endian numbers of 4 bytes, the hash to go on from and how many there are; each has its hash
+   * and its fingerprint as two more, and then itself, encoded. Those whose life has ended by the time
+   * `now` are left out. There are fewer, or none, where much has to be read for them.
+   */
+  shardKeys(group: number, from: number, limit: number, now: number, waits: boolean): Buffer | null | Promise<Buffer | null>
+  /**
+   * Begins to read what a shard has, from a hash on, whose life has not ended by the time `now`; null if
+   * the shard does not own that hash.
+   */
+  readShard(group: number, from: number, now: number): NativeShardReading | null
+  /** What `next` of a reading of this group gives. */
+  readOn(group: number, reading: NativeShardReading, maxBytes: number): Buffer | null | Promise<Buffer | null>
   /** The state of a shard, as it is now, or null. */
   shardState(group: number): NativeShardState | null
   /**
@@ -232,26 +254,6 @@ export declare class NativeEngine {
    * byte, and its bytes.
    */
   idStanding(group: number, key: Uint8Array, request: number): Buffer | null
-  /**
-   * Keys of a range that a shard moves away, for the step "install": those that changed after a
-   * version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
-   * Before them stand, little-endian: how many there are and the hash to go on from, 0 after the last
-   * one, as 4 bytes each, and the shard's number of changes, a double.
-   */
-  copyShard(group: number, transfer: number, after: number, from: number, maxBytes: number): Buffer | null
-  /**
-   * Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them and all
-   * that have the hash of the last one; null if the shard does not own that hash. Before them stand, as
-   * little-endian numbers of 4 bytes, the hash to go on from and how many there are; each has its hash
-   * and its fingerprint as two more, and then itself, encoded. Those whose life has ended by the time
-   * `now` are left out. There are fewer, or none, where much has to be read for them.
-   */
-  shardKeys(group: number, from: number, limit: number, now: number): Buffer | null
-  /**
-   * Begins to read what a shard has, from a hash on, whose life has not ended by the time `now`; null if
-   * the shard does not own that hash.
-   */
-  readShard(group: number, from: number, now: number): NativeShardReading | null
   /**
    * Keys of a shard of which something is due by the time `now`, a bounded number of them: how many lives
    * have ended, 4 little-endian bytes; if nothing is due, when the next time comes, a double, 0 for never; the
@@ -511,6 +513,8 @@ export interface NativeStatistics {
   groupsCatchingUp: number
   /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */
   lagSeconds: number
+  /** Whether the disk has not kept up lately, so that others lead where they can. */
+  isDiskSlow: boolean
   /** Commands taken. */
   commands: number
   /** Entries proposed. */

@@ -20,6 +20,8 @@ export const LOGGING_BYTES_MAX: number = 16 * 1024 * 1024;
 export const LIGHT_VALUE_BYTES_MAX = 1024;
 /** For so many keys on disk threads wait at once, as many as the engine has for that. */
 export const FETCHING_THREADS_MAX = 8;
+/** For how many milliseconds a read waits for this node's disk where another node could answer it. */
+export const DISK_PATIENCE_MS = 500;
 /** So many queries whose keys have come from the disk go on in one turn of the event loop, */
 export const FETCHED_PER_TURN_MIN = 32;
 /** or this share of all that wait. */

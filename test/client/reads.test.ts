@@ -4,50 +4,13 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { RaftKVError } from "../../ts/errors.ts";
-import { resultValue } from "../../ts/host/replica.ts";
 import { READ_BYTES_PER_CALL } from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
-import { Refusal } from "../../ts/machine/machine.ts";
 import { EVENT_TYPE } from "../../ts/native/frames.ts";
 import { event, events } from "../host/support.ts";
 import { inCallbacks } from "./callbacks.ts";
 import { Network, type Node, SHORT } from "./network.ts";
-
-const GROUP = 9;
-const STALE: CallSettings = { ...DEFAULT_CALL, consistency: "stale" };
-
-const module = {
-  init: () => ({ value: "first" }),
-  command: (_state: { value: string }, arg: unknown): [unknown, { value: string }] => [
-    null,
-    { value: String(arg) },
-  ],
-  query(state: { value: string }, arg: unknown): unknown {
-    if (arg === "fail") throw new Error("no");
-    return arg === "object" ? { state, list: [undefined] } : state.value;
-  },
-};
-
-/** Node 1 has no replica; 2 and 3 have, and 3 leads with the newer state. */
-function cluster() {
-  const network = new Network([1, 2, 3]);
-  network.members.set(GROUP, [2, 3]);
-  for (const id of [2, 3]) {
-    const node = network.node(id);
-    node.attach(GROUP, () => new DataMachine(module));
-    node.apply(GROUP, { argument: "old" });
-    node.follow(GROUP, 3);
-  }
-  network.node(3).apply(GROUP, { argument: "new" });
-  network.node(3).lease(GROUP, true);
-  const [one, two, three] = [1, 2, 3].map((id) => network.node(id)) as [Node, Node, Node];
-  return { network, one, two, three };
-}
-
-async function read(node: Node, argument: unknown = "value", call: CallSettings = DEFAULT_CALL) {
-  const result = await node.reads.read(GROUP, encodeValue(argument), call, { group: "g" });
-  return result instanceof Refusal ? result : resultValue(result);
-}
+import { cluster, GROUP, module, read, STALE } from "./read-cluster.ts";
 
 test("a node without a replica finds the leader, and remembers it", async () => {
   const { one, two, three } = cluster();
@@ -106,32 +69,6 @@ test("a group that nobody confirms holds up no reads of others, and is waited fo
   }
   expect(await waiting).toBe("slow");
   expect(answered).toHaveBeenCalledOnce();
-});
-
-test("a read that waited for the disk is answered by who leads by then", async () => {
-  const { one, two, three } = cluster();
-  const fetches: (() => void)[] = [];
-  three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise((done) => fetches.push(done));
-  const afterFetching = async (meanwhile?: () => void) => {
-    const reads = [read(one), read(three)];
-    await expect.poll(() => fetches.length, { interval: 1 }).toBe(2);
-    meanwhile?.();
-    for (const fetched of fetches.splice(0)) fetched();
-    return Promise.all(reads);
-  };
-  expect(await afterFetching()).toEqual(["new", "new"]);
-  const answers = await afterFetching(() => {
-    three.follow(GROUP, 2);
-    two.apply(GROUP, { argument: "newer" });
-    two.lead(GROUP);
-  });
-  expect(answers).toEqual(["newer", "newer"]);
-});
-
-test("a disk that does not answer ends a read in time", async () => {
-  const { three } = cluster();
-  three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise(() => undefined);
-  await expect(read(three, "value", SHORT)).rejects.toMatchObject({ code: "TIMEOUT" });
 });
 
 test("a leader without a lease answers only after it was confirmed", async () => {

@@ -43,7 +43,7 @@ async function start(keys: readonly string[]) {
   const { group } = [...core.host.all()].find(({ kept }) => kept !== null) as Replica;
   /** Sends the part of a command on all keys that begins at the first one, and so changes them. */
   const sweep = (letter: string) => {
-    const hash = core.engine.shardKeys(group, 0, 1, 0)?.readUInt32LE(8) as number;
+    const hash = (core.engine.shardKeys(group, 0, 1, 0, true) as Buffer).readUInt32LE(8);
     const command = shardCommand.allWithin(letter, { start: hash, end: HASH_END });
     const place = { keyspace: 1, hash, route: () => groupRoute(group) };
     return core.client.command(place.route(), NO_KEY, command, { ...DEFAULT_CALL, place });

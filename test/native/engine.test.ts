@@ -247,7 +247,7 @@ test("arguments of every wrong kind are errors, never a crash", async () => {
     findRecordNow: [1, ok],
     fetchRecord: [1, ok],
     findGroup: [1, 0],
-    hasCaughtUp: [1],
+    keepsUp: [1],
     hostReady: [1, 1, 0],
     goOnFrom: [1, 0],
     snapshotPiece: [1, 1, ok],

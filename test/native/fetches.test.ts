@@ -26,7 +26,7 @@ function fetching(count: number) {
     uptime.mockReturnValue(process.uptime() + 1);
     await turn();
   };
-  return { isAtHand, threads, come, linger };
+  return { fetches, isAtHand, threads, come, linger };
 }
 
 it("needs no thread where the disk is quick, and looks only for the next key", async () => {
@@ -47,6 +47,17 @@ it("lets the event loop rest while threads wait for a slow disk, and finds the o
   for (const { resolve } of threads) resolve();
   await vi.waitFor(() => expect(come).toHaveLength(20));
   expect(threads).toHaveLength(FETCHING_THREADS_MAX);
+});
+
+it("takes no further key while no thread comes back", async () => {
+  const { fetches, isAtHand, threads, linger } = fetching(FETCHING_THREADS_MAX);
+  await linger();
+  await linger();
+  expect(await fetches.fetch(0, Uint8Array.of(2))).toBe("stuck");
+  threads[0]?.resolve();
+  isAtHand.mockReturnValue(true);
+  await turn();
+  expect(await fetches.fetch(0, Uint8Array.of(2))).toBeUndefined();
 });
 
 it("holds up no key behind one that does not come", async () => {

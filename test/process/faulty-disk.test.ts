@@ -2,6 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
 import { evict } from "../../bench/disk.ts";
 import type { StatusView } from "../../ts/index.ts";
@@ -10,13 +11,13 @@ import { logBytesIn, MIB } from "../node/support/letters.ts";
 import { eventually } from "../node/support/waiting.ts";
 import {
   acknowledgedBy,
+  beginCounting,
   checkCounts,
   type GroupStanding,
   goesOn,
   type LoadReport,
   leaderOf,
   ProcessNode,
-  spread,
 } from "./support/cluster.ts";
 import {
   programPath,
@@ -32,7 +33,7 @@ const KEYS = 300;
 /** More than the least `memory` holds: the keys come to rest in a snapshot. */
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
 
-type Fault = "stalled" | "stuck" | "unreadable";
+type Fault = "stalled" | "slow" | "stuck" | "unreadable";
 
 /** A node on a disk of its own. */
 class OnDisk extends ProcessNode {
@@ -69,14 +70,7 @@ async function counting<Node extends ProcessNode>(
 ): Promise<[Node, ...Node[]]> {
   const seeds = await freeAddresses(count);
   const nodes = seeds.map((address) => new Kind(address, address, { seeds, memory: "16 MiB" }));
-  await Promise.all(nodes.map((node) => node.activate()));
-  for (const node of nodes) await node.call("open", "counts", policy);
-  await spread(nodes, count);
-  await eventually("the leaders that are wanted", async () => {
-    const groups = (await nodes[0]?.call<GroupStanding[]>("groups")) ?? [];
-    return groups.every(({ leader, members }) => leader === members[0]);
-  });
-  return nodes as [Node, ...Node[]];
+  return (await beginCounting(nodes, policy)) as [Node, ...Node[]];
 }
 
 /** Waits until a node has counted so many times more, however slowly it goes on. */
@@ -103,10 +97,10 @@ function comesToLead(node: ProcessNode): Promise<boolean> {
   );
 }
 
-async function restart(node: ProcessNode): Promise<void> {
+async function restart(node: ProcessNode, policy = ONE_SHARD): Promise<void> {
   await node.kill();
   await node.activate();
-  await node.call("open", "counts", ONE_SHARD);
+  await node.call("open", "counts", policy);
 }
 
 function snapshotsOf({ directory }: ProcessNode): string[] {
@@ -198,8 +192,6 @@ describe.runIf(process.platform === "linux")("a node", () => {
     const nodes = await counting(OnDisk, 3);
     const leader = await leaderOf(nodes, "counts_0");
     const slow = nodes.find((node) => node !== leader) as OnDisk;
-    // The fleet may still be about to want another leader.
-    await comesToLead(leader);
     slow.suffer("stuck", ".index");
     // 300 MB, on so many keys that it slows down further and further.
     await leader.call("load", { ...LOAD, clients: 16, keys: 10 * KEYS });
@@ -210,6 +202,68 @@ describe.runIf(process.platform === "linux")("a node", () => {
     slow.mend("stuck");
     await comesToLead(slow);
     await expectAll(slow, report, 10 * KEYS);
+  });
+
+  it.each([
+    ["stuck", ".index"],
+    ["stuck", ".snapshot"],
+    ["slow", ".snapshot"],
+  ] as const)(
+    "that leads with %s reads of %s has others lead, and says so",
+    async (fault, files) => {
+      const nodes = await counting(OnDisk, 3);
+      const ill = (await leaderOf(nodes, "counts_0")) as OnDisk;
+      const others = nodes.filter((node) => node !== ill);
+      await ill.call("load", { ...LOAD, keys: 2 * KEYS });
+      await countsOn(ill, 2 * KEYS);
+      ill.suffer(fault, files);
+      const heir = await leaderOf(others, "counts_0");
+      await countsOn(ill, KEYS);
+      const { problems } = await heir.call<StatusView>("status");
+      expect(problems.join()).toContain("the disk does not keep up");
+      expect(await ill.call("fleet.metrics")).toMatch(/^raftkv_disk_slow 1/m);
+      const report = await ill.call<LoadReport>("stopLoad");
+      expect(report.errors).toEqual({});
+      await expectAll(ill, report, 2 * KEYS);
+    },
+  );
+
+  it("goes on with its program while what takes many keys waits for the disk", async () => {
+    const [node] = await counting(OnDisk, 1, { maxShards: 2 });
+    await count(node, 2 * KEYS);
+    await eventually("a snapshot", () => snapshotsOf(node).some((file) => file.endsWith(".index")));
+    await node.call("close");
+    await restart(node, { maxShards: 2 });
+    const walks: [string, ...unknown[]][] = [
+      ["countKeys"],
+      ["firstPresent"],
+      ["admin", "backup", join(scratchDirectory(), "backup")],
+      ["admin", "split", "counts_0"],
+      ["kv.commandOnAllKeysInShard", "counts_0", { ballast: "" }],
+    ];
+    for (const walk of walks) {
+      node.suffer("stuck", ".snapshot");
+      const walking = node.call(...walk);
+      expect(await Promise.race([walking, sleep(700, "waits")]), walk[0]).toBe("waits");
+      await node.call("nodeId");
+      node.mend("stuck");
+      await walking;
+    }
+    expect(await node.call("countKeys")).toBe(KEYS);
+  });
+
+  it("whose replica is stuck has its watches go on at the leader", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const leader = await leaderOf(nodes, "counts_0");
+    const ill = nodes.find((node) => node !== leader) as OnDisk;
+    const followed = () => ill.call<number>("highestFollowed");
+    ill.call("follow").catch(() => undefined);
+    await leader.call("load", { ...LOAD, clients: 1, keys: 1, ballast: 0, pause: 5 });
+    await eventually("a change", async () => (await followed()) > 0);
+    ill.suffer("stalled");
+    await countsOn(leader, 500);
+    const { highest } = await leader.call<LoadReport>("stopLoad");
+    await eventually("all changes", async () => (await followed()) === highest[0]);
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {

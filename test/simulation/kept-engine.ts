@@ -18,6 +18,7 @@ import type {
 } from "../../ts/native/engine-types.ts";
 import { RAN } from "../../ts/native/frames.ts";
 import type { LoneShard } from "../../ts/native/lone-shard.ts";
+import type { Page } from "../../ts/native/pages.ts";
 import { EngineCore, type Open } from "./engine-core.ts";
 import { made, stamped } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
@@ -26,6 +27,8 @@ import type { SimulatedGroup } from "./group.ts";
 const IN_VAIN_MS_MAX = 30;
 /** How often the state goes on in the middle of the host's work. */
 const GOES_ON = 0.1;
+/** How often the keys of a page rest on disk. */
+const RESTS = 0.3;
 
 /** How often a state is being changed when a key is looked for, and how long a look may take then. */
 const IS_CHANGING = 0.3;
@@ -117,7 +120,7 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.world.time.chance(IS_CHANGING) ? false : this.findRecord(group, key);
   }
 
-  async fetchRecord(): Promise<void> {
+  async fetchRecord(): Promise<undefined> {
     const { time } = this.world;
     await time.pause(this.owner, time.between(0, LOOKUP_MS_MAX));
   }
@@ -193,8 +196,17 @@ export class KeptEngine extends EngineCore implements NativeShards {
     after: number,
     from: number,
     maxBytes: number,
-  ): Buffer | null {
-    return this.shard(group)?.copy(transfer, after, from, maxBytes) ?? null;
+    waits: boolean,
+  ): Page {
+    return this.page(waits, () => this.shard(group)?.copy(transfer, after, from, maxBytes));
+  }
+
+  /** At times a thread reads it: later than it is asked for, and sooner than it is told. */
+  private page(waits: boolean, read: () => Buffer | null | undefined): Page {
+    if (waits || !this.world.time.chance(RESTS)) return read() ?? null;
+    return this.fetchRecord()
+      .then(() => read() ?? null)
+      .finally(() => this.fetchRecord());
   }
 
   untold(
@@ -218,7 +230,7 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.changes(after, known, maxBytes, unwanted) ?? null;
   }
 
-  hasCaughtUp(group: number): boolean {
+  keepsUp(group: number): boolean {
     const open = this.open.get(group);
     return open !== undefined && open.given >= open.openedAt;
   }
@@ -233,13 +245,13 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return false;
   }
 
-  presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null {
+  presentKeys(group: number, from: number, now: number, maxBytes: number, waits: boolean): Page {
     this.checkOpen();
-    return this.shard(group)?.presentKeys(from, now, maxBytes) ?? null;
+    return this.page(waits, () => this.shard(group)?.presentKeys(from, now, maxBytes));
   }
 
-  shardKeys(group: number, from: number, limit: number, now: number): Buffer | null {
-    return this.shard(group)?.keys(from, limit, now) ?? null;
+  shardKeys(group: number, from: number, limit: number, now: number, waits: boolean): Page {
+    return this.page(waits, () => this.shard(group)?.keys(from, limit, now));
   }
 
   readShard(group: number, from: number, now: number): KeptShardReading | null {

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import type { AdminFunctions } from "../admin/admin.ts";
 import type { RecoverOptions, RecoveryResult } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
-import { type CallSettings, callError, DEFAULT_CALL } from "../client/call.ts";
+import { type CallSettings, callError, OWN_CALL } from "../client/call.ts";
 import { inTurn, turnDue } from "../client/event-loop.ts";
 import { afterEffect, noIdsYet, queryError } from "../client/failure.ts";
 import { copyValue, encodeValue, isPrimitive } from "../codec/value.ts";
@@ -339,7 +339,7 @@ export class RaftFleetFunctions {
       if (directory !== undefined && wasShardName(directory, group)) return null;
       throw notFound(group);
     }
-    const leader = await core.reads.leader(found.id, DEFAULT_CALL);
+    const leader = await core.reads.leader(found.id, OWN_CALL);
     return leader === 0 ? null : core.nameOf(leader);
   }
 

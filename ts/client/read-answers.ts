@@ -15,6 +15,7 @@ import {
 } from "../limits.ts";
 import { bytesOf, Refusal, type Result } from "../machine/machine.ts";
 import { packAnswer } from "../machine/result.ts";
+import { queried } from "./disk-waits.ts";
 import { READ_KIND, type WireAnswer, type WireRead } from "./read-calls.ts";
 import { within } from "./within.ts";
 
@@ -57,20 +58,6 @@ function isRead(read: unknown): read is WireRead {
   return Array.isArray(read) && Number.isInteger(read[0]) && read[2] instanceof Uint8Array;
 }
 
-/**
- * What a replica answers. A promise: the key is fetched from the disk while others go on; then the read begins anew,
- * for this node may not be the one to answer it any more.
- */
-export function queried(
-  { machine }: Replica,
-  request: Uint8Array,
-  isFetched: boolean,
-): Result | Promise<void> {
-  return isFetched || machine.queryAtHand === undefined
-    ? machine.query(request)
-    : machine.queryAtHand(request);
-}
-
 function answerRead(
   host: Host,
   read: WireRead,
@@ -84,16 +71,14 @@ function answerRead(
   const answer = (): WireAnswer | Promise<WireAnswer> => {
     if (room.left <= 0) return [2];
     const begun = performance.now();
-    const result = queried(replica, request, isFetched);
-    if (result instanceof Promise) {
-      const again = () => answerRead(host, read, room, true);
-      return result.then(again, again);
-    }
-    const bytes = bytesOf(result);
-    const work = Math.ceil((performance.now() - begun) * READ_WEIGHT_PER_MS);
-    room.left -= Math.max(bytes, work);
-    const packed = packAnswer(bytes > ANSWER_BYTES_MAX ? tooLong(bytes) : result);
-    return work > READ_WEIGHT_MIN ? [0, packed, work] : [0, packed];
+    const result = queried(host, replica, request, isFetched);
+    if (!(result instanceof Promise)) return weighed(result, performance.now() - begun, room);
+    const again = () => answerRead(host, read, room, true);
+    return result.then((fetched) => {
+      if (fetched === undefined) return again();
+      if (fetched === "stuck") return elsewhere(replica);
+      return room.left > 0 ? weighed(fetched.result, 0, room) : [2];
+    }, again);
   };
   if (kind === READ_KIND.stale) return isServing(replica) ? answer() : elsewhere(replica);
   if (replica.canRead()) return answer();
@@ -106,6 +91,15 @@ function answerRead(
     },
     () => elsewhere(replica),
   );
+}
+
+/** Takes room for a result that took so many milliseconds. */
+function weighed(result: Result, time: number, room: Room): WireAnswer {
+  const bytes = bytesOf(result);
+  const work = Math.ceil(time * READ_WEIGHT_PER_MS);
+  room.left -= Math.max(bytes, work);
+  const packed = packAnswer(bytes > ANSWER_BYTES_MAX ? tooLong(bytes) : result);
+  return work > READ_WEIGHT_MIN ? [0, packed, work] : [0, packed];
 }
 
 function tooLong(bytes: number): Refusal {

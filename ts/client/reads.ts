@@ -20,9 +20,10 @@ import {
   leaderLimit,
 } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
+import { fromDisk, isLedElsewhere, queried } from "./disk-waits.ts";
 import { withOutcome } from "./failure.ts";
 import { type HintsContext, LeaderHints } from "./leader-hints.ts";
-import { answerReads, isServing, queried } from "./read-answers.ts";
+import { answerReads, isServing } from "./read-answers.ts";
 import {
   type Attempt,
   type FirstAsked,
@@ -58,6 +59,8 @@ export interface ReadsContext extends HintsContext {
   /** @throws `CLOSED` once the node is being closed */
   checkOpen(): void;
 }
+
+type Attempted = Parameters<Reads["attempt"]>;
 
 function nameOf(node: number, group: number, kind: ReadKind): string {
   return `${node}/${group}/${kind}`;
@@ -271,11 +274,7 @@ export class Reads {
           : this.attempt(group, request, call, until + stood, target, late);
       });
     }
-    const kind = isStale ? READ_KIND.stale : READ_KIND.linearizable;
-    if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
-    if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
-    const persists = late !== undefined;
-    const question = { group, kind, request, isPutOff: false, call, target, until, persists };
+    const question = this.questionOf(group, request, call, until, target, late);
     const attempt = await this.elsewhere(question, late);
     if (signal?.aborted) throw this.givenUp(group, until, call, "no answer", target);
     if (typeof attempt === "object") return attempt;
@@ -287,6 +286,14 @@ export class Reads {
     if (failure !== undefined) throw withOutcome(failure, "not applied");
     // Others are not silent where the wait for a majority has left them next to no time.
     return isTimeSpent ? "no leader" : attempt;
+  }
+
+  private questionOf(...[group, request, call, until, target, late]: Attempted): Question {
+    const kind = call.consistency === "stale" ? READ_KIND.stale : READ_KIND.linearizable;
+    if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
+    if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
+    const persists = late !== undefined;
+    return { group, kind, request, isPutOff: false, call, target, until, persists };
   }
 
   /** Has this node's replica answer, which may do so now. */
@@ -301,14 +308,18 @@ export class Reads {
   ): Attempt | Promise<Attempt> {
     const begun = performance.now();
     // With very many that wait, further ones hold their callers up.
-    const result = queried(replica, request, isFetched || this.waiting > REMOTE_READS_MAX);
+    const waits = isFetched || this.waiting > REMOTE_READS_MAX;
+    const result = queried(this.host, replica, request, waits);
     this.slow.ran(begun);
     if (!(result instanceof Promise)) return { result };
-    return within(result, Math.max(1, until - this.clock.now()), call.signal).then((fetched) => {
+    const { group } = replica;
+    return fromDisk(replica, result, until - this.clock.now(), call.signal).then((fetched) => {
       this.checkOpen();
-      return fetched === ENDED
-        ? "no answer"
-        : this.attempt(replica.group, request, call, until, target, late, true);
+      if (fetched === undefined)
+        return this.attempt(group, request, call, until, target, late, true);
+      if (fetched !== "stuck") return fetched;
+      if (!isLedElsewhere(replica)) return "no answer";
+      return this.elsewhere(this.questionOf(group, request, call, until, target, late), late);
     });
   }
 

@@ -138,6 +138,7 @@ export class Leadership {
       now: () => this.clock.now(),
       ...{ engine, group, keys, lines: this.lines },
       range: () => shard.range,
+      resume: (work) => this.resume(work),
       outside: (hash) => context.outside(hash),
       settled: (call, result) => this.settled(call, result),
       refused: ({ message, thrown }, count) => {

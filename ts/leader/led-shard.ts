@@ -6,11 +6,12 @@
  * nothing, whatever it did to the value in place. What an entry held that was not taken runs again, or
  * is given back to whoever sent it, who sends it again.
  */
-import { decodeValue, encodeBriefly, encodeValue, isPrimitive, Reader } from "../codec/index.ts";
+import { Reader } from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
 import { type EventBytes, KeptMachine, type SessionId } from "../machine/kept-machine.ts";
-import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
+import type { Fetched } from "../machine/machine.ts";
+import { Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { readBytes, readLong } from "../native/drained.ts";
 import type {
   KeptShardStanding,
@@ -22,14 +23,13 @@ import { EVENT_TYPE } from "../native/frames.ts";
 import { atTickEnd } from "../native/gathering.ts";
 import { answerMortalQuery, answerQuery, isAskedWithin, queryContext } from "../shard/answer.ts";
 import { type CommandCheck, CommandRunner, ringingOf } from "../shard/command.ts";
-import { describeThrown } from "../shard/describe.ts";
 import type { KeyIndex, ShardEntry } from "../shard/entry.ts";
 import type { Expiry } from "../shard/expiry.ts";
 import type { HostedShard, SoughtKey } from "../shard/hosted.ts";
 import type { ValuePerKey } from "../shard/module.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import { movedTo, outsideRefusal } from "../shard/ownership.ts";
-import type { ShardRead, ShardReply, StatisticsReply } from "../shard/requests.ts";
+import type { ShardReply, StatisticsReply } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
 import type { CommittedKey } from "./committed.ts";
 import { Copying } from "./copying.ts";
@@ -82,7 +82,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   private readonly engine: NativeEngine;
   private readonly runner: CommandRunner;
   private readonly ringer: CommandRunner;
-  private readonly heap: LiveHeap;
+  readonly heap: LiveHeap;
   private readonly keys: LiveKeys;
   private readonly leadership: Leadership;
   /** How the shard stood when that last changed; only while this node leads. */
@@ -345,24 +345,11 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   query(request: Uint8Array): Result {
-    return this.read(request, true) as Result;
+    return answerRead(this, this.engine, request, true) as Result;
   }
 
-  queryAtHand(request: Uint8Array): Result | Promise<void> {
-    return this.read(request, false);
-  }
-
-  private read(request: Uint8Array, waits: boolean): Result | Promise<void> {
-    try {
-      const read = decodeValue(request) as ShardRead;
-      const reply = answerRead(this, this.engine, read, waits);
-      if (reply instanceof Refusal || reply instanceof Promise) return reply;
-      if (read.type === "answer") this.heap.calls++;
-      if (isPrimitive(reply)) return reply as Result;
-      return new EncodedResult(read.type === "answer" ? encodeBriefly(reply) : encodeValue(reply));
-    } catch (thrown) {
-      return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
-    }
+  queryAtHand(request: Uint8Array): Result | Promise<Fetched> {
+    return answerRead(this, this.engine, request, false);
   }
 
   lookUp(sought: SoughtKey, waits: boolean): ShardEntry | undefined | null {

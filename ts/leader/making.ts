@@ -13,7 +13,7 @@ interface Turn {
 }
 
 /** What those wait for who ask for keys of one shard. */
-export type Turns = Map<KeyIdentity, Promise<void>>;
+export type Turns = Map<KeyIdentity, Promise<undefined>>;
 
 /** See the head of this file. */
 export class Making {

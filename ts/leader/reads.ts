@@ -1,8 +1,21 @@
 /** Reads of a shard whose state the engine keeps that do not go through its log. */
-import { type Key, keyIdentity, Reader, readKey, Writer, writeKey } from "../codec/index.ts";
+import {
+  decodeValue,
+  encodeBriefly,
+  encodeValue,
+  isPrimitive,
+  type Key,
+  keyIdentity,
+  Reader,
+  readKey,
+  Writer,
+  writeKey,
+} from "../codec/index.ts";
 import { FEED_BATCH_BYTES } from "../limits.ts";
-import { Refusal } from "../machine/machine.ts";
+import { EncodedResult, type Fetched, Refusal, type Result } from "../machine/machine.ts";
 import { BY_THE_LOG, type KeptShardStanding, type NativeEngine } from "../native/engine-types.ts";
+import { onceRead, type Soon } from "../native/pages.ts";
+import { describeThrown } from "../shard/describe.ts";
 import type { ShardEntry } from "../shard/entry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
 import type {
@@ -19,6 +32,7 @@ import type { CommittedKey } from "./committed.ts";
 import type { Copying } from "./copying.ts";
 import type { Finding } from "./finding.ts";
 import type { Interests } from "./interests.ts";
+import type { LiveHeap } from "./live-heap.ts";
 import { statusImageOf } from "./standing.ts";
 
 const writer = new Writer(256);
@@ -30,6 +44,7 @@ export interface ReadShard extends HostedShard {
   readonly standing: KeptShardStanding;
   readonly copying: Copying;
   readonly finding: Finding;
+  readonly heap: Pick<LiveHeap, "calls">;
   readonly interests: Interests;
   /** Has the engine closed the group? Then no key is found, and the host has yet to hear of it. */
   readonly isClosed: boolean;
@@ -46,34 +61,57 @@ export interface ReadShard extends HostedShard {
   living(entry: ShardEntry): CommittedKey | Refusal | undefined;
 }
 
-/**
- * Answers a read; what comes back is a refusal, a reply, or the result of a query on one key. Unless it `waits`, it may
- * be the promise of a key that is fetched from the disk, or waits for its turn.
- */
+type Engine = Pick<NativeEngine, "shardKeys" | "changes" | "presentKeys" | "fetchRecord">;
+
+/** Answers a read. Unless it `waits`, that may be a promise: of a page, or of a key that is on disk or waits for its turn. */
 export function answerRead(
   shard: ReadShard,
-  engine: Pick<NativeEngine, "shardKeys" | "changes" | "presentKeys" | "fetchRecord">,
-  read: ShardRead,
+  engine: Engine,
+  request: Uint8Array,
   waits: boolean,
-): unknown {
+): Result | Promise<Fetched> {
+  try {
+    const read = decodeValue(request) as ShardRead;
+    const reply = replyTo(shard, engine, read, waits);
+    if (!(reply instanceof Promise)) return resultOf(shard, read, reply);
+    if (read.type === "answer" || read.type === "value") return reply;
+    // What has failed does so again, and is refused then.
+    return reply.then((page) => ({ result: resultOf(shard, read, page) })).catch(() => undefined);
+  } catch (thrown) {
+    return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
+  }
+}
+
+function resultOf({ heap }: ReadShard, { type }: ShardRead, reply: unknown): Result {
+  if (reply instanceof Refusal) return reply;
+  if (type === "answer") heap.calls++;
+  if (isPrimitive(reply)) return reply as Result;
+  return new EncodedResult(type === "answer" ? encodeBriefly(reply) : encodeValue(reply));
+}
+
+/** A refusal, a reply, or the result of a query on one key. */
+function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boolean): unknown {
   switch (read.type) {
     case "status":
       return readStatus(shard);
     case "statistics":
       return shard.statistics();
     case "keys":
-      return shard.outside(read.from) ?? readKeys(shard, engine, read.from, read.limit, shard.now);
+      return shard.outside(read.from) ?? readKeys(shard, engine, read.from, read.limit, waits);
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
     case "feed":
       return readFeed(shard, engine, read);
     case "present":
-      return feed(engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes));
+      return onceRead(
+        engine.presentKeys(shard.group, read.from, BY_THE_LOG, read.maxBytes, waits),
+        feed,
+      );
     case "chunk":
-      return shard.copying.chunk(read);
+      return shard.copying.chunk(read, waits);
     case "changes":
-      return shard.copying.changes(read);
+      return shard.copying.changes(read, waits);
   }
 }
 
@@ -141,14 +179,17 @@ function readValue(found: CommittedKey | Refusal | undefined): ValueReply | Refu
 }
 
 function readKeys(
-  { group, range }: HostedShard,
+  shard: ReadShard,
   engine: Pick<NativeEngine, "shardKeys">,
   from: number,
   limit: number,
-  now: number,
-): KeysReply | Refusal {
-  const page = engine.shardKeys(group, from, Math.max(1, limit), now);
-  if (page === null) return beingMoved();
+  waits: boolean,
+): Soon<KeysReply | Refusal> {
+  const read = engine.shardKeys(shard.group, from, Math.max(1, limit), shard.now, waits);
+  return onceRead(read, (page) => (page === null ? beingMoved() : keysOf(page, shard.range.end)));
+}
+
+function keysOf(page: Buffer, end: number): KeysReply {
   const keys: unknown[] = [];
   const reader = new Reader(page, 8);
   for (let left = page.readUInt32LE(4); left > 0; left--) {
@@ -156,5 +197,5 @@ function readKeys(
     reader.at += 8;
     keys.push(readKey(reader));
   }
-  return { type: "keys", keys, next: page.readUInt32LE(0), end: range.end };
+  return { type: "keys", keys, next: page.readUInt32LE(0), end };
 }

@@ -3,6 +3,7 @@ import { Reader, readKey } from "../codec/index.ts";
 import { Writer, writeBytes } from "../codec/writer.ts";
 import { BACKUP_PIECE_BYTES, PLACED_ENTRY_BYTES_MAX } from "../limits.ts";
 import type { KeptShardReading } from "../native/engine-types.ts";
+import { onceRead, type Soon } from "../native/pages.ts";
 import { writeSavedHead } from "../shard/entry-bytes.ts";
 import type { EntriesPiece, EntriesReading } from "../shard/owned-entries.ts";
 
@@ -24,9 +25,12 @@ export class KeptEntries implements EntriesReading {
     this.keys = reading.keys;
   }
 
-  next(): EntriesPiece | null {
-    const read = this.reading?.next(BACKUP_PIECE_BYTES) ?? null;
-    if (read === null) return null;
+  next(): Soon<EntriesPiece | null> {
+    const page = this.reading?.next(BACKUP_PIECE_BYTES) ?? null;
+    return onceRead(page, (read) => read && this.pieceOf(read));
+  }
+
+  private pieceOf(read: Buffer): EntriesPiece {
     const { writer } = this;
     writer.reset();
     let count = 0;

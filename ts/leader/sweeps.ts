@@ -13,6 +13,7 @@ import { encodeValue } from "../codec/value.ts";
 import { KEYS_SWEPT_AT_ONCE, LIGHT_VALUE_BYTES_MAX } from "../limits.ts";
 import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
+import type { Page } from "../native/pages.ts";
 import type { EntryImage } from "../shard/entry-bytes.ts";
 import { judge, NO_ENTRY, type PlaceCommand } from "../shard/place.ts";
 import type { ShardCommand, ShardReply } from "../shard/requests.ts";
@@ -29,6 +30,13 @@ import { readAnswer, stale } from "./told.ts";
 export type SweepCommand = AllWithinCommand | PlaceCommand;
 type AllWithinCommand = Extract<ShardCommand, { readonly type: "allWithin" }>;
 
+interface Sweep {
+  readonly call: Call;
+  readonly command: SweepCommand;
+  /** Where its keys rest: a thread reads them first, so that the system has them in memory. */
+  disk?: "is read" | "was read";
+}
+
 /** What sweeps act through. */
 export interface SweepsContext {
   readonly engine: Pick<NativeEngine, "findAnswer" | "shardKeys">;
@@ -41,6 +49,8 @@ export interface SweepsContext {
   range(): HashRange;
   /** Why the shard does not answer for a hash, if it does not. */
   outside(hash: number): Refusal | null;
+  /** Goes on with work outside of any event. */
+  resume(work: () => void): void;
   settled(call: Call, result: Result): void;
   /** So many keys stay as they are, for a command on all keys failed on them: on the first one like this. */
   refused(refusal: Refusal, keys: number): void;
@@ -49,7 +59,7 @@ export interface SweepsContext {
 /** See the head of this file. */
 export class Sweeps {
   private readonly context: SweepsContext;
-  private readonly waiting: { readonly call: Call; readonly command: SweepCommand }[] = [];
+  private readonly waiting: Sweep[] = [];
   private held: (() => void)[] = [];
   /** May entries that were given up still come? */
   private isInDoubt = false;
@@ -84,8 +94,8 @@ export class Sweeps {
     const { lines, keys } = this.context;
     while (lines.isIdle) {
       const next = this.waiting[0];
-      if (next === undefined) break;
-      const [hasRun, added] = keys.addedBy(() => this.run(next.call, next.command));
+      if (next === undefined || next.disk === "is read") break;
+      const [hasRun, added] = keys.addedBy(() => this.run(next));
       const end = () => {
         if (hasRun) this.waiting.shift();
         // They would take the room of those that callers use.
@@ -110,7 +120,8 @@ export class Sweeps {
   }
 
   /** `false`: it has to begin anew, behind what is on its way since. */
-  private run(call: Call, command: SweepCommand): boolean {
+  private run(sweep: Sweep): boolean {
+    const { call, command } = sweep;
     if (this.isInDoubt) {
       this.behindAll(call, () => {
         this.isInDoubt = false;
@@ -119,8 +130,18 @@ export class Sweeps {
     }
     if (this.isAnswered(call, null)) return true;
     if (command.type === "place") return this.place(call, command);
-    this.runWithin(call, command);
-    return true;
+    const page = this.pageOf(command, sweep.disk === "was read");
+    if (!(page instanceof Promise)) {
+      this.runWithin(call, command, page);
+      return true;
+    }
+    sweep.disk = "is read";
+    const goOn = () => {
+      sweep.disk = "was read";
+      if (this.waiting[0] === sweep) this.context.resume(() => this.advance());
+    };
+    page.then(goOn, goOn);
+    return false;
   }
 
   /** Answers a command that the shard would not take in the line of a key; `null`: in none. */
@@ -154,12 +175,16 @@ export class Sweeps {
     else if (!this.isAnswered(call, first)) lines.sweep(keys, call, resultOf, change);
   }
 
-  private runWithin(call: Call, command: AllWithinCommand): void {
-    const { engine, group, lines, keys, settled, outside, now } = this.context;
+  private pageOf(command: AllWithinCommand, waits: boolean): Page | Refusal {
+    const { engine, group, outside, now } = this.context;
     const refusal = isRange(command)
       ? outside(command.start)
       : new Refusal("REJECTED", "no range of hashes");
-    const page = refusal ?? engine.shardKeys(group, command.start, KEYS_SWEPT_AT_ONCE, now());
+    return refusal ?? engine.shardKeys(group, command.start, KEYS_SWEPT_AT_ONCE, now(), waits);
+  }
+
+  private runWithin(call: Call, command: AllWithinCommand, page: Buffer | Refusal | null): void {
+    const { lines, keys, settled } = this.context;
     if (page === null || page instanceof Refusal) {
       settled(call, page ?? beingMoved());
       return;

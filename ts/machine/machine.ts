@@ -195,8 +195,8 @@ export interface StateMachine {
   apply(command: Command, context: EntryContext): Result | typeof PARKED;
   /** Answers a read-only request that came encoded, without changing anything. */
   query(request: Uint8Array): Result;
-  /** The same, unless that would wait for a disk: then it resolves once `query` is not likely to. */
-  queryAtHand?(request: Uint8Array): Result | Promise<void>;
+  /** The same, unless that would wait for a disk. */
+  queryAtHand?(request: Uint8Array): Result | Promise<Fetched>;
   /** Starts a snapshot of the present state; others may be under way. */
   snapshot(): SnapshotWriter;
   /** Starts a checksum of the present state, which is equal on equal replicas. */
@@ -213,3 +213,6 @@ export interface StateMachine {
    */
   tidy?(): boolean;
 }
+
+/** What a wait for the disk brings: the answer, or nothing at all. `undefined`: `query` is not likely to wait now. */
+export type Fetched = { readonly result: Result } | "stuck" | undefined;

@@ -2,6 +2,7 @@
  * What the native engine is to the rest of ts/: its interface, and the plain data that crosses.
  * docs/internals/boundary.md has the events and the layout of frames.
  */
+import type { Page } from "./pages.ts";
 import type {
   KeptShardReading,
   KeptShardStanding,
@@ -258,8 +259,8 @@ export interface NativeShards {
    * disk, or for an entry: a query does for a moment.
    */
   findRecordNow(group: number, key: Uint8Array, isQuery?: boolean): Uint8Array | null | false;
-  /** Resolves once `findRecord` is not likely to wait for the disk. The key has to stay as it is. */
-  fetchRecord(group: number, key: Uint8Array): Promise<void>;
+  /** Resolves once `findRecord` is not likely to wait for the disk, or that is stuck. The key has to stay as it is. */
+  fetchRecord(group: number, key: Uint8Array): Promise<"stuck" | undefined>;
   /**
    * The same of some keys, each of which stands behind its length, 4 little-endian bytes. So do the
    * records, of the first ones alone where they are much; the length 0 stands for null.
@@ -310,7 +311,7 @@ export interface NativeShards {
    * encoded. Those whose life has ended by the time `now` are left out. There are fewer, or none, where
    * much has to be read for them.
    */
-  shardKeys(group: number, from: number, limit: number, now: number): Buffer | null;
+  shardKeys(group: number, from: number, limit: number, now: number, waits: boolean): Page;
   /**
    * Begins to read what a shard has, from a hash on, whose life has not ended by the time `now`; null if the
    * shard does not own that hash.
@@ -334,15 +335,15 @@ export interface NativeShards {
     maxBytes: number,
     unwanted?: Uint32Array,
   ): Buffer | null;
-  /** Has this node's member of a group come level with a leader since it was opened? */
-  hasCaughtUp(group: number): boolean;
+  /** Has this node's member of a group come level with a leader since it was opened, and is it not far behind? */
+  keepsUp(group: number): boolean;
   /** Waits until an entry behind this one was applied; false when none was for so many milliseconds. */
   changesCome(group: number, after: number, wait: number): Promise<boolean>;
   /**
    * The keys of a shard from a hash on that live at the time `now`, in the same form, as they are behind one
    * entry; null if the shard does not own that hash.
    */
-  presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null;
+  presentKeys(group: number, from: number, now: number, maxBytes: number, waits: boolean): Page;
   /**
    * Keys of a range that a shard moves away, for the step "install": those that changed after a version,
    * from a hash on, about so many bytes; null when the transfer sends nothing from here. Before them
@@ -355,7 +356,8 @@ export interface NativeShards {
     after: number,
     from: number,
     maxBytes: number,
-  ): Buffer | null;
+    waits: boolean,
+  ): Page;
   /**
    * What the leader hook is to be told of commands that entries behind an index brought: from the one at a
    * position on, about so many bytes; null: there is no such shard. docs/internals/state.md has the layout, also with views.

@@ -27,6 +27,7 @@ import type {
 } from "./engine-types.ts";
 import { typed, typedAsync, typedError } from "./failures.ts";
 import { KeyCalls } from "./key-calls.ts";
+import { type Page, typedPage } from "./pages.ts";
 
 export type * from "./engine-types.ts";
 
@@ -207,16 +208,16 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.changes(group, after, known, maxBytes, unwanted));
   }
 
-  hasCaughtUp(group: number): boolean {
-    return typed(() => this.#native.hasCaughtUp(group));
+  keepsUp(group: number): boolean {
+    return typed(() => this.#native.keepsUp(group));
   }
 
   changesCome(group: number, after: number, wait: number): Promise<boolean> {
     return typedAsync(() => this.#native.changesCome(group, after, wait));
   }
 
-  presentKeys(group: number, from: number, now: number, maxBytes: number): Buffer | null {
-    return typed(() => this.#native.presentKeys(group, from, now, maxBytes));
+  presentKeys(...asked: Parameters<NativeEngine["presentKeys"]>): Page {
+    return typedPage(() => this.#native.presentKeys(...asked));
   }
 
   groupTime(group: number): number {
@@ -239,22 +240,19 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typed(() => this.#native.shardStanding(group));
   }
 
-  shardKeys(group: number, from: number, limit: number, now: number): Buffer | null {
-    return typed(() => this.#native.shardKeys(group, from, limit, now));
+  shardKeys(...asked: Parameters<NativeEngine["shardKeys"]>): Page {
+    return typedPage(() => this.#native.shardKeys(...asked));
   }
 
   readShard(group: number, from: number, now: number): KeptShardReading | null {
-    return typed(() => this.#native.readShard(group, from, now));
+    const reading = typed(() => this.#native.readShard(group, from, now));
+    if (reading === null) return null;
+    const next = (bytes: number) => typedPage(() => this.#native.readOn(group, reading, bytes));
+    return { end: reading.end, keys: reading.keys, next };
   }
 
-  copyShard(
-    group: number,
-    transfer: number,
-    after: number,
-    from: number,
-    maxBytes: number,
-  ): Buffer | null {
-    return typed(() => this.#native.copyShard(group, transfer, after, from, maxBytes));
+  copyShard(...asked: Parameters<NativeEngine["copyShard"]>): Page {
+    return typedPage(() => this.#native.copyShard(...asked));
   }
 
   untold(

@@ -5,7 +5,12 @@
  * thread would cost more than the query: so they are looked for again. With a slow one threads wait for the first
  * few, and those behind them have mostly come by then.
  */
-import { FETCHED_PER_TURN_MIN, FETCHED_PER_TURN_SHARE, FETCHING_THREADS_MAX } from "../limits.ts";
+import {
+  DISK_PATIENCE_MS,
+  FETCHED_PER_TURN_MIN,
+  FETCHED_PER_TURN_SHARE,
+  FETCHING_THREADS_MAX,
+} from "../limits.ts";
 
 /** For how many milliseconds the next key is looked for in each turn of the event loop. */
 const LOOKS_MS = 0.3;
@@ -25,7 +30,7 @@ export interface FetchSource {
 interface Fetch {
   readonly group: number;
   readonly key: Uint8Array;
-  resolve(done?: Promise<void>): void;
+  resolve(done: Promise<undefined> | undefined): void;
   reject(error: unknown): void;
 }
 
@@ -35,6 +40,8 @@ export class Fetches {
   /** In the order in which the disk was asked for them. */
   private readonly waiting: Fetch[] = [];
   private threads = 0;
+  /** In which second of the process' life the last of them began. */
+  private lastBegun = 0;
   private unlooked = 0;
   /** Until which second of the process' life the first one is looked for, once it was missed. */
   private looksEnd: number | null = null;
@@ -44,12 +51,18 @@ export class Fetches {
     this.source = source;
   }
 
-  /** Resolves once a key that was missed just now can be read without a wait. */
-  fetch(group: number, key: Uint8Array): Promise<void> {
+  /** Resolves once a key that was missed just now can be read without a wait; at once where none comes any more. */
+  fetch(group: number, key: Uint8Array): Promise<"stuck" | undefined> {
+    if (this.isStuck()) return Promise.resolve("stuck");
     return new Promise((resolve, reject) => {
       this.waiting.push({ group, key, resolve, reject });
       this.lookSoon();
     });
+  }
+
+  private isStuck(): boolean {
+    if (this.threads < FETCHING_THREADS_MAX) return false;
+    return process.uptime() - this.lastBegun > DISK_PATIENCE_MS / 1000;
   }
 
   private lookSoon(): void {
@@ -72,7 +85,7 @@ export class Fetches {
   /** Says that a key has come, or leaves that to a thread; `false`: neither yet. */
   private settle({ group, key, resolve, reject }: Fetch): boolean {
     try {
-      if (this.source.isAtHand(group, key)) resolve();
+      if (this.source.isAtHand(group, key)) resolve(undefined);
       else if (this.isForThread()) resolve(this.byThread(group, key));
       else return false;
     } catch (error) {
@@ -90,9 +103,10 @@ export class Fetches {
     return this.unlooked > 0;
   }
 
-  private async byThread(group: number, key: Uint8Array): Promise<void> {
+  private async byThread(group: number, key: Uint8Array): Promise<undefined> {
     this.unlooked--;
     this.threads++;
+    this.lastBegun = process.uptime();
     try {
       await this.source.awaitKey(group, key);
     } finally {

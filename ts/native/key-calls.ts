@@ -73,7 +73,7 @@ export class KeyCalls {
     return found === 0 ? null : new Uint8Array(memory, 0, found);
   }
 
-  fetchRecord(group: number, key: Uint8Array): Promise<void> {
+  fetchRecord(group: number, key: Uint8Array): Promise<"stuck" | undefined> {
     return this.#fetches.fetch(group, key);
   }
 }

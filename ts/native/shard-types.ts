@@ -1,4 +1,5 @@
 /** What the native engine tells of a shard whose state it keeps. */
+import type { Page } from "./pages.ts";
 
 /** What a shard had at one moment, from a hash on, while it goes on. */
 export interface KeptShardReading {
@@ -12,7 +13,7 @@ export interface KeptShardReading {
    * each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life, a
    * double each; and then key and value, encoded.
    */
-  next(maxBytes: number): Buffer | null;
+  next(maxBytes: number): Page;
 }
 
 /** How a shard stands whose state the engine keeps. */

@@ -1,11 +1,12 @@
 /**
  * How a node reads the changes of shards for those who follow them: from its own replicas, and what it has none
- * of from the nodes that lead. So it does while a replica has yet to catch up, as after the node's start: that would
+ * of from the nodes that lead. So it does while a replica has yet to catch up, as after the node's start or on a slow disk: that would
  * give old values as present and old changes as new, and then lose its readers with a snapshot.
  */
 import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { turnDue } from "../client/event-loop.ts";
 import { pause } from "../client/pause.ts";
+import { ENDED, within } from "../client/within.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
@@ -15,7 +16,7 @@ import { Tails } from "../feeds/tails.ts";
 import type { FeedPorts } from "../feeds/watch.ts";
 import type { Word } from "../feeds/word.ts";
 import { groupById, isForgotten } from "../fleet/state.ts";
-import { FEED_REMOTE_LOOK_MS, FEED_WAIT_MS } from "../limits.ts";
+import { DISK_PATIENCE_MS, FEED_REMOTE_LOOK_MS, FEED_WAIT_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { BY_THE_LOG } from "../native/engine-types.ts";
 import {
@@ -95,11 +96,11 @@ class NodeFeeds {
     return this.core.engine.shardReach(group) !== null;
   }
 
-  /** Is a replica here that has caught up? */
+  /** Is a replica here that keeps up? */
   private isLevel(group: number): boolean {
     const { engine, host } = this.core;
     if (!this.isHere(group)) return false;
-    return engine.hasCaughtUp(group) || host.replica(group)?.leading === true;
+    return engine.keepsUp(group) || host.replica(group)?.leading === true;
   }
 
   private groups(keyspace: string, hash = 0): readonly number[] {
@@ -135,9 +136,12 @@ class NodeFeeds {
     after: number,
   ): Promise<FeedPage | null> {
     await turnDue();
-    const bytes = this.core.engine.presentKeys(group, from, BY_THE_LOG, maxBytes);
-    const here = bytes && readPage(bytes);
-    if (here === null ? this.isLevel(group) : here.index >= after) return here;
+    const page = this.core.engine.presentKeys(group, from, BY_THE_LOG, maxBytes, false);
+    const bytes = page instanceof Promise ? await within(page, DISK_PATIENCE_MS, undefined) : page;
+    if (bytes !== ENDED) {
+      const here = bytes && readPage(bytes);
+      if (here === null ? this.isLevel(group) : here.index >= after) return here;
+    }
     const there = await this.ask(group, shardRead.present(from, maxBytes), !this.isHere(group));
     return there && readPage(there);
   }

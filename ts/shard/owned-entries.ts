@@ -27,7 +27,7 @@ export interface EntriesReading extends HashRange {
   /** The key of an entry that takes more bytes than a command can bring back; it is left out. */
   readonly tooLarge: { readonly key: unknown; readonly bytes: number } | undefined;
   /** The next piece, which may be empty; `null` when all was given. */
-  next(): EntriesPiece | null;
+  next(): EntriesPiece | null | Promise<EntriesPiece | null>;
   /** Nobody asks for more. */
   close(): void;
 }

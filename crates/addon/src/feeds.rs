@@ -11,7 +11,7 @@ use crate::{
     arguments::{id, integer, number},
     engine::NativeEngine,
     errors::Result,
-    limits::{HASH_MAX, ID_MAX},
+    limits::ID_MAX,
     promise::promise,
 };
 
@@ -41,32 +41,12 @@ impl NativeEngine {
             .with_engine(|engine| Ok(engine.changes(group, &wanted).map(Into::into)))
     }
 
-    /// The keys of a shard from a hash on that live at the time `now`, about so many bytes, as they are behind one
-    /// entry; null if the shard does not own that hash. First stand the index of the entry, a double, and the
-    /// hash to go on from, 4 bytes; then the keys, as `changes` gives such that were created.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn present_keys(
-        &self,
-        group: f64,
-        from: f64,
-        now: f64,
-        max_bytes: f64,
-    ) -> Result<Option<Buffer>> {
-        let (group, from) = (id("group", group)?, integer("from", from, HASH_MAX)? as u32);
-        let now = number("now", now)?;
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        self.delivery.with_engine(|engine| {
-            let present = engine.present(group, from, now, bytes_max);
-            Ok(present.map(Into::into))
-        })
-    }
-
-    /// Whether this node's member of a group has come level with a leader since it was opened.
+    /// Whether this node's member of a group has come level with a leader since it was opened, and is not far behind.
     #[napi(catch_unwind)]
-    pub fn has_caught_up(&self, group: f64) -> Result<bool> {
+    pub fn keeps_up(&self, group: f64) -> Result<bool> {
         let group = id("group", group)?;
         self.delivery
-            .with_engine(|engine| Ok(engine.has_caught_up(group)))
+            .with_engine(|engine| Ok(engine.keeps_up(group)))
     }
 
     /// Waits until a shard has applied an entry behind this one; false when none came for so many milliseconds.

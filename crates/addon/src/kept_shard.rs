@@ -14,13 +14,14 @@ use crate::{
     feeds::wanted,
     limits::{HASH_MAX, ID_MAX},
     luggage::NativeLuggage,
+    pages::NativeShardReading,
     rebuilds::NativeShardState,
     seen::{NativeSeenRecord, News},
     shard_bytes::{
         answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, portion,
         record_bytes, untold_bytes,
     },
-    shards::{NativeShardReading, NativeShardStanding, origin, untold_wanted},
+    shards::{NativeShardStanding, origin, untold_wanted},
 };
 
 /// See the module. What it gives is laid out as by the functions of `NativeEngine` with these names.

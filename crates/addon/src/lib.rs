@@ -23,6 +23,7 @@ mod links;
 mod luggage;
 mod members;
 mod options;
+mod pages;
 mod promise;
 mod rebuilds;
 mod seen;

@@ -4,19 +4,18 @@ use bytes::Bytes;
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, Object};
 use napi_derive::napi;
-use raft_kv_engine::{EngineError, Origin, OwnedRecords, Ran, Record, ShardStanding, Walk};
-use raft_kv_state::Damage;
+use raft_kv_engine::{EngineError, Origin, Ran, ShardStanding};
 use raft_kv_state::UntoldWanted;
 
 use crate::{
     arguments::{id, integer, node, number},
     engine::NativeEngine,
     errors::{Result, from_engine, invalid},
-    limits::{HASH_MAX, ID_MAX},
+    limits::ID_MAX,
     promise::promise,
     shard_bytes::{
-        answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, portion,
-        put_item, record_bytes, record_content, untold_bytes,
+        answer_bytes, ended_bytes, id_bytes, pieces_bytes, portion, put_item, record_bytes,
+        record_content, untold_bytes,
     },
 };
 
@@ -162,74 +161,6 @@ impl NativeEngine {
         Ok(standing.as_ref().map(id_bytes))
     }
 
-    /// Keys of a range that a shard moves away, for the step "install": those that changed after a
-    /// version, from a hash on, about so many bytes; null when the transfer sends nothing from here.
-    /// Before them stand, little-endian: how many there are and the hash to go on from, 0 after the last
-    /// one, as 4 bytes each, and the shard's number of changes, a double.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn copy_shard(
-        &self,
-        group: f64,
-        transfer: f64,
-        after: f64,
-        from: f64,
-        max_bytes: f64,
-    ) -> Result<Option<Buffer>> {
-        let (group, transfer) = (id("group", group)?, number("transfer", transfer)?);
-        let (after, from) = (
-            number("after", after)?,
-            integer("from", from, HASH_MAX)? as u32,
-        );
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        let copied = self
-            .delivery
-            .with_engine(|engine| Ok(engine.copy_shard(group, transfer, after, from, bytes_max)))?;
-        Ok(copied.as_ref().map(copied_bytes))
-    }
-
-    /// Keys of a shard in the order of their hashes: those from a hash on, about `limit` of them and all
-    /// that have the hash of the last one; null if the shard does not own that hash. Before them stand, as
-    /// little-endian numbers of 4 bytes, the hash to go on from and how many there are; each has its hash
-    /// and its fingerprint as two more, and then itself, encoded. Those whose life has ended by the time
-    /// `now` are left out. There are fewer, or none, where much has to be read for them.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn shard_keys(
-        &self,
-        group: f64,
-        from: f64,
-        limit: f64,
-        now: f64,
-    ) -> Result<Option<Buffer>> {
-        let (group, from) = (id("group", group)?, integer("from", from, HASH_MAX)? as u32);
-        let limit = integer("limit", limit, ID_MAX)? as u32;
-        let now = number("now", now)?;
-        let records = self
-            .delivery
-            .with_engine(|engine| Ok(engine.records(group, from, now)))?;
-        let Some(records) = records else {
-            return Ok(None);
-        };
-        let damage = records.damage.clone();
-        whole(Some(keys_page(records, limit)), &damage)
-    }
-
-    /// Begins to read what a shard has, from a hash on, whose life has not ended by the time `now`; null if
-    /// the shard does not own that hash.
-    #[napi(catch_unwind, ts_return_type = "NativeShardReading | null")]
-    pub fn read_shard(
-        &self,
-        group: f64,
-        from: f64,
-        now: f64,
-    ) -> Result<Option<NativeShardReading>> {
-        let (group, from) = (id("group", group)?, integer("from", from, HASH_MAX)? as u32);
-        let now = number("now", now)?;
-        let records = self
-            .delivery
-            .with_engine(|engine| Ok(engine.records(group, from, now)))?;
-        Ok(records.map(Into::into))
-    }
-
     /// Keys of a shard of which something is due by the time `now`, a bounded number of them: how many lives
     /// have ended, 4 little-endian bytes; if nothing is due, when the next time comes, a double, 0 for never; the
     /// length, 4 bytes, and the bytes of the sections of an entry that has those keys go; and then the keys of
@@ -295,15 +226,6 @@ pub(crate) fn found<T>(result: std::result::Result<T, EngineError>) -> Result<T>
     result.map_err(|error| from_engine(&error))
 }
 
-/// That all keys could be read.
-fn whole<T>(value: T, damage: &Damage) -> Result<T> {
-    if damage.is_there() {
-        let what = "keys that rest in a snapshot cannot be read any more";
-        return found(Err(EngineError::DataCorrupted(what.into())));
-    }
-    Ok(value)
-}
-
 /// What the arguments of `untold` ask for.
 pub fn untold_wanted(
     after: f64,
@@ -326,64 +248,6 @@ pub fn origin(node: f64, incarnation: f64, request: f64) -> Result<Origin> {
         incarnation: integer("incarnation", incarnation, u32::MAX.into())? as u32,
         request: number("request", request)?,
     })
-}
-
-/// What a shard had at one moment, while it goes on.
-#[napi]
-pub struct NativeShardReading {
-    /// The hash behind the last one that the shard owned.
-    #[napi(readonly)]
-    pub end: u32,
-    /// How many keys it had in all.
-    #[napi(readonly)]
-    pub keys: f64,
-    walk: Walk,
-    damage: Damage,
-}
-
-impl From<OwnedRecords> for NativeShardReading {
-    fn from(records: OwnedRecords) -> Self {
-        Self {
-            end: records.end,
-            keys: records.keys as f64,
-            walk: records.walk,
-            damage: records.damage,
-        }
-    }
-}
-
-#[napi]
-impl NativeShardReading {
-    /// The next keys, of about so many bytes; none among many whose life has ended, and null after the last
-    /// one. Each has, as 4 little-endian bytes
-    /// each, its hash, its fingerprint, and the lengths of key and value; its size and the end of its life,
-    /// a double each; and then key and value, encoded.
-    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn next(&mut self, max_bytes: f64) -> Result<Option<Buffer>> {
-        let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        let mut bytes = Vec::new();
-        let next = self.walk.page(bytes_max, |record| {
-            let Record {
-                hash,
-                key,
-                value,
-                size,
-                ends_ms,
-                ..
-            } = record;
-            let lengths = [key.len() as u32, value.length() as u32];
-            for part in [[hash.hash, hash.fingerprint], lengths].as_flattened() {
-                bytes.extend(part.to_le_bytes());
-            }
-            bytes.extend(size.get().to_le_bytes());
-            bytes.extend((ends_ms as f64).to_le_bytes());
-            bytes.extend_from_slice(&key);
-            value.append_to(&mut bytes);
-            bytes.len() >= bytes_max
-        });
-        let goes_on = next.is_some() || !bytes.is_empty();
-        whole(goes_on.then(|| bytes.into()), &self.damage)
-    }
 }
 
 /// How a shard stands.

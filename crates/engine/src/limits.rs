@@ -175,14 +175,21 @@ pub const STOP_WAIT: Duration = Duration::from_secs(5);
 /// Keys that one engine fetches from the disk at the same time for queries.
 pub const FETCHES_AT_ONCE_MAX: usize = 8;
 
+/// Pages of keys that rest which one engine reads at the same time.
+pub const PAGES_AT_ONCE_MAX: usize = 2;
+
 /// Bytes of values from which on no further one of the keys is read that a leader has asked for together.
 pub const FOUND_BYTES_MAX: usize = 1024 * 1024;
+
+/// A read that takes longer is not one of the system's memory.
+pub const READ_CACHED_MAX: Duration = Duration::from_micros(200);
 
 /// How long a query waits for an entry that is being applied before it lets others go first.
 pub const QUERY_WAIT: Duration = Duration::from_millis(1);
 
-/// Threads of the process that wait for the disk: beside snapshots and queries some are left for entries.
-pub const BLOCKING_THREADS_MAX: usize = SNAPSHOTS_AT_ONCE_MAX + FETCHES_AT_ONCE_MAX + 4;
+/// Threads of the process that wait for the disk: beside snapshots, queries and pages some are left for entries.
+pub const BLOCKING_THREADS_MAX: usize =
+    SNAPSHOTS_AT_ONCE_MAX + FETCHES_AT_ONCE_MAX + PAGES_AT_ONCE_MAX + 4;
 
 /// For how long the disk may hold up the thread of the runtime before another one stands in.
 pub const STAND_IN_AFTER: Duration = Duration::from_millis(5);
@@ -259,6 +266,9 @@ pub const LEARNER_LAG_MAX: u64 = 64;
 
 /// How old the state of a member may be that counts as level with its group: callers would wait so long if it led.
 pub const LEVEL_LAG_MAX: Duration = Duration::from_millis(250);
+
+/// How old that of one may be from which its node's watches read.
+pub const WATCHED_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// How old that of one which was elected may be, before a level one is to lead in its place.
 pub const LEADER_LAG_MAX: Duration = Duration::from_secs(1);

@@ -1,9 +1,11 @@
 /** A node that does what its standard input says, see `serving.mjs`; it can count under load. */
 import { closeSync, existsSync, openSync } from "node:fs";
+import { serialize } from "node:v8";
 import { createNode } from "raft-kv";
 import { argument, clockModule, counterModule } from "./modules.mjs";
 import { overloadCalls } from "./overload.mjs";
 import { groupsOf, loggerOf, serve } from "./serving.mjs";
+import { walkCalls } from "./walks.mjs";
 
 const options = JSON.parse(argument(0));
 const node = createNode({ ...options, logger: loggerOf() });
@@ -150,6 +152,12 @@ const own = {
   sysdump: () => node.fleet.admin.sysdump(),
   logged: () => node.fleet.lifecycle.core().lines.recent.lines.map(({ message }) => message),
   ...overloadCalls(node),
+  ...walkCalls(node),
+  fleet: () => {
+    const { fleet } = node.fleet.lifecycle.core();
+    return serialize({ ...fleet, groups: fleet.groups.values() }).toString("base64");
+  },
+  admin: (name, ...args) => node.fleet.admin[name](...args),
   /** What the engine and JavaScript say of their memory. */
   memory: () => ({
     ...node.fleet.lifecycle.core().engine.statistics(),

@@ -1,7 +1,7 @@
 /*
  * Preloaded into a process, it has the disk misbehave for as long as there is a file in the folder FAULTS:
  * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
- * With `stuck` such reads do not return.
+ * With `stuck` such reads do not return, and with `slow` they take a tenth of a second.
  */
 #define _GNU_SOURCE
 #include <errno.h>
@@ -31,6 +31,7 @@ static int suffers(int file, const char *what) {
 
 static int is_unreadable(int file) {
   while (suffers(file, "stuck")) usleep(10000);
+  if (suffers(file, "slow")) usleep(100000);
   if (!suffers(file, "unreadable")) return 0;
   errno = EIO;
   return 1;

@@ -1,4 +1,7 @@
 /** Clusters of real processes, each running `programs/cluster-node.mjs`. */
+import { deserialize } from "node:v8";
+import { fleetImage } from "../../../ts/fleet/state.ts";
+import { nextTargets } from "../../../ts/fleet/targets.ts";
 import { freeAddresses } from "../../node/support/cluster.ts";
 import { eventually } from "../../node/support/waiting.ts";
 import { type Running, scratchDirectory, start } from "./programs.ts";
@@ -173,12 +176,24 @@ export async function startCounting(
   policy: unknown,
   options: ProcessOptions = {},
 ): Promise<ProcessNode[]> {
-  const nodes = await clusterOf(count, options);
+  return beginCounting(await clusterOf(count, options), policy);
+}
+
+/** The same with nodes that are made already. */
+export async function beginCounting<Node extends ProcessNode>(
+  nodes: Node[],
+  policy: unknown,
+): Promise<Node[]> {
   await Promise.all(nodes.map((node) => node.activate()));
   for (const node of nodes) await node.call("open", "counts", policy);
-  await spread(nodes, count);
+  await spread(nodes, nodes.length);
+  const [asked] = nodes as [Node];
   await eventually("the leaders that are wanted", async () => {
-    const groups = (await nodes[0]?.call<GroupStanding[]>("groups")) ?? [];
+    const image = deserialize(Buffer.from(await asked.call<string>("fleet"), "base64"));
+    const fleet = fleetImage.unpack(image);
+    const isReached = fleet.groups.values().every((it) => it.confirmed === it.version);
+    if (!isReached || nextTargets(fleet, 1).length > 0) return false;
+    const groups = await asked.call<GroupStanding[]>("groups");
     return groups.every(({ leader, members }) => leader === members[0]);
   });
   return nodes;

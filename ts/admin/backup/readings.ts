@@ -157,23 +157,25 @@ export class BackupReadings {
   /** A backup has no empty pieces. */
   private async nextHere(number: number): Promise<EntriesPiece | null> {
     for (;;) {
-      const piece = this.read(number);
+      const piece = await this.read(number);
       if (piece?.count !== 0) return piece;
       await turnDue();
     }
   }
 
-  private read(number: number): EntriesPiece | null {
+  private async read(number: number): Promise<EntriesPiece | null> {
     const reading = this.open.get(number);
     if (reading === undefined) throw ended();
     const { shard, entries } = reading;
-    if (!reading.isSound()) {
+    clearTimeout(reading.timer);
+    reading.timer = this.endLater(number);
+    const next = reading.isSound() ? entries.next() : ENDED;
+    // Where the disk stands still another node is going to lead.
+    const piece = next instanceof Promise ? await within(next, BACKUP_CALL_MS, undefined) : next;
+    if (piece === ENDED) {
       this.end(number);
       throw ended();
     }
-    clearTimeout(reading.timer);
-    reading.timer = this.endLater(number);
-    const piece = entries.next();
     if (entries.tooLarge !== undefined) {
       this.end(number);
       throw tooLarge(shard, entries.tooLarge);

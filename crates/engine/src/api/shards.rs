@@ -15,6 +15,7 @@ use crate::entries::STORED_HEADER_BYTES;
 use crate::error::EngineError;
 use crate::groups::{Destination, Written};
 use crate::host::Event;
+use crate::limits::WATCHED_LAG_MAX;
 use crate::shards::{KeptShard, OwnedRecords, ShardStanding, Wanted};
 use crate::world;
 
@@ -117,6 +118,23 @@ impl Engine {
         found.await.unwrap_or(Ok(()))
     }
 
+    /// Whether keys of a shard that is kept here rest on disk.
+    #[must_use]
+    pub fn keys_rest(&self, group: u32) -> bool {
+        self.shard(group, KeptShard::rests) == Some(true)
+    }
+
+    /// Has a thread read many of them.
+    pub async fn read_page<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, EngineError> {
+        let _turn = self.0.memory.paging.acquire().await;
+        let engine = self.clone();
+        let page = world::blocking(move || read(&engine)).await;
+        page.unwrap_or(Err(EngineError::Closed))
+    }
+
     /// How a shard stands that is kept here.
     #[must_use]
     pub fn shard_standing(&self, group: u32) -> Option<ShardStanding> {
@@ -211,11 +229,11 @@ impl Engine {
         self.shard(group, |shard| shard.page(from, now_ms, bytes_max))?
     }
 
-    /// Whether this node's member of a group has come level with a leader since it was opened.
+    /// Whether this node's member of a group has come level with a leader since it was opened, and is not far behind.
     #[must_use]
-    pub fn has_caught_up(&self, group: u32) -> bool {
+    pub fn keeps_up(&self, group: u32) -> bool {
         let group = self.0.find(group);
-        group.is_some_and(|group| group.replica.has_caught_up())
+        group.is_some_and(|it| it.replica.has_caught_up() && it.replica.lag() <= WATCHED_LAG_MAX)
     }
 
     /// Waits until a shard has applied an entry behind this one; `false`: none came for so long, or the group is

@@ -99,9 +99,9 @@ impl SnapshotBuilder {
         };
         let number = writer.number();
         finish(&self.replica, writer, &self.meta).await?;
-        if let Some(shard) = &self.replica.shard {
-            shard.saved(number);
-        }
+        // An entry that waits for the disk may hold the state.
+        let replica = self.replica.clone();
+        world::blocking(move || replica.shard.iter().for_each(|it| it.saved(number))).await?;
         Ok(true)
     }
 

@@ -201,7 +201,7 @@ impl StateMachine {
                 return outcomes;
             };
             if !is_own {
-                shard.ask_ahead(commands.iter().map(|(_, entry)| &entry[..]));
+                shard.read_ahead(commands.iter().map(|(_, entry)| &entry[..]));
             }
             for (index, entry) in commands {
                 outcomes.push(shard.apply(index, &entry));

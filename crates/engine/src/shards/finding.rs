@@ -2,7 +2,7 @@
 
 use raft_kv_state::{Disk, Record, Seen, Sought};
 
-use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT};
+use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT, READ_CACHED_MAX};
 
 use super::{KeptShard, Unreadable};
 
@@ -14,16 +14,16 @@ impl KeptShard {
     }
 
     /// The same, unless it would have to wait for an entry or for the disk: then `None`. A query waits a little for
-    /// an entry.
+    /// an entry, unless that may itself be waiting for the disk.
     pub(crate) fn find_now(&self, key: &[u8], is_query: bool) -> Option<Option<Record>> {
         self.seek_now(key, is_query)?.record_at_hand()
     }
 
     fn seek_now<'a>(&self, key: &'a [u8], is_query: bool) -> Option<Sought<'a>> {
-        let state = match is_query {
-            true => self.state.try_lock_for(QUERY_WAIT)?,
-            false => self.state.try_lock()?,
-        };
+        let state = self.state.try_lock().or_else(|| {
+            let may_wait = is_query && self.memory.reads.longest() < READ_CACHED_MAX;
+            may_wait.then(|| self.state.try_lock_for(QUERY_WAIT))?
+        })?;
         (!state.shard.damage().is_there()).then(|| state.shard.seek(key))
     }
 
@@ -39,6 +39,15 @@ impl KeptShard {
         drop(state);
         seen.look(&sought, disk);
         (!damage.is_there()).then_some(true).ok_or(Unreadable)
+    }
+
+    /// Brings the keys of the entries that come next into the system's memory. Were the disk waited for as they are
+    /// applied, so would it be by all who look at the state.
+    pub(crate) fn read_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
+        let shard = self.state.lock().shard.clone();
+        for sought in shard.ask_ahead(entries) {
+            drop(sought.record());
+        }
     }
 
     /// The records of some keys, as they are at one moment: of the first ones, until they have [`FOUND_BYTES_MAX`].

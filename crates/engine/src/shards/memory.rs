@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{
     FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX, KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART,
+    PAGES_AT_ONCE_MAX,
 };
 use crate::shards::disk_reads::DiskReads;
 use crate::shards::loans::Loans;
@@ -26,6 +27,8 @@ pub(crate) struct Memory {
     pub(crate) waking: tokio::sync::Mutex<()>,
     /// So many at a time bring a key from the disk into the system's.
     pub(crate) fetching: tokio::sync::Semaphore,
+    /// So many at a time read many keys in their order.
+    pub(crate) paging: tokio::sync::Semaphore,
     /// Of what it has no room for.
     pub(crate) reads: DiskReads,
 }
@@ -52,6 +55,7 @@ impl Memory {
             feed_loans: Arc::new(Loans::new(FEED_BYTES_MAX)),
             waking: tokio::sync::Mutex::default(),
             fetching: tokio::sync::Semaphore::new(FETCHES_AT_ONCE_MAX),
+            paging: tokio::sync::Semaphore::new(PAGES_AT_ONCE_MAX),
             reads: DiskReads::default(),
         }
     }

@@ -202,12 +202,6 @@ impl KeptShard {
         Ok(taken(now_ms, told))
     }
 
-    /// See [`Shard::ask_ahead`].
-    pub(crate) fn ask_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
-        let shard = self.state.lock().shard.clone();
-        shard.ask_ahead(entries);
-    }
-
     /// Whether the state is there, and may be read.
     pub(crate) fn is_here(&self) -> bool {
         self.is_here.load(Ordering::Relaxed)

@@ -30,11 +30,11 @@ impl Shard {
     }
 
     /// [Asks ahead](Sought::ask_ahead) for the keys of the entries that come next.
-    pub fn ask_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) {
+    pub fn ask_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) -> Vec<Sought<'a>> {
         let sections = entries.flat_map(Entry::decode).flat_map(|it| it.sections);
         Sought::ask_ahead(sections.filter_map(|section| match section {
             Section::Line(line) => Some(self.seek(line.key)),
             _ => None,
-        }));
+        }))
     }
 }

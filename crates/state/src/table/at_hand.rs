@@ -1,5 +1,7 @@
 //! Looks for records that rest before they are needed, and never waits for a disk.
 
+use std::iter::once;
+
 use raft_kv_routing::KeyHash;
 
 use crate::limits::{ASKED_AHEAD_KEYS_MAX, ASKED_AHEAD_TRIES, BRANCH_RECORDS_MIN};
@@ -11,15 +13,18 @@ use super::{Sought, Table};
 
 impl Sought<'_> {
     /// Has the disk fetch records side by side that are going to be read one by one: Linux begins with what it
-    /// was asked for in vain. Where it has the first ones, the others are not worth a look.
-    pub fn ask_ahead(sought: impl Iterator<Item = Self>) {
-        let mut missing = sought.take(ASKED_AHEAD_KEYS_MAX).map(|it| {
+    /// was asked for in vain. Where it has the first ones, the others are not worth a look. Returns those that
+    /// it was asked for.
+    pub fn ask_ahead(sought: impl Iterator<Item = Self>) -> Vec<Self> {
+        let is_missing = |it: &Self| {
             let is_light = matches!(&it.leaf, Node::Resting(resting) if !resting.is_heavy());
             is_light && it.record_at_hand().is_none()
-        });
-        if missing.by_ref().take(ASKED_AHEAD_TRIES).any(|it| it) {
-            missing.for_each(drop);
-        }
+        };
+        let mut sought = sought.take(ASKED_AHEAD_KEYS_MAX);
+        let first = sought.by_ref().take(ASKED_AHEAD_TRIES).find(is_missing);
+        first.map_or_else(Vec::new, |it| {
+            once(it).chain(sought.filter(is_missing)).collect()
+        })
     }
 }
 

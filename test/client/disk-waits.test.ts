@@ -1,0 +1,61 @@
+import { expect, test, vi } from "vitest";
+import { DEFAULT_CALL } from "../../ts/client/call.ts";
+import { queried } from "../../ts/client/disk-waits.ts";
+import { encodeValue } from "../../ts/codec/value.ts";
+import { SHORT } from "./network.ts";
+import { cluster, GROUP, read, STALE } from "./read-cluster.ts";
+
+test("a read that waited for the disk is answered by who leads by then", async () => {
+  const { one, two, three } = cluster();
+  const fetches: (() => void)[] = [];
+  three.host.replica(GROUP)!.machine.queryAtHand = () =>
+    new Promise((done) => fetches.push(() => done(undefined)));
+  const afterFetching = async (meanwhile?: () => void) => {
+    const reads = [read(one), read(three)];
+    await expect.poll(() => fetches.length, { interval: 1 }).toBe(2);
+    meanwhile?.();
+    for (const fetched of fetches.splice(0)) fetched();
+    return Promise.all(reads);
+  };
+  expect(await afterFetching()).toEqual(["new", "new"]);
+  const answers = await afterFetching(() => {
+    three.follow(GROUP, 2);
+    two.apply(GROUP, { argument: "newer" });
+    two.lead(GROUP);
+  });
+  expect(answers).toEqual(["newer", "newer"]);
+});
+
+test("a disk that does not answer ends a read in time", async () => {
+  const { three } = cluster();
+  three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise(() => undefined);
+  await expect(read(three, "value", SHORT)).rejects.toMatchObject({ code: "TIMEOUT" });
+});
+
+test.each([
+  ["never answers", new Promise<never>(() => undefined)],
+  ["is known to be stuck", Promise.resolve("stuck" as const)],
+])("reads leave a disk that %s once another node leads", async (_, coming) => {
+  const { one, two, three } = cluster();
+  const asked = vi.fn(() => coming);
+  three.host.replica(GROUP)!.machine.queryAtHand = asked;
+  const reads = [read(one, "value", DEFAULT_CALL), read(three, "value", DEFAULT_CALL)];
+  await expect.poll(() => asked.mock.calls.length).toBeGreaterThan(1);
+  three.follow(GROUP, 2);
+  two.apply(GROUP, { argument: "newer" });
+  two.lead(GROUP);
+  reads.push(read(three, "value", STALE));
+  expect(await Promise.all(reads)).toEqual(["newer", "newer", "newer"]);
+});
+
+test("what a thread has read is the answer, unless the replica was found wrong meanwhile", async () => {
+  const { one, three } = cluster();
+  const replica = three.host.replica(GROUP)!;
+  replica.machine.queryAtHand = async () => ({ result: "page" });
+  expect([await read(one), await read(three)]).toEqual(["page", "page"]);
+  replica.machine.queryAtHand = async () => {
+    vi.spyOn(replica, "whole", "get").mockReturnValue(false);
+    return { result: "wrong" };
+  };
+  expect(await queried(three.host, replica, encodeValue(0), false)).toBeUndefined();
+});
