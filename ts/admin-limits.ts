@@ -57,6 +57,8 @@ export const BACKUP_CALL_MS = 10_000;
 export const BACKUP_OWNER_WAIT_MS = 30_000;
 /** Milliseconds between two looks for whoever owns a hash. */
 export const BACKUP_OWNER_POLL_MS = 50;
+/** For how many milliseconds a backup that meets damaged keys waits for another node to lead them. */
+export const BACKUP_HEIR_WAIT_MS = 2_000;
 /** Times that a range is begun again when its reading breaks off. */
 export const BACKUP_ATTEMPTS = 10;
 /** Bytes of the description of a backup. */

@@ -88,6 +88,7 @@ function ledShard(module: Times, record: Stored = { found: null, now: GROUP_TIME
     whyAlarmless: () => null,
     tellChanged: () => undefined,
     tellOfEntry: () => undefined,
+    hasOthers: () => false,
     sendResults: () => Promise.reject(),
   };
   const shard = new LedShard({

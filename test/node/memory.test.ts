@@ -107,7 +107,8 @@ it("that is damaged on disk answers with an error, and never as if there was not
   await node.close();
 });
 
-it("that is damaged where it is led is served by another node, and comes back from there", async () => {
+/** Three nodes that have no key in use, of which the one that leads has a damaged snapshot. */
+async function damagedAtLeader() {
   const seeds = await freeAddresses(3);
   const directories = seeds.map(() => scratchDirectory());
   const openOne = (at: number) => {
@@ -127,7 +128,42 @@ it("that is damaged where it is led is served by another node, and comes back fr
     return at >= 0 && at;
   });
   damage(directories[led] as string);
-  const other = nodes[(led + 1) % 3] as RaftKVNode;
+  return { nodes, led, directories, openOne, some, other: nodes[(led + 1) % 3] as RaftKVNode };
+}
+
+type Damaged = Awaited<ReturnType<typeof damagedAtLeader>>;
+
+it.each(
+  Object.entries<(cluster: Damaged) => Promise<void>>({
+    async queries({ nodes, some }) {
+      for (const key of some.filter((key) => key % 97 === 0)) {
+        const texts = await Promise.all(
+          nodes.map((node) => node.kv.query("kv", `key-${key}`, null)),
+        );
+        expect(new Set(texts)).toEqual(new Set([textOf(1)]));
+      }
+    },
+    async listings({ other, some }) {
+      expect(await other.kv.listKeysInShard("kv_0")).toHaveLength(some.length);
+    },
+    async backups({ other, some }) {
+      const made = await other.fleet.admin.backup(join(scratchDirectory(), "backup"));
+      expect(made).toMatchObject({ keys: some.length });
+    },
+    async splits({ other }) {
+      await other.kv.setKeyspacePolicy("kv", { maxShards: 2 });
+      await other.fleet.admin.split("kv_0");
+      expect(await other.kv.shards("kv")).toHaveLength(2);
+    },
+  }),
+)("that is damaged where it is led fails no %s", async (_, meet) => {
+  const cluster = await damagedAtLeader();
+  await meet(cluster);
+  await Promise.all(cluster.nodes.map((node) => node.close()));
+});
+
+it("that is damaged where it is led is served by another node, and comes back from there", async () => {
+  const { nodes, led, directories, openOne, some, other } = await damagedAtLeader();
   const sample = some.filter((key) => key % 97 === 0);
   expect(await add(other, sample, 1)).toEqual(new Set([2]));
   for (const key of sample) expect(await other.kv.query("kv", `key-${key}`, null)).toBe(textOf(2));

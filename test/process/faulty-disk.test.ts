@@ -153,6 +153,23 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await expectAll(follower, report);
   });
 
+  it("that can read nothing any more has the others serve its callers", async () => {
+    const nodes = await counting(OnDisk, 3);
+    const [ill] = nodes;
+    await ill.call("load", LOAD);
+    await countsOn(ill, 2 * KEYS);
+    ill.suffer("unreadable", ill.directory);
+    await eventually("a replica that cannot be opened", async () =>
+      (await ill.call<string[]>("logged")).some((line) => line.includes("could not open")),
+    );
+    await countsOn(ill, KEYS);
+    const report = await ill.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    ill.mend("unreadable");
+    await comesToLead(ill);
+    await expectAll(ill, report);
+  });
+
   it("that takes long to read a shard at its start has the others serve its callers, and reads it once", async () => {
     const nodes = await counting(OnDisk, 3);
     const leader = await leaderOf(nodes, "counts_0");

@@ -17,8 +17,9 @@ import type { Replica } from "../host/replica.ts";
 import { GROUP_WAIT_MS_MAX, GROUPS_LEFT_OVER_MAX } from "../limits.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
-import type { MemberAddress, NativeEngine } from "../native/engine.ts";
+import type { NativeEngine } from "../native/engine.ts";
 import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.ts";
+import { addressesOf, Elsewhere } from "./elsewhere.ts";
 import { RepeatedLines } from "./line-limit.ts";
 import { isLeftOut, noLeader, removedEarly } from "./opening-errors.ts";
 import { StandIns } from "./stand-ins.ts";
@@ -67,8 +68,7 @@ export class LocalGroups {
   private readonly begun = new Set<number>();
   private readonly standIns: StandIns;
   private readonly removing = new Set<number>();
-  /** Which state of a group that is not here the engine was told. */
-  private readonly elsewhere = new Map<number, number>();
+  private readonly elsewhere: Elsewhere;
   /**
    * How many groups left something in the engine since the fleet's state took the place of it. What
    * a former process left goes with the first one.
@@ -86,6 +86,7 @@ export class LocalGroups {
     this.host = host;
     this.node = node;
     this.context = context;
+    this.elsewhere = new Elsewhere(engine, node);
     this.standIns = new StandIns(node, (id) => this.look(id));
     for (const { group, descriptor } of engine.storedGroups()) this.keep(group, descriptor);
   }
@@ -148,7 +149,7 @@ export class LocalGroups {
     if (this.closed) return;
     const fleet = this.context.fleet();
     for (const group of fleet.groups.values()) this.reconcileOne(group);
-    for (const id of [...this.elsewhere.keys(), ...this.stored.keys()]) {
+    for (const id of [...this.elsewhere.groups(), ...this.stored.keys()]) {
       if (isForgotten(fleet, id)) this.forget(id);
     }
     this.checkUnheard(fleet);
@@ -208,7 +209,7 @@ export class LocalGroups {
   memberWanted(group: number, descriptor: Uint8Array): void {
     this.keep(group, descriptor);
     this.following.add(group);
-    this.elsewhere.delete(group);
+    this.elsewhere.cameHere(group);
     if (isForgotten(this.context.fleet(), group)) void this.discard(group);
     else this.openSoon(this.stored.get(group) as HostedGroup);
   }
@@ -284,7 +285,7 @@ export class LocalGroups {
   /** The fleet has forgotten a group. */
   private forget(id: number): void {
     this.standIns.forget(id);
-    if (this.elsewhere.has(id)) this.forgetElsewhere(id);
+    this.elsewhere.forget(id);
     if (this.stored.has(id)) void this.discard(id);
     this.endWaiting(id, String(id));
   }
@@ -337,10 +338,17 @@ export class LocalGroups {
     const { id, name, module } = group;
     if (this.opened.has(id) || this.opening.has(id) || this.removing.has(id)) return;
     if (this.builders.has(module)) {
-      this.start(group).catch((error: unknown) => this.failed(`open ${name}`, error));
+      this.start(group).catch((error: unknown) => this.notOpened(group, error));
     } else if (this.keepsUnbound(id)) {
       this.openUnbound(id).catch((error: unknown) => this.failed(`keep ${name}`, error));
     }
+  }
+
+  /** Others serve this node's callers until the next try. */
+  private notOpened({ id, name }: HostedGroup, error: unknown): void {
+    const known = groupById(this.context.fleet(), id);
+    if (known?.state === "active" && this.stored.has(id) && !this.closed) this.lookElsewhere(known);
+    this.failed(`open ${name}`, error);
   }
 
   private async openUnbound(id: number): Promise<void> {
@@ -375,6 +383,7 @@ export class LocalGroups {
     if (build === undefined) throw new Error(`the code of ${module} is not bound`);
     const replica = this.host.attach(id, name, (sessions) => build(group, sessions));
     this.context.attached(replica);
+    if (this.stored.has(id)) this.elsewhere.cameHere(id);
     try {
       const known = this.context.fleet().groups.get(name);
       const creates = known?.id === id && this.creates(known);
@@ -396,23 +405,16 @@ export class LocalGroups {
     const { id, name, module, settings, members } = group;
     const descriptor = groupDescriptor(group);
     this.begun.add(id);
-    const slot = await this.engine.createGroupWith(id, descriptor, this.addresses(members));
+    const addresses = addressesOf(this.context.fleet(), members);
+    const slot = await this.engine.createGroupWith(id, descriptor, addresses);
     this.store({ id, name, module, settings });
     return slot;
   }
 
   /** Commands for a group without a replica here are sent to its members. */
   private lookElsewhere(group: FleetGroup): void {
-    const { id, members, leaving, version, confirmed } = group;
-    const isConfirmed = version === confirmed;
-    const told = version * 2 + (isConfirmed ? 1 : 0);
-    if (this.elsewhere.get(id) === told) return;
-    this.elsewhere.set(id, told);
-    const holders = isConfirmed ? members : [...members, ...leaving];
-    const others = this.addresses(holders.filter((node) => node !== this.node));
-    this.engine.setMembersElsewhere(id, others).catch((error: unknown) => {
-      this.elsewhere.delete(id);
-      if (this.closed || this.stored.has(id)) return;
+    this.elsewhere.tell(this.context.fleet(), group, (error) => {
+      if (this.closed || this.stored.has(group.id)) return;
       // A leader made this node a member at the same moment, of which it hears soon.
       const isHere = error instanceof RaftKVError && error.code === "ALREADY_ADDED";
       if (isHere) this.reconcileSoon();
@@ -420,18 +422,8 @@ export class LocalGroups {
     });
   }
 
-  private forgetElsewhere(id: number): void {
-    this.elsewhere.delete(id);
-    this.engine.setMembersElsewhere(id, []).catch(() => undefined);
-  }
-
-  private addresses(nodes: readonly number[]): MemberAddress[] {
-    const known = this.context.fleet().nodes;
-    return nodes.map((node) => ({ node, address: known.get(node)?.address ?? "" }));
-  }
-
   private takeDown(group: FleetGroup): void {
-    if (this.elsewhere.has(group.id)) this.forgetElsewhere(group.id);
+    this.elsewhere.forget(group.id);
     this.endWaiting(group.id, group.name);
     if (group.members.includes(this.node)) void this.remove(group);
   }

@@ -65,6 +65,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   readonly group: number;
   isListed = true;
   readonly copying: Copying;
+  readonly hasOthers: () => boolean;
   readonly finding: Finding;
   readonly interests: Interests;
   readonly tellOfEntry: (node: number, after: number) => void;
@@ -122,6 +123,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     this.finding = new Finding(this, this.keys, place);
     this.interests = new Interests((to, hashes) => place.tellChanged(to, keyspace, hashes));
     this.tellOfEntry = (to, after) => place.tellOfEntry(to, group, after);
+    this.hasOthers = place.hasOthers;
     this.copying = new Copying(engine, group, () => this.leadership.bytesLogged);
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({

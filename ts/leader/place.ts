@@ -10,6 +10,8 @@ import type { Callers } from "./tickets.ts";
 
 /** Where commands of a led shard run. */
 export interface LeaderPlace {
+  /** Have other nodes replicas of the group? */
+  hasOthers(): boolean;
   readonly engine: NativeEngine;
   /** This node's id. */
   readonly node: number;

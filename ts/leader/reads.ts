@@ -14,6 +14,7 @@ import {
 import { FEED_BATCH_BYTES } from "../limits.ts";
 import { EncodedResult, type Fetched, Refusal, type Result } from "../machine/machine.ts";
 import { BY_THE_LOG, type KeptShardStanding, type NativeEngine } from "../native/engine-types.ts";
+import { isUnreadable } from "../native/failures.ts";
 import { onceRead, type Soon } from "../native/pages.ts";
 import { describeThrown } from "../shard/describe.ts";
 import type { ShardEntry } from "../shard/entry.ts";
@@ -50,6 +51,8 @@ export interface ReadShard extends HostedShard {
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
   readonly now: number;
+  /** Have other nodes replicas of it? One of these is about to lead once this one turns out damaged. */
+  hasOthers(): boolean;
   /** Sends a node word of an entry behind this one, if that comes while it waits. */
   tellOfEntry(node: number, after: number): void;
   /** Why the shard does not answer for a hash, if it does not. */
@@ -74,12 +77,21 @@ export function answerRead(
     const read = decodeValue(request) as ShardRead;
     const reply = replyTo(shard, engine, read, waits);
     if (!(reply instanceof Promise)) return resultOf(shard, read, reply);
-    if (read.type === "answer" || read.type === "value") return reply;
-    // What has failed does so again, and is refused then.
-    return reply.then((page) => ({ result: resultOf(shard, read, page) })).catch(() => undefined);
+    const isOfKey = read.type === "answer" || read.type === "value";
+    const coming = isOfKey ? reply : reply.then((it) => ({ result: resultOf(shard, read, it) }));
+    return coming.catch((thrown: unknown) => {
+      if (isUnreadable(thrown) && shard.hasOthers()) return "stuck";
+      if (isOfKey) throw thrown;
+      return { result: refusalOf(shard, thrown) };
+    });
   } catch (thrown) {
-    return new Refusal("REJECTED", `the request cannot be read: ${describeThrown(thrown)}`);
+    return refusalOf(shard, thrown);
   }
+}
+
+function refusalOf(shard: ReadShard, thrown: unknown): Refusal {
+  const code = isUnreadable(thrown) && shard.hasOthers() ? "NOT_YET" : "REJECTED";
+  return new Refusal(code, `the request cannot be read: ${describeThrown(thrown)}`);
 }
 
 function resultOf({ heap }: ReadShard, { type }: ShardRead, reply: unknown): Result {

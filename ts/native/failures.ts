@@ -49,6 +49,11 @@ export function refusesDirectory(error: unknown): error is RaftKVError {
   return DIRECTORY_REFUSED.includes(Object(error.cause).code);
 }
 
+/** Does an error say that the engine cannot read what it has stored? */
+export function isUnreadable(error: unknown): boolean {
+  return error instanceof RaftKVError && Object(error.cause).code === "DATA_CORRUPTED";
+}
+
 /** What the addon threw, as the typed error. */
 export function typedError(error: unknown): RaftKVError {
   if (error instanceof RaftKVError) return error;

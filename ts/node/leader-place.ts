@@ -26,6 +26,7 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   };
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
+    hasOthers: () => (core.fleet.groups.get(group)?.members.length ?? 0) > 1,
     crowd: crowdOf(core),
     shares: sharesOf(core),
     making: makingOf(core),

@@ -75,7 +75,7 @@ impl NativeEngine {
         );
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         self.page(env, group, waits, move |engine| {
-            let copied = engine.copy_shard(group, transfer, after, from, bytes_max);
+            let copied = engine.copy_shard(group, transfer, after, from, bytes_max)?;
             Ok(copied.as_ref().map(copied_bytes))
         })
     }

@@ -4,15 +4,24 @@
  */
 import type { EntriesPiece } from "../../backup/ports.ts";
 import { turnDue } from "../../client/event-loop.ts";
+import { Patience } from "../../client/patience.ts";
+import { pause } from "../../client/pause.ts";
 import { ENDED, within } from "../../client/within.ts";
 import type { CallMessage, HostCalls } from "../../cluster/calls.ts";
 import { RaftKVError } from "../../errors.ts";
 import type { Host } from "../../host/host.ts";
 import type { Replica, SelfIdentity } from "../../host/replica.ts";
 import { KeptEntries } from "../../leader/saving.ts";
-import { BACKUP_CALL_MS, BACKUP_IDLE_MS_MAX, BACKUP_READINGS_MAX } from "../../limits.ts";
+import {
+  BACKUP_CALL_MS,
+  BACKUP_HEIR_WAIT_MS,
+  BACKUP_IDLE_MS_MAX,
+  BACKUP_OWNER_POLL_MS,
+  BACKUP_READINGS_MAX,
+} from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import type { NativeEngine } from "../../native/engine.ts";
+import { isUnreadable } from "../../native/failures.ts";
 import { describeKey } from "../../shard/describe.ts";
 import { isShard } from "../../shard/hosted.ts";
 import type { EntriesReading } from "../../shard/owned-entries.ts";
@@ -45,6 +54,7 @@ interface Range {
 }
 
 interface Reading extends Range {
+  readonly group: number;
   timer: NodeJS.Timeout;
 }
 
@@ -128,7 +138,7 @@ export class BackupReadings {
     const range =
       replica === undefined ? this.unboundRange(group, from) : this.rangeOf(replica, from);
     const reading = ++this.begun;
-    this.open.set(reading, { ...range, timer: this.endLater(reading) });
+    this.open.set(reading, { ...range, group, timer: this.endLater(reading) });
     const { start, end, keys } = range.entries;
     return { reading, start, end, keys, index: range.index, at: Date.now() };
   }
@@ -157,10 +167,22 @@ export class BackupReadings {
   /** A backup has no empty pieces. */
   private async nextHere(number: number): Promise<EntriesPiece | null> {
     for (;;) {
-      const piece = await this.read(number);
+      const piece = await this.read(number).catch((error) => this.failed(number, error));
       if (piece?.count !== 0) return piece;
       await turnDue();
     }
+  }
+
+  /** Where keys cannot be read here, another node comes to lead if one can. */
+  private async failed(number: number, error: unknown): Promise<never> {
+    const group = this.open.get(number)?.group;
+    this.end(number);
+    if (group === undefined || !isUnreadable(error)) throw error;
+    for (const patience = new Patience(BACKUP_HEIR_WAIT_MS); !patience.isOver(); ) {
+      if (!(this.host.replica(group) ?? this.host.unbound.lead(group)).leading) throw ended();
+      await pause(BACKUP_OWNER_POLL_MS);
+    }
+    throw error;
   }
 
   private async read(number: number): Promise<EntriesPiece | null> {
@@ -172,14 +194,8 @@ export class BackupReadings {
     const next = reading.isSound() ? entries.next() : ENDED;
     // Where the disk stands still another node is going to lead.
     const piece = next instanceof Promise ? await within(next, BACKUP_CALL_MS, undefined) : next;
-    if (piece === ENDED) {
-      this.end(number);
-      throw ended();
-    }
-    if (entries.tooLarge !== undefined) {
-      this.end(number);
-      throw tooLarge(shard, entries.tooLarge);
-    }
+    if (piece === ENDED) throw ended();
+    if (entries.tooLarge !== undefined) throw tooLarge(shard, entries.tooLarge);
     if (piece === null) this.end(number);
     return piece;
   }

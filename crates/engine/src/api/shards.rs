@@ -169,7 +169,6 @@ impl Engine {
 
     /// Keys of a range that a shard moves away which is kept here: those that changed after a version,
     /// from a hash on, about so many bytes. `None` when the transfer sends nothing from here.
-    #[must_use]
     pub fn copy_shard(
         &self,
         group: u32,
@@ -177,8 +176,9 @@ impl Engine {
         after: u64,
         from: u32,
         bytes: usize,
-    ) -> Option<Copied> {
-        self.shard(group, |shard| shard.copy(transfer, after, from, bytes))?
+    ) -> Result<Option<Copied>, EngineError> {
+        let copied = self.shard(group, |shard| shard.copy(transfer, after, from, bytes));
+        copied.unwrap_or(Ok(None)).map_err(|_| unreadable(group))
     }
 
     /// The time that commands of a group see which its leader runs now, in milliseconds since 1970.
@@ -233,7 +233,8 @@ impl Engine {
     #[must_use]
     pub fn keeps_up(&self, group: u32) -> bool {
         let group = self.0.find(group);
-        group.is_some_and(|it| it.replica.has_caught_up() && it.replica.lag() <= WATCHED_LAG_MAX)
+        let sound = group.filter(|it| !it.replica.is_damaged());
+        sound.is_some_and(|it| it.replica.has_caught_up() && it.replica.lag() <= WATCHED_LAG_MAX)
     }
 
     /// Waits until a shard has applied an entry behind this one; `false`: none came for so long, or the group is

@@ -33,6 +33,8 @@ struct Look {
     log: Backlog,
     longest_read: Duration,
     memory_holds_up: bool,
+    /// Whether the node leads a shard that others have too. One that only catches up is busy for a good reason.
+    leads: bool,
 }
 
 impl DiskWatch {
@@ -43,6 +45,7 @@ impl DiskWatch {
             log: shared.journal.backlog(),
             longest_read: shared.memory.reads.longest(),
             memory_holds_up: shared.memory.holds_up(),
+            leads: (shared.all().iter()).any(|it| it.replica.shard.is_some() && it.replica.beats()),
         };
         let state = self.judge(look, Instant::now());
         let before = std::mem::replace(&mut *shared.disk.lock(), state);
@@ -63,7 +66,7 @@ impl DiskWatch {
             true => DISK_SLOW_LOOKS.min(self.strain + 1),
             false => self.strain.saturating_sub(1),
         };
-        if self.strain == DISK_SLOW_LOOKS {
+        if self.strain == DISK_SLOW_LOOKS && look.leads {
             self.was_slow = Some(now);
         }
         let lately = |was: Option<Instant>| was.is_some_and(|it| now - it < DISK_DISTRUSTED_FOR);
@@ -113,6 +116,7 @@ mod tests {
         },
         longest_read: Duration::ZERO,
         memory_holds_up: false,
+        leads: true,
     };
 
     /// What a watch says that finds reads of so many milliseconds.
@@ -135,6 +139,23 @@ mod tests {
         assert_eq!(reads([10; 9]), [Quick; 9]);
         assert_eq!(reads([50, 0, 50, 0, 50, 0, 50, 0])[6..], [Busy, Quick]);
         assert_eq!(reads([50, 50, 0, 50, 50, 50, 0])[4..], [Busy, Slow, Slow]);
+    }
+
+    #[test]
+    fn one_that_holds_only_followers_up_is_not_distrusted() {
+        let (mut watch, now) = (DiskWatch::default(), Instant::now());
+        let mut look = |leads| {
+            watch.judge(
+                Look {
+                    memory_holds_up: true,
+                    leads,
+                    ..CALM
+                },
+                now,
+            )
+        };
+        assert_eq!([false; 9].map(&mut look), [Busy; 9]);
+        assert_eq!(look(true), Slow);
     }
 
     #[test]

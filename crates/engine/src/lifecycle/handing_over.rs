@@ -1,7 +1,8 @@
 //! A node hands what it leads to others before it closes: they would wait for a lease, and then for
 //! an election, before anybody leads it again. It does so too while its host stands still: then it
 //! would go on leading, and no read of what it leads would be answered on any node. And with groups whose
-//! code its host does not have, or in which it was elected with much to apply, and while its disk is slow.
+//! code its host does not have, whose keys it cannot read, or in which it was elected with much to apply,
+//! and while its disk is slow.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -26,6 +27,7 @@ pub(crate) enum Why {
     Closes,
     StandsStill,
     HasNoCode,
+    IsDamaged,
     HasMuchToApply,
     HasSlowDisk,
 }
@@ -36,6 +38,7 @@ impl Why {
             Self::Closes => "closes",
             Self::StandsStill => "stands still",
             Self::HasNoCode => "has not the group's code",
+            Self::IsDamaged => "cannot read its keys",
             Self::HasMuchToApply => "has much to apply",
             Self::HasSlowDisk => "has a disk that does not keep up",
         }
@@ -46,7 +49,7 @@ impl Why {
         match heir {
             Serves::AtOnce => true,
             Serves::NoBetter => !matches!(self, Self::HasSlowDisk),
-            Serves::Later => !matches!(self, Self::HasMuchToApply | Self::HasSlowDisk),
+            Serves::Later => matches!(self, Self::Closes | Self::StandsStill | Self::HasNoCode),
         }
     }
 }
@@ -76,11 +79,16 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
         if shared.closing.load(Ordering::SeqCst) {
             return;
         }
-        let unserved = shared.all().into_iter().filter(|group| {
-            let replica = &group.replica;
-            !replica.is_bound() && replica.beats()
+        let led = shared.all().into_iter().filter(|it| it.replica.beats());
+        let unserved = led.filter_map(|group| {
+            let why = match &group.replica {
+                replica if !replica.is_bound() => Why::HasNoCode,
+                replica if replica.is_damaged() => Why::IsDamaged,
+                _ => return None,
+            };
+            Some(offer(&shared, group, why))
         });
-        join_all(unserved.map(|group| offer(&shared, group, Why::HasNoCode))).await;
+        join_all(unserved).await;
         let mut behind = shared.all();
         behind.retain(|group| group.replica.beats() && group.replica.lag() > LEADER_LAG_MAX);
         hand_over(&shared, &behind, Why::HasMuchToApply).await;

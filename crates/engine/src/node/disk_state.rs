@@ -7,7 +7,7 @@ pub(crate) enum DiskState {
     Quick = 0,
     /// It has held shards up in the last moments.
     Busy = 1,
-    /// It has done so for seconds. That may be the load's doing, which another disk would bear no better.
+    /// It has done so for seconds while they were led here. That may be the load's doing, which another disk would bear no better.
     Slow = 2,
     /// It stands still, or nearly: any other is better.
     Behind = 3,

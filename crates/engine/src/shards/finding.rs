@@ -4,7 +4,7 @@ use raft_kv_state::{Disk, Record, Seen, Sought};
 
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT, READ_CACHED_MAX};
 
-use super::{KeptShard, Unreadable};
+use super::{KeptShard, Unreadable, unless_damaged};
 
 impl KeptShard {
     /// The record of a key that is held here.
@@ -38,7 +38,7 @@ impl KeptShard {
         let (sought, damage) = (state.shard.seek(key), state.shard.damage().clone());
         drop(state);
         seen.look(&sought, disk);
-        (!damage.is_there()).then_some(true).ok_or(Unreadable)
+        unless_damaged(true, &damage)
     }
 
     /// Brings the keys of the entries that come next into the system's memory. Were the disk waited for as they are
@@ -64,10 +64,6 @@ impl KeptShard {
             bytes += record.as_ref().map_or(0, |it| it.value.length());
             Some(record)
         });
-        let records = records.collect();
-        if damage.is_there() {
-            return Err(Unreadable);
-        }
-        Ok(records)
+        unless_damaged(records.collect(), &damage)
     }
 }

@@ -94,6 +94,10 @@ enum Saved {
 /// Keys that rest on disk cannot be read any more.
 pub(crate) struct Unreadable;
 
+fn unless_damaged<T>(read: T, damage: &Damage) -> Result<T, Unreadable> {
+    (!damage.is_there()).then_some(read).ok_or(Unreadable)
+}
+
 /// What the writer of an entry hears of it.
 #[derive(Debug)]
 pub(crate) struct Taken {
@@ -227,6 +231,12 @@ impl KeptShard {
         self.rests.load(Ordering::Relaxed)
     }
 
+    /// Whether some of them have turned out not to be readable. Does not wait to know.
+    pub(crate) fn is_damaged(&self) -> bool {
+        let state = self.rests().then(|| self.state.try_lock()).flatten();
+        state.is_some_and(|state| state.shard.damage().is_there())
+    }
+
     /// Whether the disk has refused a read of them since this was last asked.
     pub(crate) fn take_misread(&self) -> bool {
         self.misread.swap(false, Ordering::Relaxed)
@@ -314,11 +324,11 @@ impl KeptShard {
         after: u64,
         from: u32,
         bytes: usize,
-    ) -> Option<Copied> {
+    ) -> Result<Option<Copied>, Unreadable> {
         // The keys are written while the shard goes on.
         let shard = self.state.lock().shard.clone();
         let copied = shard.copy(transfer, after, from, bytes);
-        copied.filter(|_| !shard.damage().is_there())
+        unless_damaged(copied, shard.damage())
     }
 
     /// See [`Shard::luggage`].
@@ -336,10 +346,7 @@ impl KeptShard {
         // They are looked for while the shard goes on.
         let shard = self.state.lock().shard.clone();
         let ended = shard.ended(now_ms, is_told, portion);
-        match shard.damage().is_there() {
-            true => Err(Unreadable),
-            false => Ok(ended),
-        }
+        unless_damaged(ended, shard.damage())
     }
 
     /// The owned records from a hash on that live at a time; `None` if the shard does not own that.
