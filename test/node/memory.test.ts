@@ -52,13 +52,15 @@ async function add(node: RaftKVNode, keys: readonly number[], by: number): Promi
   return counts;
 }
 
-/** Writes over a part of the largest snapshot. */
+/** Writes over parts of the largest snapshot. */
 function damage(dataDir: string): void {
   const folder = join(dataDir, "snapshots");
   const files = readdirSync(folder).map((name) => join(folder, name));
   const [largest = ""] = files.sort((a, b) => statSync(b).size - statSync(a).size);
   const file = openSync(largest, "r+");
   writeSync(file, Buffer.alloc(1_000_000, 1), 0, 1_000_000, 1_000_000);
+  // A split takes the upper half.
+  writeSync(file, Buffer.alloc(1_000, 1), 0, 1_000, Math.floor(0.75 * statSync(largest).size));
   closeSync(file);
 }
 

@@ -193,7 +193,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 2,
+    seed: 3,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",

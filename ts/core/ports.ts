@@ -1,4 +1,5 @@
 /** What an open node asks of those that stand on it. */
+import type { CallSettings } from "../client/call.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { Replica } from "../host/replica.ts";
 
@@ -26,6 +27,8 @@ export interface KeyspacesOfNode {
 export interface GroupFinder {
   /** A call did not find its group where this node looked. */
   missed(): void;
+  /** Learns all that the directory, which is this group, has now. */
+  renew(directory: number, call: CallSettings): Promise<void>;
   /** Looks no more; the node is closed. */
   close(): void;
 }

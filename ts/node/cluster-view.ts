@@ -3,7 +3,7 @@
  * there are. It reads that from the members of the fleet and of the directory, again when a call did
  * not find its group, and now and then; unless it has a replica.
  */
-import { OWN_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { readAt } from "../client/read-calls.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
@@ -23,6 +23,9 @@ export class ClusterView implements GroupFinder {
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private looking = false;
+  /** How often the directory was asked for, and the last of these times whose answer was taken. */
+  private asked = 0;
+  private taken = 0;
   /** When the next look is due, by `performance.now()`. */
   private lookAt = Number.POSITIVE_INFINITY;
   private cancelLook: () => void = () => undefined;
@@ -36,6 +39,13 @@ export class ClusterView implements GroupFinder {
 
   missed(): void {
     this.lookWithin(VIEW_LOOK_SOON_MS);
+  }
+
+  async renew(directory: number, call: CallSettings): Promise<void> {
+    const asked = ++this.asked;
+    const state = await this.core.reads.read(directory, STATE, call, { group: DIRECTORY_NAME });
+    this.core.checkOpen();
+    if (state instanceof EncodedResult) this.take(directory, asked, state.bytes);
   }
 
   close(): void {
@@ -53,6 +63,7 @@ export class ClusterView implements GroupFinder {
   private async look(): Promise<void> {
     const { core, keyspaces } = this;
     this.looking = true;
+    const asked = ++this.asked;
     try {
       // The fleet's comes last, so that it knows the groups of all shards that the other names.
       const directory = keyspaces.isJoined ? core.group(DIRECTORY_NAME) : undefined;
@@ -65,7 +76,7 @@ export class ClusterView implements GroupFinder {
       core.checkOpen();
       // A replica that was being rebuilt may be back by now.
       if (groups && lacks(FLEET_GROUP)) core.readFleet(groups);
-      if (shards && lacks(directory.id)) keyspaces.readDirectory(shards);
+      if (shards) this.take(directory.id, asked, shards);
       if (groups || shards) core.client.leaderAppeared();
     } catch (error) {
       if (core.isOpen) core.warn("what is known of the cluster could not be renewed", error);
@@ -73,6 +84,12 @@ export class ClusterView implements GroupFinder {
     this.looking = false;
     this.lookAt = Number.POSITIVE_INFINITY;
     this.lookWithin(VIEW_LOOK_MS);
+  }
+
+  private take(directory: number, asked: number, state: Uint8Array): void {
+    if (asked < this.taken || this.core.host.replica(directory) !== undefined) return;
+    this.taken = asked;
+    this.keyspaces.readDirectory(state);
   }
 
   /** A group's state; `undefined` when nobody gives it now. */

@@ -22,8 +22,10 @@ export async function commandDirectory(
   const replica = core.groups.isOpen(id) ? core.host.replica(id) : undefined;
   const reply = (await core.command(id, command, call)) as DirectoryReply;
   const isAppliedHere = replica !== undefined && replica === core.host.replica(id);
+  if (isAppliedHere) return reply;
   // One that leaves gets no replica again.
-  if (!isAppliedHere && !core.cluster.isLeaving) await caughtUp(core, call).catch(afterEffect);
+  const learning = core.cluster.isLeaving ? core.view?.renew(id, call) : caughtUp(core, call);
+  await learning?.catch(afterEffect);
   return reply;
 }
 

@@ -1,6 +1,8 @@
 /** A program whose node has left its cluster goes on calling the nodes that stayed. */
 import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
+import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
+import { FLEET_GROUP } from "../../../ts/fleet/state.ts";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
@@ -61,6 +63,29 @@ it("gets an answer to each of its calls, while the node leaves and afterwards", 
   for (const [key, value] of counted.entries()) {
     expect(await second.kv.query("counts", key, "get")).toBe(value);
   }
+});
+
+it("sees what it does to keyspaces while it leaves, and has no replica of their directory any more", async () => {
+  const { nodes } = await startCounting(3);
+  const [leaving] = nodes;
+  const core = coreOf(leaving);
+  const directory = core.group(DIRECTORY_NAME)?.id as number;
+  let mayGo = false;
+  for (const { engine } of nodes.map(coreOf)) {
+    const change = engine.changeMembers.bind(engine);
+    engine.changeMembers = (group, ...rest) =>
+      mayGo || group !== FLEET_GROUP
+        ? change(group, ...rest)
+        : Promise.reject(new Error("not yet"));
+  }
+  const left = leaving.fleet.deactivate();
+  await eventually("its replica to go", () => core.host.replica(directory) === undefined);
+  for (const maxShards of [2, 3, 4]) {
+    await leaving.kv.setKeyspacePolicy("counts", { maxShards });
+    expect(await leaving.kv.getKeyspacePolicy("counts")).toMatchObject({ maxShards });
+  }
+  mayGo = true;
+  await left;
 });
 
 it("keeps calls on a key in order that nobody awaits, while it leaves and others do", async () => {
