@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (44fa371d04b6ae38) by `npm run build`. Private.
+// Generated from crates/addon/src (4718d8c9bdf7ce9e) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -260,6 +260,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
     ];
     for (const walk of walks) {
       node.suffer("stuck", ".snapshot");
+      expect(evict(join(node.directory, "snapshots"))).toBe(true);
       const walking = node.call(...walk);
       expect(await Promise.race([walking, sleep(700, "waits")]), walk[0]).toBe("waits");
       await node.call("nodeId");

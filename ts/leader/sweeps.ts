@@ -33,7 +33,7 @@ type AllWithinCommand = Extract<ShardCommand, { readonly type: "allWithin" }>;
 interface Sweep {
   readonly call: Call;
   readonly command: SweepCommand;
-  /** Where its keys rest: a thread reads them first, so that the system has them in memory. */
+  /** Where its keys are on disk alone: a thread reads them first, so that the system has them in memory. */
   disk?: "is read" | "was read";
 }
 

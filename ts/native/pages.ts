@@ -1,4 +1,4 @@
-/** Many keys of a shard in their order. Where they rest on disk, a thread of the engine reads them. */
+/** Many keys of a shard in their order. Where that needs the disk, a thread of the engine reads them. */
 import { typed, typedAsync } from "./failures.ts";
 
 /** What is there at once, unless a disk has to be waited for. */

@@ -1,5 +1,5 @@
-//! `NativeEngine`: many keys of a shard in their order, a *page* at a time. Where keys rest on disk a thread reads
-//! it, and the caller gets a promise unless it `waits`.
+//! `NativeEngine`: many keys of a shard in their order, a *page* at a time. Where that needs the disk a thread reads
+//! it, and the caller gets a promise unless it `waits`. Only there: in a busy program each promise takes a long turn.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use napi::bindgen_prelude::{Buffer, Either, Object};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use raft_kv_engine::{Engine, EngineError, OwnedRecords, Record, Walk};
-use raft_kv_state::Damage;
+use raft_kv_state::{Damage, Hurry};
 
 use crate::{
     arguments::{id, integer, number},
@@ -142,7 +142,12 @@ impl NativeEngine {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         let (walk, damage) = (reading.walk.clone(), reading.damage.clone());
         self.page(env, id("group", group)?, false, move |_| {
-            whole(next_records(&mut walk.lock(), bytes_max), &damage)
+            let mut further = walk.lock().clone();
+            let page = next_records(&mut further, bytes_max);
+            if !Hurry::is_cut_short() {
+                *walk.lock() = further;
+            }
+            whole(page, &damage)
         })
     }
 
@@ -151,11 +156,15 @@ impl NativeEngine {
         env: &'env Env,
         group: u32,
         waits: bool,
-        read: impl FnOnce(&Engine) -> Read + Send + 'static,
+        read: impl Fn(&Engine) -> Read + Send + 'static,
     ) -> Result<Page<'env>> {
         self.delivery.with_engine(|engine| {
-            if waits || !engine.keys_rest(group) {
-                return found(read(engine)).map(Either::A);
+            let at_once = match waits {
+                true => Some(read(engine)),
+                false => engine.page_at_hand(group, || read(engine)),
+            };
+            if let Some(page) = at_once {
+                return found(page).map(Either::A);
             }
             let asked = engine.clone();
             promise(env, engine, async move { asked.read_page(read).await }).map(Either::B)

@@ -65,5 +65,5 @@ pub use shard::{
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{Indexing, PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};
-pub use table::{ALARM, Damage, Disk, Record, Seen, Sought, Value, Walk};
+pub use table::{ALARM, Damage, Disk, Hurry, Record, Seen, Sought, Value, Walk};
 pub use tally::Tally;

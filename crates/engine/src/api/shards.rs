@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Disk, Ended, IdStanding, Luggage, Origin, Portion, Record, Seen, Snapshot,
-    Untold, UntoldWanted,
+    Answer, Copied, Disk, Ended, Hurry, IdStanding, Luggage, Origin, Portion, Record, Seen,
+    Snapshot, Untold, UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -118,13 +118,13 @@ impl Engine {
         found.await.unwrap_or(Ok(()))
     }
 
-    /// Whether keys of a shard that is kept here rest on disk.
-    #[must_use]
-    pub fn keys_rest(&self, group: u32) -> bool {
-        self.shard(group, KeptShard::rests) == Some(true)
+    /// Reads many keys of a shard, unless that would wait for the disk.
+    pub fn page_at_hand<T>(&self, group: u32, read: impl FnOnce() -> T) -> Option<T> {
+        let may_be_held = self.shard(group, KeptShard::may_be_held) == Some(true);
+        (!may_be_held).then(|| Hurry::read(read))?
     }
 
-    /// Has a thread read many of them.
+    /// Has a thread read them.
     pub async fn read_page<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,

@@ -19,9 +19,14 @@ impl KeptShard {
         self.seek_now(key, is_query)?.record_at_hand()
     }
 
+    /// Whether somebody may hold the state who waits for the disk.
+    pub(crate) fn may_be_held(&self) -> bool {
+        self.rests() && self.state.is_locked() && self.memory.reads.longest() >= READ_CACHED_MAX
+    }
+
     fn seek_now<'a>(&self, key: &'a [u8], is_query: bool) -> Option<Sought<'a>> {
         let state = self.state.try_lock().or_else(|| {
-            let may_wait = is_query && self.memory.reads.longest() < READ_CACHED_MAX;
+            let may_wait = is_query && !self.may_be_held();
             may_wait.then(|| self.state.try_lock_for(QUERY_WAIT))?
         })?;
         (!state.shard.damage().is_there()).then(|| state.shard.seek(key))

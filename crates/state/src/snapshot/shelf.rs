@@ -43,14 +43,11 @@ pub(super) struct SnapshotShelf {
 
 impl Shelf for SnapshotShelf {
     fn find(&self, hash: KeyHash, key: &[u8], disk: Disk) -> Option<Option<Record>> {
-        match self.read_one(hash, key, disk) {
-            Err(_) if disk == Disk::NotWaitedFor => None,
-            read => Some(self.or_damage(read)),
-        }
+        self.or_damage(self.read_one(hash, key, disk), disk)
     }
 
-    fn within(&self, hashes: (u32, u32), after: u64) -> Vec<Record> {
-        self.or_damage(self.read_all(hashes, after))
+    fn within(&self, hashes: (u32, u32), after: u64, disk: Disk) -> Option<Vec<Record>> {
+        self.or_damage(self.read_all(hashes, after, disk), disk)
     }
 
     fn has_much(&self, hashes: (u32, u32)) -> bool {
@@ -78,9 +75,12 @@ impl SnapshotShelf {
         }
     }
 
-    fn or_damage<T: Default>(&self, read: io::Result<T>) -> T {
-        read.inspect_err(|_| self.damage.happened())
-            .unwrap_or_default()
+    fn or_damage<T: Default>(&self, read: io::Result<T>, disk: Disk) -> Option<T> {
+        if read.is_err() && disk == Disk::WaitedFor {
+            self.damage.happened();
+            return Some(T::default());
+        }
+        read.ok()
     }
 
     fn read_one(&self, hash: KeyHash, key: &[u8], disk: Disk) -> io::Result<Option<Record>> {
@@ -102,7 +102,7 @@ impl SnapshotShelf {
         Ok(None)
     }
 
-    fn read_all(&self, hashes: (u32, u32), after: u64) -> io::Result<Vec<Record>> {
+    fn read_all(&self, hashes: (u32, u32), after: u64, disk: Disk) -> io::Result<Vec<Record>> {
         let is_within = |key: &[u8]| (hashes.0..=hashes.1).contains(&self.hasher.hash(key).hash);
         let mut records = Vec::new();
         for layer in self
@@ -113,7 +113,7 @@ impl SnapshotShelf {
             let blocks = layer.blocks.within(hashes);
             let mut changes = Vec::new();
             let take = |change| changes.push(change);
-            layer.read(blocks, Disk::WaitedFor, self.hasher, is_within, take)?;
+            layer.read(blocks, disk, self.hasher, is_within, take)?;
             records = overlaid(records, changes.into_iter());
         }
         Ok(records)

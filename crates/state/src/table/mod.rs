@@ -9,6 +9,7 @@
 mod at_hand;
 mod ends;
 mod first_end;
+mod hurry;
 mod node;
 mod resting;
 mod runs;
@@ -36,6 +37,7 @@ use span::Span;
 use total::Total;
 use walk::Only;
 
+pub use hurry::Hurry;
 pub use resting::{Damage, Disk};
 pub(crate) use resting::{Shelf, overlaid};
 pub(crate) use runs::{Run, add_to_runs};

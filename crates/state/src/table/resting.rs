@@ -47,7 +47,8 @@ pub(crate) trait Shelf: Debug + Send + Sync {
     fn find(&self, hash: KeyHash, key: &[u8], disk: Disk) -> Option<Option<Record>>;
 
     /// The records from the first hash up to the second, in order. Those up to the version `after` may be missing.
-    fn within(&self, hashes: (u32, u32), after: u64) -> Vec<Record>;
+    /// `None` as with `find`.
+    fn within(&self, hashes: (u32, u32), after: u64, disk: Disk) -> Option<Vec<Record>>;
 
     /// Whether that would be more than is to be in memory at once.
     fn has_much(&self, hashes: (u32, u32)) -> bool;
@@ -170,14 +171,17 @@ impl Resting {
 
     /// All records in order.
     pub(super) fn records(&self) -> Vec<Record> {
-        self.changed(0)
+        self.changed(0, Disk::WaitedFor).unwrap_or_default()
     }
 
     /// The same, but those up to a version may be missing.
-    pub(super) fn changed(&self, after: u64) -> Vec<Record> {
+    pub(super) fn changed(&self, after: u64, disk: Disk) -> Option<Vec<Record>> {
         let changes = self.changes.iter();
         let changes = changes.map(|change| (change.record.clone(), change.is_removed));
-        overlaid(self.shelf.within(self.hashes, after), changes)
+        Some(overlaid(
+            self.shelf.within(self.hashes, after, disk)?,
+            changes,
+        ))
     }
 
     /// The same, but those of which nothing is due by a time may be missing.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::Disk;
 use super::Table;
 use super::node::Node;
 use super::resting::{Resting, Shelf};
@@ -46,7 +47,8 @@ fn bytes_of(node: &Node) -> usize {
 fn runs_on(shelf: &dyn Shelf, span: Span, runs: &mut Vec<Run>) {
     let hashes = (span.base, span.end() - 1);
     if span.is_lowest() || !shelf.has_much(hashes) {
-        return part(&shelf.within(hashes, 0), span, runs);
+        let records = shelf.within(hashes, 0, Disk::WaitedFor);
+        return part(&records.unwrap_or_default(), span, runs);
     }
     for child in span.children() {
         runs_on(shelf, child, runs);

@@ -6,10 +6,10 @@ use raft_kv_routing::HashRange;
 
 use crate::limits::{PAGE_EFFORT_BYTES, RECORD_EFFORT_BYTES};
 
-use super::Record;
 use super::ends::tick_of;
 use super::node::{Branch, Node};
 use super::span::{FANOUT, Span};
+use super::{Hurry, Record};
 
 /// Gives records in order, see the head of this file. It may be left alone between two records for
 /// as long as one likes; the table goes on changing meanwhile.
@@ -167,9 +167,14 @@ impl Walk {
         match &level.node {
             Node::Resting(resting) => {
                 let records = match self.only {
-                    Only::Changed { after } => resting.changed(after),
-                    Only::Due { now_ms } => resting.due(now_ms),
-                    Only::Living { .. } => resting.records(),
+                    Only::Changed { after } => resting.changed(after, Hurry::disk()),
+                    Only::Due { now_ms } => Some(resting.due(now_ms)),
+                    Only::Living { .. } => resting.changed(0, Hurry::disk()),
+                };
+                let Some(records) = records else {
+                    Hurry::cut_short();
+                    self.levels.clear();
+                    return None;
                 };
                 let bytes = records.iter().map(|it| it.key.len() + it.value.length());
                 self.effort = self.effort.saturating_add(bytes.sum());

@@ -10,8 +10,8 @@ use raft_kv_routing::HashRange;
 
 use crate::limits::{ASKED_AHEAD_TRIES, AT_HAND_KEYS_MAX};
 use crate::{
-    Amount, Change, Command, Disk, Entry, Line, Outcome, Restoring, Section, SessionMark, Shard,
-    Snapshot, SnapshotFile, Step, Transfer,
+    Amount, Change, Command, Disk, Entry, Hurry, Line, Outcome, Restoring, Section, SessionMark,
+    Shard, Snapshot, SnapshotFile, Step, Transfer,
 };
 
 use super::program::KEYSPACE;
@@ -240,5 +240,17 @@ fn the_disk_is_asked_for_the_keys_of_many_entries_before_any_is_waited_for() {
         }
         assert_eq!(pair.reads().looks, looks);
         assert!(is_cached || pair.reads().waits == 0);
+    }
+}
+
+#[test]
+fn a_walk_in_a_hurry_gives_all_or_nothing_and_never_waits() {
+    for is_cached in [false, true] {
+        let pair = Pair::new(2_000, 10, 0, is_cached);
+        let count = || pair.resting.records(0, 0).count();
+        assert_eq!(Hurry::read(count), is_cached.then_some(2_000));
+        assert_eq!(pair.reads().patient, 0);
+        assert_eq!(count(), 2_000);
+        assert!(!pair.resting.damage().is_there());
     }
 }
