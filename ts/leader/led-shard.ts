@@ -10,8 +10,7 @@ import { Reader } from "../codec/index.ts";
 import { RaftKVError } from "../errors.ts";
 import { ReplicaContext } from "../machine/context.ts";
 import { type EventBytes, KeptMachine, type SessionId } from "../machine/kept-machine.ts";
-import type { Fetched } from "../machine/machine.ts";
-import { Refusal, type Result, type StateCopy } from "../machine/machine.ts";
+import { type Fetched, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
 import { readBytes, readLong } from "../native/drained.ts";
 import type {
   KeptShardStanding,

@@ -140,9 +140,21 @@ async fn one_that_lacks_only_the_entries_of_the_last_moments_has_caught_up() {
         let mut members = status.unwrap().members.into_iter();
         members.any(|it| it.member.node == far && it.caught_up)
     };
-    until("level", &has_caught_up).await;
+    // Those moments count from its answer to a request that told of a commit.
+    write(&cluster, leader, 0..2).await;
+    until("level", || async {
+        let status = cluster
+            .node(leader)
+            .engine
+            .group_status(GROUP)
+            .await
+            .unwrap();
+        let last = Some(status.last_index);
+        status.members.iter().all(|it| it.matching == last)
+    })
+    .await;
     cluster.router.hold_requests(far, true);
-    write(&cluster, leader, 0..80).await;
+    write(&cluster, leader, 2..82).await;
     assert!(has_caught_up().await);
     until("behind", || async { !has_caught_up().await }).await;
 }
