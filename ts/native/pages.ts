@@ -10,7 +10,8 @@ export type Page = Soon<Buffer | null>;
 /** Asks the addon for one: its errors are typed, whenever they come. */
 export function typedPage(read: () => Page): Page {
   const page = typed(read);
-  return page instanceof Promise ? typedAsync(() => page) : page;
+  // Not `instanceof`: what the addon gives may be of another realm.
+  return page === null || ArrayBuffer.isView(page) ? page : typedAsync(() => page);
 }
 
 /** Goes on with something once it is there: at once if it is. */

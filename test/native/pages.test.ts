@@ -1,0 +1,15 @@
+/** Under test runners with contexts of their own, what the addon gives is of another realm. */
+import { runInNewContext } from "node:vm";
+import { expect, it } from "vitest";
+import { onceRead, typedPage } from "../../ts/native/pages.ts";
+
+function lengthOf(code: string) {
+  const page = typedPage(() => runInNewContext(code));
+  return onceRead(page, (read) => read?.length);
+}
+
+it("tells a page of another realm from the promise of one", async () => {
+  expect(lengthOf("new Uint8Array(3)")).toBe(3);
+  expect(lengthOf("null")).toBeUndefined();
+  expect(await lengthOf("Promise.resolve(new Uint8Array(3))")).toBe(3);
+});
