@@ -237,7 +237,7 @@ export class NodeReports {
   private async quorums(groups: readonly number[]): Promise<Quorum[]> {
     const { host, engine, node, electionTimeout } = this.context;
     const one = async (group: number): Promise<Quorum[]> => {
-      const replica = host.replica(group) ?? host.unbound.lead(group);
+      const replica = host.leadOf(group);
       if (!(await isEstablished(replica, electionTimeout))) return [];
       const { members, changing } = await engine.groupStatus(group);
       const voters = members

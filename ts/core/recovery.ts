@@ -34,6 +34,7 @@ import {
 import { checkNames, invalidOption, isRecord, judged, shown } from "../option-values.ts";
 import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
+import { addressesOf } from "./elsewhere.ts";
 import type { LocalGroups } from "./groups.ts";
 
 /** Type of the call by which survivors are asked to take part. */
@@ -340,7 +341,7 @@ export class GroupRecovery {
     const { core } = this;
     try {
       const status = await core.engine.groupStatus(id);
-      const replica = core.host.replica(id) ?? core.host.unbound.lead(id);
+      const replica = core.host.leadOf(id);
       const established = await isEstablished(replica, core.settings.electionTimeout);
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);
@@ -352,8 +353,7 @@ export class GroupRecovery {
 
   private async forceHere(id: number, term: number, nodes: readonly number[]): Promise<void> {
     const { core } = this;
-    const addresses = core.fleet.nodes;
-    const members = nodes.map((node) => ({ node, address: addresses.get(node)?.address ?? "" }));
+    const members = addressesOf(core.fleet, nodes);
     const force = async () => {
       await core.engine.recoverGroup(id, term, members);
     };

@@ -115,6 +115,11 @@ export class Host {
     return this.replicas.get(group)?.replica;
   }
 
+  /** Whether this node leads a group, with its code or without, and how to make sure of it. */
+  leadOf(group: number): Pick<Replica, "leading" | "confirmed"> {
+    return this.replica(group) ?? this.unbound.lead(group);
+  }
+
   /** All replicas of this node. */
   *all(): IterableIterator<Replica> {
     for (const { replica } of this.replicas.values()) yield replica;
@@ -122,12 +127,7 @@ export class Host {
 
   /** What is wrong with replicas that serve all the same, a sentence each. */
   problems(): string[] {
-    const [first] = this.snapshots.failing.values();
-    if (first === undefined) return [];
-    const { name, message } = first;
-    const others = this.snapshots.failing.size - 1;
-    const groups = others === 0 ? `group ${name}` : `group ${name} and ${others} others`;
-    return [`no snapshot of ${groups} can be stored: ${message}`];
+    return this.snapshots.problems();
   }
 
   /**

@@ -28,6 +28,16 @@ export class Snapshots {
     this.engine = engine;
   }
 
+  /** A sentence on those that fail, if any do. */
+  problems(): string[] {
+    const [first] = this.failing.values();
+    if (first === undefined) return [];
+    const { name, message } = first;
+    const others = this.failing.size - 1;
+    const groups = others === 0 ? `group ${name}` : `group ${name} and ${others} others`;
+    return [`no snapshot of ${groups} can be stored: ${message}`];
+  }
+
   /** Starts a snapshot of the replica's present state. */
   begin(replica: Replica, number: number): void {
     this.cancel(replica);

@@ -127,7 +127,7 @@ export class BackupReadings {
 
   private async beginHere(group: number, from: number): Promise<BegunReading> {
     const replica = this.host.replica(group);
-    const lead = replica ?? this.host.unbound.lead(group);
+    const lead = this.host.leadOf(group);
     if (!lead.leading) throw notHere();
     // Without it a leader that was deposed and does not know it would miss what others took.
     const readable = replica?.readable() ?? lead.confirmed().catch(() => ENDED);
@@ -179,7 +179,7 @@ export class BackupReadings {
     this.end(number);
     if (group === undefined || !isUnreadable(error)) throw error;
     for (const patience = new Patience(BACKUP_HEIR_WAIT_MS); !patience.isOver(); ) {
-      if (!(this.host.replica(group) ?? this.host.unbound.lead(group)).leading) throw ended();
+      if (!this.host.leadOf(group).leading) throw ended();
       await pause(BACKUP_OWNER_POLL_MS);
     }
     throw error;
