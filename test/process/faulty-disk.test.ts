@@ -32,6 +32,8 @@ const PATIENT = { timeout: 2_000, retry: 60, retryInterval: 100 };
 const KEYS = 300;
 /** More than the least `memory` holds: the keys come to rest in a snapshot. */
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
+/** 300 MB. */
+const LARGE_LOAD = { ...LOAD, clients: 16, keys: 5_000 };
 
 type Fault = "stalled" | "slow" | "stuck" | "unreadable";
 
@@ -101,6 +103,11 @@ async function restart(node: ProcessNode, policy = ONE_SHARD): Promise<void> {
   await node.kill();
   await node.activate();
   await node.call("open", "counts", policy);
+}
+
+async function keysMemoryOf(node: ProcessNode): Promise<number> {
+  const metrics = await node.call<string>("fleet.metrics");
+  return Number(/^raftkv_keys_memory_bytes (.+)/m.exec(metrics)?.[1]);
 }
 
 function snapshotsOf({ directory }: ProcessNode): string[] {
@@ -337,6 +344,33 @@ describe.runIf(process.platform === "linux")("a node", () => {
     expect(report.errors).toEqual({});
     await restart(node);
     await expectAll(node, report);
+  });
+
+  it("that can store no snapshot has commands wait before its memory runs out, and answers queries", async () => {
+    const [node] = await counting(WithFewFiles, 1);
+    await node.call("takeDescriptors");
+    await node.call("load", LARGE_LOAD);
+    await eventually("much memory", async () => (await keysMemoryOf(node)) >= 192 * MIB, 60_000);
+    await sleep(2_000);
+    expect(await keysMemoryOf(node)).toBeLessThan(196 * MIB);
+    expect(await node.call("counts", "counts", 2)).toEqual([1, 1]);
+    expect((await node.call<string[]>("logged")).join()).toContain("commands wait");
+    await node.call("giveDescriptorsBack");
+    await eventually("room", async () => (await keysMemoryOf(node)) < 100 * MIB, 70_000);
+    await goesOn(node, 20);
+    await expectAll(node, await node.call<LoadReport>("stopLoad"), LARGE_LOAD.keys);
+  });
+
+  it("that can store no snapshot has others lead before it has commands wait", async () => {
+    const nodes = await counting(WithFewFiles, 3);
+    const ill = await leaderOf(nodes, "counts_0");
+    const others = nodes.filter((node) => node !== ill);
+    await ill.call("takeDescriptors");
+    await ill.call("load", { ...LOAD, keys: 2 * KEYS });
+    await countsOn(ill, 2 * KEYS);
+    await leaderOf(others, "counts_0");
+    await goesOn(ill, 20);
+    expect((await ill.call<LoadReport>("stopLoad")).errors).toEqual({});
   });
 
   it("tells how it stands while its process can open no further file", async () => {

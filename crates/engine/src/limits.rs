@@ -109,6 +109,15 @@ pub const SLOWED_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// How often that is halved, at most.
 pub const SLOWED_HALVINGS_MAX: u64 = 6;
 
+/// Shards take nothing in while their keys have so many times the memory that they may have, and so many bytes.
+pub const EXHAUSTED_TIMES: u64 = 3;
+
+/// See [`EXHAUSTED_TIMES`].
+pub const EXHAUSTED_BYTES_MIN: u64 = 192 * 1024 * 1024;
+
+/// How long each waits then before it looks again.
+pub const EXHAUSTED_STEP: Duration = Duration::from_millis(100);
+
 /// How long a shard that is slowed down waits before it looks again whether there is room.
 pub const SLOWED_STEP: Duration = Duration::from_millis(10);
 

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::host::Event;
 use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR, DISK_READ_SLOW, DISK_SLOW_LOOKS};
 use crate::node::{DiskState, Shared};
+use crate::raft::Replica;
 use crate::shards::KeptShard;
 
 /// See the module.
@@ -25,6 +26,7 @@ pub(super) struct DiskWatch {
     strain: u32,
     was_slow: Option<Instant>,
     was_behind: Option<Instant>,
+    was_exhausted: bool,
 }
 
 /// What one look finds.
@@ -32,6 +34,7 @@ pub(super) struct DiskWatch {
 struct Look {
     log: Backlog,
     longest_read: Duration,
+    /// Or soon will.
     memory_holds_up: bool,
     /// Whether the node leads a shard that others have too. One that only catches up is busy for a good reason.
     leads: bool,
@@ -40,12 +43,28 @@ struct Look {
 impl DiskWatch {
     /// Sees to what the disk has done since the last look.
     pub(super) fn look(&mut self, shared: &Shared) -> DiskState {
-        stop_misread(shared);
+        let (groups, memory) = (shared.all(), &shared.memory);
+        let shards = || {
+            groups
+                .iter()
+                .map(|it| &*it.replica)
+                .filter(|it| it.shard.is_some())
+        };
+        shards().for_each(stop_if_misread);
+        let is_exhausted = memory.is_exhausted();
+        if !std::mem::replace(&mut self.was_exhausted, is_exhausted) && is_exhausted {
+            tracing::warn!(
+                bytes = memory.used(),
+                "keys take far more than `memory`: commands wait here until a snapshot is stored"
+            );
+        }
+        let fails = || shards().any(|it| it.snapshots.pauses.is_failing());
         let look = Look {
             log: shared.journal.backlog(),
-            longest_read: shared.memory.reads.longest(),
-            memory_holds_up: shared.memory.holds_up(),
-            leads: (shared.all().iter()).any(|it| it.replica.shard.is_some() && it.replica.beats()),
+            longest_read: memory.reads.longest(),
+            memory_holds_up: memory.is_overdue()
+                && (memory.is_slowing() || is_exhausted || fails()),
+            leads: shards().any(Replica::beats),
         };
         let state = self.judge(look, Instant::now());
         let before = std::mem::replace(&mut *shared.disk.lock(), state);
@@ -93,14 +112,13 @@ impl DiskWatch {
     }
 }
 
-/// Has shards begin anew of which the disk has refused a read, where no other member could take over: it may
+/// Has a shard begin anew of which the disk has refused a read, where no other member could take over: it may
 /// give it the next time. Others stop at their next entry.
-fn stop_misread(shared: &Shared) {
-    for group in shared.all() {
-        let replica = &group.replica;
-        if replica.shard.as_ref().is_some_and(KeptShard::take_misread) && replica.votes_alone() {
-            replica.events.push(Event::GroupStopped { group: group.id });
-        }
+fn stop_if_misread(replica: &Replica) {
+    if replica.shard.as_ref().is_some_and(KeptShard::take_misread) && replica.votes_alone() {
+        replica
+            .events
+            .push(Event::GroupStopped { group: replica.id });
     }
 }
 

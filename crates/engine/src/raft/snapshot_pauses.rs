@@ -34,7 +34,7 @@ impl SnapshotPauses {
     }
 
     /// Whether the last one could not be stored.
-    pub(super) fn is_failing(&self) -> bool {
+    pub(crate) fn is_failing(&self) -> bool {
         self.failing.lock().pause.is_some()
     }
 

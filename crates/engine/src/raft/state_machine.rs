@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::entries::is_of_callers_at;
 use crate::host::Event;
-use crate::limits::{APPLIED_AT_HAND_MAX, APPLIED_BESIDE_MAX};
+use crate::limits::{APPLIED_AT_HAND_MAX, APPLIED_BESIDE_MAX, EXHAUSTED_STEP};
 use crate::raft::building::Building;
 use crate::raft::codec::encode_log_id;
 use crate::raft::hollow::filled;
@@ -136,21 +136,39 @@ impl StateMachine {
     }
 
     /// Before an entry for which memory has little room: has keys come to rest, and where it has none waits a while if any do.
+    /// Where it is exhausted, until they have.
     async fn make_room(&mut self, entry: &Entry) {
         let replica = self.replica.clone();
         let (Some(shard), Payload::Normal(commands)) = (&replica.shard, &entry.payload) else {
             return;
         };
+        let goes_on = || !replica.stop.load(Ordering::SeqCst) && replica.log.is_open();
+        self.begin_if_wanted(shard);
+        // A state that has the entry already takes no more, and has no snapshot until the log has come as far.
+        while shard.memory.is_exhausted()
+            && shard.standing().applied < entry.log_id.index
+            && goes_on()
+        {
+            if self.turns.is_idle() {
+                replica.tell(|listener| listener.memory_short());
+            }
+            tokio::time::sleep(EXHAUSTED_STEP).await;
+            self.begin_if_wanted(shard);
+        }
+        let helps = || !self.turns.is_idle() && goes_on();
+        let bytes = commands.entry().len() as u64;
+        shard.memory.slow_down(bytes, helps).await;
+    }
+
+    /// Begins a snapshot before openraft asks for it, if the shard wants one and may write it.
+    fn begin_if_wanted(&mut self, shard: &KeptShard) {
         if shard.wants_snapshot()
-            && replica.snapshots.pauses.pausing_until().is_none()
+            && self.replica.snapshots.pauses.pausing_until().is_none()
             && let Some(permit) = self.turns.permit()
         {
             self.early = Some(Building::early(self.begin_snapshot(Some(permit))));
-            replica.tell(|listener| listener.snapshot_due());
+            self.replica.tell(|listener| listener.snapshot_due());
         }
-        let helps = || !self.turns.is_idle() && !replica.stop.load(Ordering::SeqCst);
-        let bytes = commands.entry().len() as u64;
-        shard.memory.slow_down(bytes, helps).await;
     }
 
     /// Of all that was applied so far.

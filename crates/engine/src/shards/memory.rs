@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{
-    FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX, KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART,
-    PAGES_AT_ONCE_MAX,
+    EXHAUSTED_BYTES_MIN, EXHAUSTED_TIMES, FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX,
+    KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART, PAGES_AT_ONCE_MAX,
 };
 use crate::shards::disk_reads::DiskReads;
 use crate::shards::loans::Loans;
@@ -101,9 +101,19 @@ impl Memory {
         self.slowing.wait(bytes, pace).await;
     }
 
-    /// Whether an entry waits just now, and keys are long overdue to rest.
-    pub(crate) fn holds_up(&self) -> bool {
-        self.used() / 5 * 4 > self.limit && self.slowing.is_waiting()
+    /// Whether an entry waits for that just now.
+    pub(crate) fn is_slowing(&self) -> bool {
+        self.slowing.is_waiting()
+    }
+
+    /// Whether keys should long have come to rest.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.used() / 5 * 4 > self.limit
+    }
+
+    /// Whether no entry is to be applied until they have.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.used() >= EXHAUSTED_BYTES_MIN.max(self.limit.saturating_mul(EXHAUSTED_TIMES))
     }
 
     /// Whether resting begins with a shard that takes so many bytes: no less than the others.

@@ -15,7 +15,7 @@ pub(super) struct Slowing {
 /// How many bytes of entries may be applied in a second, where so much of a limit is used; `None`: all that come.
 ///
 /// From three quarters on that is a quarter of the limit, and half as many with each further quarter: so twice the
-/// limit is used after half a minute, and nobody ever waits without an end.
+/// limit is used after half a minute.
 pub(super) fn pace(used: u64, limit: u64) -> Option<u64> {
     let quarter = (limit / 4).max(1);
     let halvings = used.checked_sub(3 * quarter)? / quarter;
