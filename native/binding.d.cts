@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (4718d8c9bdf7ce9e) by `npm run build`. Private.
+// Generated from crates/addon/src (1ee024fce7812bc7) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

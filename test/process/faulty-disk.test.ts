@@ -1,6 +1,5 @@
 /** A disk that stands still or cannot be read for a while, and a process that can open no further file. */
-import { execFileSync } from "node:child_process";
-import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
@@ -19,13 +18,8 @@ import {
   leaderOf,
   ProcessNode,
 } from "./support/cluster.ts";
-import {
-  programPath,
-  type Running,
-  scratchDirectory,
-  start,
-  startCommand,
-} from "./support/programs.ts";
+import { FaultyNode } from "./support/faulty-node.ts";
+import { programPath, type Running, scratchDirectory, startCommand } from "./support/programs.ts";
 
 const ONE_SHARD = { maxShards: 1 };
 const PATIENT = { timeout: 2_000, retry: 60, retryInterval: 100 };
@@ -34,28 +28,6 @@ const KEYS = 300;
 const LOAD = { keyspace: "counts", clients: 4, keys: KEYS, ballast: 60_000, callOptions: PATIENT };
 /** 300 MB. */
 const LARGE_LOAD = { ...LOAD, clients: 16, keys: 5_000 };
-
-type Fault = "stalled" | "slow" | "stuck" | "unreadable";
-
-/** A node on a disk of its own. */
-class OnDisk extends ProcessNode {
-  private readonly faults = scratchDirectory();
-
-  protected override launch(options: string): Running {
-    const library = join(this.faults, "disk.so");
-    execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-disk.c")]);
-    return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
-  }
-
-  /** See `faulty-disk.c`. */
-  suffer(fault: Fault, files = ""): void {
-    writeFileSync(join(this.faults, fault), files);
-  }
-
-  mend(fault: Fault): void {
-    rmSync(join(this.faults, fault));
-  }
-}
 
 /** A node whose program can use all descriptors up. */
 class WithFewFiles extends ProcessNode {
@@ -117,7 +89,7 @@ function snapshotsOf({ directory }: ProcessNode): string[] {
 
 describe.runIf(process.platform === "linux")("a node", () => {
   it("that cannot read its log at a start loses nothing of it", async () => {
-    const [node] = await counting(OnDisk, 1);
+    const [node] = await counting(FaultyNode, 1);
     const report = await count(node, KEYS);
     await node.kill();
     node.suffer("unreadable", "/log/db");
@@ -128,7 +100,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that is alone serves again once its snapshot can be read again", async () => {
-    const [node] = await counting(OnDisk, 1);
+    const [node] = await counting(FaultyNode, 1);
     const report = await count(node, 2 * KEYS);
     await eventually("a snapshot", () => snapshotsOf(node).some((file) => file.endsWith(".index")));
     await node.call("close");
@@ -142,9 +114,9 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that cannot read a snapshot any more gets the shard from the others", async () => {
-    const nodes = await counting(OnDisk, 3);
+    const nodes = await counting(FaultyNode, 3);
     const leader = await leaderOf(nodes, "counts_0");
-    const follower = nodes.find((node) => node !== leader) as OnDisk;
+    const follower = nodes.find((node) => node !== leader) as FaultyNode;
     await leader.call("load", LOAD);
     await countsOn(leader, 2 * KEYS);
     const isUnreadable = async () => {
@@ -161,7 +133,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that can read nothing any more has the others serve its callers", async () => {
-    const nodes = await counting(OnDisk, 3);
+    const nodes = await counting(FaultyNode, 3);
     const [ill] = nodes;
     await ill.call("load", LOAD);
     await countsOn(ill, 2 * KEYS);
@@ -178,9 +150,9 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that takes long to read a shard at its start has the others serve its callers, and reads it once", async () => {
-    const nodes = await counting(OnDisk, 3);
+    const nodes = await counting(FaultyNode, 3);
     const leader = await leaderOf(nodes, "counts_0");
-    const slow = nodes.find((node) => node !== leader) as OnDisk;
+    const slow = nodes.find((node) => node !== leader) as FaultyNode;
     await count(leader, KEYS);
     await eventually("a snapshot", () => snapshotsOf(slow).some((file) => file.endsWith(".index")));
     await slow.call("close");
@@ -198,10 +170,10 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that has joined has the others serve its callers until it has their shard", async () => {
-    const [first] = await counting(OnDisk, 1);
+    const [first] = await counting(FaultyNode, 1);
     await count(first, 2 * KEYS);
     const [address = ""] = await freeAddresses(1);
-    const slow = new OnDisk(address, address, { seeds: [first.address], memory: "16 MiB" });
+    const slow = new FaultyNode(address, address, { seeds: [first.address], memory: "16 MiB" });
     slow.suffer("stuck", ".index");
     await restart(slow);
     await eventually("the snapshot", () =>
@@ -213,9 +185,9 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("whose keys cannot come to rest stores only so much that it has yet to apply, and catches up", async () => {
-    const nodes = await counting(OnDisk, 3);
+    const nodes = await counting(FaultyNode, 3);
     const leader = await leaderOf(nodes, "counts_0");
-    const slow = nodes.find((node) => node !== leader) as OnDisk;
+    const slow = nodes.find((node) => node !== leader) as FaultyNode;
     slow.suffer("stuck", ".index");
     // 300 MB, on so many keys that it slows down further and further.
     await leader.call("load", { ...LOAD, clients: 16, keys: 10 * KEYS });
@@ -235,8 +207,8 @@ describe.runIf(process.platform === "linux")("a node", () => {
   ] as const)(
     "that leads with %s reads of %s has others lead, and says so",
     async (fault, files) => {
-      const nodes = await counting(OnDisk, 3);
-      const ill = (await leaderOf(nodes, "counts_0")) as OnDisk;
+      const nodes = await counting(FaultyNode, 3);
+      const ill = (await leaderOf(nodes, "counts_0")) as FaultyNode;
       const others = nodes.filter((node) => node !== ill);
       await ill.call("load", { ...LOAD, keys: 2 * KEYS });
       await countsOn(ill, 2 * KEYS);
@@ -253,7 +225,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
   );
 
   it("goes on with its program while what takes many keys waits for the disk", async () => {
-    const [node] = await counting(OnDisk, 1, { maxShards: 2 });
+    const [node] = await counting(FaultyNode, 1, { maxShards: 2 });
     await count(node, 2 * KEYS);
     await eventually("a snapshot", () => snapshotsOf(node).some((file) => file.endsWith(".index")));
     await node.call("close");
@@ -281,9 +253,9 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("whose replica is stuck has its watches go on at the leader", async () => {
-    const nodes = await counting(OnDisk, 3);
+    const nodes = await counting(FaultyNode, 3);
     const leader = await leaderOf(nodes, "counts_0");
-    const ill = nodes.find((node) => node !== leader) as OnDisk;
+    const ill = nodes.find((node) => node !== leader) as FaultyNode;
     const followed = () => ill.call<number>("highestFollowed");
     ill.call("follow").catch(() => undefined);
     await leader.call("load", { ...LOAD, clients: 1, keys: 1, ballast: 0, pause: 5 });
@@ -295,10 +267,10 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that leads on a disk which stands still has others lead, and follows once that goes on", async () => {
-    const nodes = await counting(OnDisk, 3);
-    const still = (await leaderOf(nodes, "counts_0")) as OnDisk;
+    const nodes = await counting(FaultyNode, 3);
+    const still = (await leaderOf(nodes, "counts_0")) as FaultyNode;
     const others = nodes.filter((node) => node !== still);
-    const [caller] = others as [OnDisk];
+    const [caller] = others as [FaultyNode];
     still.suffer("stalled");
     await caller.call("load", { ...LOAD, ballast: 500_000, keys: 4 });
     // More than a leader lets its disk be behind.
@@ -313,7 +285,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
   });
 
   it("that follows in many shards on a disk which stands still serves those that it leads", async () => {
-    const nodes = await counting(OnDisk, 3, { minShards: 64, maxShards: 64 });
+    const nodes = await counting(FaultyNode, 3, { minShards: 64, maxShards: 64 });
     const ids = await Promise.all(nodes.map((node) => node.call<number>("nodeId")));
     const led = await eventually("shards that all nodes lead", async () => {
       const groups = await nodes[0].call<GroupStanding[]>("groups");
@@ -321,7 +293,7 @@ describe.runIf(process.platform === "linux")("a node", () => {
       const isCalm = groups.every(({ leader, members }) => leader === members[0]);
       return groups.length === 66 && isCalm && Math.min(...counts) > 4 && counts;
     });
-    const caller = nodes[led.indexOf(Math.max(...led))] as OnDisk;
+    const caller = nodes[led.indexOf(Math.max(...led))] as FaultyNode;
     nodes.find((node) => node !== caller)?.suffer("stalled");
     const callOptions = { ...PATIENT, retry: 5 };
     await caller.call("load", { ...LOAD, ballast: 0, clients: 16, callOptions });

@@ -6,6 +6,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
+        mpsc,
     },
     thread,
 };
@@ -16,7 +17,7 @@ use napi::{
     noop_finalize,
 };
 use napi_derive::napi;
-use raft_kv_engine::{Engine, EngineOptions};
+use raft_kv_engine::{Engine, EngineError, EngineOptions};
 
 use crate::{
     arguments::{id, integer, integer_between, number},
@@ -53,10 +54,11 @@ impl NativeEngine {
         teardown::claim_thread(env)?;
         let engine_options = options.engine_options()?;
         let delivery = Arc::new(Delivery::new(options.batch_bytes_max()?));
-        // The promise comes last: one that never reached the caller must not be rejected.
-        delivery.listen(&on_events)?;
-        let (pending, promise) = Pending::new(env).inspect_err(|_| delivery.detach())?;
+        // Recovery may take seconds.
+        let (give, given) = mpsc::channel::<Pending<Self>>();
+        let listener = delivery.clone();
         let open = move || {
+            let Ok(pending) = given.recv() else { return };
             let outcome = open_engine(engine_options, &delivery);
             if outcome.is_err() {
                 delivery.detach();
@@ -65,10 +67,14 @@ impl NativeEngine {
                 Self::opened(&env, delivery, engine)
             });
         };
-        // Recovery may take seconds. A thread that cannot start drops the promise, rejecting it.
-        let _started = thread::Builder::new()
+        let started = thread::Builder::new()
             .name("raft-kv-open".into())
             .spawn(open);
+        started.map_err(|error| from_engine(&EngineError::no_thread(&error)))?;
+        // The promise comes last: one that never reached the caller must not be rejected.
+        listener.listen(&on_events)?;
+        let (pending, promise) = Pending::new(env).inspect_err(|_| listener.detach())?;
+        drop(give.send(pending));
         Ok(promise)
     }
 

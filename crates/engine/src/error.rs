@@ -88,6 +88,13 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    /// The system has refused a thread without which nothing runs.
+    pub fn no_thread(error: &std::io::Error) -> Self {
+        Self::StorageFailed(format!(
+            "no thread to run on: {error}; raise the limit of processes and threads"
+        ))
+    }
+
     /// The error's code in the public API.
     #[must_use]
     pub fn code(&self) -> &'static str {

@@ -196,6 +196,9 @@ pub const READ_CACHED_MAX: Duration = Duration::from_micros(200);
 /// How long a query waits for an entry that is being applied before it lets others go first.
 pub const QUERY_WAIT: Duration = Duration::from_millis(1);
 
+/// How long a thread for the disk stays that has no work.
+pub const BLOCKING_THREAD_IDLE: Duration = Duration::from_secs(10);
+
 /// Threads of the process that wait for the disk: beside snapshots, queries and pages some are left for entries.
 pub const BLOCKING_THREADS_MAX: usize =
     SNAPSHOTS_AT_ONCE_MAX + FETCHES_AT_ONCE_MAX + PAGES_AT_ONCE_MAX + 4;

@@ -92,6 +92,12 @@ pub const HTTP2_FRAME_BYTES_MAX: u32 = 128 * 1024;
 /// How long connecting may take, unless the options say otherwise.
 pub const CONNECT_WAIT: Duration = Duration::from_secs(1);
 
+/// How long a look for a name is waited for whose former addresses are known. Less than [`FORMER_PROCESS_WAIT`].
+pub const NAME_WAIT: Duration = Duration::from_millis(200);
+
+/// Names of hosts beyond which their addresses are forgotten.
+pub const HOSTS_MAX: usize = 4096;
+
 /// How long a connection may stay without a hello that was accepted, and a dialler waits for one.
 pub const HELLO_WAIT: Duration = Duration::from_secs(5);
 

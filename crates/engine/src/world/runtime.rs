@@ -20,7 +20,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::Notify;
 
 use crate::error::EngineError;
-use crate::limits::{BLOCKING_THREADS_MAX, STAND_IN_AFTER};
+use crate::limits::{BLOCKING_THREAD_IDLE, BLOCKING_THREADS_MAX, STAND_IN_AFTER};
 
 static CREW: OnceLock<&'static Crew> = OnceLock::new();
 
@@ -55,7 +55,7 @@ pub(crate) fn runtime() -> Result<Handle, EngineError> {
     if let Some(crew) = CREW.get() {
         return Ok(crew.runtime.handle().clone());
     }
-    start().map_err(|error| EngineError::StorageFailed(format!("no thread to run on: {error}")))
+    start().map_err(|error| EngineError::no_thread(&error))
 }
 
 /// Whether the caller runs on the runtime that is driven here.
@@ -87,6 +87,7 @@ pub(crate) fn write_for(journal: &Journal) {
 fn start() -> io::Result<Handle> {
     let runtime = Builder::new_current_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_keep_alive(BLOCKING_THREAD_IDLE)
         .thread_name("raft-kv-blocking")
         .enable_all()
         .build()?;
@@ -105,7 +106,17 @@ fn start() -> io::Result<Handle> {
     drop(crew.second.set(second.thread().clone()));
     named("raft-kv-engine").spawn(|| crew.work())?;
     CREW.get_or_init(|| crew);
+    handle.spawn(keep_a_thread());
     Ok(handle)
+}
+
+/// Keeps one of the threads that wait for the disk from ending: tokio panics where it has none and can start none.
+#[expect(clippy::disallowed_methods, reason = "this is the door to threads")]
+async fn keep_a_thread() {
+    loop {
+        drop(tokio::task::spawn_blocking(|| ()));
+        tokio::time::sleep(BLOCKING_THREAD_IDLE / 2).await;
+    }
 }
 
 impl Crew {

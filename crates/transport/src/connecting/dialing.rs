@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tonic::codegen::Service;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
+use super::hosts::Hosts;
 use super::proof::Proof;
 use crate::error::{CallError, with_causes};
 use crate::limits::{
@@ -21,11 +23,12 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const TLS_ALERT: u8 = 21;
 
 /// Makes connections.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Dialing {
     /// By what this node tells who belongs to its cluster, dialled or dialling.
     pub proof: Proof,
     tls: Option<ClientTlsConfig>,
+    connector: HttpConnector<Hosts>,
     connect_wait: Duration,
 }
 
@@ -42,9 +45,14 @@ impl Dialing {
                 None => config,
             }
         });
+        let mut connector = HttpConnector::new_with_resolver(Hosts::new());
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(connect_wait));
         Self {
             proof,
             tls,
+            connector,
             connect_wait,
         }
     }
@@ -54,8 +62,6 @@ impl Dialing {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| format!("{address} is no address: {}", with_causes(&error)))?
-            .connect_timeout(self.connect_wait)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_WAIT)
             .keep_alive_while_idle(true)
@@ -73,7 +79,9 @@ impl Dialing {
     /// A client on a new connection to an address.
     pub(crate) async fn connect(&self, address: &str) -> Result<LinkClient, CallError> {
         let endpoint = self.endpoint(address).map_err(CallError::unreachable)?;
-        let channel = endpoint.connect().await;
+        let channel = endpoint
+            .connect_with_connector(self.connector.clone())
+            .await;
         let channel = channel.map_err(|error| CallError::unreachable(with_causes(&error)))?;
         Ok(LinkClient::new(channel))
     }
@@ -82,14 +90,15 @@ impl Dialing {
     /// says of that depends on which side was quicker.
     pub(crate) async fn misses_tls(&self, address: &str) -> bool {
         let asking = async {
-            let mut stream = TcpStream::connect(address).await?;
-            stream.write_all(HTTP2_PREFACE).await?;
-            stream.read_u8().await
+            let uri = self.endpoint(address).ok()?.uri().clone();
+            let mut stream = self.connector.clone().call(uri).await.ok()?.into_inner();
+            stream.write_all(HTTP2_PREFACE).await.ok()?;
+            stream.read_u8().await.ok()
         };
         self.tls.is_none()
             && matches!(
                 tokio::time::timeout(self.connect_wait, asking).await,
-                Ok(Ok(TLS_ALERT))
+                Ok(Some(TLS_ALERT))
             )
     }
 }

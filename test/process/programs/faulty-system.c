@@ -1,11 +1,17 @@
 /*
- * Preloaded into a process, it has the disk misbehave for as long as there is a file in the folder FAULTS:
+ * Preloaded into a process, it has the system misbehave for as long as there is a file in the folder FAULTS:
  * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
  * With `stuck` such reads do not return, and with `slow` they take a tenth of a second.
+ *
+ * Each name that ends in ".test" is this machine's. With `slow names` a look for one takes five seconds, with
+ * `stuck names` it does not return, and with `failing names` no name server is reached. With `no threads` none starts.
  */
 #define _GNU_SOURCE
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <netdb.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +23,11 @@
 static const char *fault(const char *name, char *path) {
   snprintf(path, PATH_BYTES, "%s/%s", getenv("FAULTS"), name);
   return path;
+}
+
+static int has(const char *name) {
+  char path[PATH_BYTES];
+  return access(fault(name, path), F_OK) == 0;
 }
 
 static int suffers(int file, const char *what) {
@@ -46,7 +57,19 @@ ssize_t pread64(int file, void *into, size_t bytes, off64_t from) {
 }
 
 int fdatasync(int file) {
-  char path[PATH_BYTES];
-  while (access(fault("stalled", path), F_OK) == 0) usleep(10000);
+  while (has("stalled")) usleep(10000);
   return syscall(SYS_fdatasync, file);
+}
+
+int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints, struct addrinfo **found) {
+  typeof(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+  if (name == NULL || strstr(name, ".test") == NULL) return real(name, port, hints, found);
+  if (has("slow names")) sleep(5);
+  while (has("stuck names")) usleep(10000);
+  return has("failing names") ? EAI_AGAIN : real("127.0.0.1", port, hints, found);
+}
+
+int pthread_create(pthread_t *thread, const pthread_attr_t *how, void *(*run)(void *), void *with) {
+  typeof(pthread_create) *real = dlsym(RTLD_NEXT, "pthread_create");
+  return has("no threads") ? EAGAIN : real(thread, how, run, with);
 }

@@ -1,0 +1,28 @@
+/** A node whose system misbehaves when a test says so; `programs/faulty-system.c` has the ways. */
+import { execFileSync } from "node:child_process";
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { ProcessNode } from "./cluster.ts";
+import { programPath, type Running, scratchDirectory, start } from "./programs.ts";
+
+type DiskFault = "stalled" | "slow" | "stuck" | "unreadable";
+type Fault = DiskFault | `${"slow" | "stuck" | "failing"} names` | "no threads";
+
+/** See the head of this file. */
+export class FaultyNode extends ProcessNode {
+  private readonly faults = scratchDirectory();
+
+  protected override launch(options: string): Running {
+    const library = join(this.faults, "system.so");
+    execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-system.c"), "-ldl"]);
+    return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
+  }
+
+  suffer(fault: Fault, files = ""): void {
+    writeFileSync(join(this.faults, fault), files);
+  }
+
+  mend(fault: Fault): void {
+    rmSync(join(this.faults, fault));
+  }
+}

@@ -1,0 +1,41 @@
+/** A process that can start no further thread, as at the limit of its container. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { describe, expect, it } from "vitest";
+import { freeAddresses } from "../node/support/cluster.ts";
+import { beginCounting, checkCounts, goesOn, type LoadReport } from "./support/cluster.ts";
+import { FaultyNode } from "./support/faulty-node.ts";
+
+const LOAD = { keyspace: "counts", clients: 4, keys: 500, ballast: 60_000 };
+/** Threads without work have ended by then. */
+const IDLE_MS = 12_000;
+
+async function alone(): Promise<FaultyNode> {
+  const [address] = (await freeAddresses(1)) as [string];
+  return new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB" });
+}
+
+describe.runIf(process.platform === "linux")("a node that can start no thread", () => {
+  it("takes commands, has keys come to rest, opens keyspaces, and closes", async () => {
+    const node = await alone();
+    await beginCounting([node], { maxShards: 1 });
+    await sleep(IDLE_MS);
+    node.suffer("no threads");
+    await node.call("load", LOAD);
+    await goesOn(node, 2 * LOAD.keys);
+    const report = await node.call<LoadReport>("stopLoad");
+    expect(report.errors).toEqual({});
+    expect(checkCounts(await node.call("counts", "counts", LOAD.keys), report)).toEqual([]);
+    await node.call("open", "others", { maxShards: 1 });
+    await node.call("close");
+  });
+
+  it("says so where it is to be activated, and can be later", async () => {
+    const node = await alone();
+    node.start();
+    await expect(node.call("status")).rejects.toMatchObject({ code: "NOT_ACTIVE" });
+    node.suffer("no threads");
+    await expect(node.call("activate", "zone")).rejects.toThrow(/STORAGE_FAILED.*thread/);
+    node.mend("no threads");
+    await node.call("activate", "zone");
+  });
+});
