@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (1ee024fce7812bc7) by `npm run build`. Private.
+// Generated from crates/addon/src (71b2189bfa54ad13) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -515,6 +515,8 @@ export interface NativeStatistics {
   lagSeconds: number
   /** Whether the disk has not kept up lately, so that others lead where they can. */
   isDiskSlow: boolean
+  /** Whether most other nodes have answered slowly of late, with the same effect. */
+  isNetworkSlow: boolean
   /** Commands taken. */
   commands: number
   /** Entries proposed. */

@@ -390,8 +390,10 @@ export const STRAYS_AT_ONCE = 16;
 
 // Joining a cluster
 
-/** Milliseconds that a node waits for a seed's answer. */
+/** Milliseconds that a node waits for a seed's answer, at least. */
 export const SEED_CALL_MS = 1_000;
+/** Round trips that it waits: one each for TCP, TLS, the hello and the call, and one to spare. */
+export const SEED_CALL_ROUND_TRIPS = 5;
 /** Milliseconds before a node that is not in its cluster yet asks the seeds again. */
 export const JOIN_RETRY_MS = 100;
 /** Milliseconds before a node says again what it is waiting for, and warns of it. */

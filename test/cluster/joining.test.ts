@@ -33,6 +33,7 @@ class World {
 class Process implements JoinPorts {
   alive = true;
   isIn = false;
+  readonly callTime = 1_000;
   readonly world: World;
   readonly node: number;
   readonly address: string;

@@ -8,10 +8,17 @@ export function catchingUp({ groupsCatchingUp: groups }: EngineStatistics): stri
   return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
 }
 
-/** That it or its disk has fallen behind since, if so. */
-export function fallenBehind({ lagSeconds, isDiskSlow }: EngineStatistics): string[] {
-  const disk = isDiskSlow ? ["the disk does not keep up: other nodes lead where they can"] : [];
-  if (lagSeconds <= REPLICA_LAG_SECONDS_MAX) return disk;
+/** That it, its disk or its network has fallen behind since, if so. */
+export function fallenBehind({
+  lagSeconds,
+  isDiskSlow,
+  isNetworkSlow,
+}: EngineStatistics): string[] {
+  const slow = isDiskSlow ? ["the disk does not keep up: other nodes lead where they can"] : [];
+  if (isNetworkSlow) {
+    slow.push("the network is slow: most nodes take longer than heartbeatInterval to answer");
+  }
+  if (lagSeconds <= REPLICA_LAG_SECONDS_MAX) return slow;
   const far = `a replica is up to ${Math.ceil(lagSeconds)} s behind its leader`;
-  return [...disk, `${far}: if that lasts, the node's network, disk or memory does not keep up`];
+  return [...slow, `${far}: if that lasts, the node's network, disk or memory does not keep up`];
 }

@@ -10,7 +10,13 @@
  * - a node that can do neither waits, and says for what.
  */
 import { RaftKVError } from "../errors.ts";
-import { FOUNDING_MS, JOIN_RETRY_MS, JOIN_SAY_MS, SEED_CALL_MS } from "../limits.ts";
+import {
+  FOUNDING_MS,
+  JOIN_RETRY_MS,
+  JOIN_SAY_MS,
+  SEED_CALL_MS,
+  SEED_CALL_ROUND_TRIPS,
+} from "../limits.ts";
 import { refusesDirectory } from "../native/failures.ts";
 
 /** What a seed says of itself. */
@@ -37,6 +43,8 @@ export interface JoinPorts {
   readonly address: string;
   /** Addresses of some nodes of the cluster, as the program gave them. */
   readonly seeds: readonly string[];
+  /** See `seedCallTime`. */
+  readonly callTime: number;
   /** The cluster that the directory belongs to, 0 = none yet. */
   cluster(): number;
   /** Is there a replica of the fleet's group in the directory? */
@@ -67,6 +75,11 @@ export interface JoinPorts {
   warn(message: string): void;
   /** Throws once the node is being closed. */
   checkOpen(): void;
+}
+
+/** Milliseconds for a call on a connection of its own. A round trip may take as long as a heartbeat's interval. */
+export function seedCallTime({ heartbeatInterval }: { heartbeatInterval: number }): number {
+  return Math.max(SEED_CALL_MS, SEED_CALL_ROUND_TRIPS * heartbeatInterval);
 }
 
 /** What was learnt by asking every seed once. */
@@ -108,9 +121,9 @@ export async function joinCluster(ports: JoinPorts): Promise<void> {
  */
 export async function askBack(ports: JoinPorts): Promise<void> {
   const one = async (seed: string) => {
-    const { lacksCaller } = await ports.status(seed, SEED_CALL_MS);
+    const { lacksCaller } = await ports.status(seed, ports.callTime);
     ports.checkOpen();
-    if (lacksCaller === true) await ports.requestAdmission(seed, SEED_CALL_MS * 4);
+    if (lacksCaller === true) await ports.requestAdmission(seed, ports.callTime * 4);
   };
   await Promise.allSettled(ports.seeds.map(one));
 }
@@ -123,6 +136,8 @@ class Join {
   /** Since when all seeds have waited as this node does, and none of them is this node. */
   private nobodyFoundsSince: number | undefined;
   private warned = false;
+  /** The seeds of which it was said why they do not answer. */
+  private readonly explained = new Set<string>();
 
   constructor(ports: JoinPorts) {
     this.ports = ports;
@@ -205,13 +220,14 @@ class Join {
     let refusal: RaftKVError | undefined;
     const one = async (seed: string) => {
       try {
-        const { node, cluster, returns } = await ports.status(seed, SEED_CALL_MS);
+        const { node, cluster, returns } = await ports.status(seed, ports.callTime);
         if (node === ports.node) round.own.push(seed);
         else if (cluster !== 0) round.members.push({ seed, cluster });
         else if (returns) round.returning.push(seed);
       } catch (error) {
         if (isMismatch(error)) refusal = error;
         round.silent.push(seed);
+        this.sayWhySilent(seed, reasonOf(error));
       }
     };
     await Promise.all(ports.seeds.map(one));
@@ -249,9 +265,9 @@ class Join {
     const { ports } = this;
     for (const { seed } of round.members) {
       try {
-        const { cluster } = await ports.requestAdmission(seed, SEED_CALL_MS * 4);
+        const { cluster } = await ports.requestAdmission(seed, ports.callTime * 4);
         await ports.setCluster(cluster);
-        if (await ports.awaitFleet(SEED_CALL_MS * 4)) return true;
+        if (await ports.awaitFleet(ports.callTime * 4)) return true;
         this.say(`the cluster of ${seed} knows this node; waiting for the fleet's leader`);
         return false;
       } catch (error) {
@@ -268,7 +284,7 @@ class Join {
     const { ports } = this;
     let refusal: RaftKVError | undefined;
     const one = (seed: string) =>
-      ports.announce(seed, SEED_CALL_MS).catch((error: unknown) => {
+      ports.announce(seed, ports.callTime).catch((error: unknown) => {
         if (isMismatch(error)) refusal = error;
       });
     await Promise.all(ports.seeds.map(one));
@@ -293,6 +309,13 @@ class Join {
       `the seeds ${ports.seeds.join(", ")} answer, and none of them starts a cluster: add this ` +
         `node's own address ${ports.address} to its seeds: the same list for all nodes`,
     );
+  }
+
+  /** Once for each, when it takes long: a name that nobody knows looks like a node that has yet to start. */
+  private sayWhySilent(seed: string, reason: string): void {
+    if (this.ports.elapsed() - this.since < JOIN_SAY_MS || this.explained.has(seed)) return;
+    this.explained.add(seed);
+    this.ports.say("warn", `the seed ${seed} does not answer: ${reason}`);
   }
 
   /** Says something new at once, and the same again only now and then. */

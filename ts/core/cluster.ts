@@ -13,18 +13,13 @@ import {
   type JoinPorts,
   joinCluster,
   type SeedStatus,
+  seedCallTime,
 } from "../cluster/joining.ts";
 import { RaftKVError } from "../errors.ts";
 import { faultOfJoining, isText, joiningNode } from "../fleet/admission.ts";
 import type { JoiningNode } from "../fleet/commands.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../fleet/state.ts";
-import {
-  ADDRESS_LENGTH_MAX,
-  JOIN_RETRY_MS,
-  REJOIN_WAIT_MS,
-  SEED_CALL_MS,
-  STOPPED_REST_MS,
-} from "../limits.ts";
+import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS, STOPPED_REST_MS } from "../limits.ts";
 import { refusesDirectory } from "../native/failures.ts";
 import { VERSION } from "../version.ts";
 import { AddressBook, type Addresses } from "./addresses.ts";
@@ -297,6 +292,7 @@ export class ClusterOfNode {
       node: core.nodeId,
       address: this.address ?? "",
       seeds: [...new Set([...core.settings.seeds, ...known])],
+      callTime: seedCallTime(core.settings),
       cluster: () => this.cluster,
       hasFleet: () => this.fleetStored,
       found: () => this.found(),
@@ -430,7 +426,8 @@ export class ClusterOfNode {
     const where = `${this.core.nodeName} cannot reach it at its address ${address}`;
     const notReached = (reason: string) =>
       new RaftKVError("NO_LEADER", `${where}: ${reason}`, { outcome: "not applied" });
-    const calling = this.calls.callAddress(address ?? "", { type: CALL.status }, SEED_CALL_MS);
+    const time = seedCallTime(this.core.settings);
+    const calling = this.calls.callAddress(address ?? "", { type: CALL.status }, time);
     const { node } = await calling.catch((error: unknown) => {
       throw notReached(error instanceof Error ? error.message : String(error));
     });

@@ -14,6 +14,8 @@ export interface EngineStatistics {
   readonly lagSeconds: number;
   /** Has the disk not kept up lately, so that others lead where they can? */
   readonly isDiskSlow: boolean;
+  /** Have most other nodes answered slowly of late, with the same effect? */
+  readonly isNetworkSlow: boolean;
   /** Commands taken. */
   readonly commands: number;
   readonly entriesProposed: number;

@@ -123,6 +123,8 @@ pub struct NativeStatistics {
     pub lag_seconds: f64,
     /// Whether the disk has not kept up lately, so that others lead where they can.
     pub is_disk_slow: bool,
+    /// Whether most other nodes have answered slowly of late, with the same effect.
+    pub is_network_slow: bool,
     /// Commands taken.
     pub commands: f64,
     /// Entries proposed.
@@ -163,6 +165,7 @@ impl From<EngineStatistics> for NativeStatistics {
             groups_catching_up: statistics.groups_catching_up as f64,
             lag_seconds: statistics.lag.as_secs_f64(),
             is_disk_slow: statistics.is_disk_slow,
+            is_network_slow: statistics.is_network_slow,
             commands: statistics.commands as f64,
             entries_proposed: statistics.entries_proposed as f64,
             entries_applied: statistics.entries_applied as f64,

@@ -163,6 +163,21 @@ pub const DISK_SLOW_OFFERED_PART: usize = 12;
 /// How long it counts as slow or behind from then on: without load it soon has caught up, and is no faster for that.
 pub const DISK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
 
+/// How often it is looked how other nodes answer.
+pub const LINK_LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An answer is late that takes as long as from one heartbeat to the next, and so long: busy cores can make it take less.
+pub const LINK_LATE_MIN: Duration = Duration::from_millis(250);
+
+/// A node is slow once so many looks have found a late answer; two that find none make up for one.
+pub const LINK_SLOW_LOOKS: u32 = 4;
+
+/// How long it counts as slow from then on: a line is no wider for being empty.
+pub const LINK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
+
+/// Before a node that is far asks again who is nearer.
+pub const FAR_OFFER_PAUSE: Duration = Duration::from_secs(2);
+
 /// How often groups that wait for the disk are looked at.
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(5);
 

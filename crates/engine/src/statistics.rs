@@ -20,6 +20,8 @@ pub struct EngineStatistics {
     pub lag: Duration,
     /// Whether the disk has not kept up lately, so that others lead where they can.
     pub is_disk_slow: bool,
+    /// Whether most other nodes have answered slowly of late, with the same effect.
+    pub is_network_slow: bool,
     /// Commands taken.
     pub commands: u64,
     /// Entries proposed.

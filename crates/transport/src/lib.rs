@@ -54,7 +54,7 @@ pub use messages::{
 pub use names::NodeName;
 pub use options::{Identity, TlsOptions, TransportOptions};
 pub use peer::Peer;
-pub use statistics::PeerStatistics;
+pub use statistics::{PeerStatistics, RoundTrips};
 pub use transport::Transport;
 
 #[cfg(test)]

@@ -44,6 +44,17 @@ pub struct PeerStatistics {
     pub last_heard: Option<Instant>,
 }
 
+/// How a node has answered pings for a while.
+#[derive(Clone, Copy, Debug)]
+pub struct RoundTrips {
+    /// The node.
+    pub node: u64,
+    /// It can be called.
+    pub up: bool,
+    /// The longest that one waited for an answer; `None`: none came.
+    pub longest: Option<Duration>,
+}
+
 /// The counters behind [`PeerStatistics`]; shared by all streams with a node.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -55,6 +66,8 @@ pub(crate) struct Counters {
     pub received_items: AtomicU64,
     /// 0: no ping was answered yet.
     pub round_trip_nanoseconds: AtomicU64,
+    /// See [`RoundTrips::longest`].
+    pub longest_round_trip: Mutex<Option<Duration>>,
     pub last_heard: Mutex<Option<Instant>>,
 }
 
@@ -70,6 +83,21 @@ impl Counters {
     pub(crate) fn received_frame(&self) {
         self.received_frames.fetch_add(1, Ordering::Relaxed);
         *self.last_heard.lock() = Some(Instant::now());
+    }
+
+    /// Notes the answer to a ping. It is also that to earlier ones, of which the first `waited` so long.
+    pub(crate) fn answered(&self, round_trip: Duration, waited: Duration) {
+        let nanoseconds = (round_trip.as_nanos() as u64).max(1);
+        self.round_trip_nanoseconds
+            .store(nanoseconds, Ordering::Relaxed);
+        let mut longest = self.longest_round_trip.lock();
+        *longest = longest.max(Some(waited.max(round_trip)));
+    }
+
+    /// How long the last answered ping took.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        let nanoseconds = self.round_trip_nanoseconds.load(Ordering::Relaxed);
+        (nanoseconds > 0).then(|| Duration::from_nanos(nanoseconds))
     }
 
     /// Notes an item that came in.

@@ -30,7 +30,7 @@ use crate::nodes::{Core, Event, Lane, Rhythm, tell_handler};
 use crate::options::{TlsOptions, TransportOptions};
 use crate::outgoing;
 use crate::peer::Peer;
-use crate::statistics::PeerStatistics;
+use crate::statistics::{PeerStatistics, RoundTrips};
 
 /// This node's end of all streams. Dropping it closes it without waiting.
 pub struct Transport {
@@ -266,6 +266,13 @@ impl Transport {
     pub fn statistics(&self) -> Vec<PeerStatistics> {
         let lanes = self.core.lanes();
         lanes.iter().map(|lane| lane.statistics()).collect()
+    }
+
+    /// How each node has answered since this was last asked.
+    #[must_use]
+    pub fn take_round_trips(&self) -> Vec<RoundTrips> {
+        let lanes = self.core.lanes();
+        lanes.iter().map(|lane| lane.take_round_trips()).collect()
     }
 
     /// Closes: ends all streams, which settles all calls, stops listening, and waits until that is

@@ -1,14 +1,19 @@
-/** A way to a node on loopback that lets only so much pass. */
+/** A way to a node on loopback that lets only so much pass, or takes time. */
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { onTestFinished } from "vitest";
 
-/** See the head of this file. What the node sends back is not held up. */
+/** So far into a connection stands the address of who has dialled, and no other. */
+const HELLO_BYTES = 256;
+
+/** See the head of this file. What the node sends back has no limit. */
 export class Narrows {
   address = "";
   /** Bytes that have passed. */
   passed = 0;
   private limit = Number.POSITIVE_INFINITY;
+  private late = { by: 0, for: "" };
   private readonly sockets = new Set<Socket>();
 
   /** In front of where a node listens. */
@@ -33,15 +38,28 @@ export class Narrows {
     for (const socket of this.sockets) socket.resume();
   }
 
+  /** Has answers come so many milliseconds later: all, or those to the node that says, without TLS, that it has an address. */
+  delay(by: number, address = ""): void {
+    this.late = { by, for: address };
+  }
+
   private carry(from: Socket, to: Socket): void {
     this.sockets.add(from);
-    to.pipe(from);
+    let hello = "";
+    let sent: Promise<unknown> = Promise.resolve();
+    const answer = (send: () => void) => {
+      const isLate = this.late.by > 0 && hello.includes(this.late.for);
+      sent = Promise.all([sent, isLate && sleep(this.late.by)]).then(send);
+    };
+    to.on("data", (bytes) => answer(() => from.write(bytes)));
     from.on("data", (bytes) => {
+      if (hello.length < HELLO_BYTES)
+        hello += bytes.toString("latin1", 0, HELLO_BYTES - hello.length);
       to.write(bytes);
       this.passed += bytes.length;
       if (this.passed > this.limit && bytes.length > 4_096) from.pause();
     });
     from.on("error", () => undefined).on("close", () => to.destroy());
-    to.on("error", () => undefined).on("close", () => from.destroy());
+    to.on("error", () => undefined).on("close", () => answer(() => from.destroy()));
   }
 }

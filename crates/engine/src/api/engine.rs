@@ -232,6 +232,7 @@ impl Engine {
                 .count() as u64,
             lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),
             is_disk_slow: *shared.disk.lock() >= DiskState::Slow,
+            is_network_slow: shared.distances.lock().are_most_slow(),
             groups_in_doubt: all.iter().filter(|it| it.is_in_doubt()).count() as u64,
             groups_left_over: shared.journal.left_over().len() as u64,
             event_bytes: shared.events.bytes() as u64,

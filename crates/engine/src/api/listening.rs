@@ -12,9 +12,11 @@ use crate::api::engine::Engine;
 use crate::error::EngineError;
 use crate::host::Caller;
 use crate::incoming::{Receiver, hand_to_host};
+use crate::lifecycle::watch_links;
 use crate::limits::IDENTITY_BITS;
 use crate::network::{Answered, Nodes, from_fault, transport_error, with_wait};
 use crate::node::{Shared, Work};
+use crate::world::spawn;
 
 /// Where to listen for other nodes.
 #[derive(Clone, Debug)]
@@ -160,6 +162,7 @@ async fn listen(shared: Arc<Shared>, options: ListenOptions) -> Result<String, E
     shared.links.connect(nodes.clone());
     let known = shared.addresses.nodes();
     known.into_iter().for_each(|node| nodes.watch(node));
+    spawn(watch_links(Arc::downgrade(&shared)));
     Ok(advertised)
 }
 

@@ -50,7 +50,10 @@ pub(crate) async fn answer_call(
                 );
             }
             let disk = *shared.disk.lock() as u8;
-            Ok(vec![answer as u8, is_behind.into(), disk].into())
+            let is_far = shared
+                .find(group)
+                .is_some_and(|it| shared.is_far(&it.replica));
+            Ok(vec![answer as u8, is_behind.into(), disk, is_far.into()].into())
         }
         method::SILENCE => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;

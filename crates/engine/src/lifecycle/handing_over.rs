@@ -2,7 +2,7 @@
 //! an election, before anybody leads it again. It does so too while its host stands still: then it
 //! would go on leading, and no read of what it leads would be answered on any node. And with groups whose
 //! code its host does not have, whose keys it cannot read, or in which it was elected with much to apply,
-//! and while its disk is slow.
+//! and while its disk or its network is slow.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -17,7 +17,7 @@ use crate::lifecycle::disk_watch::DiskWatch;
 use crate::lifecycle::transfer::{Serves, check_could_lead, voters_by_progress};
 use crate::limits::{
     DISK_SLOW_OFFERED_PART, HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX,
-    LEADER_LAG_MAX, LEVEL_WAIT,
+    LEADER_LAG_MAX, LEVEL_WAIT, MEMBERSHIP_WAIT,
 };
 use crate::node::{DiskState, Shared};
 
@@ -30,6 +30,7 @@ pub(crate) enum Why {
     IsDamaged,
     HasMuchToApply,
     HasSlowDisk,
+    IsFar,
 }
 
 impl Why {
@@ -41,6 +42,15 @@ impl Why {
             Self::IsDamaged => "cannot read its keys",
             Self::HasMuchToApply => "has much to apply",
             Self::HasSlowDisk => "has a disk that does not keep up",
+            Self::IsFar => "reaches the majority too slowly",
+        }
+    }
+
+    /// How long others are waited for.
+    fn wait(self) -> Duration {
+        match self {
+            Self::IsFar => MEMBERSHIP_WAIT,
+            _ => HAND_OVER_WAIT,
         }
     }
 
@@ -48,7 +58,8 @@ impl Why {
     fn takes(self, heir: Serves) -> bool {
         match heir {
             Serves::AtOnce => true,
-            Serves::NoBetter => !matches!(self, Self::HasSlowDisk),
+            Serves::NoBetter => !matches!(self, Self::HasSlowDisk | Self::IsFar),
+            Serves::AsFar => !matches!(self, Self::IsFar),
             Serves::Later => matches!(self, Self::Closes | Self::StandsStill | Self::HasNoCode),
         }
     }
@@ -63,7 +74,7 @@ pub(crate) async fn hand_over(shared: &Shared, groups: &[Arc<Group>], why: Why) 
     let led = groups.iter().filter(|group| group.replica.beats());
     let handing = led.map(|group| hand_over_one(shared, group, why));
     // What is not done by then is elected as if this node had died.
-    drop(timeout(HAND_OVER_WAIT, join_all(handing)).await);
+    drop(timeout(why.wait(), join_all(handing)).await);
 }
 
 /// Hands over what the node leads for as long as its host stands still or its disk is behind, and always what it cannot serve.
@@ -131,19 +142,21 @@ async fn offer_some(shared: &Shared) {
 }
 
 /// It may be long until a member is better. So each is asked once, and the group is free to change them meanwhile.
-async fn offer(shared: &Shared, group: Arc<Group>, why: Why) {
+pub(super) async fn offer(shared: &Shared, group: Arc<Group>, why: Why) {
     let others = group.replica.other_members();
     let asked: FuturesUnordered<_> = (others.iter())
         .map(|member| check_could_lead(shared, &group.replica, member.node))
         .collect();
     let has_heir = asked.any(|answer| ready(answer.is_ok_and(|it| why.takes(it))));
-    if timeout(HAND_OVER_WAIT, has_heir).await == Ok(true) {
+    if timeout(why.wait(), has_heir).await == Ok(true) {
         hand_over(shared, &[group], why).await;
     }
 }
 
 async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: Why) -> Option<()> {
-    if !group.replica.sleep.is_down() && !others_answer(shared, group) {
+    // Then answers to heartbeats come too late to be heard.
+    let is_far = shared.is_far(&group.replica);
+    if !is_far && !group.replica.sleep.is_down() && !others_answer(shared, group) {
         return None;
     }
     let (raft, lease) = (group.raft()?.clone(), &group.replica.lease);
@@ -156,7 +169,7 @@ async fn hand_over_one(shared: &Shared, group: &Arc<Group>, why: Why) -> Option<
         let voters = voters_by_progress(&group.replica, &raft).await.ok()?;
         let heard = voters
             .into_iter()
-            .filter(|voter| lease.heard_since(*voter, asked));
+            .filter(|voter| is_far || lease.heard_since(*voter, asked));
         for heir in heard {
             match check_could_lead(shared, &group.replica, heir).await {
                 Ok(Serves::Later) if lease.now() < asked + LEVEL_WAIT => continue,

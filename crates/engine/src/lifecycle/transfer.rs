@@ -31,7 +31,9 @@ pub(crate) enum Serves {
     AtOnce,
     /// At once, and no better than this node, whose disk is slow.
     NoBetter,
-    /// Once it has applied what its log has, is rebuilt, or has a disk that keeps up as this node's does.
+    /// At once, and from as far as this node.
+    AsFar,
+    /// Once it has applied what its log has, is rebuilt, or has a disk or a network that keeps up as this node's does.
     Later,
 }
 
@@ -43,6 +45,15 @@ impl Serves {
             Self::NoBetter
         } else {
             Self::AtOnce
+        }
+    }
+
+    /// The same by whether it is far from the majority, and this node. Earlier releases do not say, and would hand back.
+    fn by_distance(self, its: Option<bool>, own: bool) -> Self {
+        match (self, its, own) {
+            (_, Some(true), false) => Self::Later,
+            (Self::AtOnce, Some(true) | None, true) => Self::AsFar,
+            _ => self,
         }
     }
 }
@@ -153,7 +164,7 @@ async fn wait_until_level(shared: &Shared, replica: &Replica, to: u64) -> Result
     while check_could_lead(shared, replica, to).await? == Serves::Later {
         if Instant::now() >= end {
             let what = format!(
-                "node {to} has not caught up with group {}, or its disk is slow",
+                "node {to} has not caught up with group {}, or its disk or network is slow",
                 replica.id
             );
             return Err(EngineError::TimedOut(what));
@@ -182,11 +193,8 @@ pub(crate) async fn check_could_lead(
     match timeout(MEMBERSHIP_WAIT, answer).await {
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => {
             let disk = DiskState::told(answer.get(2).copied());
-            Ok(Serves::of(
-                answer.get(1) != Some(&1),
-                disk,
-                *shared.disk.lock(),
-            ))
+            let serves = Serves::of(answer.get(1) != Some(&1), disk, *shared.disk.lock());
+            Ok(serves.by_distance(answer.get(3).map(|it| *it == 1), shared.is_far(replica)))
         }
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::StandsStill as u8)) => {
             Err(EngineError::TimedOut(format!(
@@ -222,7 +230,14 @@ pub(crate) fn readiness(shared: &Shared, id: u32) -> Readiness {
 #[cfg(test)]
 mod tests {
     use super::DiskState::{Behind, Busy, Quick, Slow};
-    use super::Serves::{self, AtOnce, Later, NoBetter};
+    use super::Serves::{self, AsFar, AtOnce, Later, NoBetter};
+
+    #[test]
+    fn distance_counts_only_beside_a_nearer_one() {
+        let heirs = |own| [Some(false), Some(true), None].map(|its| AtOnce.by_distance(its, own));
+        assert_eq!(heirs(false), [AtOnce, Later, AtOnce]);
+        assert_eq!(heirs(true), [AtOnce, AsFar, AsFar]);
+    }
 
     #[test]
     fn a_slow_disk_counts_only_beside_a_better_one() {

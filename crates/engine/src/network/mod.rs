@@ -1,6 +1,7 @@
 //! The way to the engines of other nodes.
 
 mod addresses;
+mod distances;
 mod host_calls;
 mod links;
 pub(crate) mod log_ids;
@@ -8,6 +9,7 @@ mod nodes;
 mod peers;
 
 pub(crate) use addresses::AddressBook;
+pub(crate) use distances::Distances;
 pub use host_calls::Answered;
 pub(crate) use host_calls::{fault, from_fault, with_wait};
 pub(crate) use links::{Invitation, LeftOut, Links, get_head, method};

@@ -24,7 +24,7 @@ use crate::error::EngineError;
 use crate::groups::{Destination, Group, RemoteGroup, Sleeper, Timer, Watches};
 use crate::host::{CallDesk, Desk, EventQueue, LeaseClock};
 use crate::limits::{HELD_ANSWERS_BYTES_MAX, HOST_STANDSTILL_MAX, LEASE_MARGIN_DIVISOR};
-use crate::network::{AddressBook, LeftOut, Links, Nodes};
+use crate::network::{AddressBook, Distances, LeftOut, Links, Nodes};
 use crate::node::DiskState;
 use crate::node::gone::GoneGroups;
 use crate::node::group_locks::GroupLocks;
@@ -84,6 +84,7 @@ pub(crate) struct Shared {
     /// What this node's tasks say their lines to.
     pub(crate) log: Dispatch,
     pub(crate) disk: Mutex<DiskState>,
+    pub(crate) distances: Mutex<Distances>,
     pub(crate) closing: AtomicBool,
     pub(crate) closed: tokio::sync::Mutex<Option<Result<(), EngineError>>>,
 }
@@ -155,6 +156,7 @@ impl Shared {
             runtime,
             log,
             disk: Mutex::default(),
+            distances: Mutex::default(),
             closing: AtomicBool::new(false),
             closed: tokio::sync::Mutex::new(None),
         };
@@ -188,6 +190,13 @@ impl Shared {
     /// For how long a follower honours the lease of the leader that it heard.
     pub(crate) fn election_timeout(&self) -> Duration {
         Duration::from_millis(self.options.election_timeout_ms)
+    }
+
+    /// Whether this node reaches the majority of a group only slowly.
+    pub(crate) fn is_far(&self, replica: &Replica) -> bool {
+        let sets = replica.members.lock().voter_sets();
+        sets.iter()
+            .any(|voters| self.distances.lock().is_far(voters))
     }
 
     /// Has a group elect another leader after a silence of its own; `None`: as the options say.

@@ -56,6 +56,10 @@ impl Handshake {
         if first != TLS_HANDSHAKE {
             return Some(proof.one_sided());
         }
+        // Who refuses says so: this one has only given up, as on a bad line.
+        if self.answered && self.after == 0 {
+            return None;
+        }
         let refused_there = self.answered && self.after <= TLS_ALERT_BYTES_MAX;
         let text = if refused_there {
             "who connected did not accept this node's certificate, or went away"

@@ -164,7 +164,11 @@ impl Core {
     }
 
     async fn still_runs(&self, node: u64, process: &Process) -> bool {
-        !self.cuts.to(node) && process.still_runs(&self.dialing, self.hello(0)).await
+        let round_trip =
+            (self.nodes.lock().known.get(&node)).and_then(|it| it.counters.round_trip());
+        let asking =
+            process.still_runs(&self.dialing, self.hello(0), round_trip.unwrap_or_default());
+        !self.cuts.to(node) && asking.await
     }
 
     /// Notes which process of a node speaks, and ends what is left of the one before. If that one is

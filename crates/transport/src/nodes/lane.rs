@@ -16,7 +16,7 @@ use crate::error::CallError;
 use crate::handler::PeerState;
 use crate::limits::SNAPSHOTS_PER_PEER_MAX;
 use crate::messages::{Outbox, PeerIdentity, wire};
-use crate::statistics::{Counters, PeerStatistics};
+use crate::statistics::{Counters, PeerStatistics, RoundTrips};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -305,13 +305,20 @@ impl Lane {
         self.down(around, &mut state, problem);
     }
 
+    pub(crate) fn take_round_trips(&self) -> RoundTrips {
+        let up = self.state.lock().phase == Phase::Up;
+        RoundTrips {
+            node: self.node,
+            up,
+            longest: self.counters.longest_round_trip.lock().take(),
+        }
+    }
+
     pub(crate) fn statistics(&self) -> PeerStatistics {
         use std::sync::atomic::Ordering::Relaxed;
-        use std::time::Duration;
         let state = self.state.lock();
         let (queue_bytes, queue_items, in_flight) = state.outbox.load();
         let counters = &self.counters;
-        let round_trip = counters.round_trip_nanoseconds.load(Relaxed);
         PeerStatistics {
             node: self.node,
             address: state.address.to_string(),
@@ -328,7 +335,7 @@ impl Lane {
             received_bytes: counters.received_bytes.load(Relaxed),
             received_frames: counters.received_frames.load(Relaxed),
             received_items: counters.received_items.load(Relaxed),
-            round_trip: (round_trip > 0).then(|| Duration::from_nanos(round_trip)),
+            round_trip: counters.round_trip(),
             last_heard: *counters.last_heard.lock(),
         }
     }

@@ -1,6 +1,7 @@
 //! A process of a node: which one it is, and whether it still runs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::connecting::Dialing;
 use crate::limits::FORMER_PROCESS_WAIT;
@@ -25,7 +26,12 @@ impl Process {
 
     /// Whether it still answers. Its present streams cannot tell: nobody hears at once that a machine
     /// lost its power, and what a process sent last may arrive after its end.
-    pub(crate) async fn still_runs(&self, dialing: &Dialing, own: wire::Hello) -> bool {
+    pub(crate) async fn still_runs(
+        &self,
+        dialing: &Dialing,
+        own: wire::Hello,
+        round_trip: Duration,
+    ) -> bool {
         let asking = async {
             let mut client = dialing.connect(&self.address).await.ok()?;
             let outbox = Outbox::new(Arc::default());
@@ -34,7 +40,9 @@ impl Process {
             let mut inbound = client.exchange(outbox.frames()).await.ok()?;
             inbound.message().await.ok()??.hello
         };
-        let hello = tokio::time::timeout(FORMER_PROCESS_WAIT, asking).await;
+        // One each for TCP, TLS and the hello. The last one of a process that ended may have been far longer than others.
+        let wait = FORMER_PROCESS_WAIT + 3 * round_trip.min(FORMER_PROCESS_WAIT);
+        let hello = tokio::time::timeout(wait, asking).await;
         hello.is_ok_and(|hello| hello.is_some_and(|hello| Process::of(&hello) == *self))
     }
 }

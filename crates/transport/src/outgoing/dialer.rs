@@ -5,7 +5,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rand::Rng;
@@ -27,6 +26,12 @@ pub(crate) struct Opened {
     pub remote: PeerIdentity,
     /// Keeps the connection.
     _client: LinkClient,
+}
+
+/// The pings of a stream: what their stamps count from, and the last one that came back.
+struct Pings {
+    clock: Instant,
+    answered: Duration,
 }
 
 /// Why a stream ended, from what tonic says of it.
@@ -181,7 +186,10 @@ async fn follow(
 ) -> CallError {
     let mut ticks = tokio::time::interval(core.rhythm.ping_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let clock = Instant::now();
+    let mut pings = Pings {
+        clock: Instant::now(),
+        answered: Duration::ZERO,
+    };
     let own_incarnation = core.introduction.read().identity.incarnation;
     let mut unanswered = 0;
     let mut assembly = Assembly::default();
@@ -190,7 +198,7 @@ async fn follow(
             frame = opened.inbound.message() => match frame {
                 Ok(Some(frame)) => {
                     unanswered = 0;
-                    let result = take_frame(core, lane, run, &mut opened, outbox, frame, clock,
+                    let result = take_frame(core, lane, run, &mut opened, outbox, frame, &mut pings,
                         &mut assembly).await;
                     if let Err(problem) = result {
                         return problem;
@@ -211,7 +219,7 @@ async fn follow(
                 unanswered += 1;
                 outbox.ping(wire::Ping {
                     incarnation: own_incarnation,
-                    stamp: (clock.elapsed().as_nanos() as u64).max(1),
+                    stamp: (pings.clock.elapsed().as_nanos() as u64).max(1),
                 });
             }
         }
@@ -229,7 +237,7 @@ async fn take_frame(
     opened: &mut Opened,
     outbox: &Arc<Outbox>,
     mut frame: wire::Frame,
-    clock: Instant,
+    pings: &mut Pings,
     assembly: &mut Assembly,
 ) -> Result<(), CallError> {
     let counters = outbox.counters();
@@ -257,11 +265,9 @@ async fn take_frame(
         }
         // An unasked one, of a node that pings do not get through to, has no stamp.
         if pong.stamp != 0 {
-            let now = clock.elapsed().as_nanos() as u64;
-            let round_trip = now.saturating_sub(pong.stamp).max(1);
-            counters
-                .round_trip_nanoseconds
-                .store(round_trip, Ordering::Relaxed);
+            let (now, sent) = (pings.clock.elapsed(), Duration::from_nanos(pong.stamp));
+            let first = std::mem::replace(&mut pings.answered, sent) + core.rhythm.ping_interval;
+            counters.answered(now.saturating_sub(sent), now.saturating_sub(first));
         }
     }
     let items = assembly.items(frame).map_err(|text| {

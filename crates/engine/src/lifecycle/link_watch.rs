@@ -1,0 +1,49 @@
+//! Has others lead the groups whose majority this node reaches [too slowly](crate::network::Distances), if they are nearer.
+
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::lifecycle::handing_over::{Why, offer};
+use crate::limits::{FAR_OFFER_PAUSE, LINK_LATE_MIN, LINK_LOOK_INTERVAL};
+use crate::node::Shared;
+
+/// See the module. Runs until the node closes.
+pub(crate) async fn watch_links(shared: Weak<Shared>) {
+    let mut next_offer = Instant::now();
+    loop {
+        sleep(LINK_LOOK_INTERVAL).await;
+        let open = shared.upgrade();
+        let Some(shared) = open.filter(|it| !it.closing.load(Ordering::SeqCst)) else {
+            return;
+        };
+        if !finds_slow(&shared) || Instant::now() < next_offer {
+            continue;
+        }
+        let mut far = shared.all();
+        far.retain(|group| group.replica.beats() && shared.is_far(&group.replica));
+        if !far.is_empty() {
+            join_all(far.into_iter().map(|it| offer(&shared, it, Why::IsFar))).await;
+            next_offer = Instant::now() + FAR_OFFER_PAUSE;
+        }
+    }
+}
+
+/// Takes a look: whether any node is slow.
+fn finds_slow(shared: &Shared) -> bool {
+    let Some(nodes) = shared.nodes.get() else {
+        return false;
+    };
+    let trips = nodes.transport().take_round_trips();
+    let late = LINK_LATE_MIN.max(Duration::from_millis(shared.options.heartbeat_interval_ms));
+    let mut distances = shared.distances.lock();
+    let was_slow = distances.are_most_slow();
+    distances.look(&trips, late, Instant::now());
+    if distances.are_most_slow() && !was_slow {
+        tracing::warn!("the network is slow: other nodes lead where they can");
+    }
+    distances.has_slow()
+}

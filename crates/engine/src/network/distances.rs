@@ -1,0 +1,119 @@
+//! Which nodes answer too slowly for a leader to serve through them: by distance, lost packets, or a full line.
+//!
+//! Such a leader's heartbeats still arrive, so nobody is elected in its place, but their answers come too late for its lease.
+
+use std::time::Duration;
+
+use raft_kv_transport::RoundTrips;
+use rustc_hash::FxHashMap;
+use tokio::time::Instant;
+
+use crate::limits::{LINK_DISTRUSTED_FOR, LINK_SLOW_LOOKS};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Distances(FxHashMap<u64, Link>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Link {
+    is_up: bool,
+    /// Goes up by two with each look that finds a late answer, and down by one with each that finds only others.
+    strain: u32,
+    slow_until: Option<Instant>,
+}
+
+impl Distances {
+    /// Takes in what has come since the last look. An answer that takes `late` is so.
+    pub(crate) fn look(&mut self, all: &[RoundTrips], late: Duration, now: Instant) {
+        let next = |trips: &RoundTrips| {
+            let mut link = self.0.get(&trips.node).copied().unwrap_or_default();
+            link.is_up = trips.up;
+            link.slow_until.take_if(|until| *until <= now);
+            match trips.longest {
+                Some(longest) if longest < late => link.strain = link.strain.saturating_sub(1),
+                Some(_) if link.strain + 2 < 2 * LINK_SLOW_LOOKS => link.strain += 2,
+                Some(_) => link.slow_until = Some(now + LINK_DISTRUSTED_FOR),
+                None => {}
+            }
+            (trips.node, link)
+        };
+        self.0 = all.iter().map(next).collect();
+    }
+
+    /// Whether any node is slow.
+    pub(crate) fn has_slow(&self) -> bool {
+        self.0.values().any(Link::is_slow)
+    }
+
+    /// Whether most of those are that answer: then it is down to this one's network.
+    pub(crate) fn are_most_slow(&self) -> bool {
+        let quick = self.0.values().filter(|it| it.is_quick()).count();
+        self.0.values().filter(|it| it.is_slow()).count() > quick
+    }
+
+    /// Whether this node needs a slow one for a majority of some voters.
+    pub(crate) fn is_far(&self, voters: &[u64]) -> bool {
+        let others = || voters.iter().filter_map(|voter| self.0.get(voter));
+        let missing = others().filter(|it| !it.is_quick()).count();
+        others().any(Link::is_slow) && 2 * missing >= voters.len()
+    }
+}
+
+impl Link {
+    fn is_slow(&self) -> bool {
+        self.slow_until.is_some()
+    }
+
+    fn is_quick(&self) -> bool {
+        self.is_up && !self.is_slow()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Node 1 finds that those from 2 on took so many milliseconds; 0: it is down.
+    fn look(distances: &mut Distances, took: &[u64], now: Instant) {
+        let trips = took.iter().zip(2..).map(|(&took, node)| RoundTrips {
+            node,
+            up: took > 0,
+            longest: (took > 0).then(|| Duration::from_millis(took)),
+        });
+        distances.look(&trips.collect::<Vec<_>>(), Duration::from_millis(250), now);
+    }
+
+    fn lasting(took: &[u64]) -> Distances {
+        let mut distances = Distances::default();
+        (0..LINK_SLOW_LOOKS).for_each(|_| look(&mut distances, took, Instant::now()));
+        distances
+    }
+
+    #[test]
+    fn a_node_is_far_whose_majority_needs_a_slow_one() {
+        let is_far = |took: [u64; 2]| lasting(&took).is_far(&[1, 2, 3]);
+        assert_eq!([[300, 300], [300, 0]].map(is_far), [true; 2]);
+        assert_eq!([[300, 1], [200, 200], [0, 0]].map(is_far), [false; 3]);
+        let in_a_far_zone = lasting(&[1, 300, 300, 300]);
+        assert!(in_a_far_zone.is_far(&[1, 2, 3, 4, 5]) && in_a_far_zone.are_most_slow());
+        assert!(!in_a_far_zone.is_far(&[1, 2, 3]) && !lasting(&[1, 300]).are_most_slow());
+    }
+
+    #[test]
+    fn a_late_answer_now_and_then_means_nothing() {
+        let mut distances = Distances::default();
+        for took in [9_000, 1, 1].repeat(20) {
+            look(&mut distances, &[took], Instant::now());
+        }
+        assert!(!distances.has_slow());
+    }
+
+    #[test]
+    fn a_slow_node_is_trusted_again_after_a_while() {
+        let mut distances = lasting(&[300]);
+        look(&mut distances, &[1], Instant::now());
+        assert!(distances.has_slow());
+        look(&mut distances, &[1], Instant::now() + LINK_DISTRUSTED_FOR);
+        assert!(!distances.has_slow());
+    }
+}

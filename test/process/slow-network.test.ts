@@ -1,0 +1,87 @@
+/** Nodes whose answers take long on their way. */
+import { cpSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, it } from "vitest";
+import type { StatusView } from "../../ts/index.ts";
+import { freeAddresses } from "../node/support/cluster.ts";
+import { Narrows } from "../node/support/narrows.ts";
+import { eventually } from "../node/support/waiting.ts";
+import {
+  beginCounting,
+  checkCounts,
+  goesOn,
+  type LoadReport,
+  leaderOf,
+  ProcessNode,
+  type ProcessOptions,
+} from "./support/cluster.ts";
+
+const ONE_SHARD = { maxShards: 1 };
+const LOAD = { keyspace: "counts", clients: 4, keys: 20, pause: 5 };
+const SECRET = "k3jq8vn2x7c5m1z9b4t6y0w8e2r5u7i3o1p9";
+const REGIONS = { heartbeatInterval: 500, electionTimeout: 3_000, secret: SECRET };
+
+async function behindWays(count: number, options: ProcessOptions = {}) {
+  const addresses = await freeAddresses(count);
+  const ways = await Promise.all(addresses.map(Narrows.before));
+  const seeds = ways.map((way) => way.address);
+  const nodes = addresses.map(
+    (address, at) => new ProcessNode(address, address, { ...options, seeds, advertise: seeds[at] }),
+  );
+  return { ways, seeds, nodes: nodes as [ProcessNode, ProcessNode, ...ProcessNode[]] };
+}
+
+async function slowNetworks(node: ProcessNode): Promise<string[]> {
+  const { problems } = await node.call<StatusView>("status");
+  return problems.filter((it) => it.includes("the network is slow"));
+}
+
+it("a leader with a slow network has others lead, says so, and is not given the lead back", async () => {
+  const { ways, seeds, nodes } = await behindWays(3);
+  await beginCounting(nodes, ONE_SHARD);
+  const far = await leaderOf(nodes, "counts_0");
+  const address = seeds[nodes.indexOf(far)];
+  const others = nodes.filter((node) => node !== far);
+  await far.call("load", LOAD);
+  for (const way of ways) way.delay(600, way.address === address ? "" : address);
+  const heir = await leaderOf(others, "counts_0");
+  expect(await slowNetworks(heir)).toEqual([expect.stringContaining(far.name)]);
+  expect(await far.call("fleet.metrics")).toMatch(/^raftkv_network_slow 1/m);
+  await goesOn(far, 40);
+  expect((await heir.call<string[]>("logged")).join()).not.toMatch(/majority too slowly/);
+  const handedOver = (await far.call<string[]>("logged")).filter((it) =>
+    /slowly.*counts_0/.test(it),
+  );
+  expect(handedOver).toHaveLength(1);
+  const report = await far.call<LoadReport>("stopLoad");
+  expect(checkCounts(await far.call("counts", "counts", LOAD.keys), report)).toEqual([]);
+});
+
+it("where all networks are slow, leaders stay", async () => {
+  const { ways, nodes } = await behindWays(3);
+  await beginCounting(nodes, ONE_SHARD);
+  await nodes[0].call("load", LOAD);
+  for (const way of ways) way.delay(300);
+  await eventually("three problems", async () => (await slowNetworks(nodes[0])).length === 3);
+  const handOvers = async () => {
+    const lines = await Promise.all(nodes.map((node) => node.call<string[]>("logged")));
+    return lines.flat().filter((it) => it.includes("majority too slowly"));
+  };
+  // One may have noticed before the others.
+  const before = await handOvers();
+  await sleep(5_000);
+  expect(await handOvers()).toEqual(before);
+});
+
+it("nodes in several regions form a cluster, and know a copy of one of them", async () => {
+  const { ways, seeds, nodes } = await behindWays(2, REGIONS);
+  for (const way of ways) way.delay(400);
+  await Promise.all(nodes.map((node) => node.activate()));
+  const [address] = (await freeAddresses(1)) as [string];
+  const copy = new ProcessNode(address, nodes[1].zone, { ...REGIONS, seeds: [seeds[0]] });
+  nodes[1].signal("SIGSTOP");
+  cpSync(nodes[1].directory, copy.directory, { recursive: true });
+  nodes[1].signal("SIGCONT");
+  await expect(copy.activate()).rejects.toMatchObject({ code: "CLUSTER_MISMATCH" });
+  await nodes[1].call("open", "counts", ONE_SHARD);
+});
