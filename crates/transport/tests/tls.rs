@@ -9,6 +9,8 @@ use bytes::Bytes;
 use futures::stream;
 use raft_kv_transport::{CallError, RefusalReason, TlsOptions, Transport};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use tokio::io::{AsyncWriteExt, copy, sink};
+use tokio::net::{TcpListener, TcpStream};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -149,6 +151,27 @@ async fn an_acceptor_hears_of_diallers_without_tls_and_of_nobody_who_was_let_in(
     let seen = secured.handler.seen.lock();
     assert!(seen.refused[0].refusal.text.contains("does not speak TLS"));
     assert_eq!(&*seen.refused[0].address, "127.0.0.1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_gives_up_within_the_handshake_is_not_said_to_have_another_secret() {
+    let (acceptor, dialler) = (
+        start_tls(1, of_secrets(&[1])),
+        start_tls(2, of_secrets(&[1])),
+    );
+    // A line that loses all answers.
+    let line = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = line.local_addr().unwrap().to_string();
+    dialler.transport.peer(1, &address).connect();
+    let (mut from, _) = line.accept().await.unwrap();
+    let mut to = TcpStream::connect(acceptor.transport.address())
+        .await
+        .unwrap();
+    assert!(copy(&mut from, &mut to).await.unwrap() > 0);
+    to.shutdown().await.unwrap();
+    assert!(copy(&mut to, &mut sink()).await.unwrap() > 0);
+    works(&start_tls(3, of_secrets(&[1])).peer(&acceptor)).await;
+    assert_eq!(refusals(&acceptor), []);
 }
 
 /// Whichever of them dials: each hears which one lacks the option.

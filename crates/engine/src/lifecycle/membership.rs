@@ -199,7 +199,9 @@ pub(crate) async fn change_members(
         }
         // Another may lead by now, and have changed them.
         let confirmed = timeout(MEMBERSHIP_WAIT, confirm_lead(replica, &raft)).await;
-        return confirmed.unwrap_or_else(|_| Err(not_leader(replica)));
+        return confirmed
+            .unwrap_or_else(|_| Err(not_leader(replica)))
+            .map(drop);
     }
     change(replica, &raft, ChangeMembers::RemoveNodes(leaving.clone())).await?;
     tracing::info!(group = id, members = ?leaving, "removed members");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use openraft::ReadPolicy;
 use openraft::errors::RaftError;
+use openraft::raft::linearizable_read::Linearizer;
 use tokio::time::{sleep, timeout};
 
 use crate::error::EngineError;
@@ -12,7 +13,7 @@ use crate::host::Event;
 use crate::lifecycle::leader::{not_leader, opened, stopped};
 use crate::limits::{MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::node::Shared;
-use crate::raft::{Raft, Replica};
+use crate::raft::{Raft, Replica, TypeConfig};
 
 /// Confirms with a quorum that this node leads, and tells the host, behind all entries that a
 /// linearizable read must see, that it may answer.
@@ -25,12 +26,7 @@ pub(crate) async fn read_index(
     let replica = &group.replica;
     wake_group(&group).await;
     let reading = async {
-        confirm_lead(replica, &raft).await?;
-        let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        let linearizer = linearizer.map_err(|error| match error {
-            RaftError::APIError(_) => not_leader(replica),
-            RaftError::Fatal(error) => stopped(&error),
-        })?;
+        let linearizer = confirm_lead(replica, &raft).await?;
         let ready = linearizer.await_ready(&raft).await;
         ready.map_err(|error| stopped(&error))
     };
@@ -40,8 +36,11 @@ pub(crate) async fn read_index(
     Ok(())
 }
 
-/// Waits until a quorum has answered this leader since it was asked to.
-pub(super) async fn confirm_lead(replica: &Replica, raft: &Raft) -> Result<(), EngineError> {
+/// Waits until a quorum has answered this leader since it was asked to. Returns what was committed at some moment since.
+pub(super) async fn confirm_lead(
+    replica: &Replica,
+    raft: &Raft,
+) -> Result<Linearizer<TypeConfig>, EngineError> {
     let term = replica
         .lease
         .leading_term()
@@ -49,14 +48,20 @@ pub(super) async fn confirm_lead(replica: &Replica, raft: &Raft) -> Result<(), E
     let since = replica.lease.now();
     // openraft takes the answer to an earlier append for one to a later append without entries, so it
     // is asked again until answers to what was sent since then are there.
-    while !replica.lease.confirmed_since(term, since) {
+    loop {
         let asked = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        if asked.is_err() || replica.lease.leading_term() != Some(term) {
+        let linearizer = asked.map_err(|error| match error {
+            RaftError::APIError(_) => not_leader(replica),
+            RaftError::Fatal(error) => stopped(&error),
+        })?;
+        if replica.lease.leading_term() != Some(term) {
             return Err(not_leader(replica));
         }
         if !replica.lease.confirmed_since(term, since) {
             sleep(PROGRESS_INTERVAL).await;
         }
+        if replica.lease.confirmed_since(term, since) {
+            return Ok(linearizer);
+        }
     }
-    Ok(())
 }
