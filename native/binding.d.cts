@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (71b2189bfa54ad13) by `npm run build`. Private.
+// Generated from crates/addon/src (7e7fa40c18031d12) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -157,6 +157,8 @@ export declare class NativeEngine {
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer>
   /** Calls the host of whatever node is at an address. */
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<NativeAddressAnswer>
+  /** The address of each host, where a name stood for several when it was last dialled. */
+  addressesBehind(address: string): Array<string>
   /** Answers the event "call". */
   answerCall(ticket: number, body: Uint8Array): void
   /** What would go along with the keys of a range. */

@@ -48,6 +48,7 @@ class Process implements JoinPorts {
     this.disk = disk;
   }
 
+  behind = () => [];
   cluster = () => this.disk.cluster;
   hasFleet = () => this.disk.fleet;
 

@@ -20,6 +20,7 @@ const METHODS = [
     "changeMembers",
   ],
   ...["transferLeader", "readIndex", "setMembersElsewhere", "giveResults", "listen"],
+  "addressesBehind",
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",
   ...["submit", "refusalHeard", "setRoutes", "removeRoutes", "hashKey", "findGroup", "hostReady"],

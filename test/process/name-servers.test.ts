@@ -1,9 +1,10 @@
 /** Nodes that know one another by names, whose server is slow or away. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
+import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
-import { beginCounting, goesOn, type LoadReport, leaderOf } from "./support/cluster.ts";
+import { beginCounting, goesOn, type LoadReport, leaderOf, spread } from "./support/cluster.ts";
 import { FaultyNode } from "./support/faulty-node.ts";
 
 const ONE_SHARD = { maxShards: 1 };
@@ -23,6 +24,29 @@ describe.runIf(process.platform === "linux")("nodes that have names", () => {
     for (const node of nodes) node.suffer("slow names");
     await beginCounting(nodes, ONE_SHARD);
     expect(await nodes[1]?.call("kv.command", "counts", "key", { ballast: "" })).toBe(1);
+  });
+
+  it("are one cluster where their seed is a name of all, and find one another by it after they have moved", async () => {
+    const [free] = (await freeAddresses(1)) as [string];
+    const at = (host: string) => free.replace("127.0.0.1", host);
+    const start = async (hosts: string[], former: FaultyNode[] = []) => {
+      const nodes = hosts.map((host, one) => {
+        const options = { seeds: [at("all.test")] };
+        const node = new FaultyNode(at(host), "zone", options, former[one]?.directory);
+        // Systems put the nearest one first.
+        node.findsAt([host, ...hosts]);
+        return node;
+      });
+      await Promise.all(nodes.map((node) => node.activate()));
+      const all = await Promise.all(nodes.map((node) => node.call<StatusView>("status")));
+      return { nodes, clusters: all.map((it) => it.clusterId) };
+    };
+    const first = await start(["127.0.0.2", "127.0.0.3", "127.0.0.4"]);
+    expect(new Set(first.clusters).size).toBe(1);
+    await spread(first.nodes, 3);
+    await Promise.all(first.nodes.map((node) => node.kill()));
+    const moved = await start(["127.0.0.5", "127.0.0.6", "127.0.0.7"], first.nodes);
+    expect(moved.clusters).toEqual(first.clusters);
   });
 
   it.each(["failing names", "stuck names"] as const)(

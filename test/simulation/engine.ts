@@ -351,6 +351,10 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     return this.world.call(this, node, body.slice(), timeoutMs);
   }
 
+  addressesBehind(): string[] {
+    return [];
+  }
+
   async callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<AddressAnswer> {
     const node = this.world.addresses.get(address) ?? 0;
     const answer = await this.world.call(this, node, body.slice(), timeoutMs);

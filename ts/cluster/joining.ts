@@ -7,6 +7,8 @@
  * - of nodes with the same seeds, only the one at the smallest address founds, and only after every
  *   seed has answered that it has no cluster, nor goes back to one: so they become one cluster, and
  *   stay one when the first of them comes back with an empty directory;
+ * - where that address is a name of several nodes, only the one with the smallest id founds, and only
+ *   once it has been that for so long that another one's cluster would show;
  * - a node that can do neither waits, and says for what.
  */
 import { RaftKVError } from "../errors.ts";
@@ -43,6 +45,8 @@ export interface JoinPorts {
   readonly address: string;
   /** Addresses of some nodes of the cluster, as the program gave them. */
   readonly seeds: readonly string[];
+  /** The address of each host, where a name stood for several when it was last dialled. */
+  behind(seed: string): readonly string[];
   /** See `seedCallTime`. */
   readonly callTime: number;
   /** The cluster that the directory belongs to, 0 = none yet. */
@@ -88,6 +92,8 @@ interface Round {
   readonly members: { readonly seed: string; readonly cluster: number }[];
   /** Seeds that are this node itself. */
   readonly own: string[];
+  /** Seeds that are a node with a smaller id, too or alone. */
+  readonly preceded: string[];
   /** Seeds that do not answer. */
   readonly silent: string[];
   /** Seeds that go back to a cluster, which this node is to join once they are there. */
@@ -125,7 +131,19 @@ export async function askBack(ports: JoinPorts): Promise<void> {
     ports.checkOpen();
     if (lacksCaller === true) await ports.requestAdmission(seed, ports.callTime * 4);
   };
-  await Promise.allSettled(ports.seeds.map(one));
+  await atEachSeed(ports, (seed) => one(seed).catch(() => {})).catch(() => {});
+}
+
+/** Calls all seeds at once, and then each host of those that turn out to be several. */
+async function atEachSeed(
+  ports: JoinPorts,
+  call: (address: string, seed: string) => Promise<void>,
+): Promise<void> {
+  const one = async (seed: string) => {
+    await call(seed, seed);
+    await Promise.all(ports.behind(seed).map((address) => call(address, seed)));
+  };
+  await Promise.all(ports.seeds.map(one));
 }
 
 class Join {
@@ -135,6 +153,8 @@ class Join {
   private said = "";
   /** Since when all seeds have waited as this node does, and none of them is this node. */
   private nobodyFoundsSince: number | undefined;
+  /** Since when it is up to this node to found. */
+  private firstSince: number | undefined;
   private warned = false;
   /** The seeds of which it was said why they do not answer. */
   private readonly explained = new Set<string>();
@@ -201,6 +221,7 @@ class Join {
       const known = this.sameCluster(round);
       if (known === undefined && round.refusal !== undefined) throw round.refusal;
       if (known !== undefined) {
+        this.firstSince = undefined;
         if (await this.joinThrough(round)) return this.register();
       } else if (this.mayFound(round)) {
         await ports.found();
@@ -216,21 +237,29 @@ class Join {
   /** Asks all seeds at once. */
   private async ask(): Promise<Round> {
     const { ports } = this;
-    const round: Omit<Round, "refusal"> = { members: [], own: [], silent: [], returning: [] };
+    const round: Omit<Round, "refusal"> = {
+      members: [],
+      own: [],
+      preceded: [],
+      silent: [],
+      returning: [],
+    };
     let refusal: RaftKVError | undefined;
-    const one = async (seed: string) => {
+    await atEachSeed(ports, async (address, seed) => {
       try {
-        const { node, cluster, returns } = await ports.status(seed, ports.callTime);
+        const { node, cluster, returns } = await ports.status(address, ports.callTime);
         if (node === ports.node) round.own.push(seed);
-        else if (cluster !== 0) round.members.push({ seed, cluster });
-        else if (returns) round.returning.push(seed);
+        else if (cluster !== 0) round.members.push({ seed: address, cluster });
+        else if (returns) round.returning.push(address);
+        else if (node < ports.node) round.preceded.push(seed);
       } catch (error) {
         if (isMismatch(error)) refusal = error;
+        // A host may have further addresses at which its node does not listen.
+        if (address !== seed) return;
         round.silent.push(seed);
         this.sayWhySilent(seed, reasonOf(error));
       }
-    };
-    await Promise.all(ports.seeds.map(one));
+    });
     // Each time in the same order: what people are told is new only where something has changed.
     round.silent.sort();
     round.returning.sort();
@@ -253,11 +282,15 @@ class Join {
   }
 
   private mayFound(round: Round): boolean {
-    const { seeds } = this.ports;
-    if (this.ports.cluster() !== 0) return false;
-    if (round.silent.length > 0 || round.returning.length > 0) return false;
-    const first = [...seeds].sort()[0];
-    return first !== undefined && round.own.includes(first);
+    const { ports } = this;
+    const first = [...ports.seeds].sort()[0] ?? "";
+    const isNew = ports.cluster() === 0 && round.silent.length + round.returning.length === 0;
+    if (!isNew || !round.own.includes(first) || round.preceded.includes(first)) {
+      this.firstSince = undefined;
+      return false;
+    }
+    this.firstSince ??= ports.elapsed();
+    return ports.behind(first).length === 0 || ports.elapsed() - this.firstSince >= FOUNDING_MS;
   }
 
   /** Has a member of the cluster take this node in; false: to be tried again. */
@@ -287,7 +320,7 @@ class Join {
       ports.announce(seed, ports.callTime).catch((error: unknown) => {
         if (isMismatch(error)) refusal = error;
       });
-    await Promise.all(ports.seeds.map(one));
+    await atEachSeed(ports, one);
     return refusal;
   }
 

@@ -292,6 +292,7 @@ export class ClusterOfNode {
       node: core.nodeId,
       address: this.address ?? "",
       seeds: [...new Set([...core.settings.seeds, ...known])],
+      behind: (seed) => engine.addressesBehind(seed),
       callTime: seedCallTime(core.settings),
       cluster: () => this.cluster,
       hasFleet: () => this.fleetStored,

@@ -238,6 +238,8 @@ export interface NativeLinks {
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer>;
   /** Calls the host of whatever node is at an address, this one included. */
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<AddressAnswer>;
+  /** The address of each host, where a name stood for several when it was last dialled. */
+  addressesBehind(address: string): string[];
   /** Answers the event "call". */
   answerCall(ticket: number, body: Uint8Array): void;
 }

@@ -335,6 +335,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.callNode(node, body, timeoutMs));
   }
 
+  addressesBehind(address: string): string[] {
+    return typed(() => this.#native.addressesBehind(address));
+  }
+
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<AddressAnswer> {
     return typedAsync(() => this.#native.callAddress(address, body, timeoutMs));
   }

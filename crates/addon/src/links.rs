@@ -228,6 +228,13 @@ impl NativeEngine {
         })
     }
 
+    /// The address of each host, where a name stood for several when it was last dialled.
+    #[napi(catch_unwind)]
+    pub fn addresses_behind(&self, address: String) -> Result<Vec<String>> {
+        self.delivery
+            .with_engine(|engine| Ok(engine.addresses_behind(&address)))
+    }
+
     /// Answers the event "call".
     #[napi(catch_unwind)]
     pub fn answer_call(&self, ticket: f64, body: &[u8]) -> Result<()> {

@@ -220,6 +220,12 @@ impl Transport {
         self.core.silent()
     }
 
+    /// The address of each host, where a name stood for several when it was last dialled.
+    #[must_use]
+    pub fn addresses_behind(&self, address: &str) -> Vec<String> {
+        self.core.dialing.behind(address).unwrap_or_default()
+    }
+
     /// Calls a method of whatever node is at an address, on a stream of its own; gives the answer
     /// and who gave it.
     ///

@@ -3,7 +3,8 @@
  * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
  * With `stuck` such reads do not return, and with `slow` they take a tenth of a second.
  *
- * Each name that ends in ".test" is this machine's. With `slow names` a look for one takes five seconds, with
+ * Each name that ends in ".test" is this machine's, at the addresses in the file `addresses` if there is one.
+ * With `slow names` a look for one takes five seconds, with
  * `stuck names` it does not return, and with `failing names` no name server is reached. With `no threads` none starts.
  */
 #define _GNU_SOURCE
@@ -66,7 +67,12 @@ int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints
   if (name == NULL || strstr(name, ".test") == NULL) return real(name, port, hints, found);
   if (has("slow names")) sleep(5);
   while (has("stuck names")) usleep(10000);
-  return has("failing names") ? EAI_AGAIN : real("127.0.0.1", port, hints, found);
+  if (has("failing names")) return EAI_AGAIN;
+  char text[PATH_BYTES];
+  FILE *addresses = fopen(fault("addresses", text), "r");
+  if (addresses == NULL) return real("127.0.0.1", port, hints, found);
+  while (fscanf(addresses, "%15s", text) == 1 && real(text, port, hints, found) == 0) found = &(*found)->ai_next;
+  return fclose(addresses);
 }
 
 int pthread_create(pthread_t *thread, const pthread_attr_t *how, void *(*run)(void *), void *with) {

@@ -22,6 +22,11 @@ export class FaultyNode extends ProcessNode {
     writeFileSync(join(this.faults, fault), files);
   }
 
+  /** Has names stand for these hosts, in this order. */
+  findsAt(hosts: readonly string[]): void {
+    writeFileSync(join(this.faults, "addresses"), hosts.join(" "));
+  }
+
   mend(fault: Fault): void {
     rmSync(join(this.faults, fault));
   }

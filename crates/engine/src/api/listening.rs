@@ -105,6 +105,13 @@ impl Engine {
         })
     }
 
+    /// The address of each host, where a name stood for several when it was last dialled.
+    #[must_use]
+    pub fn addresses_behind(&self, address: &str) -> Vec<String> {
+        let nodes = self.0.nodes.get();
+        nodes.map_or_else(Vec::new, |it| it.transport().addresses_behind(address))
+    }
+
     /// Answers the event "call"; whether somebody still waits for the answer.
     pub fn answer_host_call(&self, ticket: u64, body: Bytes) -> bool {
         self.0.calls.answer(ticket, body)

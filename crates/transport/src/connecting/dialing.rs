@@ -1,5 +1,6 @@
 //! How connections are made: the settings of HTTP/2 and TLS on the dialling side.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -28,6 +29,7 @@ pub(crate) struct Dialing {
     /// By what this node tells who belongs to its cluster, dialled or dialling.
     pub proof: Proof,
     tls: Option<ClientTlsConfig>,
+    hosts: Hosts,
     connector: HttpConnector<Hosts>,
     connect_wait: Duration,
 }
@@ -45,13 +47,15 @@ impl Dialing {
                 None => config,
             }
         });
-        let mut connector = HttpConnector::new_with_resolver(Hosts::new());
+        let hosts = Hosts::new();
+        let mut connector = HttpConnector::new_with_resolver(hosts.clone());
         connector.enforce_http(false);
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(connect_wait));
         Self {
             proof,
             tls,
+            hosts,
             connector,
             connect_wait,
         }
@@ -84,6 +88,16 @@ impl Dialing {
             .await;
         let channel = channel.map_err(|error| CallError::unreachable(with_causes(&error)))?;
         Ok(LinkClient::new(channel))
+    }
+
+    /// The address of each host, where a name stood for several when it was last dialled.
+    pub(crate) fn behind(&self, address: &str) -> Option<Vec<String>> {
+        let (name, port) = address.rsplit_once(':')?;
+        let (hosts, port) = (self.hosts.several(name), port.parse().ok()?);
+        let addresses = hosts
+            .into_iter()
+            .map(|it| SocketAddr::new(it, port).to_string());
+        Some(addresses.collect())
     }
 
     /// Whether the node at an address did not understand this one because it speaks TLS. What HTTP/2

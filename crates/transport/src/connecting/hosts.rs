@@ -4,7 +4,8 @@
 //! on a thread of its own, and what that finds is kept: for whoever has given up meanwhile, and for when the next one
 //! is late or reaches no server. Should another node have that address by then, its hello shows it.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread;
@@ -53,6 +54,21 @@ impl Hosts {
             by_name: Arc::default(),
             look: Arc::new(ask_system),
         }
+    }
+
+    /// What a name was last found to stand for, if that may be several hosts: one has an address of each family.
+    pub(super) fn several(&self, name: &str) -> BTreeSet<IpAddr> {
+        let found = self
+            .by_name
+            .lock()
+            .get(name)
+            .and_then(|it| it.borrow().found.clone().ok());
+        let all: BTreeSet<_> = found.iter().flatten().map(SocketAddr::ip).collect();
+        let has_kin = |one: &IpAddr| {
+            all.iter()
+                .any(|it| it != one && it.is_ipv4() == one.is_ipv4())
+        };
+        all.iter().copied().filter(has_kin).collect()
     }
 
     async fn find(&self, name: &str) -> Found {
@@ -190,6 +206,16 @@ mod tests {
         let gone = Err(Miss::Unknown("gone".into()));
         assert_eq!(asked.with(gone).await, Err("gone".into()));
         assert_eq!(asked.with(away()).await, Err("away".into()));
+    }
+
+    #[tokio::test]
+    async fn only_different_addresses_of_one_family_are_several_hosts() {
+        let asked = Asked::new();
+        for (third, several) in [("127.0.0.1:0", 0), ("127.0.0.2:0", 2)] {
+            let found = ["[::1]:0", "127.0.0.1:0", third].map(|it| it.parse().unwrap());
+            asked.with(Ok(found.to_vec())).await.unwrap();
+            assert_eq!(asked.0.several("a").len(), several);
+        }
     }
 
     #[tokio::test]
