@@ -398,7 +398,7 @@ export const SEED_CALL_ROUND_TRIPS = 5;
 export const JOIN_RETRY_MS = 100;
 /** Milliseconds before a node says again what it is waiting for, and warns of it. */
 export const JOIN_SAY_MS = 5_000;
-/** Milliseconds that seeds which all answer may take to start a cluster before a node warns. */
+/** Milliseconds that seeds which all answer may take to start a cluster. */
 export const FOUNDING_MS = 5_000;
 /** Milliseconds that a voter of a new group waits for each one before it to begin that group. */
 export const CREATOR_WAIT_MS = 4_000;

@@ -12,7 +12,11 @@ class World {
   private time = 0;
 
   constructor(seeds: number) {
-    this.arrivals = new Arrivals(1, seeds, () => this.time);
+    this.arrivals = new Arrivals(
+      1,
+      () => seeds,
+      () => this.time,
+    );
     this.pass(0);
   }
 

@@ -14,6 +14,7 @@ import {
   leaderOf,
   ProcessNode,
   type ProcessOptions,
+  spread,
 } from "./support/cluster.ts";
 
 const ONE_SHARD = { maxShards: 1 };
@@ -28,7 +29,11 @@ async function behindWays(count: number, options: ProcessOptions = {}) {
   const nodes = addresses.map(
     (address, at) => new ProcessNode(address, address, { ...options, seeds, advertise: seeds[at] }),
   );
-  return { ways, seeds, nodes: nodes as [ProcessNode, ProcessNode, ...ProcessNode[]] };
+  const slowDown = (node: ProcessNode) => {
+    const address = seeds[nodes.indexOf(node)];
+    for (const way of ways) way.delay(600, way.address === address ? "" : address);
+  };
+  return { ways, seeds, slowDown, nodes: nodes as [ProcessNode, ProcessNode, ...ProcessNode[]] };
 }
 
 async function slowNetworks(node: ProcessNode): Promise<string[]> {
@@ -37,13 +42,12 @@ async function slowNetworks(node: ProcessNode): Promise<string[]> {
 }
 
 it("a leader with a slow network has others lead, says so, and is not given the lead back", async () => {
-  const { ways, seeds, nodes } = await behindWays(3);
+  const { nodes, slowDown } = await behindWays(3);
   await beginCounting(nodes, ONE_SHARD);
   const far = await leaderOf(nodes, "counts_0");
-  const address = seeds[nodes.indexOf(far)];
   const others = nodes.filter((node) => node !== far);
   await far.call("load", LOAD);
-  for (const way of ways) way.delay(600, way.address === address ? "" : address);
+  slowDown(far);
   const heir = await leaderOf(others, "counts_0");
   expect(await slowNetworks(heir)).toEqual([expect.stringContaining(far.name)]);
   expect(await far.call("fleet.metrics")).toMatch(/^raftkv_network_slow 1/m);
@@ -55,6 +59,22 @@ it("a leader with a slow network has others lead, says so, and is not given the 
   expect(handedOver).toHaveLength(1);
   const report = await far.call<LoadReport>("stopLoad");
   expect(checkCounts(await far.call("counts", "counts", LOAD.keys), report)).toEqual([]);
+});
+
+it("a node leaves although the first in line for what it leads has a slow network", async () => {
+  const { nodes, slowDown } = await behindWays(4);
+  await Promise.all(nodes.map((node) => node.activate()));
+  await Promise.all(
+    nodes.map((node) => node.call("open", "counts", { minShards: 8, maxShards: 8 })),
+  );
+  await spread(nodes, 3);
+  const far = await leaderOf(nodes, "counts_0");
+  const others = nodes.filter((node) => node !== far);
+  slowDown(far);
+  const heir = await leaderOf(others, "counts_0");
+  await heir.call("fleet.deactivate");
+  const left = others.filter((node) => node !== heir);
+  expect(left).toContain(await leaderOf(left, "counts_0"));
 });
 
 it("where all networks are slow, leaders stay", async () => {

@@ -14,7 +14,7 @@ import { ARRIVAL_MS_MAX, ARRIVAL_REST_MS } from "../limits.ts";
 export class Arrivals {
   private readonly node: number;
   /** How many nodes the program named to begin with, perhaps this one among them. */
-  private readonly seeds: number;
+  private readonly seeds: () => number;
   private readonly elapsed: () => number;
   private nodes: FleetState["nodes"] = new Map();
   /** When the last node came, this one included. */
@@ -23,7 +23,7 @@ export class Arrivals {
   private lastAt: number;
 
   /** `elapsed`: milliseconds of a clock that never goes back. */
-  constructor(node: number, seeds: number, elapsed: () => number) {
+  constructor(node: number, seeds: () => number, elapsed: () => number) {
     this.node = node;
     this.seeds = seeds;
     this.elapsed = elapsed;
@@ -64,7 +64,7 @@ export class Arrivals {
   }
 
   private isMissing(module: string | null): boolean {
-    if (this.nodes.size < this.seeds) return true;
+    if (this.nodes.size < this.seeds()) return true;
     if (module === null) return false;
     return [...this.nodes.values()].some(
       (node) =>

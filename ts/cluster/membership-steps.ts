@@ -42,6 +42,8 @@ export interface StepInput {
   readonly status: GroupStatus;
   /** Does this node know that the fleet has taken its confirmation of this target? */
   readonly confirmed: boolean;
+  /** How often the work on this target was put off. */
+  readonly tries?: number | undefined;
   /** Does a node answer, as far as this one and the fleet know? */
   reachable(node: number): boolean;
   /** Is a node cut off from one that others reach? It leads only what no other can. */
@@ -77,6 +79,12 @@ class Comparison {
     );
   }
 
+  /** Another one with each try: the engine refuses those whose disk or network is slow. */
+  heirAmong(nodes: readonly number[]): number | undefined {
+    const able = nodes.filter((node) => this.couldTakeOver(node));
+    return able[(this.input.tries ?? 0) % able.length];
+  }
+
   /** May leadership be handed to this node now? */
   couldTakeOver(node: number): boolean {
     const { fleet, group, reachable } = this.input;
@@ -92,12 +100,12 @@ export function nextStep(input: StepInput): MembershipStep {
   const now = new Comparison(input);
   if (isCut(node) && !status.changing) {
     // Before all else: the fleet's leader, which has to hear of the rest, may be at the other end.
-    const heir = group.members.find((one) => !isCut(one) && now.couldTakeOver(one));
+    const heir = now.heirAmong(group.members.filter((one) => !isCut(one)));
     if (heir !== undefined) return { type: "transfer", to: heir };
   }
   if (!group.members.includes(node) && !status.changing) {
     // A leader that has to go hands over first, so that its group stops once and not twice.
-    const heir = group.members.find((one) => now.couldTakeOver(one));
+    const heir = now.heirAmong(group.members);
     if (heir !== undefined) return { type: "transfer", to: heir };
     // One without the code serves nobody, so any voter will do.
     const hasHeir = !status.bound || group.members.some((one) => canLead(fleet, group, one));

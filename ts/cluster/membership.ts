@@ -59,6 +59,7 @@ export interface MembershipPorts {
 interface Retry {
   readonly delay: number;
   readonly version: number;
+  readonly tries: number;
   /** How often it has failed, other than for having to wait. */
   readonly failures: number;
   /** `null` while it is being tried again. */
@@ -224,7 +225,8 @@ export class GroupMembership {
         const confirmed = this.confirmed.get(id) === group.version;
         const fleet = ports.fleet();
         const { node, isCut } = ports;
-        const step = nextStep({ node, fleet, group, status, confirmed, reachable, isCut });
+        const tries = this.retries.get(id)?.tries;
+        const step = nextStep({ node, fleet, group, status, confirmed, tries, reachable, isCut });
         if (step.type === "wait") return true;
         if (step.type === "done") {
           this.inOrder.set(id, this.mark(group));
@@ -291,7 +293,8 @@ export class GroupMembership {
       const name = this.group(id)?.name ?? `group ${id}`;
       this.ports.warn(`could not change the members of ${name}; trying again`, failure);
     }
-    const retry: Retry = { delay, version, failures, cancel: null };
+    const tries = (repeated?.tries ?? 0) + 1;
+    const retry: Retry = { delay, version, tries, failures, cancel: null };
     retry.cancel = this.ports.schedule(delay, () => {
       retry.cancel = null;
       if (this.stopped || this.running.has(id)) return;

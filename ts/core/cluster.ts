@@ -62,6 +62,8 @@ export class ClusterOfNode {
   private cluster: number;
   private fleetStored: boolean;
   private joined = false;
+  /** For how many hosts each seed stood; 0: not for several. */
+  private readonly behind = new Map<string, number>();
   /** Has it left, or can it not join again? */
   private staysOut = false;
   /** Why other nodes refuse this one, while it is not in its cluster. */
@@ -107,6 +109,12 @@ export class ClusterOfNode {
   /** Has the fleet a place for this node? Not once it has left. */
   get isInFleet(): boolean {
     return this.joined && this.core.fleet.nodes.has(this.core.nodeId);
+  }
+
+  /** How many nodes its seeds stand for, as far as it has asked them. */
+  get seedCount(): number {
+    const counts = [...new Set(this.core.settings.seeds)].map((seed) => this.behind.get(seed) || 1);
+    return counts.reduce((sum, count) => sum + count, 0);
   }
 
   /** Has this node said that it leaves? */
@@ -292,7 +300,11 @@ export class ClusterOfNode {
       node: core.nodeId,
       address: this.address ?? "",
       seeds: [...new Set([...core.settings.seeds, ...known])],
-      behind: (seed) => engine.addressesBehind(seed),
+      behind: (seed) => {
+        const addresses = engine.addressesBehind(seed);
+        this.behind.set(seed, addresses.length);
+        return addresses;
+      },
       callTime: seedCallTime(core.settings),
       cluster: () => this.cluster,
       hasFleet: () => this.fleetStored,

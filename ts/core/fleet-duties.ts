@@ -58,7 +58,7 @@ export class FleetDuties {
     const fleet = () => core.fleet;
     const node = core.nodeId;
     const elapsed = () => performance.now();
-    this.arrivals = new Arrivals(node, new Set(core.settings.seeds).size, elapsed);
+    this.arrivals = new Arrivals(node, () => core.cluster.seedCount, elapsed);
     this.ownOptions = new GroupsOwnOptions(core.engine, core.settings.durability);
     const confirmations = new Confirmations((targets) =>
       core.fleetCommand({ type: "confirmTargets", targets }),
