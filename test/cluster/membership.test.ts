@@ -236,6 +236,8 @@ describe("the next step", () => {
     expect(nextStep(input([1, 2, 3], [], led))).toEqual({ type: "transfer", to: 1 });
     expect(nextStep(input([1, 2, 3], [], { ...led, behind: [1] }))).toMatchObject({ type: "wait" });
     expect(nextStep(input([1, 2, 4], [], { node: 4 }))).toEqual({ type: "transfer", to: 1 });
+    const again = [1, 2].map((tries) => nextStep({ ...input([1, 2, 4], [], { node: 4 }), tries }));
+    expect(again).toMatchObject([{ to: 2 }, { to: 1 }]);
   });
 
   test("keeps a node in the fleet's group that may still vote in the directory, if it answers", () => {
