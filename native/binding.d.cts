@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (7e7fa40c18031d12) by `npm run build`. Private.
+// Generated from crates/addon/src (cacda356da71ec65) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

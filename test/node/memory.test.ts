@@ -9,7 +9,7 @@ import {
   writeSync,
 } from "node:fs";
 import { join } from "node:path";
-import { setTimeout } from "node:timers/promises";
+import { setTimeout, setTimeout as sleep } from "node:timers/promises";
 import { expect, it } from "vitest";
 import { createNode, type NodeOptions, type RaftKVNode, type ValuePerKey } from "../../ts/index.ts";
 import { coreOf, replicaOf } from "./support/checksums.ts";
@@ -110,12 +110,12 @@ it("that is damaged on disk answers with an error, and never as if there was not
 });
 
 /** Three nodes that have no key in use, of which the one that leads has a damaged snapshot. */
-async function damagedAtLeader() {
+async function damagedAtLeader(more: NodeOptions = {}) {
   const seeds = await freeAddresses(3);
   const directories = seeds.map(() => scratchDirectory());
   const openOne = (at: number) => {
     const options = { ...QUICK_CLUSTER, seeds, logger: null, listen: seeds[at] };
-    return open(directories[at] as string, options);
+    return open(directories[at] as string, { ...options, ...more });
   };
   const openAll = () => Promise.all(directories.map((_, at) => openOne(at)));
   const some = Array.from(Array(KEYS / 2).keys());
@@ -162,6 +162,26 @@ it.each(
   const cluster = await damagedAtLeader();
   await meet(cluster);
   await Promise.all(cluster.nodes.map((node) => node.close()));
+});
+
+it("that is damaged where it is led is no measure for the other replicas", async () => {
+  const { nodes, some, other } = await damagedAtLeader({ replicaCheckInterval: 200 });
+  // Replicas that have changed are compared.
+  await add(other, [KEYS], 1);
+  await sleep(4_000);
+  expect(await add(other, some, 1)).toEqual(new Set([2]));
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+it("that is damaged is not given for a rebuild", async () => {
+  const { nodes, led } = await damagedAtLeader();
+  const node = nodes[led] as RaftKVNode;
+  const state = coreOf(node).engine.shardState(replicaOf(node, "kv_0").group);
+  const readAll = () => {
+    while (state?.next());
+  };
+  expect(readAll).toThrow(expect.objectContaining({ code: "DATA_CORRUPTED" }));
+  await Promise.all(nodes.map((node) => node.close()));
 });
 
 it("that is damaged where it is led is served by another node, and comes back from there", async () => {

@@ -236,7 +236,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 76,
+    seed: 82,
   },
   {
     name: "shards keep the options that they were made with",

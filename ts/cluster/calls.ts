@@ -111,7 +111,11 @@ export class HostCalls {
   ): Promise<AddressReply> {
     const body = this.begin(message);
     try {
-      const answer = await this.engine.callAddress(address, body, timeoutMs);
+      const answer = await this.engine.callAddress(
+        address,
+        body,
+        Math.min(timeoutMs, CALL_WAIT_MS_MAX),
+      );
       const { node, incarnation, cluster } = answer;
       return { node, incarnation, cluster, address: answer.address, reply: valueIn(answer.body) };
     } finally {

@@ -270,7 +270,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
   }
 
   shardState(group: number): KeptShardState | null {
-    return typed(() => this.#native.shardState(group));
+    const state = typed(() => this.#native.shardState(group));
+    return state && { index: state.index, next: () => typed(() => state.next()) };
   }
 
   beginRebuild(group: number): number | null {

@@ -64,7 +64,7 @@ export interface SeenRecord {
 export interface KeptShardState {
   /** Index of the last entry in it. */
   readonly index: number;
-  /** The next piece, or null after the last one. */
+  /** The next piece, or null after the last one. @throws `DATA_CORRUPTED` */
   next(): Buffer | null;
 }
 

@@ -173,7 +173,7 @@ impl NativeEngine {
 }
 
 /// That all keys could be read.
-fn whole(page: Option<Buffer>, damage: &Damage) -> Read {
+pub(crate) fn whole(page: Option<Buffer>, damage: &Damage) -> Read {
     if damage.is_there() {
         let what = "keys that rest in a snapshot cannot be read any more";
         return Err(EngineError::DataCorrupted(what.into()));

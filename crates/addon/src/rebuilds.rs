@@ -9,7 +9,9 @@ use crate::{
     arguments::{id, number},
     engine::NativeEngine,
     errors::Result,
+    pages::whole,
     promise::promise,
+    shards::found,
 };
 
 #[napi]
@@ -97,7 +99,8 @@ impl From<(u64, Snapshot)> for NativeShardState {
 impl NativeShardState {
     /// The next piece, or null after the last one.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn next(&mut self) -> Option<Buffer> {
-        self.snapshot.next_piece().map(Into::into)
+    pub fn next(&mut self) -> Result<Option<Buffer>> {
+        let piece = self.snapshot.next_piece().map(Into::into);
+        found(whole(piece, self.snapshot.state().damage()))
     }
 }

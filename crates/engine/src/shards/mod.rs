@@ -386,17 +386,17 @@ impl KeptShard {
     /// The owned keys from a hash on that live at a time, as they are behind one entry; see [`feed_page`].
     /// `None`: the shard does not own that hash, or some cannot be read.
     pub(crate) fn page(&self, from: u32, now_ms: u64, bytes_max: usize) -> Option<Vec<u8>> {
-        let (index, records) = {
+        let (index, damage, records) = {
             let state = self.state.lock();
             let own = state.shard.range().filter(|own| own.contains(from))?;
             (
                 state.applied,
+                state.shard.damage().clone(),
                 (own.end(), state.shard.records(from, now_ms)),
             )
         };
         let page = feed_page(index, records.0, records.1, bytes_max);
-        let is_whole = !self.state.lock().shard.damage().is_there();
-        is_whole.then_some(page)
+        unless_damaged(page, &damage).ok()
     }
 
     /// Waits for an entry behind this one; see [`Feed::comes`].

@@ -193,12 +193,15 @@ impl Snapshot {
     }
 
     /// Reads all of it for the checksum of the state, which is equal on equal replicas. That leaves out the gaps in
-    /// what the hook is to be told: earlier releases keep none.
+    /// what the hook is to be told: earlier releases keep none. It is 0 where keys cannot be read.
     #[must_use]
     pub fn compare(mut self) -> u64 {
         self.is_compared = true;
         while self.next_piece().is_some() {}
-        self.checksum
+        match self.shard.damage.is_there() {
+            true => 0,
+            false => self.checksum,
+        }
     }
 
     /// Appends the next unit to the stream, if there is one.
