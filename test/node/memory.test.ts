@@ -127,7 +127,10 @@ async function damagedAtLeader(more: NodeOptions = {}) {
   const led = await eventually("a leader", async () => {
     const [shard] = await (nodes[0] as RaftKVNode).kv.shards("kv");
     const at = names.indexOf(shard?.leader ?? "");
-    return at >= 0 && at;
+    if (at < 0) return false;
+    // Another one would soon hand over.
+    const { fleet, nodeId } = coreOf(nodes[at] as RaftKVNode);
+    return fleet.groups.get("kv_0")?.members[0] === nodeId && at;
   });
   damage(directories[led] as string);
   return { nodes, led, directories, openOne, some, other: nodes[(led + 1) % 3] as RaftKVNode };
