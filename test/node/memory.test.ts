@@ -9,7 +9,7 @@ import {
   writeSync,
 } from "node:fs";
 import { join } from "node:path";
-import { setTimeout, setTimeout as sleep } from "node:timers/promises";
+import { setTimeout } from "node:timers/promises";
 import { expect, it } from "vitest";
 import { createNode, type NodeOptions, type RaftKVNode, type ValuePerKey } from "../../ts/index.ts";
 import { coreOf, replicaOf } from "./support/checksums.ts";
@@ -171,7 +171,7 @@ it("that is damaged where it is led is no measure for the other replicas", async
   const { nodes, some, other } = await damagedAtLeader({ replicaCheckInterval: 200 });
   // Replicas that have changed are compared.
   await add(other, [KEYS], 1);
-  await sleep(4_000);
+  await setTimeout(4_000);
   expect(await add(other, some, 1)).toEqual(new Set([2]));
   await Promise.all(nodes.map((node) => node.close()));
 });

@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { eventually } from "../node/support/waiting.ts";
-import { clusterOf, leaderOf, ProcessNode, spread } from "./support/cluster.ts";
+import { clusterOf, comesToLead, leaderOf, ProcessNode, spread } from "./support/cluster.ts";
 import { programPath, type Running, start } from "./support/programs.ts";
 
 /** Queries that wait for the process while it is suspended: it takes them when it wakes. */
@@ -93,9 +93,7 @@ describe.runIf(process.platform === "linux")("clocks", () => {
       expect(new Set(await Promise.all(answers))).toEqual(new Set(["NO_LEADER"]));
       for (const other of others) await other.call("cutOff", []);
       expect(await query(PATIENT)).toBe(2);
-      await eventually("a lease", () =>
-        old.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-      );
+      await comesToLead(old);
     },
   );
 

@@ -12,6 +12,7 @@ import {
   acknowledgedBy,
   beginCounting,
   checkCounts,
+  comesToLead,
   type GroupStanding,
   goesOn,
   type LoadReport,
@@ -63,12 +64,6 @@ async function count(node: ProcessNode, times: number): Promise<LoadReport> {
 async function expectAll(node: ProcessNode, report: LoadReport, keys = KEYS): Promise<void> {
   const counts = () => node.call<number[]>("counts", "counts", keys).catch(() => undefined);
   expect(checkCounts(await eventually("all counts", counts), report)).toEqual([]);
-}
-
-function comesToLead(node: ProcessNode): Promise<boolean> {
-  return eventually("its lead", () =>
-    node.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-  );
 }
 
 async function restart(node: ProcessNode, policy = ONE_SHARD): Promise<void> {

@@ -3,8 +3,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
 import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
-import { eventually } from "../node/support/waiting.ts";
-import { beginCounting, goesOn, type LoadReport, leaderOf, spread } from "./support/cluster.ts";
+import {
+  beginCounting,
+  comesToLead,
+  goesOn,
+  type LoadReport,
+  leaderOf,
+  spread,
+} from "./support/cluster.ts";
 import { FaultyNode } from "./support/faulty-node.ts";
 
 const ONE_SHARD = { maxShards: 1 };
@@ -61,9 +67,7 @@ describe.runIf(process.platform === "linux")("nodes that have names", () => {
       await Promise.all([goesOn(leader, 2_000), sleep(3_000)]);
       expect((await leader.call<LoadReport>("stopLoad")).errors).toEqual({});
       await away.call("cutOff", []);
-      await eventually("its lead", () =>
-        away.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
-      );
+      await comesToLead(away);
       expect((await away.call<string[]>("logged")).join()).toMatch(/took over a snapshot/);
       await Promise.all(nodes.map((node) => node.call("close")));
     },

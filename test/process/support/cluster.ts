@@ -170,6 +170,13 @@ export function leaderOf(nodes: readonly ProcessNode[], group: string): Promise<
   });
 }
 
+/** Has a node lead the first shard of "counts", and waits for its lease. */
+export function comesToLead(node: ProcessNode): Promise<boolean> {
+  return eventually("its lead", () =>
+    node.call<boolean>("leadsWithLease", "counts_0").catch(() => false),
+  );
+}
+
 /** Starts a cluster whose nodes all serve the keyspace "counts"; its leaders are there to stay. */
 export async function startCounting(
   count: number,
