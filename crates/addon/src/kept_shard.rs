@@ -21,7 +21,7 @@ use crate::{
         answer_bytes, copied_bytes, ended_bytes, id_bytes, keys_page, pieces_bytes, portion,
         record_bytes, untold_bytes,
     },
-    shards::{NativeShardStanding, origin, untold_wanted},
+    shards::{NativeShardStanding, found, origin, untold_wanted},
 };
 
 /// See the module. What it gives is laid out as by the functions of `NativeEngine` with these names.
@@ -82,20 +82,21 @@ impl NativeKeptShard {
 
     /// The record of an encoded key, or null.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn find_record(&self, key: &[u8]) -> Option<Buffer> {
-        self.shard.seek(key).record().as_ref().map(record_bytes)
+    pub fn find_record(&self, key: &[u8]) -> Result<Option<Buffer>> {
+        let record = found(self.shard.seek(key).record())?;
+        Ok(record.as_ref().map(record_bytes))
     }
 
     /// What is new of a key.
     #[napi(catch_unwind, ts_return_type = "boolean | Buffer | null")]
     pub fn look_again(&self, seen: &mut NativeSeenRecord) -> Result<News> {
-        seen.news(|key, seen| Ok(seen.look(&self.shard.seek(key), Disk::WaitedFor)))
+        seen.news(|key, seen| found(seen.look(&self.shard.seek(key), Disk::WaitedFor)))
     }
 
     /// Pieces of the value under an encoded key.
     #[napi(catch_unwind)]
     pub fn find_pieces(&self, key: &[u8], numbers: Vec<f64>) -> Result<Buffer> {
-        pieces_bytes(self.shard.seek(key).record(), &numbers)
+        pieces_bytes(found(self.shard.seek(key).record())?, &numbers)
     }
 
     /// What a command would be told instead of being taken, or null.
@@ -150,7 +151,7 @@ impl NativeKeptShard {
         let (transfer, after) = (number("transfer", transfer)?, number("after", after)?);
         let from = integer("from", from, HASH_MAX)? as u32;
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        let copied = self.shard.copy(transfer, after, from, bytes_max);
+        let copied = found(self.shard.copy(transfer, after, from, bytes_max))?;
         Ok(copied.as_ref().map(copied_bytes))
     }
 
@@ -159,7 +160,7 @@ impl NativeKeptShard {
     pub fn keys(&self, from: f64, limit: f64, now: f64) -> Result<Option<Buffer>> {
         let limit = integer("limit", limit, ID_MAX)? as u32;
         let records = self.records(from, now)?;
-        Ok(records.map(|records| keys_page(records, limit)))
+        found(records.map(|records| keys_page(records, limit)).transpose())
     }
 
     /// Begins to read what the shard has, from a hash on; null if it does not own that.
@@ -172,7 +173,9 @@ impl NativeKeptShard {
     #[napi(catch_unwind)]
     pub fn ended(&self, now: f64, is_told: bool, keys: f64, bytes: f64) -> Result<Buffer> {
         let (now, portion) = (number("now", now)?, portion(keys, bytes)?);
-        Ok(ended_bytes(&self.shard.ended(now, is_told, portion)))
+        Ok(ended_bytes(&found(
+            self.shard.ended(now, is_told, portion),
+        )?))
     }
 
     /// What the program's hook is to be told of commands that entries behind an index brought.
@@ -200,9 +203,8 @@ impl NativeKeptShard {
     pub fn present_keys(&self, from: f64, now: f64, max_bytes: f64) -> Result<Option<Buffer>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         let records = self.records(from, now)?;
-        Ok(records.map(|OwnedRecords { end, walk, .. }| {
-            feed_page(self.applied, end, walk, bytes_max).into()
-        }))
+        let page = records.map(|records| feed_page(self.applied, records, bytes_max));
+        Ok(found(page.transpose())?.map(Into::into))
     }
 
     /// The state as it is now, in pieces.
@@ -227,7 +229,7 @@ impl NativeKeptShard {
 
     /// The checksum of the state as it is now.
     #[napi(catch_unwind)]
-    pub fn checksum(&self) -> String {
+    pub fn checksum(&self) -> Result<String> {
         checksum_of(Snapshot::of(&self.shard))
     }
 
@@ -236,19 +238,15 @@ impl NativeKeptShard {
     pub fn checksum_at(&self, index: f64) -> Result<Option<String>> {
         let index = number("index", index)?;
         let checked = self.checked.as_ref().filter(|(at, _)| *at == index);
-        Ok(checked.map(|(_, state)| checksum_of(state.clone())))
+        checked
+            .map(|(_, state)| checksum_of(state.clone()))
+            .transpose()
     }
 
     fn records(&self, from: f64, now: f64) -> Result<Option<OwnedRecords>> {
         let now = number("now", now)?;
         let from = integer("from", from, HASH_MAX)? as u32;
-        let own = self.shard.range().filter(|own| own.contains(from));
-        Ok(own.map(|own| OwnedRecords {
-            end: own.end(),
-            keys: self.shard.tally().keys,
-            walk: self.shard.records(from, now),
-            damage: self.shard.damage().clone(),
-        }))
+        Ok(self.shard.owned(from, now))
     }
 }
 
@@ -256,6 +254,6 @@ fn unreadable(error: impl std::error::Error) -> Failure {
     invalid(error.to_string())
 }
 
-fn checksum_of(state: Snapshot) -> String {
-    format!("{:016x}", state.compare())
+fn checksum_of(state: Snapshot) -> Result<String> {
+    Ok(format!("{:016x}", found(state.compare())?))
 }

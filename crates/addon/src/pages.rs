@@ -7,8 +7,8 @@ use napi::Env;
 use napi::bindgen_prelude::{Buffer, Either, Object};
 use napi_derive::napi;
 use parking_lot::Mutex;
-use raft_kv_engine::{Engine, EngineError, OwnedRecords, Record, Walk};
-use raft_kv_state::{Damage, Hurry};
+use raft_kv_engine::{Engine, EngineError, OwnedRecords, Record};
+use raft_kv_state::Hurry;
 
 use crate::{
     arguments::{id, integer, number},
@@ -105,8 +105,7 @@ impl NativeEngine {
             let Some(records) = engine.records(group, from, now) else {
                 return Ok(None);
             };
-            let damage = records.damage.clone();
-            whole(Some(keys_page(records, limit)), &damage)
+            Ok(Some(keys_page(records, limit)?))
         })
     }
 
@@ -140,14 +139,14 @@ impl NativeEngine {
         max_bytes: f64,
     ) -> Result<Page<'env>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        let (walk, damage) = (reading.walk.clone(), reading.damage.clone());
+        let records = reading.records.clone();
         self.page(env, id("group", group)?, false, move |_| {
-            let mut further = walk.lock().clone();
+            let mut further = records.lock().clone();
             let page = next_records(&mut further, bytes_max);
             if !Hurry::is_cut_short() {
-                *walk.lock() = further;
+                *records.lock() = further;
             }
-            whole(page, &damage)
+            page
         })
     }
 
@@ -172,15 +171,6 @@ impl NativeEngine {
     }
 }
 
-/// That all keys could be read.
-pub(crate) fn whole(page: Option<Buffer>, damage: &Damage) -> Read {
-    if damage.is_there() {
-        let what = "keys that rest in a snapshot cannot be read any more";
-        return Err(EngineError::DataCorrupted(what.into()));
-    }
-    Ok(page)
-}
-
 /// What a shard had at one moment, while it goes on.
 #[napi]
 pub struct NativeShardReading {
@@ -190,8 +180,7 @@ pub struct NativeShardReading {
     /// How many keys it had in all.
     #[napi(readonly)]
     pub keys: f64,
-    walk: Arc<Mutex<Walk>>,
-    damage: Damage,
+    records: Arc<Mutex<OwnedRecords>>,
 }
 
 impl From<OwnedRecords> for NativeShardReading {
@@ -199,8 +188,7 @@ impl From<OwnedRecords> for NativeShardReading {
         Self {
             end: records.end,
             keys: records.keys as f64,
-            walk: Arc::new(Mutex::new(records.walk)),
-            damage: records.damage,
+            records: Arc::new(Mutex::new(records)),
         }
     }
 }
@@ -214,14 +202,13 @@ impl NativeShardReading {
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn next(&self, max_bytes: f64) -> Result<Option<Buffer>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        let page = next_records(&mut self.walk.lock(), bytes_max);
-        found(whole(page, &self.damage))
+        found(next_records(&mut self.records.lock(), bytes_max))
     }
 }
 
-fn next_records(walk: &mut Walk, bytes_max: usize) -> Option<Buffer> {
+fn next_records(records: &mut OwnedRecords, bytes_max: usize) -> Read {
     let mut bytes = Vec::new();
-    let next = walk.page(bytes_max, |record| {
+    let next = records.page(bytes_max, |record| {
         let Record {
             hash,
             key,
@@ -239,7 +226,7 @@ fn next_records(walk: &mut Walk, bytes_max: usize) -> Option<Buffer> {
         bytes.extend_from_slice(&key);
         value.append_to(&mut bytes);
         bytes.len() >= bytes_max
-    });
+    })?;
     let goes_on = next.is_some() || !bytes.is_empty();
-    goes_on.then(|| bytes.into())
+    Ok(goes_on.then(|| bytes.into()))
 }

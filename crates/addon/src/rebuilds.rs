@@ -9,7 +9,6 @@ use crate::{
     arguments::{id, number},
     engine::NativeEngine,
     errors::Result,
-    pages::whole,
     promise::promise,
     shards::found,
 };
@@ -100,7 +99,6 @@ impl NativeShardState {
     /// The next piece, or null after the last one.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn next(&mut self) -> Result<Option<Buffer>> {
-        let piece = self.snapshot.next_piece().map(Into::into);
-        found(whole(piece, self.snapshot.state().damage()))
+        Ok(found(self.snapshot.next_piece())?.map(Into::into))
     }
 }

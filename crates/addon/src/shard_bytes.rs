@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
-use raft_kv_state::{Answer, Copied, Ended, IdStanding, Portion, Untold};
+use raft_kv_state::{Answer, Copied, Ended, IdStanding, Portion, Unreadable, Untold};
 
 use crate::arguments::{integer, number};
 use crate::errors::Result;
@@ -166,17 +166,17 @@ pub fn untold_bytes(untold: &Untold) -> Buffer {
 }
 
 /// Keys as `shardKeys` gives them.
-pub fn keys_page(OwnedRecords { end, mut walk, .. }: OwnedRecords, limit: u32) -> Buffer {
+pub fn keys_page(mut records: OwnedRecords, limit: u32) -> std::result::Result<Buffer, Unreadable> {
     let mut bytes = vec![0; 8];
     let mut count = 0_u32;
-    let next = walk.page(0, |Record { hash, key, .. }| {
+    let next = records.page(0, |Record { hash, key, .. }| {
         count += 1;
         bytes.extend(hash.hash.to_le_bytes());
         bytes.extend(hash.fingerprint.to_le_bytes());
         bytes.extend_from_slice(&key);
         count >= limit || bytes.len() >= KEYS_PAGE_BYTES
-    });
-    bytes[..4].copy_from_slice(&next.unwrap_or(end).to_le_bytes());
+    })?;
+    bytes[..4].copy_from_slice(&next.unwrap_or(records.end).to_le_bytes());
     bytes[4..8].copy_from_slice(&count.to_le_bytes());
-    bytes.into()
+    Ok(bytes.into())
 }

@@ -215,15 +215,15 @@ impl NativeEngine {
         let (group, index) = (id("group", group)?, number("index", index)?);
         let asked = engine.clone();
         promise(env, &engine, async move {
-            let checksum = asked.shard_checksum(group, index).await;
+            let checksum = asked.shard_checksum(group, index).await?;
             Ok(checksum.map(|checksum| format!("{checksum:016x}")))
         })
     }
 }
 
 /// What the engine has found, with its error as the host gets it.
-pub(crate) fn found<T>(result: std::result::Result<T, EngineError>) -> Result<T> {
-    result.map_err(|error| from_engine(&error))
+pub(crate) fn found<T>(result: std::result::Result<T, impl Into<EngineError>>) -> Result<T> {
+    result.map_err(|error| from_engine(&error.into()))
 }
 
 /// What the arguments of `untold` ask for.

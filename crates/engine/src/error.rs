@@ -3,6 +3,7 @@
 use std::io;
 
 use raft_kv_journal::JournalError;
+use raft_kv_state::Unreadable;
 
 /// Why the engine could not do what was asked.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -122,6 +123,12 @@ impl EngineError {
             EngineError::MalformedFrame(_) => "MALFORMED_FRAME",
             EngineError::InvalidArgument(_) => "INVALID_ARGUMENT",
         }
+    }
+}
+
+impl From<Unreadable> for EngineError {
+    fn from(error: Unreadable) -> Self {
+        damaged(error)
     }
 }
 

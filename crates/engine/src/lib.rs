@@ -55,9 +55,9 @@ pub use lifecycle::{GroupStatus, MemberStatus, Role};
 pub use network::Answered;
 pub use node::{Durability, EngineOptions, Existing, Location, NodeIdentity, Work};
 pub use raft_kv_routing::KeyHash;
-pub use raft_kv_state::{Origin, Outcome, Record, Snapshot, Walk};
+pub use raft_kv_state::{Origin, Outcome, OwnedRecords, Record, Snapshot};
 pub use raft_kv_transport::TlsOptions;
-pub use shards::{Feed, OwnedRecords, ShardStanding, Wanted, feed_page};
+pub use shards::{Feed, ShardStanding, Wanted, feed_page};
 pub use statistics::{EngineStatistics, JournalStatistics};
 #[doc(hidden)]
 pub use world::{Traps, World};

@@ -60,10 +60,10 @@ pub use entry::{
 pub use guards::{Guard, without};
 pub use sessions::{IdStanding, Luggage, Unsettled};
 pub use shard::{
-    Answer, Applied, Changed, Copied, Effect, Ended, Ending, Parked, Portion, Rejection, Reply,
-    Shard, Status, Untold, UntoldWanted,
+    Answer, Applied, Changed, Copied, Effect, Ended, Ending, OwnedRecords, Parked, Portion,
+    Rejection, Reply, Shard, Status, Untold, UntoldWanted,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{Indexing, PIECE_LENGTH, Restoring, Snapshot, SnapshotError, SnapshotFile};
-pub use table::{ALARM, Damage, Disk, Hurry, Record, Seen, Sought, Value, Walk};
+pub use table::{ALARM, Disk, Hurry, Record, Seen, Sought, Unreadable, Value, Walk};
 pub use tally::Tally;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Disk, Ended, Hurry, IdStanding, Luggage, Origin, Portion, Record, Seen,
-    Snapshot, Untold, UntoldWanted,
+    Answer, Copied, Disk, Ended, Hurry, IdStanding, Luggage, Origin, OwnedRecords, Portion, Record,
+    Seen, Snapshot, Untold, UntoldWanted,
 };
 
 use crate::api::engine::Engine;
@@ -16,7 +16,7 @@ use crate::error::EngineError;
 use crate::groups::{Destination, Written};
 use crate::host::Event;
 use crate::limits::WATCHED_LAG_MAX;
-use crate::shards::{KeptShard, OwnedRecords, ShardStanding, Wanted};
+use crate::shards::{KeptShard, ShardStanding, Wanted, feed_page};
 use crate::world;
 
 /// What became of commands that the host was to run.
@@ -144,7 +144,7 @@ impl Engine {
     /// The records of a shard that is kept here, from a hash on that it owns, which live at a time.
     #[must_use]
     pub fn records(&self, group: u32, from: u32, now_ms: u64) -> Option<OwnedRecords> {
-        self.shard(group, |shard| shard.records(from, now_ms))?
+        Some(self.shard(group, |shard| shard.records(from, now_ms))??.1)
     }
 
     /// Keys of a shard that is kept here whose life has ended by a time: a bounded number of them.
@@ -223,10 +223,11 @@ impl Engine {
     }
 
     /// The keys of a shard from a hash on that live at a time, as they are behind one entry. `None`: the shard does
-    /// not own that hash.
+    /// not own that hash, or some cannot be read.
     #[must_use]
     pub fn present(&self, group: u32, from: u32, now_ms: u64, bytes_max: usize) -> Option<Vec<u8>> {
-        self.shard(group, |shard| shard.page(from, now_ms, bytes_max))?
+        let (index, records) = self.shard(group, |shard| shard.records(from, now_ms))??;
+        feed_page(index, records, bytes_max).ok()
     }
 
     /// Whether this node's member of a group has come level with a leader since it was opened, and is not far behind.
@@ -251,9 +252,13 @@ impl Engine {
 
     /// The checksum of a shard's state behind an entry that asks for it, once this node has come there.
     /// Equal on equal replicas. `None`: it does not come there, or another was asked for since.
-    pub async fn shard_checksum(&self, group: u32, index: u64) -> Option<u64> {
-        let group = self.0.find(group)?;
-        group.replica.shard.as_ref()?.checksum(index).await
+    pub async fn shard_checksum(&self, group: u32, index: u64) -> Result<Option<u64>, EngineError> {
+        let open = self.0.find(group);
+        let Some(shard) = open.as_ref().and_then(|it| it.replica.shard.as_ref()) else {
+            return Ok(None);
+        };
+        let checksum = shard.checksum(index).await;
+        checksum.transpose().map_err(|_| unreadable(group))
     }
 
     /// The state of a shard that is kept here, as it is now, and the index of the last entry in it.

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raft_kv_journal::{
     JournalError, OpenSnapshot, SnapshotFileReader, SnapshotFileWriter, SnapshotInfo,
 };
-use raft_kv_state::{Disk, PIECE_LENGTH, Restoring, Shard, Snapshot, SnapshotError, SnapshotFile};
+use raft_kv_state::{
+    Disk, PIECE_LENGTH, Restoring, Shard, Snapshot, SnapshotError, SnapshotFile, Unreadable,
+};
 
 use crate::error::io_error;
 use crate::raft::replica::Replica;
@@ -59,17 +61,16 @@ pub(super) fn write_state(
     if let Some(below) = below.filter(|_| snapshot.is_layer()) {
         writer.lay_above(&below)?;
     }
-    while let Some(piece) = snapshot.next_piece() {
+    let failed = |error: Unreadable| JournalError::Failed {
+        what: error.to_string(),
+    };
+    while let Some(piece) = snapshot.next_piece().map_err(failed)? {
         writer.write(&piece)?;
     }
     if (snapshot.is_layer() || replica.snapshots.is_large(writer.bytes()))
         && let Some(index) = snapshot.index()
     {
         writer.write_index(&index);
-    }
-    if snapshot.state().damage().is_there() {
-        let what = "keys that rest in the last snapshot cannot be read".into();
-        return Err(JournalError::Failed { what });
     }
     Ok(writer)
 }

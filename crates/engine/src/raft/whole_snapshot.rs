@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use raft_kv_journal::{GroupLog, OpenSnapshot, SnapshotFileReader};
-use raft_kv_state::{Snapshot, SnapshotError};
+use raft_kv_state::{Snapshot, SnapshotError, Unreadable};
 
 use crate::error::io_error;
 use crate::raft::replica::Replica;
@@ -41,13 +41,10 @@ impl WholeSnapshot {
     pub(super) fn read(&mut self) -> io::Result<Option<Bytes>> {
         match self {
             Self::File(reader) => reader.next().map_err(io_error),
-            Self::Layers(snapshot) => {
-                let piece = snapshot.next_piece();
-                match snapshot.state().damage().is_there() {
-                    true => Err(io::Error::other(SnapshotError::Damaged)),
-                    false => Ok(piece.map(Bytes::from)),
-                }
-            }
+            Self::Layers(snapshot) => match snapshot.next_piece() {
+                Ok(piece) => Ok(piece.map(Bytes::from)),
+                Err(Unreadable) => Err(io::Error::other(SnapshotError::Damaged)),
+            },
         }
     }
 

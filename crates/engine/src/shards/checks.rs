@@ -1,7 +1,7 @@
 //! The checksum of a shard's state, at the latest entry by which a leader asked for it.
 
 use parking_lot::Mutex;
-use raft_kv_state::Snapshot;
+use raft_kv_state::{Snapshot, Unreadable};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -18,7 +18,7 @@ pub(super) struct Checks {
 #[derive(Clone)]
 enum Known {
     /// The checksum.
-    Checksum(u64),
+    Checksum(Result<u64, Unreadable>),
     /// The state, until somebody asks.
     State(Box<Snapshot>),
 }
@@ -26,7 +26,7 @@ enum Known {
 impl Checks {
     pub(super) fn new() -> Self {
         Self {
-            latest: Mutex::new((0, Known::Checksum(0))),
+            latest: Mutex::new((0, Known::Checksum(Ok(0)))),
             index: watch::Sender::new(0),
         }
     }
@@ -44,7 +44,7 @@ impl Checks {
 
     /// The checksum behind the entry at this index, once this member has applied it. `None`: it does not
     /// get there soon, or another comparison has begun.
-    pub(super) async fn at(&self, index: u64) -> Option<u64> {
+    pub(super) async fn at(&self, index: u64) -> Option<Result<u64, Unreadable>> {
         let mut applied = self.index.subscribe();
         let arrived = applied.wait_for(|latest| *latest >= index);
         drop(timeout(CHECKSUM_WAIT_MAX, arrived).await.ok()?.ok()?);

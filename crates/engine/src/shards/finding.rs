@@ -1,10 +1,10 @@
 //! Finds the records of a shard's keys.
 
-use raft_kv_state::{Disk, Record, Seen, Sought};
+use raft_kv_state::{Disk, Record, Seen, Sought, Unreadable};
 
 use crate::limits::{FOUND_BYTES_MAX, QUERY_WAIT, READ_CACHED_MAX};
 
-use super::{KeptShard, Unreadable, unless_damaged};
+use super::KeptShard;
 
 impl KeptShard {
     /// The record of a key that is held here.
@@ -29,7 +29,7 @@ impl KeptShard {
             let may_wait = is_query && !self.may_be_held();
             may_wait.then(|| self.state.try_lock_for(QUERY_WAIT))?
         })?;
-        (!state.shard.damage().is_there()).then(|| state.shard.seek(key))
+        Some(state.shard.seek(key))
     }
 
     /// See [`Seen::look`]. Who does not wait for the disk waits for an entry as a query does.
@@ -37,13 +37,10 @@ impl KeptShard {
         if disk == Disk::NotWaitedFor {
             return Ok(self
                 .seek_now(key, true)
-                .is_some_and(|it| seen.look(&it, disk)));
+                .is_some_and(|it| seen.look(&it, disk) == Ok(true)));
         }
-        let state = self.state.lock();
-        let (sought, damage) = (state.shard.seek(key), state.shard.damage().clone());
-        drop(state);
-        seen.look(&sought, disk);
-        unless_damaged(true, &damage)
+        let sought = self.state.lock().shard.seek(key);
+        seen.look(&sought, disk)
     }
 
     /// Brings the keys of the entries that come next into the system's memory. Were the disk waited for as they are
@@ -59,16 +56,17 @@ impl KeptShard {
     pub(crate) fn find_all(&self, keys: &[&[u8]]) -> Result<Vec<Option<Record>>, Unreadable> {
         let state = self.state.lock();
         let sought: Vec<_> = keys.iter().map(|key| state.shard.seek(key)).collect();
-        let damage = state.shard.damage().clone();
         drop(state);
         // The first one is read at once anyway.
         Sought::ask_ahead(sought.iter().skip(1).cloned());
         let mut bytes = 0;
         let records = sought.iter().map_while(|sought| {
             let record = (bytes < FOUND_BYTES_MAX).then(|| sought.record())?;
-            bytes += record.as_ref().map_or(0, |it| it.value.length());
+            if let Ok(Some(record)) = &record {
+                bytes += record.value.length();
+            }
             Some(record)
         });
-        unless_damaged(records.collect(), &damage)
+        records.collect()
     }
 }

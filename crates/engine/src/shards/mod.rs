@@ -25,8 +25,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, Copied, Damage, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, Portion,
-    Restoring, Shard, Snapshot, Untold, UntoldWanted, Walk,
+    Answer, Copied, ENTRY_FORMAT, Ended, EntryError, IdStanding, Luggage, Origin, OwnedRecords,
+    Portion, Restoring, Shard, Snapshot, Unreadable, Untold, UntoldWanted,
 };
 
 use crate::limits::{FEED_BYTES_MIN, GROUP_BYTES};
@@ -91,13 +91,6 @@ enum Saved {
     In(u64),
 }
 
-/// Keys that rest on disk cannot be read any more.
-pub(crate) struct Unreadable;
-
-fn unless_damaged<T>(read: T, damage: &Damage) -> Result<T, Unreadable> {
-    (!damage.is_there()).then_some(read).ok_or(Unreadable)
-}
-
 /// What the writer of an entry hears of it.
 #[derive(Debug)]
 pub(crate) struct Taken {
@@ -109,19 +102,6 @@ pub(crate) struct Taken {
     pub(crate) now_ms: u64,
     /// What else came of it, as [`Applied::told`](raft_kv_state::Applied::told) has it.
     pub(crate) told: Vec<u8>,
-}
-
-/// Records of a shard from a hash on, in the order of their hashes, as they were at one moment.
-#[derive(Clone, Debug)]
-pub struct OwnedRecords {
-    /// The hash behind the last one that the shard owned.
-    pub end: u32,
-    /// How many keys it had in all.
-    pub keys: u64,
-    /// The records. If some could not be read, `damage` says so once they are missing.
-    pub walk: Walk,
-    /// See `walk`.
-    pub damage: Damage,
 }
 
 impl KeptShard {
@@ -234,7 +214,7 @@ impl KeptShard {
     /// Whether some of them have turned out not to be readable. Does not wait to know.
     pub(crate) fn is_damaged(&self) -> bool {
         let state = self.rests().then(|| self.state.try_lock()).flatten();
-        state.is_some_and(|state| state.shard.damage().is_there())
+        state.is_some_and(|state| state.shard.is_damaged())
     }
 
     /// Whether the disk has refused a read of them since this was last asked.
@@ -327,8 +307,7 @@ impl KeptShard {
     ) -> Result<Option<Copied>, Unreadable> {
         // The keys are written while the shard goes on.
         let shard = self.state.lock().shard.clone();
-        let copied = shard.copy(transfer, after, from, bytes);
-        unless_damaged(copied, shard.damage())
+        shard.copy(transfer, after, from, bytes)
     }
 
     /// See [`Shard::luggage`].
@@ -345,20 +324,13 @@ impl KeptShard {
     ) -> Result<Ended, Unreadable> {
         // They are looked for while the shard goes on.
         let shard = self.state.lock().shard.clone();
-        let ended = shard.ended(now_ms, is_told, portion);
-        unless_damaged(ended, shard.damage())
+        shard.ended(now_ms, is_told, portion)
     }
 
-    /// The owned records from a hash on that live at a time; `None` if the shard does not own that.
-    pub(crate) fn records(&self, from: u32, now_ms: u64) -> Option<OwnedRecords> {
-        let State { shard, .. } = &*self.state.lock();
-        let own = shard.range().filter(|own| own.contains(from))?;
-        Some(OwnedRecords {
-            end: own.end(),
-            keys: shard.tally().keys,
-            walk: shard.records(from, now_ms),
-            damage: shard.damage().clone(),
-        })
+    /// See [`Shard::owned`]; and the entry that they stand behind.
+    pub(crate) fn records(&self, from: u32, now_ms: u64) -> Option<(u64, OwnedRecords)> {
+        let state = self.state.lock();
+        Some((state.applied, state.shard.owned(from, now_ms)?))
     }
 
     /// See [`Shard::answer_alone`].
@@ -381,22 +353,6 @@ impl KeptShard {
     /// The latest changes of keys behind an entry; see [`Feed::read`].
     pub(crate) fn changes(&self, wanted: &Wanted) -> Vec<u8> {
         self.feed.read(wanted)
-    }
-
-    /// The owned keys from a hash on that live at a time, as they are behind one entry; see [`feed_page`].
-    /// `None`: the shard does not own that hash, or some cannot be read.
-    pub(crate) fn page(&self, from: u32, now_ms: u64, bytes_max: usize) -> Option<Vec<u8>> {
-        let (index, damage, records) = {
-            let state = self.state.lock();
-            let own = state.shard.range().filter(|own| own.contains(from))?;
-            (
-                state.applied,
-                state.shard.damage().clone(),
-                (own.end(), state.shard.records(from, now_ms)),
-            )
-        };
-        let page = feed_page(index, records.0, records.1, bytes_max);
-        unless_damaged(page, &damage).ok()
     }
 
     /// Waits for an entry behind this one; see [`Feed::comes`].
@@ -440,7 +396,7 @@ impl KeptShard {
     }
 
     /// The checksum of the state behind an entry that asks for it; see [`Checks::at`].
-    pub(crate) async fn checksum(&self, index: u64) -> Option<u64> {
+    pub(crate) async fn checksum(&self, index: u64) -> Option<Result<u64, Unreadable>> {
         self.checks.at(index).await
     }
 

@@ -79,7 +79,7 @@ fn apply(shard: &KeptShard, indices: impl IntoIterator<Item = u64>) {
 }
 
 fn pieces(mut state: Snapshot) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| state.next_piece()).collect()
+    std::iter::from_fn(|| state.next_piece().unwrap()).collect()
 }
 
 fn state(shard: &KeptShard) -> Vec<Vec<u8>> {

@@ -405,7 +405,7 @@ fn compare(process: &Arc<Process>, group: u32, index: u64) {
 fn tell_checksum(process: &Arc<Process>, group: u32, index: u64) {
     let process = process.clone();
     drop(tokio::spawn(async move {
-        if let Some(chain) = process.engine.shard_checksum(group, index).await {
+        if let Ok(Some(chain)) = process.engine.shard_checksum(group, index).await {
             let place = process.way.place;
             process.tell(Fact::State {
                 place,

@@ -55,12 +55,20 @@ pub fn descriptor(group: u32, passes: bool) -> Bytes {
 /// entries, so it has no index.
 pub fn state(engine: &Engine, group: u32) -> Option<Machine> {
     let (_, snapshot) = engine.shard_state(group)?;
-    let records = engine.records(group, HashRange::FULL.start(), 0)?.walk;
-    let lasting = records.filter(|record| !lives::is_mortal(word(&record.key, 0)));
+    let mut owned = engine.records(group, HashRange::FULL.start(), 0)?;
+    let mut records = Vec::new();
+    let take = |record| {
+        records.push(record);
+        false
+    };
+    owned.page(usize::MAX, take).ok()?;
+    let lasting = records
+        .into_iter()
+        .filter(|record| !lives::is_mortal(word(&record.key, 0)));
     let keys = lasting.map(|record| (word(&record.key, 0), list_of(&record.value)));
     Some(Machine {
         index: 0,
-        chain: snapshot.compare(),
+        chain: snapshot.compare().ok()?,
         keys: keys.collect(),
     })
 }

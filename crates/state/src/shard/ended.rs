@@ -6,6 +6,7 @@ use raft_kv_routing::KeyHash;
 use crate::amount::Amount;
 use crate::entry::{Change, Commands, Line, Section};
 use crate::limits::{ALARMS_TOGETHER, ENDED_BYTES, ENDED_TOGETHER, ENDED_VALUES_BYTES};
+use crate::table::Unreadable;
 
 use super::Shard;
 
@@ -36,8 +37,7 @@ pub struct Portion {
 impl Shard {
     /// Owned keys of which something is due by a time: a bounded number of them. `is_told`: the program's hook
     /// is to hear of the end of their lives.
-    #[must_use]
-    pub fn ended(&self, now_ms: u64, is_told: bool, portion: Portion) -> Ended {
+    pub fn ended(&self, now_ms: u64, is_told: bool, portion: Portion) -> Result<Ended, Unreadable> {
         let keys_max = ENDED_TOGETHER.max(portion.keys.into());
         let alarms_max = ALARMS_TOGETHER.max(portion.keys as usize);
         let bytes_max = ENDED_BYTES.saturating_mul((keys_max / ENDED_TOGETHER) as usize);
@@ -78,6 +78,6 @@ impl Shard {
         if ended.keys == 0 && ended.alarms.is_empty() {
             ended.next_ms = self.table.first_end(self.range);
         }
-        ended
+        self.damage.spares(ended)
     }
 }

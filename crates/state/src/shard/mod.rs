@@ -5,6 +5,7 @@ mod ended;
 mod hooks;
 mod keys;
 mod lines;
+mod owned;
 mod parking;
 mod reading_ahead;
 mod receiving;
@@ -21,7 +22,7 @@ use raft_kv_routing::{HashRange, KeyspaceHasher};
 use crate::entry::{Entry, EntryError, Origin, Section};
 use crate::limits::WARMED_KEYS;
 use crate::sessions::{IdStanding, Sessions, Standing};
-use crate::table::{Damage, Record, Sought, Table, Walk};
+use crate::table::{Damage, Sought, Table};
 use crate::tally::Tally;
 
 pub(crate) use hooks::Hooks;
@@ -30,6 +31,7 @@ use lines::Taking;
 pub use answer::{Answer, Applied, Changed, Effect, Rejection, Reply};
 pub use ended::{Ended, Portion};
 pub(crate) use hooks::HookPart;
+pub use owned::OwnedRecords;
 pub use parking::Parked;
 pub(crate) use parking::Parking;
 pub use sending::Copied;
@@ -195,23 +197,25 @@ impl Shard {
     }
 
     /// The record of a key that the shard owns.
-    #[must_use]
-    pub fn find(&self, key: &[u8]) -> Option<Record> {
+    #[cfg(test)]
+    pub(crate) fn find(&self, key: &[u8]) -> Option<crate::Record> {
         let hash = self.hasher.hash(key);
-        self.owns(hash.hash).then(|| self.seek(key).record())?
+        self.owns(hash.hash)
+            .then(|| self.seek(key).record().unwrap())?
     }
 
     /// Finds the record of a key that is held here, also of one that the shard has given up. Its leader goes
     /// on answering from it until it has told of the hand-over: before that nobody else does.
     #[must_use]
     pub fn seek<'a>(&self, key: &'a [u8]) -> Sought<'a> {
-        self.table.seek(self.hasher.hash(key), key)
+        self.table
+            .seek(self.hasher.hash(key), key, self.damage.clone())
     }
 
     /// Whether keys that rest could not be read.
     #[must_use]
-    pub fn damage(&self) -> &Damage {
-        &self.damage
+    pub fn is_damaged(&self) -> bool {
+        self.damage.is_there()
     }
 
     /// About how many bytes of memory the keys take that do not rest in a file.
@@ -236,16 +240,6 @@ impl Shard {
     #[must_use]
     pub fn rests(&self) -> bool {
         self.table.rests()
-    }
-
-    /// The owned records from a hash on that live at a time, 0 for all, in order, as they are now. Takes no
-    /// time; the state may go on changing while they are read.
-    #[must_use]
-    pub fn records(&self, from: u32, now_ms: u64) -> Walk {
-        let own = self
-            .range
-            .and_then(|own| HashRange::new(from.max(own.start()), own.end()).ok());
-        self.table.living(own, now_ms)
     }
 
     /// The owned range, if there is one.

@@ -13,7 +13,7 @@ use crate::coding::put_number;
 use crate::entry::{Certificate, Transfer};
 use crate::limits::{COPIED_KEY_BYTES, KEYS_TOGETHER};
 use crate::sessions::Luggage;
-use crate::table::Walks;
+use crate::table::{Unreadable, Walks};
 
 use super::{Applied, Ending, Rejection, Reply, Shard, Status};
 
@@ -35,13 +35,20 @@ impl Shard {
     /// Keys of the range that the transfer moves away, from a hash on, which changed after a version
     /// (0: all of them): about so many bytes, fewer where they are far apart. Those of one hash stay together. `None` when the transfer
     /// sends nothing from here.
-    #[must_use]
-    pub fn copy(&self, transfer: u64, after: u64, from: u32, bytes: usize) -> Option<Copied> {
+    pub fn copy(
+        &self,
+        transfer: u64,
+        after: u64,
+        from: u32,
+        bytes: usize,
+    ) -> Result<Option<Copied>, Unreadable> {
         let range = match &self.status {
-            Status::Copying { transfer: of, .. } | Status::HandedOver { transfer: of, .. } => {
-                (of.number == transfer).then_some(of.range)?
+            Status::Copying { transfer: of, .. } | Status::HandedOver { transfer: of, .. }
+                if of.number == transfer =>
+            {
+                of.range
             }
-            _ => return None,
+            _ => return Ok(None),
         };
         let up_to = |end| HashRange::new(from.max(range.start()), end).ok();
         let count_max = KEYS_TOGETHER.max(bytes as u64 / COPIED_KEY_BYTES);
@@ -74,7 +81,7 @@ impl Shard {
             copied.count += 1;
             latest = Some(hash);
         }
-        Some(copied)
+        self.damage.spares(Some(copied))
     }
 
     /// What would go along with the keys of a range, in its certificate.

@@ -36,6 +36,6 @@ impl Indexing {
     #[must_use]
     pub fn finish(self) -> Option<Vec<u8>> {
         let (state, index) = self.0?.finish_indexed().ok()?;
-        (!state.damage().is_there()).then_some(index)
+        (!state.is_damaged()).then_some(index)
     }
 }

@@ -21,7 +21,7 @@ use crate::coding::{put_bytes, put_number};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
 use crate::shard::{HookPart, Shard, Unsaved};
-use crate::table::{Record, Table, Walk, Walks};
+use crate::table::{Record, Table, Unreadable, Walk, Walks};
 
 use blocks::Blocks;
 
@@ -163,45 +163,36 @@ impl Snapshot {
     /// [rest](Restoring::resting) in the snapshot.
     #[must_use]
     pub fn index(&self) -> Option<Vec<u8>> {
-        Some(index(&self.shard, self.since, self.blocks.as_ref()?))
+        let index = index(&self.shard, self.since, self.blocks.as_ref()?);
+        self.shard.damage.spares(index).ok()
     }
 
     /// The next piece; `None` after the last.
-    pub fn next_piece(&mut self) -> Option<Vec<u8>> {
+    pub fn next_piece(&mut self) -> Result<Option<Vec<u8>>, Unreadable> {
         if self.stream.len() - self.given < PIECE_LENGTH {
             self.stream.drain(..self.given);
             self.position += self.given as u64;
             self.given = 0;
             while self.stream.len() < PIECE_LENGTH && self.write_unit() {}
         }
-        let rest = &self.stream[self.given..];
+        let rest = self.shard.damage.spares(&self.stream[self.given..])?;
         let mut piece = rest[..rest.len().min(PIECE_LENGTH)].to_vec();
         let (head, content) = piece.split_at_mut(CHECKSUM_BYTES);
         if content.is_empty() {
-            return None;
+            return Ok(None);
         }
         self.given += content.len();
         self.checksum = checksum(self.checksum, content);
         head.copy_from_slice(&self.checksum.to_le_bytes());
-        Some(piece)
-    }
-
-    /// The state that the snapshot is of.
-    #[must_use]
-    pub fn state(&self) -> &Shard {
-        &self.shard
+        Ok(Some(piece))
     }
 
     /// Reads all of it for the checksum of the state, which is equal on equal replicas. That leaves out the gaps in
-    /// what the hook is to be told: earlier releases keep none. It is 0 where keys cannot be read.
-    #[must_use]
-    pub fn compare(mut self) -> u64 {
+    /// what the hook is to be told: earlier releases keep none.
+    pub fn compare(mut self) -> Result<u64, Unreadable> {
         self.is_compared = true;
-        while self.next_piece().is_some() {}
-        match self.shard.damage.is_there() {
-            true => 0,
-            false => self.checksum,
-        }
+        while self.next_piece()?.is_some() {}
+        Ok(self.checksum)
     }
 
     /// Appends the next unit to the stream, if there is one.

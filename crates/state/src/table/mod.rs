@@ -7,6 +7,7 @@
 //! Records can rest in a file; then only what changes is in memory.
 
 mod at_hand;
+mod damage;
 mod ends;
 mod first_end;
 mod hurry;
@@ -37,8 +38,10 @@ use span::Span;
 use total::Total;
 use walk::Only;
 
+pub(crate) use damage::Damage;
+pub use damage::Unreadable;
 pub use hurry::Hurry;
-pub use resting::{Damage, Disk};
+pub use resting::Disk;
 pub(crate) use resting::{Shelf, overlaid};
 pub(crate) use runs::{Run, add_to_runs};
 pub use seen::Seen;
@@ -172,21 +175,24 @@ pub struct Sought<'a> {
     span: Span,
     hash: KeyHash,
     key: &'a [u8],
+    damage: Damage,
 }
 
 impl Sought<'_> {
-    /// The record of the key; `None` where that would have to wait for a disk.
+    /// The record of the key; `None` where that would have to wait for a disk, or fail.
     #[must_use]
     pub fn record_at_hand(&self) -> Option<Option<Record>> {
-        self.leaf
-            .find(self.span, self.hash, self.key, Disk::NotWaitedFor)
+        self.find(Disk::NotWaitedFor).ok()?
     }
 
     /// The record of the key. Where it rests that waits for a file.
-    #[must_use]
-    pub fn record(&self) -> Option<Record> {
-        self.leaf
-            .find(self.span, self.hash, self.key, Disk::WaitedFor)?
+    pub fn record(&self) -> Result<Option<Record>, Unreadable> {
+        Ok(self.find(Disk::WaitedFor)?.flatten())
+    }
+
+    fn find(&self, disk: Disk) -> Result<Option<Option<Record>>, Unreadable> {
+        let found = self.leaf.find(self.span, self.hash, self.key, disk);
+        self.damage.spares(found)
     }
 }
 
@@ -220,7 +226,7 @@ impl Table {
     }
 
     /// Finds the record of a key. Takes no time.
-    pub(crate) fn seek<'a>(&self, hash: KeyHash, key: &'a [u8]) -> Sought<'a> {
+    pub(crate) fn seek<'a>(&self, hash: KeyHash, key: &'a [u8], damage: Damage) -> Sought<'a> {
         let (leaf, span) = self.root.leaf(hash.hash);
         let leaf = leaf.clone();
         Sought {
@@ -228,6 +234,7 @@ impl Table {
             span,
             hash,
             key,
+            damage,
         }
     }
 

@@ -2,7 +2,6 @@
 //! that have changed since.
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use raft_kv_routing::{HashRange, KeyHash};
@@ -15,23 +14,6 @@ use super::ends::{Moments, NEVER};
 use super::runs::Run;
 use super::total::Total;
 
-/// Whether a state is of no use any more, because keys that rest cannot be read. Its clones share it.
-#[derive(Clone, Debug, Default)]
-pub struct Damage(Arc<AtomicBool>);
-
-impl Damage {
-    /// Whether that is so.
-    #[must_use]
-    pub fn is_there(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    /// Some could not be read.
-    pub(crate) fn happened(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// What is done where a record is on a disk, and nowhere in the system's memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disk {
@@ -41,7 +23,7 @@ pub enum Disk {
     NotWaitedFor,
 }
 
-/// Gives records back that stand on it. One that cannot gives none, and says so by its [`Damage`].
+/// Gives records back that stand on it. One that cannot gives none, and says so by its [`Damage`](super::Damage).
 pub(crate) trait Shelf: Debug + Send + Sync {
     /// The record of a key, if there is one; `None`: the look was given up.
     fn find(&self, hash: KeyHash, key: &[u8], disk: Disk) -> Option<Option<Record>>;

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Weak};
 
 use super::node::Node;
-use super::{Disk, Record, Shelf, Sought};
+use super::{Disk, Record, Shelf, Sought, Unreadable};
 
 /// See the module. It shares the value with the table, as long as that has it in memory.
 #[derive(Debug, Default)]
@@ -23,19 +23,19 @@ impl Seen {
     }
 
     /// Looks at the key, which is the same each time. `false`: that was given up, and nothing has changed.
-    pub fn look(&mut self, sought: &Sought<'_>, disk: Disk) -> bool {
+    pub fn look(&mut self, sought: &Sought<'_>, disk: Disk) -> Result<bool, Unreadable> {
         let shelf = match &sought.leaf {
             Node::Resting(resting) => resting.shelf_of(sought.hash, sought.key),
             _ => None,
         };
         let shelf = shelf.map(Arc::downgrade);
         if matches!((&self.shelf, &shelf), (Some(was), Some(is)) if was.ptr_eq(is)) {
-            return true;
+            return sought.damage.spares(true);
         }
-        let Some(record) = sought.leaf.find(sought.span, sought.hash, sought.key, disk) else {
-            return false;
+        let Some(record) = sought.find(disk)? else {
+            return Ok(false);
         };
         *self = Self { record, shelf };
-        true
+        Ok(true)
     }
 }

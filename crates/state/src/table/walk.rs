@@ -106,7 +106,11 @@ impl Walk {
     /// Goes on for whoever cannot wait for long: until `take` says that it has enough, or much was looked at beside
     /// the `bytes` that it is after. So a page may be empty. The records of one hash stay together. Returns the
     /// hash to go on from, unless none is left.
-    pub fn page(&mut self, bytes: usize, mut take: impl FnMut(Record) -> bool) -> Option<u32> {
+    pub(crate) fn page(
+        &mut self,
+        bytes: usize,
+        mut take: impl FnMut(Record) -> bool,
+    ) -> Option<u32> {
         let range = self.range?;
         let effort_max = bytes.saturating_add(PAGE_EFFORT_BYTES);
         let (mut is_full, mut last) = (false, range.start());

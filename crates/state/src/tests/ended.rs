@@ -71,7 +71,12 @@ fn set(shard: &mut Shard, index: u64, keys: std::ops::Range<u64>, ends_ms: u64) 
 fn more_go_at_a_time_where_that_is_wanted() {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
     set(&mut shard, 1, 0..30_000, 50);
-    let given = |keys| shard.ended(50, true, Portion { keys, bytes: 0 }).keys;
+    let given = |keys| {
+        shard
+            .ended(50, true, Portion { keys, bytes: 0 })
+            .unwrap()
+            .keys
+    };
     assert_eq!([7, 25_000].map(given), [ENDED_TOGETHER, 25_000]);
 }
 
@@ -83,12 +88,13 @@ fn a_bounded_number_goes_at_a_time_until_none_is_left() {
     set(&mut shard, 2, count..count + 3, 60_000);
     let next_ms = shard
         .ended(49_999, false, Portion::default())
+        .unwrap()
         .next_ms
         .unwrap();
     assert!((45_000..=50_000).contains(&next_ms));
     let mut slices = Vec::new();
     loop {
-        let ended = shard.ended(50_000, false, Portion::default());
+        let ended = shard.ended(50_000, false, Portion::default()).unwrap();
         if ended.keys == 0 {
             assert!((55_000..=60_000).contains(&ended.next_ms.unwrap()));
             break;
@@ -105,7 +111,7 @@ fn a_bounded_number_goes_at_a_time_until_none_is_left() {
 fn what_was_set_anew_stays_and_so_does_what_has_not_ended_by_the_time_of_the_entry() {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
     set(&mut shard, 1, 0..3, 50);
-    let ended = shard.ended(50, false, Portion::default());
+    let ended = shard.ended(50, false, Portion::default()).unwrap();
     set(&mut shard, 2, 1..2, 90);
     let mut early = shard.clone();
     early.apply(3, &entry(49, &ended.sections)).unwrap();
@@ -119,7 +125,7 @@ fn what_was_set_anew_stays_and_so_does_what_has_not_ended_by_the_time_of_the_ent
 fn the_hook_is_to_be_told_with_the_value_that_was_there() {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
     set(&mut shard, 1, 5..6, 50);
-    let ended = shard.ended(70, true, Portion::default());
+    let ended = shard.ended(70, true, Portion::default()).unwrap();
     shard.apply(2, &entry(70, &ended.sections)).unwrap();
     let key = 5_u64.to_le_bytes();
     // Its index; the key; no argument, which only the end of a life has; no outcome; the value and none.
@@ -147,11 +153,12 @@ fn a_key_with_an_alarm_stays_and_is_named_when_that_is_due() {
         (45_000..=50_000).contains(
             &shard
                 .ended(49_999, false, Portion::default())
+                .unwrap()
                 .next_ms
                 .unwrap()
         )
     );
-    let due = shard.ended(60_000, false, Portion::default());
+    let due = shard.ended(60_000, false, Portion::default()).unwrap();
     assert_eq!(due.keys, 1);
     let key = 5_u64.to_le_bytes();
     let hash = shard.find(&key).unwrap().hash;

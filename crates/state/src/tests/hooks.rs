@@ -220,7 +220,7 @@ fn replicas_are_not_compared_by_values_that_the_hook_did_not_see_come() {
         let between = unheard(&entry(1, 5, &[Act::Set(value)], 2));
         shard.apply(2, &between).unwrap();
         shard.apply(3, &entry(2, 5, &[Act::Set(3)], 3)).unwrap();
-        (untold(&shard, 0), Snapshot::of(&shard).compare())
+        (untold(&shard, 0), Snapshot::of(&shard).compare().unwrap())
     };
     // The first is what earlier releases made of both.
     let (same, other) = (after(1), after(2));
@@ -319,7 +319,7 @@ fn what_waits_goes_with_its_keys() {
     };
     step(&mut receiver, 1, Step::Expect(transfer(1)));
     step(&mut sender, 20, Step::Begin(transfer(2)));
-    let keys = sender.copy(1, 0, 0, usize::MAX).unwrap().keys;
+    let keys = sender.copy(1, 0, 0, usize::MAX).unwrap().unwrap().keys;
     step(
         &mut receiver,
         2,

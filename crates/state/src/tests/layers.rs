@@ -28,7 +28,7 @@ impl Layers {
         if !writing.is_layer() {
             self.0.clear();
         }
-        let pieces = std::iter::from_fn(|| writing.next_piece()).collect();
+        let pieces = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
         self.0
             .push((Kept(Arc::new(pieces)), writing.index().unwrap()));
     }
@@ -87,7 +87,7 @@ proptest! {
             let (read, index) = layers.reading(indexes).unwrap().finish_indexed().unwrap();
             prop_assert!(snapshot(&read) == snapshot(&model));
             prop_assert_eq!(read.tally(), model.tally());
-            prop_assert_eq!(read.ended(20_000, true, Portion::default()), model.ended(20_000, true, Portion::default()));
+            prop_assert_eq!(read.ended(20_000, true, Portion::default()).unwrap(), model.ended(20_000, true, Portion::default()).unwrap());
             let changed = |shard: &Shard| shard.table.changed(Some(HashRange::FULL), before);
             prop_assert!(changed(&read).eq(changed(&model)));
             for key in (0..2 * keys).step_by(5).map(u16::to_le_bytes) {
@@ -182,7 +182,7 @@ fn take_in_keys_of_another_shard_without_those_that_came_before() {
             for turn in turns {
                 let after = sender.changes;
                 change_some(&mut sender, turn);
-                let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().keys;
+                let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().unwrap().keys;
                 for shard in [&mut shard, &mut model] {
                     step(shard, Step::Install { transfer: 1, keys });
                     change_some(shard, turn);
@@ -194,7 +194,7 @@ fn take_in_keys_of_another_shard_without_those_that_came_before() {
         }
         let after = sender.changes;
         change_some(&mut sender, 7);
-        let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().keys;
+        let keys = &sender.copy(1, after, 0, usize::MAX).unwrap().unwrap().keys;
         let Reply::HandedOver(certificate) = step(&mut sender, Step::HandOver { transfer: 1 })
         else {
             panic!("it was not handed over");

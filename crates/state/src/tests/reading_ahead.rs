@@ -80,7 +80,7 @@ impl Pair {
             .collect();
         pair.entry(&keys);
         let mut writing = Snapshot::of(&pair.awake).indexed();
-        let pieces = std::iter::from_fn(|| writing.next_piece()).collect();
+        let pieces = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
         let file = Watched(Kept(Arc::new(pieces)), pair.reads.clone());
         let mut reading = Restoring::new(KEYSPACE).resting(Box::new(file));
         reading.read(&writing.index().unwrap()).unwrap();
@@ -251,6 +251,6 @@ fn a_walk_in_a_hurry_gives_all_or_nothing_and_never_waits() {
         assert_eq!(Hurry::read(count), is_cached.then_some(2_000));
         assert_eq!(pair.reads().patient, 0);
         assert_eq!(count(), 2_000);
-        assert!(!pair.resting.damage().is_there());
+        assert!(!pair.resting.is_damaged());
     }
 }

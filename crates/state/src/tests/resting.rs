@@ -51,7 +51,7 @@ fn rested(pieces: &[Vec<u8>], kept: Kept) -> Shard {
 /// The same state from the index of its snapshot, where its keys rest.
 pub(super) fn by_index(shard: &Shard) -> Shard {
     let mut writing = Snapshot::of(shard).indexed();
-    let pieces = std::iter::from_fn(|| writing.next_piece()).collect();
+    let pieces = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
     let index = writing.index().unwrap();
     rested(&[index], Kept(Arc::new(pieces)))
 }
@@ -116,8 +116,8 @@ proptest! {
                 prop_assert_eq!(shard.bytes(), 0);
             }
             let key = key % keys;
-            let sought = awake.seek(&key.to_le_bytes()).record();
-            prop_assert_eq!(shard.seek(&key.to_le_bytes()).record(), sought);
+            let sought = awake.seek(&key.to_le_bytes()).record().unwrap();
+            prop_assert_eq!(shard.seek(&key.to_le_bytes()).record().unwrap(), sought);
             for shard in [&mut shard, &mut awake] {
                 match length {
                     Some(length) => set(shard, key, length),
@@ -125,7 +125,7 @@ proptest! {
                 }
             }
             prop_assert_eq!(shard.tally(), awake.tally());
-            prop_assert_eq!(shard.ended(20_000, true, Portion::default()), awake.ended(20_000, true, Portion::default()));
+            prop_assert_eq!(shard.ended(20_000, true, Portion::default()).unwrap(), awake.ended(20_000, true, Portion::default()).unwrap());
             let first = |shard: &Shard| shard.table.first_end(Some(range));
             prop_assert_eq!(first(&shard), first(&awake));
         }
@@ -140,7 +140,7 @@ proptest! {
         prop_assert_eq!(cut.walk(all).collect::<Vec<_>>(), expected.walk(all).collect::<Vec<_>>());
         prop_assert_eq!(cut.tally(all), expected.tally(all));
         prop_assert!(snapshot(&shard) == snapshot(&awake));
-        prop_assert!(!shard.damage().is_there());
+        prop_assert!(!shard.is_damaged());
     }
 }
 
@@ -150,7 +150,13 @@ fn take_no_memory_but_for_what_changes() {
     let pieces = snapshot(&shard);
     let mut resting = rested(&pieces, Kept(Arc::new(pieces.clone())));
     assert_eq!((resting.bytes(), resting.tally()), (0, shard.tally()));
-    assert!(resting.seek(&7_u16.to_le_bytes()).record().is_some());
+    assert!(
+        resting
+            .seek(&7_u16.to_le_bytes())
+            .record()
+            .unwrap()
+            .is_some()
+    );
     assert_eq!(resting.bytes(), 0);
     for _ in 0..3 {
         set(&mut resting, 7, 100);
@@ -180,7 +186,7 @@ fn make_room_for_many_more() {
 fn that_cannot_be_read_make_a_state_useless_which_says_so() {
     let shard = filled(1_000);
     let mut writing = Snapshot::of(&shard).indexed();
-    let mut damaged: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+    let mut damaged: Vec<_> = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
     damaged[1][30_000] ^= 1;
     let mut resting = rested(&[writing.index().unwrap()], Kept(Arc::new(damaged)));
     let entry = Entry {
@@ -191,9 +197,10 @@ fn that_cannot_be_read_make_a_state_useless_which_says_so() {
     };
     let entry = entry.encode().unwrap();
     assert!(resting.apply(1, &entry).is_ok());
-    let mut writing = Snapshot::of(&resting);
-    while writing.next_piece().is_some() {}
-    assert!(writing.state().damage().is_there());
+    assert!(Snapshot::of(&resting).compare().is_err());
+    assert!(resting.owned(0, 0).unwrap().page(0, |_| true).is_err());
+    assert!(resting.ended(0, false, Portion::default()).is_err());
+    assert!(resting.seek(&[0, 0]).record().is_err());
     assert_eq!(
         resting.apply(2, &entry).unwrap_err(),
         EntryError::Unreadable
@@ -204,7 +211,7 @@ fn that_cannot_be_read_make_a_state_useless_which_says_so() {
 fn are_found_by_an_index_that_is_short_and_whole() {
     let shard = filled(10_000);
     let mut writing = Snapshot::of(&shard).indexed();
-    let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+    let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
     let index = writing.index().unwrap();
     assert!(index.len() * 5 < pieces.concat().len(), "{}", index.len());
     let read = |index: &[u8]| {
@@ -228,7 +235,7 @@ fn are_not_waited_for_by_who_cannot_wait() {
     let at_hand = |key: u16| shard.seek(&key.to_le_bytes()).record_at_hand();
     let found = [0, 1, 100].map(|key| at_hand(key).map(|record| record.is_some()));
     assert_eq!(found, [None, Some(true), Some(false)]);
-    assert!(!shard.damage().is_there());
+    assert!(!shard.is_damaged());
 }
 
 #[test]
@@ -236,14 +243,14 @@ fn that_are_large_are_read_one_by_one() {
     let mut shard = filled(0);
     (0..8).for_each(|key| set(&mut shard, key, 210_000));
     let mut writing = Snapshot::of(&shard).indexed();
-    let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+    let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
     // The file ends within the second value.
     let file = Kept(Arc::new(pieces[..4].to_vec()));
     let resting = rested(&[writing.index().unwrap()], file);
     let first = shard.records(0, 0).next().unwrap();
     assert!(resting.records(0, 0).next().as_ref() == Some(&first));
     assert!(resting.find(&first.key) == Some(first));
-    assert!(!resting.damage().is_there());
+    assert!(!resting.is_damaged());
 }
 
 fn index_of(pieces: &[Vec<u8>]) -> Option<Vec<u8>> {
@@ -259,7 +266,7 @@ fn get_the_index_of_their_writer_from_pieces_that_pass_by() {
         let mut shard = filled(0);
         (0..keys).for_each(|key| set(&mut shard, key, length));
         let mut writing = Snapshot::of(&shard).indexed();
-        let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece()).collect();
+        let pieces: Vec<_> = std::iter::from_fn(|| writing.next_piece().unwrap()).collect();
         assert!(index_of(&pieces) == writing.index(), "{keys} keys");
     }
 }
@@ -286,7 +293,7 @@ fn one_that_was_seen_is_read_again_only_from_another_snapshot() {
     let key = 7_u16.to_le_bytes();
     let mut seen = Seen::default();
     let mut look = |shard: &Shard, disk| {
-        let has_looked = seen.look(&shard.seek(&key), disk);
+        let has_looked = seen.look(&shard.seek(&key), disk).unwrap();
         has_looked.then(|| seen.record().map(|it| it.value.length()))
     };
     let mut shard = by_index(&filled(100));

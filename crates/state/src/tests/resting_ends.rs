@@ -45,16 +45,27 @@ fn resting(length: usize, ends_ms: u64) -> (Shard, impl Fn() -> usize) {
 #[test]
 fn are_read_once_until_one_is_due() {
     let (shard, read) = resting(100, 4_000);
-    assert_eq!(shard.clone().ended(1, false, Portion::default()).keys, 0);
+    assert_eq!(
+        shard
+            .clone()
+            .ended(1, false, Portion::default())
+            .unwrap()
+            .keys,
+        0
+    );
     assert!(read() > 0);
     assert_eq!(
         (
-            shard.clone().ended(3_999, false, Portion::default()).keys,
+            shard
+                .clone()
+                .ended(3_999, false, Portion::default())
+                .unwrap()
+                .keys,
             read()
         ),
         (0, 0)
     );
-    assert!(shard.ended(4_000, false, Portion::default()).keys > 0);
+    assert!(shard.ended(4_000, false, Portion::default()).unwrap().keys > 0);
 }
 
 #[test]
@@ -67,7 +78,13 @@ fn are_not_read_for_each_that_goes() {
 #[test]
 fn are_read_for_some_alarms_at_a_time() {
     let (shard, read) = resting(10_000, ALARM + 1);
-    assert!(!shard.ended(1, false, Portion::default()).alarms.is_empty());
+    assert!(
+        !shard
+            .ended(1, false, Portion::default())
+            .unwrap()
+            .alarms
+            .is_empty()
+    );
     assert!(read() < 2 * ENDED_VALUES_BYTES);
 }
 
@@ -88,7 +105,7 @@ proptest! {
                     None => delete(shard, key),
                 }
             }
-            prop_assert_eq!(shard.ended(now_ms, false, Portion::default()), awake.ended(now_ms, false, Portion::default()));
+            prop_assert_eq!(shard.ended(now_ms, false, Portion::default()).unwrap(), awake.ended(now_ms, false, Portion::default()).unwrap());
         }
     }
 }

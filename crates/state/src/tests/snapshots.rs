@@ -26,7 +26,7 @@ pub(super) fn restore(pieces: &[Vec<u8>]) -> Result<Shard, SnapshotError> {
 }
 
 fn pieces(mut snapshot: Snapshot) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| snapshot.next_piece()).collect()
+    std::iter::from_fn(|| snapshot.next_piece().unwrap()).collect()
 }
 
 /// Gives a key a value of so many bytes, and takes that as the result as well.
@@ -85,7 +85,7 @@ fn pieces_are_bounded_and_hold_the_state_of_their_beginning() {
     assert!(expected.iter().all(|piece| piece.len() <= PIECE_BYTES + 8));
     let mut writing = Snapshot::of(&shard);
     let mut got = Vec::new();
-    while let Some(piece) = writing.next_piece() {
+    while let Some(piece) = writing.next_piece().unwrap() {
         got.push(piece);
         for key in 0..40 {
             set(&mut shard, key * 10 + got.len() as u32, 400 + got.len());
@@ -100,7 +100,7 @@ fn pieces_are_bounded_and_hold_the_state_of_their_beginning() {
 
 #[test]
 fn the_checksum_is_that_of_the_whole_state() {
-    let checksum = |shard: &Shard| Snapshot::of(shard).compare();
+    let checksum = |shard: &Shard| Snapshot::of(shard).compare().unwrap();
     let mut shard = filled();
     let before = checksum(&shard);
     assert_eq!(checksum(&restore(&snapshot(&shard)).unwrap()), before);
@@ -232,7 +232,7 @@ proptest! {
         let before = u64::from_le_bytes(first[..8].try_into().unwrap());
         if let Ok(mut restored) = restore(&[first, seal(before, second)]) {
             set(&mut restored, 1, 4);
-            let _ = restored.copy(3, 0, 0, 100);
+            let _ = restored.copy(3, 0, 0, 100).unwrap();
             prop_assert!(restore(&snapshot(&restored)).is_ok());
         }
     }

@@ -244,6 +244,7 @@ impl Move {
         let (after, from) = self.pass;
         let copied = self.shards[SENDER]
             .copy(self.transfer.number, after, from, 1)
+            .unwrap()
             .unwrap();
         let next_pass = *self.next_pass.get_or_insert(copied.changes);
         match copied.next {

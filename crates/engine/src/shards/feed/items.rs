@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raft_kv_routing::HashRange;
-use raft_kv_state::{Changed, Record, Shard, Transfer, Walk};
+use raft_kv_state::{Changed, OwnedRecords, Record, Shard, Transfer, Unreadable};
 
 /// What stands before an item.
 const CHANGED: u8 = 0;
@@ -218,7 +218,11 @@ impl Changes {
 
 /// Keys as they are behind an entry, of about so many bytes, and the hash to go on from, in the form of changes
 /// that created them. All with the hash of the last one are there.
-pub fn feed_page(index: u64, end: u32, mut records: Walk, bytes_max: usize) -> Vec<u8> {
+pub fn feed_page(
+    index: u64,
+    mut records: OwnedRecords,
+    bytes_max: usize,
+) -> Result<Vec<u8>, Unreadable> {
     let mut items = Vec::new();
     let next = records.page(bytes_max, |record| {
         let changed = Changed {
@@ -228,11 +232,11 @@ pub fn feed_page(index: u64, end: u32, mut records: Walk, bytes_max: usize) -> V
         };
         put_changed(&mut items, index, &changed);
         items.len() >= bytes_max
-    });
+    })?;
     let mut out = (index as f64).to_le_bytes().to_vec();
-    out.extend(next.unwrap_or(end).to_le_bytes());
+    out.extend(next.unwrap_or(records.end).to_le_bytes());
     out.append(&mut items);
-    out
+    Ok(out)
 }
 
 fn is_small(Changed { before, after, .. }: &Changed<'_>) -> bool {
