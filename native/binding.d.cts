@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (cacda356da71ec65) by `npm run build`. Private.
+// Generated from crates/addon/src (65bab0497da08bd2) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -191,6 +191,10 @@ export declare class NativeEngine {
   readShard(group: number, from: number, now: number): NativeShardReading | null
   /** What `next` of a reading of this group gives. */
   readOn(group: number, reading: NativeShardReading, maxBytes: number): Buffer | null | Promise<Buffer | null>
+  /** What has turned out damaged at this node's replica of a group, and is not mended yet. Null once the engine is closed. */
+  damaged(group: number): 'snapshot' | 'state' | null
+  /** Reads the snapshot of that replica to its end. False: something is damaged. */
+  scrub(group: number): Promise<boolean>
   /** The state of a shard, as it is now, or null. */
   shardState(group: number): NativeShardState | null
   /**
@@ -513,6 +517,8 @@ export interface NativeStatistics {
   groupsInDoubt: number
   /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
   groupsCatchingUp: number
+  /** Open groups whose member here is damaged, and not mended yet. */
+  groupsDamaged: number
   /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */
   lagSeconds: number
   /** Whether the disk has not kept up lately, so that others lead where they can. */

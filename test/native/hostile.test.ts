@@ -24,7 +24,7 @@ const METHODS = [
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",
   ...["submit", "refusalHeard", "setRoutes", "removeRoutes", "hashKey", "findGroup", "hostReady"],
-  ...["snapshotPiece", "finishSnapshot", "failSnapshot", "goOnFrom"],
+  ...["snapshotPiece", "finishSnapshot", "failSnapshot", "goOnFrom", "damaged", "scrub"],
 ] as const satisfies readonly (keyof NativeEngine)[];
 
 let engine: NativeEngine;

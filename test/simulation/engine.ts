@@ -369,7 +369,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   statistics(): EngineStatistics {
     return {
       ...{ groups: this.open.size, groupsLeftOver: 0, groupsInDoubt: 0, groupsCatchingUp: 0 },
-      ...{ lagSeconds: 0, isDiskSlow: false, isNetworkSlow: false, snapshots: 0 },
+      ...{ lagSeconds: 0, isDiskSlow: false, isNetworkSlow: false, snapshots: 0, groupsDamaged: 0 },
       ...{ commands: 0, entriesProposed: 0, entriesApplied: 0, commandsRefused: 0 },
       ...{ pendingCommands: 0, pendingBytes: 0, eventBytes: 0, shardBytes: 0 },
       ...{ journalRounds: 0, journalFlushes: 0, journalDiskBytes: 0, journalCachedBytes: 0 },

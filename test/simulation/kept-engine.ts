@@ -267,6 +267,14 @@ export class KeptEngine extends EngineCore implements NativeShards {
     return this.open.get(group)?.shard?.checksumAt(index) ?? null;
   }
 
+  damaged(): null {
+    return null;
+  }
+
+  async scrub(): Promise<boolean> {
+    return true;
+  }
+
   shardState(group: number): KeptShardState | null {
     return this.shard(group)?.state() ?? null;
   }

@@ -12,6 +12,7 @@ import {
 } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import { ADMIN_DRAIN_MS } from "../limits.ts";
+import { mendingNeeds } from "./damage.ts";
 import { findGroup, findNode } from "./finding.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { Quorum } from "./reports.ts";
@@ -111,12 +112,17 @@ export async function safeToStop(ports: AdminPorts, nodeName: string): Promise<S
   const groups = countingOn(ports, id);
   const nodes = new Set(groups.flatMap(({ members }) => members));
   const ids = groups.map((group) => group.id);
-  const quorums = await ports.reports.quorumsOf(nodes, ids);
+  const [quorums, reports] = await Promise.all([
+    ports.reports.quorumsOf(nodes, ids),
+    ports.reports.reports(nodes),
+  ]);
   const gone = ports.unreachable();
   const reasons: { group: string; reason: string }[] = [];
   for (const group of groups) {
     const mayLead = (node: number) => canLead(ports.fleet(), group, node);
-    const reason = whyNot(id, quorums.get(group.id), (node) => !gone.has(node), mayLead);
+    const reason =
+      whyNot(id, quorums.get(group.id), (node) => !gone.has(node), mayLead) ??
+      mendingNeeds(ports, reports, group, id);
     if (reason !== null) reasons.push({ group: group.name, reason });
   }
   return { node: name, safe: reasons.length === 0, reasons };

@@ -9,6 +9,7 @@ import type { FleetNode } from "../fleet/state.ts";
 import { TOP_SHARDS_MAX } from "../limits.ts";
 import { loadRatio } from "../policy.ts";
 import { VERSION } from "../version.ts";
+import { problemsOfDamage } from "./damage.ts";
 import { type Memberships, membershipsOf } from "./members.ts";
 import { problemsOfCode, warningsOfCode } from "./missing-code.ts";
 import { countingOn } from "./moves.ts";
@@ -44,6 +45,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const problems = [
     ...problemsOfStorage(ports),
+    ...problemsOfDamage(ports, found.reports),
     ...problemsOf(nodes, groups),
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))

@@ -11,6 +11,7 @@ import type { Host } from "../host/host.ts";
 import { ADMIN_CALL_MS, ADMIN_POLL_MS, VERIFY_CALL_MS } from "../limits.ts";
 import { residentBytes } from "../metrics/process-memory.ts";
 import type { NativeEngine } from "../native/engine.ts";
+import { isUnreadable } from "../native/failures.ts";
 import { VERSION } from "../version.ts";
 import { catchingUp, fallenBehind } from "./behind.ts";
 
@@ -23,6 +24,9 @@ const CALL = {
   details: "admin.details",
   checksum: "admin.checksum",
 } as const;
+
+/** What a node says in place of the checksum of a replica that is damaged. */
+export const DAMAGED = "damaged";
 
 /** What a node says of itself. */
 export interface NodeReport {
@@ -39,6 +43,8 @@ export interface NodeReport {
   readonly requestsInFlight: number;
   /** What is wrong there although it serves, a sentence each; older nodes do not say. */
   readonly problems?: readonly string[];
+  /** By groups, what is damaged there and not mended yet; older nodes do not say. */
+  readonly damaged?: ReadonlyMap<number, "snapshot" | "state">;
   /** By keyspaces and groups, calls of hooks that are repeated until they succeed; older nodes do not say. */
   readonly hookCallsWaiting?: ReadonlyMap<string, number>;
 }
@@ -99,7 +105,7 @@ export class NodeReports {
     calls.handle(CALL.quorums, ({ groups }) => this.quorums(groups as readonly number[]));
     calls.handle(CALL.members, ({ groups }) => this.membersHere(groups as readonly number[]));
     calls.handle(CALL.details, () => context.details());
-    calls.handle(CALL.checksum, (message) => this.checksum(message as unknown as CheckedState));
+    calls.handle(CALL.checksum, (message) => this.check(message as unknown as CheckedState));
   }
 
   /** The reports of these nodes; `undefined` for one that does not answer. */
@@ -152,7 +158,7 @@ export class NodeReports {
     nodes: Iterable<number>,
     state: CheckedState,
   ): Promise<Map<number, string | null | undefined>> {
-    return this.ask(nodes, CALL.checksum, state, () => this.checksum(state), VERIFY_CALL_MS);
+    return this.ask(nodes, CALL.checksum, state, () => this.check(state), VERIFY_CALL_MS);
   }
 
   private async ask<T>(
@@ -173,6 +179,13 @@ export class NodeReports {
     };
     await Promise.all([...nodes].map(one));
     return answers;
+  }
+
+  /** The checksum, unless the state or its files are damaged. */
+  private async check(state: CheckedState): Promise<string | null> {
+    const { engine } = this.context;
+    const checksum = this.checksum(state).catch((error) => (isUnreadable(error) ? DAMAGED : null));
+    return (await engine.scrub(state.group)) ? checksum : DAMAGED;
   }
 
   /** The checksum at an index, once this node's replica has come there. */
@@ -201,7 +214,10 @@ export class NodeReports {
     const { host, engine, storedGroups, keysBytesMax, electionTimeout } = this.context;
     const counted = engine.statistics();
     const leads: number[] = [];
+    const damaged = new Map<number, "snapshot" | "state">();
     const one = async (group: number) => {
+      const what = engine.damaged(group);
+      if (what !== null) damaged.set(group, what);
       const replica = host.replica(group);
       if (replica !== undefined && (await isEstablished(replica, electionTimeout)))
         leads.push(group);
@@ -209,6 +225,7 @@ export class NodeReports {
     await Promise.all([...storedGroups()].map(one));
     return {
       leads,
+      damaged,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
       memoryBytes: residentBytes(),

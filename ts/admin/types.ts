@@ -259,6 +259,8 @@ export interface ReplicaChecksum {
   readonly node: string;
   /** 16 hexadecimal digits; `null` when the node did not say one in time. */
   readonly checksum: string | null;
+  /** Its state or its snapshot cannot be read, or it is being rebuilt. Then it has no checksum. */
+  readonly damaged?: true;
 }
 
 /** The replicas of a group, compared at one index of its log. */
@@ -267,7 +269,7 @@ export interface GroupChecksums {
   /** `null` when the group took no command. */
   readonly index: number | null;
   readonly replicas: readonly ReplicaChecksum[];
-  /** "incomplete": those that answered are equal, and some did not. */
+  /** "different": also where one is damaged. "incomplete": those that answered are equal, and some did not. */
   readonly result: "equal" | "different" | "incomplete";
 }
 

@@ -10,6 +10,7 @@ import { VERIFIED_AT_ONCE } from "../limits.ts";
 import { findGroup } from "./finding.ts";
 import { membershipsOf } from "./members.ts";
 import type { AdminPorts } from "./ports.ts";
+import { DAMAGED } from "./reports.ts";
 import type { GroupChecksums, ReplicaChecksum, VerifyView } from "./types.ts";
 
 /** A check that another one ended is begun again so often. */
@@ -60,12 +61,13 @@ async function attempt(ports: AdminPorts, group: FleetGroup) {
   const found =
     index === null ? new Map() : await ports.reports.checksums(members, { group: id, index });
   const replicas = members.map((node): ReplicaChecksum => {
-    return { node: ports.nameOf(node), checksum: found.get(node) ?? null };
+    const said = { node: ports.nameOf(node), checksum: found.get(node) ?? null };
+    return said.checksum === DAMAGED ? { ...said, checksum: null, damaged: true } : said;
   });
   const known = new Set(replicas.flatMap(({ checksum }) => checksum ?? []));
   const complete = replicas.every(({ checksum }) => checksum !== null);
-  const result: GroupChecksums["result"] =
-    known.size > 1 ? "different" : complete ? "equal" : "incomplete";
+  const differ = known.size > 1 || replicas.some(({ damaged }) => damaged);
+  const result: GroupChecksums["result"] = differ ? "different" : complete ? "equal" : "incomplete";
   // A leader or member that does not answer has had its time.
   const wasEnded = [...found.values()].includes(null);
   return { group: name, index, replicas, result, wasEnded };

@@ -176,7 +176,9 @@ export class Attempts {
     code: Parameters<typeof callError>[0],
     outcome: Outcome = outcomeOf(state),
   ): void {
-    this.withdraw(state, callError(code, outcome, this.context.target(state.home)));
+    const group = code === "NO_LEADER" ? this.underWay.destination(state) : null;
+    const reason = group !== null && this.context.isRuined?.(group) ? "DATA_CORRUPTED" : code;
+    this.withdraw(state, callError(reason, outcome, this.context.target(state.home)));
   }
 
   /** However patient its caller is: it would have the memory of other shards' nodes run out. */

@@ -54,6 +54,8 @@ export interface ClientContext {
   missed(): void;
   /** Why nothing will answer for a route: MODULE_NOT_BOUND, NO_SUCH_SHARD ..., if that is known. */
   absence(route: number): RaftKVError | undefined;
+  /** Is this node's replica of a group the only one, and unreadable? */
+  isRuined?(group: number): boolean;
   /** Tells a group's leader not to run these requests. If it answers, that is with the last entry that it has applied. */
   withdraw(group: number, requests: readonly number[], heard: (applied: number) => void): void;
 }
@@ -89,7 +91,7 @@ const ADVICE = {
   SHARD_TRANSITION_TIMEOUT: "the key's shard is being split or merged. Try again",
   STORAGE_FAILED: "the node's storage failed; it must be closed and opened again",
   STORAGE_FULL: "the node's disk is full; it goes on by itself once there is space",
-  DATA_CORRUPTED: "the node's data is damaged; see the error that the node reported",
+  DATA_CORRUPTED: "the node's data is damaged; its log, or `npx raft-kv status`, says what",
   OVERLOADED: "too much is waiting already. Call less at once, or try again later",
   CLOSED: "the node is closed",
   ABORTED: "the caller's signal ended the call",

@@ -15,6 +15,7 @@ import { overrunOf } from "./allowance.ts";
 import {
   type CallSettings,
   type CallTarget,
+  type ClientContext,
   callError,
   DEFAULT_CALL,
   leaderLimit,
@@ -51,9 +52,9 @@ import { ENDED, within } from "./within.ts";
 const LEADER_POLL_MS = 20;
 
 /** What reads ask the rest of the node. */
-export interface ReadsContext extends HintsContext {
-  /** The error that this node's storage failed with, if it did. */
-  storageError(): RaftKVError | undefined;
+export interface ReadsContext
+  extends HintsContext,
+    Pick<ClientContext, "storageError" | "isRuined"> {
   /** A read was not answered where this node looked: what it knows may be old. */
   missed(): void;
   /** @throws `CLOSED` once the node is being closed */
@@ -388,8 +389,9 @@ export class Reads {
     const overrun = overrunOf(call, now - until + leaderLimit(call));
     if (overrun !== undefined && miss === "no answer" && group !== null)
       this.calls.windows.group(group, call).allowance.shorten(overrun, now);
-    return call.signal?.aborted
-      ? callError("ABORTED", "not applied", target)
+    if (call.signal?.aborted) return callError("ABORTED", "not applied", target);
+    return group !== null && this.context.isRuined?.(group)
+      ? callError("DATA_CORRUPTED", "not applied", target)
       : missError(miss, target);
   }
 

@@ -12,9 +12,6 @@ import type { Replica } from "../host/replica.ts";
 import { COMPARISON_LOOK_MS, COMPARISON_REST_FACTOR, COMPARISONS_AT_ONCE_MAX } from "../limits.ts";
 import type { Cancel } from "./membership.ts";
 
-/** The checksum of a shard of which keys cannot be read. */
-const UNREADABLE = "0000000000000000";
-
 /** What comparisons act through. */
 export interface ComparisonPorts {
   /** This node's id. */
@@ -132,12 +129,10 @@ export class Comparisons {
       // The state at that index was that of the leader of this term only if it is leader still.
       if (!replica.leading || replica.term !== term) return;
       const { checksum } = checked;
-      // Sound replicas would be taken for wrong. The engine has one of them lead, which finds that this one is.
-      if (checksum === UNREADABLE) return;
       await this.ports.send(group, { type: "compare", index, checksum, node, term });
       Object.assign(compared, { term, changes });
     } catch {
-      // Without a majority there is nobody to compare with; the next interval tries again.
+      // Without a majority there is nobody to compare with, and keys that cannot be read have no checksum; the next interval tries again.
     } finally {
       this.running--;
       this.pump();

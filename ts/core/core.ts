@@ -52,7 +52,7 @@ import {
 import type { RaftKVEventEmitter } from "./events.ts";
 import { FleetDuties } from "./fleet-duties.ts";
 import { ForgottenGroups } from "./forgotten-groups.ts";
-import { absenceOfGroup } from "./group-absence.ts";
+import { absenceOfGroup, isRuined } from "./group-absence.ts";
 import { GroupNews } from "./group-news.ts";
 import { GroupSurvey } from "./group-survey.ts";
 import { LocalGroups } from "./groups.ts";
@@ -133,11 +133,15 @@ export class Core implements CoreView, HostListener {
     this.host = new Host(engine, identity, this);
     this.calls = new HostCalls(engine);
     const members = (group: number) => holdersOf(this.fleet, group);
-    this.client = new Client(engine, {
-      withdraw: withdrawalCalls(this.host, this.calls, identity, members),
-      target: (route) => this.target(route),
+    const known = {
       storageError: () => this.storageFailure,
       missed: () => this.view?.missed(),
+      isRuined: (group: number) => isRuined(this, group),
+    };
+    this.client = new Client(engine, {
+      ...known,
+      withdraw: withdrawalCalls(this.host, this.calls, identity, members),
+      target: (route) => this.target(route),
       absence: (route) => this.absence(route),
     });
     this.calls.handle(RESULTS_CALL, ({ results }) => {
@@ -145,10 +149,7 @@ export class Core implements CoreView, HostListener {
       return { incarnation: identity.incarnation, acknowledged: this.client.here.acknowledged() };
     });
     this.reads = new Reads(this.host, this.calls, {
-      node: identity.node,
-      members,
-      storageError: () => this.storageFailure,
-      missed: () => this.view?.missed(),
+      ...{ node: identity.node, members, ...known },
       checkOpen: () => this.checkOpen(),
     });
     this.groups = new LocalGroups(engine, this.host, this.nodeId, {
@@ -485,8 +486,7 @@ export class Core implements CoreView, HostListener {
       const keyspace = this.keyspaces?.keyspaceOf(route);
       return keyspace === undefined ? {} : { keyspace };
     }
-    const id = (route & ~ROUTE_GROUP) >>> 0;
-    const name = this.host.replica(id)?.name;
+    const name = this.host.replica((route & ~ROUTE_GROUP) >>> 0)?.name;
     return name === undefined ? {} : { group: name };
   }
 

@@ -8,9 +8,11 @@ import type { Client } from "../client/client.ts";
 import { FOR_HOSTS, groupRoute } from "../client/outbox.ts";
 import { Comparisons } from "../cluster/comparisons.ts";
 import { Rebuilds } from "../cluster/rebuilds.ts";
+import { Scrubs } from "../cluster/scrubs.ts";
+import { Verdicts } from "../cluster/verdicts.ts";
 import { RaftKVError } from "../errors.ts";
-import { groupById } from "../fleet/state.ts";
-import type { Claim, HostCommand } from "../host/checks.ts";
+import { FLEET_GROUP, groupById, votersOf } from "../fleet/state.ts";
+import type { HostCommand } from "../host/checks.ts";
 import type { Difference, PeerState } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
 import type { Rebuildable } from "../host/unbound.ts";
@@ -23,15 +25,14 @@ import { schedule } from "./schedule.ts";
 /** A comparison is done again at its next turn rather than sent again. */
 const ONE_ATTEMPT = { ...OWN_CALL, timeout: COMPARISON_COMMAND_MS, retry: 0 };
 
-/** A leader tells a follower what the checksum of its state is. */
-const COMPARE_CALL = "replicaIsCompared";
-
 /** See the head of this file. */
 export class Divergence {
   private readonly core: CoreView;
   private readonly client: Client;
   private readonly groups: LocalGroups;
   private readonly comparisons: Comparisons;
+  private readonly scrubs: Scrubs;
+  private readonly verdicts: Verdicts;
   private readonly rebuilds: Rebuilds;
 
   constructor(core: CoreView, client: Client, groups: LocalGroups) {
@@ -40,22 +41,30 @@ export class Divergence {
     this.groups = groups;
     const { host, engine, calls } = core;
     const node = core.nodeId;
-    this.comparisons = new Comparisons({
-      ...{ node, schedule },
+    const time = {
+      schedule,
       interval: core.settings.replicaCheckInterval,
+      now: () => performance.now(),
+    };
+    const voters = (group: number) => votersOf(core.fleet, group);
+    this.comparisons = new Comparisons({
+      node,
+      ...time,
       replicas: () => this.compared(),
       result: (replica, index) => host.checks.result(replica, index),
       send: (group, command) => this.send(group, command),
-      now: () => performance.now(),
     });
-    calls.handle(COMPARE_CALL, ({ group, claim }) => {
-      const replica = host.replica(Number(group));
-      if (replica?.kept != null) void host.checks.compareKept(replica, claim as Claim);
-      // A replica that is closed meanwhile is compared the next time.
-      else this.compareUnbound(Number(group), claim as Claim).catch(() => undefined);
+    this.scrubs = new Scrubs({
+      ...time,
+      groups: () => [FLEET_GROUP, ...groups.storedGroups()],
+      scrub: (group) => engine.scrub(group),
+    });
+    this.verdicts = new Verdicts({
+      ...{ node, calls, engine, voters },
+      isWrong: (group, difference) => this.quarantine(group, difference),
     });
     this.rebuilds = new Rebuilds({
-      ...{ node, schedule, calls },
+      ...{ node, schedule, calls, voters },
       replica: (group) => host.replica(group),
       leader: async (group) => (await engine.groupStatus(group)).leader,
       unboundCopy: (group) => {
@@ -64,7 +73,6 @@ export class Divergence {
           ? { index: state.index, next: () => state.next(), close: () => {} }
           : undefined;
       },
-      voters: (group) => groupById(core.fleet, group)?.members ?? [],
       rebuild: (replica, index) => host.rebuild(replica, index),
       transferLeader: (group, to, abandons) => engine.transferLeader(group, to, abandons),
       rebuilt: (replica) => this.comparisons.again(replica),
@@ -73,14 +81,16 @@ export class Divergence {
     });
   }
 
-  /** Starts to have replicas compared. */
+  /** Starts to have replicas compared and scrubbed. */
   start(): void {
     this.comparisons.start();
+    this.scrubs.start();
   }
 
   /** Does nothing more. */
   stop(): void {
     this.comparisons.stop();
+    this.scrubs.stop();
     this.rebuilds.stop();
   }
 
@@ -91,7 +101,7 @@ export class Divergence {
     else {
       const message =
         `data of ${replica.name} on this node's disk is damaged. Its replica here serves no more until it ` +
-        "has come anew from the node that leads";
+        "has come anew from another node; `npx raft-kv status` says whether one has it";
       core.tell(new RaftKVError("DATA_CORRUPTED", message));
     }
     this.rebuilds.begin(replica, difference);
@@ -134,27 +144,22 @@ export class Divergence {
     if (command.type === "begin" || core.host.replica(group)?.kept === null) {
       return client.command(groupRoute(group), FOR_HOSTS, { ...command }, ONE_ATTEMPT);
     }
-    const members = groupById(core.fleet, group)?.members ?? [];
-    const others = members.filter((node) => node !== core.nodeId);
-    const message = { type: COMPARE_CALL, group, claim: { ...command } };
-    const told = others.map((node) => core.calls.call(node, message, COMPARISON_COMMAND_MS));
-    return Promise.allSettled(told);
+    return this.verdicts.tell(group, command);
   }
 
   private soundUnbound(group: number): HostedGroup | undefined {
     return this.core.host.unbound.isInQuarantine(group) ? undefined : this.groups.unbound(group);
   }
 
-  private async compareUnbound(group: number, claim: Claim): Promise<void> {
-    const { engine, host } = this.core;
-    if (this.soundUnbound(group) === undefined) return;
-    const own = await engine.shardChecksum(group, claim.index);
-    if (own === null || own === claim.checksum) return;
-    const { leader, term } = await engine.groupStatus(group);
-    const stored = this.soundUnbound(group);
-    if (stored === undefined || leader !== claim.node || term > claim.term) return;
-    const difference = { ...claim, own };
-    this.replicaDiffers(host.unbound.quarantine(group, stored.name, difference), difference);
+  private async quarantine(group: number, difference: Difference): Promise<void> {
+    const { host } = this.core;
+    await host.handled();
+    const [replica, stored] = [host.replica(group), this.soundUnbound(group)];
+    // One that leads again is compared anew.
+    if (replica?.leading === false) host.quarantine(replica, difference);
+    else if (replica === undefined && stored !== undefined) {
+      this.replicaDiffers(host.unbound.quarantine(group, stored.name, difference), difference);
+    }
   }
 
   private *compared(): IterableIterator<Replica> {

@@ -3,12 +3,20 @@ import { callError } from "../client/call.ts";
 import type { Reads } from "../client/reads.ts";
 import { RaftKVError } from "../errors.ts";
 import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
-import { type FleetState, groupById, isBoundAnywhere, isRemoved } from "../fleet/state.ts";
+import {
+  type FleetState,
+  groupById,
+  isBoundAnywhere,
+  isRemoved,
+  votersOf,
+} from "../fleet/state.ts";
+import type { NativeEngine } from "../native/engine.ts";
 import type { LocalGroups } from "./groups.ts";
 
 /** What a node knows of groups. */
 interface Knowledge {
   readonly fleet: FleetState;
+  readonly engine: Pick<NativeEngine, "damaged">;
   readonly groups: Pick<LocalGroups, "isBound">;
   readonly reads: Pick<Reads, "isElsewhere">;
 }
@@ -24,6 +32,11 @@ export function absenceOfGroup(node: Knowledge, id: number): RaftKVError | undef
       "call bindGroupModule or openKeyspace first",
     { group: group.name },
   );
+}
+
+/** Is this node's replica of a group the only one, and unreadable? */
+export function isRuined({ fleet, engine }: Knowledge, group: number): boolean {
+  return engine.damaged(group) === "state" && votersOf(fleet, group).length === 1;
 }
 
 /** May this node or another one run a group's code? A group that needs none to move gets to a node that has it. */

@@ -104,6 +104,12 @@ export function holdersOf(fleet: FleetState, id: number): readonly number[] {
   return group === undefined ? [] : [...group.members, ...group.leaving, ...group.learners];
 }
 
+/** Those of them that may vote. */
+export function votersOf(fleet: FleetState, id: number): readonly number[] {
+  const group = groupById(fleet, id);
+  return group === undefined ? [] : [...group.members, ...group.leaving];
+}
+
 /** The groups that have to let a node go before it may leave. */
 export function groupsOfNode(state: FleetState, node: number): FleetGroup[] {
   return state.groups.values().filter((group) => isPartOf(group, node));

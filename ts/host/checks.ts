@@ -88,12 +88,6 @@ export class Checks implements HostCommandRunner {
     return new Promise((resolve) => check.waiting.push(resolve));
   }
 
-  /** A leader's word on a shard whose state the engine keeps. Where others find it, the log, is the engine's. */
-  async compareKept(replica: Replica, claim: Claim): Promise<void> {
-    const own = await this.result(replica, claim.index);
-    if (own !== null && replica.quarantine === null) this.decide(replica, claim, own.checksum);
-  }
-
   /** A replica's leader is known, or is another one. */
   leaderChanged(replica: Replica): void {
     const check = this.checks.get(replica);
@@ -171,10 +165,6 @@ export class Checks implements HostCommandRunner {
     if (this.checks.get(replica) !== check || claim === null || checksum === null) return;
     if (replica.term < claim.term) return;
     check.claim = null;
-    this.decide(replica, claim, checksum);
-  }
-
-  private decide(replica: Replica, claim: Claim, checksum: string): void {
     if (replica.term > claim.term || replica.leader !== claim.node) return;
     if (claim.checksum === checksum) replica.verified = claim.index;
     else if (claim.node !== this.self) this.differs(replica, { ...claim, own: checksum });

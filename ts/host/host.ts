@@ -332,7 +332,7 @@ export class Host {
   }
 
   /** `difference`: from its leader's state; `null`: there is none here that can be read. */
-  private quarantine(replica: Replica, difference: Difference | null): void {
+  quarantine(replica: Replica, difference: Difference | null): void {
     const { group } = replica;
     const hosted = this.replicas.get(group);
     if (hosted?.replica !== replica || replica.quarantine !== null) return;

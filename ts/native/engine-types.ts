@@ -373,9 +373,13 @@ export interface NativeShards {
   ): Buffer | null;
   /**
    * The checksum of a shard's state behind an entry that asks for it, once this node has come there; null
-   * if it does not, or another was asked for since.
+   * if it does not, or another was asked for since. @throws `DATA_CORRUPTED`
    */
   shardChecksum(group: number, index: number): Promise<string | null>;
+  /** What has turned out damaged at this node's replica of a group, and is not mended yet. */
+  damaged(group: number): "snapshot" | "state" | null;
+  /** Reads the snapshot of that replica to its end. False: something is damaged, and is seen to. */
+  scrub(group: number): Promise<boolean>;
   /** The state of a shard, or null. */
   shardState(group: number): KeptShardState | null;
   /**

@@ -269,6 +269,14 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.shardChecksum(group, index));
   }
 
+  damaged(group: number): "snapshot" | "state" | null {
+    return typed(() => this.#native.damaged(group));
+  }
+
+  scrub(group: number): Promise<boolean> {
+    return typedAsync(() => this.#native.scrub(group));
+  }
+
   shardState(group: number): KeptShardState | null {
     const state = typed(() => this.#native.shardState(group));
     return state && { index: state.index, next: () => typed(() => state.next()) };

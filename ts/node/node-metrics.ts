@@ -111,6 +111,7 @@ function engine(out: Exposition, core: Core): void {
     of.eventBytes,
   );
   out.gauge("replica_lag_seconds", "How far a replica here has fallen behind.", of.lagSeconds);
+  out.gauge("replicas_damaged", "Replicas here that are damaged, until mended.", of.groupsDamaged);
   out.gauge("disk_slow", "1 while the disk does not keep up.", Number(of.isDiskSlow));
   out.gauge("network_slow", "1 while most other nodes answer slowly.", Number(of.isNetworkSlow));
   out.counter("snapshots_total", "Snapshots that this node wrote.", of.snapshots);

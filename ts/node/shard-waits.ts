@@ -6,6 +6,7 @@ import { pause, pauseLonger } from "../client/pause.ts";
 import { ReadAttempts } from "../client/read-attempts.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
+import { isRuined } from "../core/group-absence.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
 import { GROUP_WAIT_MS_MAX } from "../limits.ts";
@@ -41,6 +42,11 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     await Promise.all(attempts);
     const silent = asked.filter(({ group }) => !serving.has(group));
     if (entry.shards.length > 0 && silent.length === 0) return;
+    if (silent.length > 0 && silent.every(({ group }) => isRuined(core, group))) {
+      // Of each of them the program has had a warning.
+      if (silent.length < entry.shards.length) return;
+      throw callError("DATA_CORRUPTED", "not applied", target);
+    }
     core.checkFollows();
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
     if (applied !== appliedBefore) patience.renew();

@@ -1,9 +1,9 @@
-//! `NativeEngine`: the state of a shard on its way from its leader to a replica that is rebuilt.
+//! `NativeEngine`: damage at a replica, and the leader's state on its way to one that is rebuilt.
 
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, Object};
 use napi_derive::napi;
-use raft_kv_engine::Snapshot;
+use raft_kv_engine::{Damaged, Snapshot};
 
 use crate::{
     arguments::{id, number},
@@ -15,6 +15,25 @@ use crate::{
 
 #[napi]
 impl NativeEngine {
+    /// What has turned out damaged at this node's replica of a group, and is not mended yet. Null once the engine is closed.
+    #[napi(catch_unwind, ts_return_type = "'snapshot' | 'state' | null")]
+    pub fn damaged(&self, group: f64) -> Result<Option<&'static str>> {
+        let group = id("group", group)?;
+        let damaged = self.delivery.engine().ok().and_then(|it| it.damaged(group));
+        Ok(damaged.map(|what| match what {
+            Damaged::Snapshot => "snapshot",
+            Damaged::State => "state",
+        }))
+    }
+
+    /// Reads the snapshot of that replica to its end. False: something is damaged.
+    #[napi(catch_unwind, ts_return_type = "Promise<boolean>")]
+    pub fn scrub<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {
+        let (engine, group) = (self.delivery.engine()?, id("group", group)?);
+        let asked = engine.clone();
+        promise(env, &engine, async move { Ok(asked.scrub(group).await) })
+    }
+
     /// The state of a shard, as it is now, or null.
     #[napi(catch_unwind, ts_return_type = "NativeShardState | null")]
     pub fn shard_state(&self, group: f64) -> Result<Option<NativeShardState>> {

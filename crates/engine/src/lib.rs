@@ -54,6 +54,7 @@ pub use host::{LEASE_FOREVER, LogLevel, StateMachineHost, lease_ticks};
 pub use lifecycle::{GroupStatus, MemberStatus, Role};
 pub use network::Answered;
 pub use node::{Durability, EngineOptions, Existing, Location, NodeIdentity, Work};
+pub use raft::Damaged;
 pub use raft_kv_routing::KeyHash;
 pub use raft_kv_state::{Origin, Outcome, OwnedRecords, Record, Snapshot};
 pub use raft_kv_transport::TlsOptions;

@@ -413,7 +413,7 @@ fn take_over(process: &Arc<Process>, group: u32, leader: Place) {
         let Some((index, mut state)) = leader.engine.shard_state(group) else {
             return;
         };
-        let pieces: Vec<_> = std::iter::from_fn(|| state.next_piece().unwrap()).collect();
+        let pieces: Vec<_> = std::iter::from_fn(|| state.next_piece().ok()?).collect();
         let answer = move |process: &Arc<Process>| {
             let process = process.clone();
             process.groups.taken_over.lock().insert(group, index);

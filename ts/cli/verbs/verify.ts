@@ -23,7 +23,11 @@ const COLUMNS: readonly Column<GroupChecksums>[] = [
 /** The one checksum of equal replicas, else who has which. */
 function checksums({ replicas, result }: GroupChecksums): string {
   if (result === "equal") return `${replicas[0]?.checksum} on ${of(replicas.length, "replica")}`;
-  return replicas.map(({ node, checksum }) => `${brief(node)}: ${checksum ?? "-"}`).join(" ");
+  return replicas
+    .map(
+      ({ node, checksum, damaged }) => `${brief(node)}: ${damaged ? "damaged" : (checksum ?? "-")}`,
+    )
+    .join(" ");
 }
 
 /** Compares one group, or all of them one by one, which shows how far it has come. */
@@ -63,8 +67,8 @@ export const verify: Verb = {
   summary: "compare all replicas by their checksums",
   details:
     "Has the replicas of every shard and program's group, or of the one that is named, compute a " +
-    "checksum at the same index of their log: a pass over all data. Ends with 3 when some differ " +
-    "or did not answer.",
+    "checksum at the same index of their log: a pass over all data. Ends with 3 when some differ, " +
+    "are damaged or did not answer.",
   async run({ server, screen, json, given: [name] }) {
     const groups = await compare(server, name, new ProgressBar(screen, json));
     const verified = groups.every(({ result }) => result === "equal");

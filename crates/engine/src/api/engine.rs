@@ -230,6 +230,7 @@ impl Engine {
             groups_catching_up: (all.iter())
                 .filter(|it| it.replica.is_catching_up() && shared.returned.lock().contains(&it.id))
                 .count() as u64,
+            groups_damaged: all.iter().filter_map(|it| it.replica.damaged()).count() as u64,
             lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),
             is_disk_slow: *shared.disk.lock() >= DiskState::Slow,
             is_network_slow: shared.distances.lock().are_most_slow(),

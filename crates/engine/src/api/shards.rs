@@ -16,6 +16,7 @@ use crate::error::EngineError;
 use crate::groups::{Destination, Written};
 use crate::host::Event;
 use crate::limits::WATCHED_LAG_MAX;
+use crate::raft::Damaged;
 use crate::shards::{KeptShard, ShardStanding, Wanted, feed_page};
 use crate::world;
 
@@ -234,7 +235,7 @@ impl Engine {
     #[must_use]
     pub fn keeps_up(&self, group: u32) -> bool {
         let group = self.0.find(group);
-        let sound = group.filter(|it| !it.replica.is_damaged());
+        let sound = group.filter(|it| it.replica.has_sound_state());
         sound.is_some_and(|it| it.replica.has_caught_up() && it.replica.lag() <= WATCHED_LAG_MAX)
     }
 
@@ -259,6 +260,20 @@ impl Engine {
         };
         let checksum = shard.checksum(index).await;
         checksum.transpose().map_err(|_| unreadable(group))
+    }
+
+    /// What has turned out damaged at this node's member of a group, and is not mended yet.
+    #[must_use]
+    pub fn damaged(&self, group: u32) -> Option<Damaged> {
+        self.0.find(group)?.replica.damaged()
+    }
+
+    /// Reads the snapshot of that member to its end. `false`: something is damaged, and is seen to.
+    pub async fn scrub(&self, group: u32) -> bool {
+        match self.0.find(group) {
+            Some(open) => open.replica.scrub().await,
+            None => true,
+        }
     }
 
     /// The state of a shard that is kept here, as it is now, and the index of the last entry in it.

@@ -41,7 +41,8 @@ pub(crate) async fn answer_call(
         method::COULD_LEAD => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
             let answer = readiness(&shared, group);
-            let is_behind = shared.find(group).is_some_and(|it| !it.replica.is_level());
+            let open = shared.find(group);
+            let is_behind = open.as_ref().is_some_and(|it| !it.replica.is_level());
             if answer == Readiness::CouldLead && !is_behind && body.first() == Some(&1) {
                 tracing::warn!(
                     node = from,
@@ -50,9 +51,7 @@ pub(crate) async fn answer_call(
                 );
             }
             let disk = *shared.disk.lock() as u8;
-            let is_far = shared
-                .find(group)
-                .is_some_and(|it| shared.is_far(&it.replica));
+            let is_far = open.is_some_and(|it| shared.is_far(&it.replica));
             Ok(vec![answer as u8, is_behind.into(), disk, is_far.into()].into())
         }
         method::SILENCE => {

@@ -11,11 +11,9 @@ use std::time::Duration;
 use raft_kv_journal::{Backlog, UNWRITTEN_BYTES_MAX};
 use tokio::time::Instant;
 
-use crate::host::Event;
 use crate::limits::{DISK_BEHIND_MAX, DISK_DISTRUSTED_FOR, DISK_READ_SLOW, DISK_SLOW_LOOKS};
 use crate::node::{DiskState, Shared};
 use crate::raft::Replica;
-use crate::shards::KeptShard;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -50,7 +48,6 @@ impl DiskWatch {
                 .map(|it| &*it.replica)
                 .filter(|it| it.shard.is_some())
         };
-        shards().for_each(stop_if_misread);
         let is_exhausted = memory.is_exhausted();
         if !std::mem::replace(&mut self.was_exhausted, is_exhausted) && is_exhausted {
             tracing::warn!(
@@ -109,16 +106,6 @@ impl DiskWatch {
         let end = backlog.written_bytes + UNWRITTEN_BYTES_MAX;
         let (since, _) = self.awaited.get_or_insert((now, end));
         now - *since >= DISK_BEHIND_MAX
-    }
-}
-
-/// Has a shard begin anew of which the disk has refused a read, where no other member could take over: it may
-/// give it the next time. Others stop at their next entry.
-fn stop_if_misread(replica: &Replica) {
-    if replica.shard.as_ref().is_some_and(KeptShard::take_misread) && replica.votes_alone() {
-        replica
-            .events
-            .push(Event::GroupStopped { group: replica.id });
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::groups::{Group, wake_group};
 use crate::lifecycle::disk_watch::DiskWatch;
+use crate::lifecycle::mending::mend;
 use crate::lifecycle::transfer::{Serves, check_could_lead, voters_by_progress};
 use crate::limits::{
     DISK_SLOW_OFFERED_PART, HAND_OVER_WAIT, HEIR_INTERVAL, HOST_LOOK_INTERVAL, HOST_STANDSTILL_MAX,
@@ -94,12 +95,13 @@ pub(crate) async fn watch_host(shared: Weak<Shared>) {
         let unserved = led.filter_map(|group| {
             let why = match &group.replica {
                 replica if !replica.is_bound() => Why::HasNoCode,
-                replica if replica.is_damaged() => Why::IsDamaged,
+                replica if !replica.has_sound_state() => Why::IsDamaged,
                 _ => return None,
             };
             Some(offer(&shared, group, why))
         });
         join_all(unserved).await;
+        mend(&shared);
         let mut behind = shared.all();
         behind.retain(|group| group.replica.beats() && group.replica.lag() > LEADER_LAG_MAX);
         hand_over(&shared, &behind, Why::HasMuchToApply).await;

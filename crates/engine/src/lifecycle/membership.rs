@@ -219,7 +219,7 @@ pub(crate) async fn change_members(
 /// was anything to change.
 async fn replace_voters(
     shared: &Shared,
-    replica: &Replica,
+    replica: &Arc<Replica>,
     raft: &Raft,
     voters: BTreeSet<u64>,
 ) -> Result<bool, EngineError> {
@@ -227,6 +227,12 @@ async fn replace_voters(
     let now: BTreeSet<u64> = sets.iter().flatten().copied().collect();
     if sets.len() == 1 && now == voters {
         return Ok(false);
+    }
+    if voters.len() < now.len() && replica.shard.is_some() && !replica.scrub().await {
+        return Err(EngineError::DataCorrupted(format!(
+            "group {} is damaged at its leader: a voter that is to go may have the last sound replica",
+            replica.id
+        )));
     }
     wait_for_majority(replica, raft, &voters, shared.election_timeout()).await?;
     // They answered until a moment ago. From here on a recovery sees whom the group depends on.

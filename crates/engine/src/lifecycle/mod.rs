@@ -11,6 +11,7 @@ mod leaving;
 mod link_watch;
 mod listener;
 mod membership;
+mod mending;
 mod opening;
 mod reads;
 mod recovery;

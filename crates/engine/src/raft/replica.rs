@@ -235,13 +235,7 @@ impl Replica {
 
     /// Whether it would serve at once if it led.
     pub(crate) fn is_level(&self) -> bool {
-        let awaits_rebuild = self.shard.as_ref().is_some_and(KeptShard::awaits_rebuild);
-        self.lag() <= LEVEL_LAG_MAX && !awaits_rebuild && !self.is_damaged()
-    }
-
-    /// See [`KeptShard::is_damaged`].
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.shard.as_ref().is_some_and(KeptShard::is_damaged)
+        self.lag() <= LEVEL_LAG_MAX && self.has_sound_state()
     }
 
     /// Whether others may have committed much that it has yet to apply since it was opened.

@@ -64,16 +64,14 @@ async fn read_again(replica: &Arc<Replica>, keys: Keys) -> io::Result<bool> {
         let (Some(shard), Some(stored)) = (&keeper.shard, stored) else {
             return Ok(false);
         };
-        let number = stored.info.number;
+        let info = stored.info.clone();
         match read_again_now(&keeper, shard, stored, keys) {
             Err(error) if is_damage(&error) => {
-                // Unless it can be written anew, the next opening is to find that.
-                shard.save_anew();
-                keeper.log.forget_index();
+                keeper.snapshot_is_damaged(&info, &error);
                 Err(error)
             }
             // The log has given way to a newer one.
-            Err(_) if !shard.is_saved_in(number) => Ok(false),
+            Err(_) if !shard.is_saved_in(info.number) => Ok(false),
             read => read,
         }
     })

@@ -58,13 +58,9 @@ pub(crate) async fn send(
     }
 }
 
-/// Has a damaged snapshot written anew: further layers would leave it as it is.
 fn not_read(replica: &Replica, error: &io::Error) {
-    if let Some(shard) = replica.shard.as_ref().filter(|_| is_damage(error)) {
-        shard.save_anew();
-        if replica.snapshots.pauses.pausing_until().is_none() {
-            replica.tell(|listener| listener.snapshot_due());
-        }
+    if let Some(stored) = replica.log.state().snapshot.filter(|_| is_damage(error)) {
+        replica.snapshot_is_damaged(&stored, error);
     }
 }
 

@@ -16,8 +16,10 @@ use crate::limits::FOUND_LOG_PART;
 use crate::raft::codec::encode_snapshot_meta;
 use crate::raft::replica::Replica;
 use crate::raft::resting::{rest, wake};
+use crate::raft::scrubbing::await_readable;
 use crate::raft::shard_snapshot::{Keys, is_damage, read_state, write_state};
 use crate::raft::snapshot_desk::{Delivery, Part};
+use crate::raft::snapshot_failures::journal_error;
 use crate::raft::snapshots::stored_meta;
 use crate::raft::types::{SnapshotMeta, TypeConfig};
 use crate::raft::whole_snapshot::{WholeSnapshot, open};
@@ -287,13 +289,11 @@ async fn take_over(
     Ok(())
 }
 
-/// Reads the snapshot that counts into the shard that is kept here. Where it is damaged and others have the
-/// state, the group goes on, and the host has theirs put in its place.
+/// Reads the snapshot that counts into the shard that is kept here. Where it is damaged the group goes on without
+/// a state, and the host has that of another member put in its place.
 async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()> {
     let (keeper, group) = (replica.clone(), replica.id);
     let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
-    let mut voters = meta.last_membership.membership().voter_ids();
-    let has_others = voters.any(|node| node != replica.node);
     let read = world::blocking(move || {
         let Some(shard) = &keeper.shard else {
             return Ok(());
@@ -308,17 +308,25 @@ async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()
             shard.restore(index, number, state);
             Ok(())
         });
-        match read {
-            Err(error) if has_others && is_damage(&error) => {
-                tracing::error!(group, %error, "the state is to come from the leader");
-                shard.lose(index);
-                keeper.events.push(Event::StateLost { group });
-                Ok(())
-            }
-            read => read,
+        if read.as_ref().is_err_and(is_damage) {
+            shard.lose(index);
         }
+        read
     });
-    read.await??;
+    match read.await? {
+        Err(error) if is_damage(&error) => {
+            tracing::error!(group, %error, "the state is lost here");
+            if let Some(stored) = replica.log.state().snapshot {
+                replica.snapshots.note_damaged(&stored);
+            }
+            replica.events.push(Event::StateLost { group });
+            if journal_error(&error).is_some() {
+                world::spawn(await_readable(Arc::downgrade(replica)));
+            }
+            return Ok(());
+        }
+        read => read?,
+    }
     note_snapshot(replica, "took over a snapshot");
     if replica.shard.as_ref().is_some_and(KeptShard::rests) {
         world::spawn(wake(Arc::downgrade(replica)));

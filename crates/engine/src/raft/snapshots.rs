@@ -26,6 +26,10 @@ pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
         .transpose()
 }
 
+fn lowest_number(stored: &SnapshotInfo) -> Option<u64> {
+    stored.layers().next().map(|(number, _)| number)
+}
+
 /// A snapshot that another node sends, as far as it has come: kept when the connection ends, and
 /// gone on with when the same sender sends the same snapshot again.
 pub(crate) struct Receiving {
@@ -53,6 +57,8 @@ pub(crate) struct Snapshots {
     pub(super) copy: parking_lot::Mutex<Option<SnapshotFileWriter>>,
     /// One at a time takes the place of the one before.
     pub(super) finishing: tokio::sync::Mutex<()>,
+    /// The number of the lowest layer of the last one that turned out damaged.
+    damaged: parking_lot::Mutex<Option<u64>>,
     /// Bytes of commands applied since the last one was begun.
     log_bytes: AtomicU64,
     log_bytes_min: u64,
@@ -67,6 +73,7 @@ impl Snapshots {
             receiving: tokio::sync::Mutex::default(),
             copy: parking_lot::Mutex::default(),
             finishing: tokio::sync::Mutex::default(),
+            damaged: parking_lot::Mutex::default(),
             log_bytes: AtomicU64::new(0),
             log_bytes_min,
         }
@@ -114,7 +121,20 @@ impl Snapshots {
     pub(super) fn bears_layer(&self, stored: &SnapshotInfo) -> bool {
         let lowest = stored.layers().next().map_or(0, |(_, bytes)| bytes);
         let has_room = (stored.layers().count() as u64) < SNAPSHOT_LAYERS_MAX;
-        self.is_large(lowest) && has_room && stored.all_bytes() < 2 * lowest
+        let is_sound = *self.damaged.lock() != lowest_number(stored);
+        self.is_large(lowest) && has_room && is_sound && stored.all_bytes() < 2 * lowest
+    }
+
+    /// One is damaged, and so is any that has more layers above it. Whether that is news.
+    pub(super) fn note_damaged(&self, stored: &SnapshotInfo) -> bool {
+        let number = lowest_number(stored);
+        std::mem::replace(&mut *self.damaged.lock(), number) != number
+    }
+
+    /// Whether the one that counts is.
+    pub(super) fn is_damaged(&self, log: &GroupLog) -> bool {
+        let damaged = *self.damaged.lock();
+        damaged.is_some() && damaged == log.state().snapshot.as_ref().and_then(lowest_number)
     }
 
     /// None is taken any more: the group closes.

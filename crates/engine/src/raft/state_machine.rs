@@ -84,7 +84,7 @@ impl StateMachine {
                 applied = match &self.replica.shard {
                     Some(shard) => {
                         let taken = taken.unwrap_or_else(|| shard.apply(log_id.index, &entry));
-                        if let Err(EntryError::Unreadable) = taken {
+                        if matches!(taken, Err(EntryError::Unreadable)) && shard.give_up() {
                             // Opened anew, the group is to find the damage at once.
                             self.replica.log.forget_index();
                         }

@@ -63,10 +63,11 @@ pub(crate) struct KeptShard {
     rests: AtomicBool,
     /// The state is there: not before the snapshot was read that it begins with, nor where that is damaged.
     is_here: AtomicBool,
-    /// No snapshot has the state: it came from the leader, or the last one is damaged.
+    /// No snapshot has the state: it came from the leader.
     is_unsaved: AtomicBool,
     /// The leader's state is waited for.
     awaits_rebuild: AtomicBool,
+    is_given_up: AtomicBool,
     /// The disk has refused a read of keys that rest.
     pub(crate) misread: Arc<AtomicBool>,
 }
@@ -127,6 +128,7 @@ impl KeptShard {
             is_here: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
             awaits_rebuild: AtomicBool::new(false),
+            is_given_up: AtomicBool::new(false),
             misread: Arc::default(),
             keyspace: keyspace.to_owned(),
             standing: Mutex::new(state.standing()),
@@ -212,14 +214,19 @@ impl KeptShard {
     }
 
     /// Whether some of them have turned out not to be readable. Does not wait to know.
-    pub(crate) fn is_damaged(&self) -> bool {
+    pub(crate) fn is_unreadable(&self) -> bool {
         let state = self.rests().then(|| self.state.try_lock()).flatten();
         state.is_some_and(|state| state.shard.is_damaged())
     }
 
-    /// Whether the disk has refused a read of them since this was last asked.
-    pub(crate) fn take_misread(&self) -> bool {
-        self.misread.swap(false, Ordering::Relaxed)
+    /// Whether the disk has refused a read of them.
+    pub(crate) fn was_misread(&self) -> bool {
+        self.misread.load(Ordering::Relaxed)
+    }
+
+    /// Its group is to begin anew. `false`: somebody else sees to that.
+    pub(crate) fn give_up(&self) -> bool {
+        !self.is_given_up.swap(true, Ordering::Relaxed)
     }
 
     /// Whether applying an entry may wait for the disk.
@@ -227,7 +234,7 @@ impl KeptShard {
         self.rests() || self.awaits_rebuild()
     }
 
-    /// Whether a snapshot is to be written, however little the log has grown: the last one is damaged, or
+    /// Whether a snapshot is to be written, however little the log has grown: none has the state, or
     /// memory is short and the keys can rest in it.
     pub(crate) fn wants_snapshot(&self) -> bool {
         !self.is_written.load(Ordering::Relaxed)
@@ -258,12 +265,6 @@ impl KeptShard {
     /// Whether the state is what the log has made of the snapshot with this number, and no other one was begun.
     pub(crate) fn is_saved_in(&self, number: u64) -> bool {
         self.state.lock().saved == Saved::In(number)
-    }
-
-    /// The stored snapshot is of no use: another one is wanted, which has all keys.
-    pub(crate) fn save_anew(&self) {
-        self.state.lock().saved = Saved::Nowhere;
-        self.is_unsaved.store(true, Ordering::Relaxed);
     }
 
     /// Index of the last entry that the state has.

@@ -88,14 +88,13 @@ fn state(shard: &KeptShard) -> Vec<Vec<u8>> {
 
 /// Gives a member the leader's state, and what its log has got since.
 fn rebuild(member: &KeptShard, leader: &KeptShard) -> bool {
-    let (index, copied) = leader.snapshot();
+    let (index, state) = (leader.applied(), leader.state.lock().shard.clone());
     let follow = |state: &mut Shard, last| {
         for at in index + 1..=last {
             state.apply(at, &entry(at)).unwrap();
         }
         Ok(())
     };
-    let state = copied.state().clone();
     member.rebuild(index, state, follow).unwrap()
 }
 
@@ -262,9 +261,6 @@ fn a_snapshot_is_a_layer_only_above_the_one_that_the_state_goes_on_from() {
     shard.saved(3);
     // Another has come from the leader.
     assert!(!is_layer_above(4));
-    shard.saved(5);
-    shard.save_anew();
-    assert!(shard.wants_snapshot() && !is_layer_above(5));
 }
 
 #[test]
@@ -272,15 +268,12 @@ fn a_state_that_was_rebuilt_owes_nothing_to_a_snapshot_that_was_begun_before() {
     let (leader, member) = (shard(), shard());
     apply(&leader, 1..=3);
     apply(&member, [1, 3]);
-    let begun = member.snapshot_behind(3, None).unwrap();
+    member.snapshot_behind(3, None).unwrap();
+    let begun = member.state.lock().shard.clone();
     member.begin_rebuild();
     assert!(rebuild(&member, &leader));
     member.saved(1);
-    assert!(
-        !member
-            .replace(1, begun.state().clone(), |_, _| Ok(()))
-            .unwrap()
-    );
+    assert!(!member.replace(1, begun, |_, _| Ok(())).unwrap());
     assert_eq!(state(&member), state(&leader));
     assert!(!member.snapshot_behind(3, Some(1)).unwrap().is_layer());
 }

@@ -12,7 +12,7 @@ use crate::format::{
     snapshot_end,
 };
 
-use super::files::{read_at, read_cached};
+use super::files::{read_at, read_cached, uncache};
 use super::held_file::HeldFile;
 
 /// Length and checksum.
@@ -149,6 +149,15 @@ impl SnapshotFileReader {
             pieces: 0,
             bytes: 0,
             ended: false,
+        }
+    }
+
+    /// Has the pieces come from the disk, where the system can be told so: what it has in memory hides damage there.
+    pub fn uncache(&self) {
+        if let Source::File(reader, _) = &self.source
+            && let Ok(file) = reader.get_ref().file()
+        {
+            uncache(file);
         }
     }
 

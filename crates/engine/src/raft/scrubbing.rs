@@ -1,0 +1,114 @@
+//! A member *scrubs* its snapshot: it reads the files to their end, so that damage is found while memory, or another
+//! member, still has what stood there.
+
+use std::fmt::Display;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use raft_kv_journal::{JournalError, SnapshotInfo};
+
+use crate::host::Event;
+use crate::limits::{SNAPSHOT_PAUSE_MAX, SNAPSHOT_PAUSE_MIN};
+use crate::raft::replica::Replica;
+use crate::shards::KeptShard;
+use crate::world;
+
+/// What is of no use at a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damaged {
+    /// The snapshot that counts. It is to be written anew.
+    Snapshot,
+    /// Its state. Another member's is to take its place.
+    State,
+}
+
+impl Replica {
+    /// What has turned out damaged, and is not mended yet. Does not wait to know.
+    pub(crate) fn damaged(&self) -> Option<Damaged> {
+        let is_useless = |shard: &KeptShard| {
+            let is_lost = self.runs.load(Ordering::SeqCst) && !shard.is_here();
+            is_lost || shard.awaits_rebuild() || shard.is_unreadable()
+        };
+        if self.shard.as_ref().is_some_and(is_useless) {
+            return Some(Damaged::State);
+        }
+        self.snapshots
+            .is_damaged(&self.log)
+            .then_some(Damaged::Snapshot)
+    }
+
+    /// Whether that is not its state.
+    pub(crate) fn has_sound_state(&self) -> bool {
+        self.damaged() != Some(Damaged::State)
+    }
+
+    /// See the module. Whether all is sound, as far as the files could be opened.
+    pub(crate) async fn scrub(self: &Arc<Self>) -> bool {
+        if self.damaged().is_some() {
+            return false;
+        }
+        let Some(stored) = self.log.state().snapshot else {
+            return true;
+        };
+        let replica = self.clone();
+        let scrub = move || match replica.read_through() {
+            Err(error @ JournalError::Corrupted { .. }) => {
+                replica.snapshot_is_damaged(&stored, &error);
+                false
+            }
+            _ => true,
+        };
+        world::blocking(scrub).await.unwrap_or(true)
+    }
+
+    /// Further layers would leave it as it is: the next snapshot has all keys.
+    pub(super) fn snapshot_is_damaged(&self, stored: &SnapshotInfo, error: &dyn Display) {
+        if self.snapshots.note_damaged(stored) {
+            tracing::error!(group = self.id, %error, "a snapshot is damaged, and is to be written anew");
+            // Unless it can be, the next opening is to find that.
+            self.log.forget_index();
+        }
+    }
+
+    fn read_through(&self) -> Result<(), JournalError> {
+        let stored = self.log.read_snapshot()?;
+        let rests = self.shard.as_ref().is_some_and(KeptShard::rests);
+        // Nobody has these keys, and the shard serves until one of them is needed.
+        if rests && self.votes_alone() {
+            return Ok(());
+        }
+        for mut layer in stored.into_iter().flat_map(|it| it.layers) {
+            if !rests {
+                layer.uncache();
+            }
+            while layer.next()?.is_some() {
+                if self.stop.load(Ordering::SeqCst) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Has a member without a state begin anew once its snapshot can be read: all disks may have failed for a while.
+pub(super) async fn await_readable(replica: Weak<Replica>) {
+    let mut pause = SNAPSHOT_PAUSE_MIN;
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = SNAPSHOT_PAUSE_MAX.min(2 * pause);
+        let is_lost = |it: &Arc<Replica>| {
+            !it.stop.load(Ordering::SeqCst) && !it.shard.as_ref().is_some_and(KeptShard::is_here)
+        };
+        let Some(replica) = replica.upgrade().filter(is_lost) else {
+            return;
+        };
+        let reader = replica.clone();
+        let read = world::blocking(move || reader.read_through()).await;
+        if matches!(read, Ok(Ok(()))) && is_lost(&replica) {
+            return replica
+                .events
+                .push(Event::GroupStopped { group: replica.id });
+        }
+    }
+}

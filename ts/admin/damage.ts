@@ -1,0 +1,34 @@
+/** What is said of replicas that have turned out damaged, until they are mended. */
+import type { FleetGroup } from "../fleet/group.ts";
+import { votersOf } from "../fleet/state.ts";
+import type { AdminPorts } from "./ports.ts";
+import type { NodeReport } from "./reports.ts";
+
+type Reports = ReadonlyMap<number, NodeReport | undefined>;
+
+/** A sentence for each group that has any. */
+export function problemsOfDamage(ports: AdminPorts, reports: Reports): string[] {
+  return [...ports.fleet().groups.values()].flatMap(({ id, name }) => {
+    const nodes = [...reports.keys()].filter((node) => reports.get(node)?.damaged?.has(id));
+    if (nodes.length === 0) return [];
+    const isLost = (node: number) => reports.get(node)?.damaged?.get(id) === "state";
+    const outlook = votersOf(ports.fleet(), id).every(isLost)
+      ? 'no replica can be read. See "Damaged data" in docs/operations.md'
+      : "stop no node until that is mended";
+    const where = nodes.map((node) => ports.nameOf(node)).join(", ");
+    return [`group ${name} is damaged on ${where}: ${outlook}`];
+  });
+}
+
+/** Why a group needs a node for mending another one's replica, if it may. */
+export function mendingNeeds(
+  ports: AdminPorts,
+  reports: Reports,
+  { id }: FleetGroup,
+  node: number,
+): string | null {
+  const voters = votersOf(ports.fleet(), id);
+  const other = voters.find((one) => one !== node && reports.get(one)?.damaged?.has(id));
+  if (other === undefined || !voters.includes(node)) return null;
+  return `its replica on ${ports.nameOf(other)} is damaged, and not mended yet`;
+}
