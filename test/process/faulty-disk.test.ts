@@ -127,6 +127,21 @@ describe.runIf(process.platform === "linux")("a node", () => {
     await expectAll(follower, report);
   });
 
+  it("serves again after a time in which no node could read its snapshot", async () => {
+    const nodes = await counting(FaultyNode, 3);
+    await nodes[0].call("load", LOAD);
+    await countsOn(nodes[0], 2 * KEYS);
+    for (const node of nodes) node.suffer("unreadable", ".snapshot");
+    await eventually("that no replica can be read", async () => {
+      const { problems } = await nodes[0].call<StatusView>("status");
+      return problems.join().includes("no replica can be read");
+    });
+    await sleep(2_000);
+    for (const node of nodes) node.mend("unreadable");
+    await countsOn(nodes[0], KEYS);
+    await expectAll(nodes[0], await nodes[0].call<LoadReport>("stopLoad"));
+  });
+
   it("that can read nothing any more has the others serve its callers", async () => {
     const nodes = await counting(FaultyNode, 3);
     const [ill] = nodes;

@@ -259,7 +259,7 @@ export interface ReplicaChecksum {
   readonly node: string;
   /** 16 hexadecimal digits; `null` when the node did not say one in time. */
   readonly checksum: string | null;
-  /** Its state or its snapshot cannot be read, or it is being rebuilt. Then it has no checksum. */
+  /** Its state or its snapshot cannot be read. Then it has no checksum. */
   readonly damaged?: true;
 }
 

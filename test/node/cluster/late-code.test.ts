@@ -262,6 +262,7 @@ it("a damaged replica is told of and mended on a node without the code", async (
   await eventually("word of it", () => warnings.includes("DATA_CORRUPTED"));
   const { id } = groupsOf(bare)[0]!;
   await eventually("a new state", () => !coreOf(bare).host.unbound.isInQuarantine(id));
+  await eventually("a snapshot of it", () => coreOf(bare).engine.damaged(id) === null);
   expect((await first.fleet.admin.verify()).verified).toBe(true);
 });
 

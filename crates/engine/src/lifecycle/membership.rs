@@ -228,7 +228,8 @@ async fn replace_voters(
     if sets.len() == 1 && now == voters {
         return Ok(false);
     }
-    if voters.len() < now.len() && replica.shard.is_some() && !replica.scrub().await {
+    let shrinks = voters.len() < now.len() && replica.shard.is_some();
+    if shrinks && !(replica.scrub().await && replica.has_sound_state()) {
         return Err(EngineError::DataCorrupted(format!(
             "group {} is damaged at its leader: a voter that is to go may have the last sound replica",
             replica.id

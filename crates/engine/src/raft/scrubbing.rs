@@ -1,15 +1,17 @@
 //! A member *scrubs* its snapshot: it reads the files to their end, so that damage is found while memory, or another
 //! member, still has what stood there.
 
-use std::fmt::Display;
+use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use raft_kv_journal::{JournalError, SnapshotInfo};
 
+use crate::error::io_error;
 use crate::host::Event;
 use crate::limits::{SNAPSHOT_PAUSE_MAX, SNAPSHOT_PAUSE_MIN};
 use crate::raft::replica::Replica;
+use crate::raft::snapshot_failures::journal_error;
 use crate::shards::KeptShard;
 use crate::world;
 
@@ -25,11 +27,7 @@ pub enum Damaged {
 impl Replica {
     /// What has turned out damaged, and is not mended yet. Does not wait to know.
     pub(crate) fn damaged(&self) -> Option<Damaged> {
-        let is_useless = |shard: &KeptShard| {
-            let is_lost = self.runs.load(Ordering::SeqCst) && !shard.is_here();
-            is_lost || shard.awaits_rebuild() || shard.is_unreadable()
-        };
-        if self.shard.as_ref().is_some_and(is_useless) {
+        if self.is_unreadable() || self.shard.as_ref().is_some_and(KeptShard::awaits_rebuild) {
             return Some(Damaged::State);
         }
         self.snapshots
@@ -42,9 +40,9 @@ impl Replica {
         self.damaged() != Some(Damaged::State)
     }
 
-    /// See the module. Whether all is sound, as far as the files could be opened.
+    /// See the module. Whether all can be read, as far as the files could be opened.
     pub(crate) async fn scrub(self: &Arc<Self>) -> bool {
-        if self.damaged().is_some() {
+        if self.is_unreadable() || self.snapshots.is_damaged(&self.log) {
             return false;
         }
         let Some(stored) = self.log.state().snapshot else {
@@ -53,7 +51,7 @@ impl Replica {
         let replica = self.clone();
         let scrub = move || match replica.read_through() {
             Err(error @ JournalError::Corrupted { .. }) => {
-                replica.snapshot_is_damaged(&stored, &error);
+                replica.snapshot_is_damaged(&stored, &io_error(error));
                 false
             }
             _ => true,
@@ -62,12 +60,22 @@ impl Replica {
     }
 
     /// Further layers would leave it as it is: the next snapshot has all keys.
-    pub(super) fn snapshot_is_damaged(&self, stored: &SnapshotInfo, error: &dyn Display) {
+    pub(super) fn snapshot_is_damaged(&self, stored: &SnapshotInfo, error: &io::Error) {
         if self.snapshots.note_damaged(stored) {
-            tracing::error!(group = self.id, %error, "a snapshot is damaged, and is to be written anew");
+            let error = finding(error);
+            tracing::error!(
+                group = self.id,
+                error,
+                "a snapshot is damaged, and is to be written anew"
+            );
             // Unless it can be, the next opening is to find that.
             self.log.forget_index();
         }
+    }
+
+    fn is_unreadable(&self) -> bool {
+        let is_lost = |shard: &KeptShard| self.runs.load(Ordering::SeqCst) && !shard.is_here();
+        (self.shard.as_ref()).is_some_and(|it| is_lost(it) || it.is_unreadable())
     }
 
     fn read_through(&self) -> Result<(), JournalError> {
@@ -88,6 +96,14 @@ impl Replica {
             }
         }
         Ok(())
+    }
+}
+
+/// What is damaged, without the journal's advice to give its directory up.
+pub(super) fn finding(error: &io::Error) -> String {
+    match journal_error(error) {
+        Some(JournalError::Corrupted { what, place, .. }) => format!("{what} ({place})"),
+        _ => error.to_string(),
     }
 }
 

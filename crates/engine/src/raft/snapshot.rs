@@ -16,7 +16,7 @@ use crate::limits::FOUND_LOG_PART;
 use crate::raft::codec::encode_snapshot_meta;
 use crate::raft::replica::Replica;
 use crate::raft::resting::{rest, wake};
-use crate::raft::scrubbing::await_readable;
+use crate::raft::scrubbing::{await_readable, finding};
 use crate::raft::shard_snapshot::{Keys, is_damage, read_state, write_state};
 use crate::raft::snapshot_desk::{Delivery, Part};
 use crate::raft::snapshot_failures::journal_error;
@@ -315,7 +315,7 @@ async fn read_back(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<()
     });
     match read.await? {
         Err(error) if is_damage(&error) => {
-            tracing::error!(group, %error, "the state is lost here");
+            tracing::error!(group, error = finding(&error), "the state is lost here");
             if let Some(stored) = replica.log.state().snapshot {
                 replica.snapshots.note_damaged(&stored);
             }

@@ -1,0 +1,277 @@
+/** Data of which a snapshot is damaged. */
+
+import { closeSync, openSync, readdirSync, rmSync, statSync, writeSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { expect, it, vi } from "vitest";
+import type { NodeOptions, RaftKVNode } from "../../ts/index.ts";
+import { coreOf, replicaOf } from "./support/checksums.ts";
+import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
+import { add, counters, KEYS, MEMORY, open, textOf } from "./support/counters.ts";
+import { scratchDirectory } from "./support/nodes.ts";
+import { inPlace } from "./support/placement.ts";
+import { eventually } from "./support/waiting.ts";
+
+function largestIn(dataDir: string): string {
+  const folder = join(dataDir, "snapshots");
+  const files = readdirSync(folder).map((name) => join(folder, name));
+  const [largest = ""] = files.sort((a, b) => statSync(b).size - statSync(a).size);
+  return largest;
+}
+
+/** A node with all keys, and a snapshot of many. */
+async function filled(dataDir: string, options: NodeOptions): Promise<RaftKVNode> {
+  const node = await open(dataDir, options);
+  await add(node, Array.from(Array(KEYS).keys()), 1);
+  const isWritten = () => readdirSync(join(dataDir, "snapshots")).join().includes(".writing");
+  await eventually(
+    "a snapshot",
+    () => coreOf(node).engine.statistics().snapshots > 0 && !isWritten(),
+  );
+  return node;
+}
+
+/** Writes over parts of the largest snapshot. */
+function damage(dataDir: string): void {
+  const largest = largestIn(dataDir);
+  const file = openSync(largest, "r+");
+  writeSync(file, Buffer.alloc(1_000_000, 1), 0, 1_000_000, 1_000_000);
+  // A split takes the upper half.
+  writeSync(file, Buffer.alloc(1_000, 1), 0, 1_000, Math.floor(0.75 * statSync(largest).size));
+  closeSync(file);
+}
+
+it("that is damaged on disk answers with an error, and never as if there was nothing", async () => {
+  const dataDir = scratchDirectory();
+  let node = await open(dataDir);
+  await add(node, Array.from(Array(KEYS).keys()), 1);
+  await node.close();
+  // Nothing of it is in use.
+  node = await open(dataDir);
+  damage(dataDir);
+  const outcomes = new Set<unknown>();
+  for (let key = 0; key < KEYS; key += 7) {
+    const text = node.kv.query("kv", `key-${key}`, null);
+    outcomes.add(await text.catch((error: { code: string }) => error.code));
+  }
+  // Once the node itself has met the damage it answers none of them.
+  outcomes.delete(textOf(1));
+  expect(outcomes).toEqual(new Set(["DATA_CORRUPTED"]));
+  await node.close();
+});
+
+/** Three nodes that have no key in use. */
+async function resting(more: NodeOptions = {}) {
+  const seeds = await freeAddresses(3);
+  const directories = seeds.map(() => scratchDirectory());
+  const openOne = (at: number) => {
+    const options = { ...QUICK_CLUSTER, seeds, logger: null, listen: seeds[at] };
+    return open(directories[at] as string, { ...options, ...more });
+  };
+  const openAll = () => Promise.all(directories.map((_, at) => openOne(at)));
+  const some = Array.from(Array(KEYS / 2).keys());
+  const former = await openAll();
+  expect(await add(former[0] as RaftKVNode, some, 1)).toEqual(new Set([1]));
+  await Promise.all(former.map((node) => node.close()));
+  const nodes = await openAll();
+  const names = await Promise.all(nodes.map((node) => node.fleet.nodeName()));
+  const led = await eventually("a leader", async () => {
+    const [shard] = await (nodes[0] as RaftKVNode).kv.shards("kv");
+    const at = names.indexOf(shard?.leader ?? "");
+    if (at < 0) return false;
+    // Another one would soon hand over.
+    const { fleet, nodeId } = coreOf(nodes[at] as RaftKVNode);
+    return fleet.groups.get("kv_0")?.members[0] === nodeId && at;
+  });
+  return { nodes, led, directories, openOne, some, other: nodes[(led + 1) % 3] as RaftKVNode };
+}
+
+async function damagedAtLeader(more: NodeOptions = {}) {
+  const cluster = await resting(more);
+  damage(cluster.directories[cluster.led] as string);
+  return cluster;
+}
+
+type Damaged = Awaited<ReturnType<typeof damagedAtLeader>>;
+
+it.each(
+  Object.entries<(cluster: Damaged) => Promise<void>>({
+    async queries({ nodes, some }) {
+      for (const key of some.filter((key) => key % 97 === 0)) {
+        const texts = await Promise.all(
+          nodes.map((node) => node.kv.query("kv", `key-${key}`, null)),
+        );
+        expect(new Set(texts)).toEqual(new Set([textOf(1)]));
+      }
+    },
+    async listings({ other, some }) {
+      expect(await other.kv.listKeysInShard("kv_0")).toHaveLength(some.length);
+    },
+    async backups({ other, some }) {
+      const made = await other.fleet.admin.backup(join(scratchDirectory(), "backup"));
+      expect(made).toMatchObject({ keys: some.length });
+    },
+    async splits({ other }) {
+      await other.kv.setKeyspacePolicy("kv", { maxShards: 2 });
+      await other.fleet.admin.split("kv_0");
+      expect(await other.kv.shards("kv")).toHaveLength(2);
+    },
+  }),
+)("that is damaged where it is led fails no %s", async (_, meet) => {
+  const cluster = await damagedAtLeader();
+  await meet(cluster);
+  await Promise.all(cluster.nodes.map((node) => node.close()));
+});
+
+it("that is damaged where it is led is no measure for the other replicas", async () => {
+  const { nodes, some, other } = await damagedAtLeader({ replicaCheckInterval: 200 });
+  // Replicas that have changed are compared.
+  await add(other, [KEYS], 1);
+  await setTimeout(4_000);
+  expect(await add(other, some, 1)).toEqual(new Set([2]));
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+it("that is damaged is not given for a rebuild", async () => {
+  const { nodes, led } = await damagedAtLeader();
+  const node = nodes[led] as RaftKVNode;
+  const state = coreOf(node).engine.shardState(replicaOf(node, "kv_0").group);
+  const readAll = () => {
+    while (state?.next());
+  };
+  expect(readAll).toThrow(expect.objectContaining({ code: "DATA_CORRUPTED" }));
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+it("that is damaged where it is led is served by another node, and comes back from there", async () => {
+  const { nodes, led, directories, openOne, some, other } = await damagedAtLeader();
+  const sample = some.filter((key) => key % 97 === 0);
+  expect(await add(other, sample, 1)).toEqual(new Set([2]));
+  for (const key of sample) expect(await other.kv.query("kv", `key-${key}`, null)).toBe(textOf(2));
+  // The second time the damage is found by a process that starts.
+  for (const isFoundAtStart of [false, true]) {
+    if (isFoundAtStart) {
+      await nodes[led]?.close();
+      damage(directories[led] as string);
+      nodes[led] = await openOne(led);
+    }
+    const node = nodes[led] as RaftKVNode;
+    const replica = () => replicaOf(node, "kv_0");
+    const standing = () => coreOf(node).engine.shardStanding(replica().group);
+    await expect.poll(standing, { timeout: 20_000 }).toMatchObject({ keys: some.length });
+    await expect.poll(() => replica().whole).toBe(true);
+  }
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+async function problemsOf(node: RaftKVNode): Promise<string> {
+  return (await node.fleet.admin.status()).problems.join();
+}
+
+function mended(node: RaftKVNode): Promise<boolean> {
+  return eventually("a cluster without problems", async () => (await problemsOf(node)) === "");
+}
+
+async function damagedOf(node: RaftKVNode): Promise<string[]> {
+  const { verified, groups } = await node.fleet.admin.verify();
+  const damaged = groups.flatMap(({ replicas }) => replicas.filter(({ damaged }) => damaged));
+  expect(verified).toBe(damaged.length === 0);
+  return damaged.map(({ node }) => node);
+}
+
+it("that is damaged on all nodes is not verified, and the status says that none can be read", async () => {
+  const { nodes, directories, other } = await resting();
+  directories.forEach(damage);
+  expect(await damagedOf(other)).toHaveLength(3);
+  await expect
+    .poll(() => problemsOf(other), { timeout: 20_000 })
+    .toMatch(/kv_0 is damaged on .* no replica can be read/);
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+it("that is damaged at a follower is told of until it is mended, though no command comes", async () => {
+  const { nodes, directories, led, other } = await resting();
+  const leader = nodes[led] as RaftKVNode;
+  const isSafe = async (node: RaftKVNode) =>
+    (await leader.fleet.admin.safeToStop(await node.fleet.nodeName())).safe;
+  const held = vi.spyOn(coreOf(other).engine, "rebuildShard").mockResolvedValue(false);
+  damage(directories[nodes.indexOf(other)] as string);
+  expect(await damagedOf(leader)).toEqual([await other.fleet.nodeName()]);
+  await eventually("a rebuild", () => held.mock.calls.length > 0);
+  expect(await problemsOf(leader)).toContain("stop no node until that is mended");
+  expect(await other.fleet.metrics()).toMatch(/^raftkv_replicas_damaged 1/m);
+  expect([await isSafe(leader), await isSafe(other)]).toEqual([false, true]);
+  held.mockRestore();
+  await mended(leader);
+  expect(await damagedOf(leader)).toEqual([]);
+  expect(await isSafe(leader)).toBe(true);
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
+it.each([false, true])(
+  "does not go with the node that has its last sound replica (that is known: %s)",
+  async (isKnown) => {
+    const { nodes, directories, led, other, some } = await resting();
+    directories.toSpliced(led, 1).forEach(damage);
+    if (isKnown) await other.fleet.admin.verify();
+    await nodes[led]?.fleet.deactivate();
+    expect(await add(other, some, 1)).toEqual(new Set([2]));
+    await Promise.all(nodes.map((node) => node.close()));
+  },
+);
+
+it("that a node stored while it was alone comes back from those that have joined since", async () => {
+  const [listen = "", ...addresses] = await freeAddresses(3);
+  const options = { ...QUICK_CLUSTER, seeds: [listen], listen, logger: null, memory: 16 * MEMORY };
+  const dataDir = scratchDirectory();
+  let first = await filled(dataDir, options);
+  const others = await Promise.all(
+    addresses.map((listen) => open(scratchDirectory(), { ...options, listen })),
+  );
+  await inPlace([first, ...others]);
+  await first.close();
+  damage(dataDir);
+  first = await open(dataDir, options);
+  await eventually("equal replicas", async () => (await first.fleet.admin.verify()).verified);
+  await Promise.all([first, ...others].map((node) => node.close()));
+});
+
+it.each([
+  ["written over", damage],
+  ["deleted", (dataDir: string) => rmSync(largestIn(dataDir))],
+])("that is in memory is stored anew when its file was %s", async (_, harm) => {
+  const dataDir = scratchDirectory();
+  const options = { memory: 16 * MEMORY, replicaCheckInterval: 2, logger: null };
+  let node = await filled(dataDir, options);
+  const snapshots = () => coreOf(node).engine.statistics().snapshots;
+  const before = snapshots();
+  harm(dataDir);
+  await eventually("another snapshot", () => snapshots() > before, 60_000);
+  await node.close();
+  node = await open(dataDir, options);
+  expect(await add(node, Array.from(Array(KEYS).keys()), 1)).toEqual(new Set([2]));
+  await node.close();
+});
+
+it("that is damaged on its only node fails calls for that reason, and comes back from a backup", async () => {
+  const [dataDir, backup] = [scratchDirectory(), join(scratchDirectory(), "backup")];
+  const node = await filled(dataDir, { logger: null });
+  await node.fleet.admin.backup(backup);
+  await node.fleet.close();
+  damage(dataDir);
+  // Then it is found at the start.
+  rmSync(largestIn(dataDir).replace(/snapshot$/, "index"));
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  const opened = () => node.kv.openKeyspace("kv", counters, null, { maxShards: 1 });
+  const [code, once] = ["DATA_CORRUPTED", { retry: 0 }];
+  await expect(opened()).rejects.toMatchObject({ code });
+  await expect(node.kv.command("kv", "key-1", 1, once)).rejects.toMatchObject({ code });
+  await expect(node.kv.query("kv", "key-1", null, once)).rejects.toMatchObject({ code });
+  await node.kv.deregisterKeyspace("kv");
+  await opened();
+  await node.fleet.admin.restore(backup);
+  expect(await add(node, [1], 1)).toEqual(new Set([2]));
+  await mended(node);
+  await node.close();
+});
