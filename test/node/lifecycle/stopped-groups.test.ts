@@ -1,9 +1,10 @@
 /** Groups that a fault of the engine stops on a node: they begin anew there, from what is stored. */
 import { expect, it, vi } from "vitest";
-import { coreOf } from "../support/checksums.ts";
+import { coreOf, replicaOf } from "../support/checksums.ts";
+import { startCluster } from "../support/cluster.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { breakGroup, sumModule } from "../support/placement.ts";
+import { breakGroup, inPlace, sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 it("serves on after a fault has stopped its groups, the cluster's own among them", async () => {
@@ -17,6 +18,16 @@ it("serves on after a fault has stopped its groups, the cluster's own among them
   }
   await node.kv.openKeyspace("another", mapModule, null, { maxShards: 1 });
   expect(await node.kv.command("another", "key", { set: "served" }, { retry: 10 })).toBe("ok");
+});
+
+it("does not wait for commands that need the very replica which has stopped", async () => {
+  const { nodes } = await startCluster(2);
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  for (const node of nodes) await node.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
+  await inPlace(nodes);
+  const follower = await eventually("a follower", () => nodes.find((node) => !replicaOf(node, "kv_0").leading));
+  await breakGroup(follower, "kv_0");
+  expect(await follower.kv.command("kv", "key", { set: 1 })).toBe("ok");
 });
 
 it.each(["RaftKV.Keyspaces", "RaftFleet.Fleet"])(

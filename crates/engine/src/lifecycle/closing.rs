@@ -27,7 +27,9 @@ async fn close_held(shared: &Arc<Shared>, id: u32) {
         return;
     };
     group.queue.close();
-    if shared.proposer.failure().is_none() {
+    // What such a member has sent to its leader may be waiting for this very member.
+    let is_given_up = group.replica.is_given_up.load(Ordering::SeqCst);
+    if shared.proposer.failure().is_none() && !is_given_up {
         // Commands that take longer are refused with an unknown outcome.
         drop(timeout(CLOSE_WAIT, settle(shared, &group)).await);
     }

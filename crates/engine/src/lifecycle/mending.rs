@@ -1,8 +1,8 @@
 //! Sees to what has turned out damaged at this node's members, also where no entry comes.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use crate::host::Event;
 use crate::node::Shared;
 use crate::raft::{Damaged, Replica};
 use crate::world;
@@ -26,16 +26,14 @@ pub(super) fn mend(shared: &Shared) {
 /// still leads has nobody to get them from, and only a disk that has refused them may give them the next time.
 fn begin_anew(replica: &Arc<Replica>) {
     let leads = replica.lease.leading_term().is_some();
-    let shard = replica.shard.as_ref();
-    if !shard.is_some_and(|it| it.is_unreadable() && (!leads || it.was_misread()) && it.give_up()) {
+    let shard = replica.shard.as_ref().filter(|it| it.is_unreadable());
+    let helps = shard.is_some_and(|it| !leads || it.was_misread());
+    if !helps || replica.is_given_up.load(Ordering::SeqCst) {
         return;
     }
-    let replica = replica.clone();
-    world::spawn(world::blocking(move || {
-        if !replica.votes_alone() {
-            replica.log.forget_index();
-        }
-        let group = replica.id;
-        replica.events.push(Event::GroupStopped { group });
-    }));
+    if !replica.votes_alone() {
+        let log = replica.log.clone();
+        world::spawn(world::blocking(move || log.forget_index()));
+    }
+    replica.give_up();
 }

@@ -63,6 +63,8 @@ pub(crate) struct Replica {
     pub(crate) given: AtomicU64,
     /// openraft runs: what becomes of it is not told to whoever opens the group any more.
     pub(crate) runs: AtomicBool,
+    /// It is of no use until it is opened anew.
+    pub(crate) is_given_up: AtomicBool,
     /// Nothing more is given to the host: the group closes.
     pub(crate) stop: AtomicBool,
     /// The member is about to be deleted, and acknowledges nothing any more.
@@ -129,6 +131,7 @@ impl Replica {
             snapshots: Snapshots::new(parts.snapshot_log_bytes_min),
             promised_log_end: Mutex::new(promised.filter(|_| !trusted)),
             given: AtomicU64::new(0),
+            is_given_up: AtomicBool::new(false),
             runs: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             leaves: AtomicBool::new(false),
@@ -211,6 +214,13 @@ impl Replica {
             });
         }
         true
+    }
+
+    /// Has the host open the group anew, once.
+    pub(crate) fn give_up(&self) {
+        if !self.is_given_up.swap(true, Ordering::SeqCst) {
+            self.events.push(Event::GroupStopped { group: self.id });
+        }
     }
 
     /// Whether entries are applied here: by the host if it has the code, or by the engine.

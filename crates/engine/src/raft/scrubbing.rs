@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 use raft_kv_journal::{JournalError, SnapshotInfo};
 
 use crate::error::io_error;
-use crate::host::Event;
 use crate::limits::{SNAPSHOT_PAUSE_MAX, SNAPSHOT_PAUSE_MIN};
 use crate::raft::replica::Replica;
 use crate::raft::snapshot_failures::journal_error;
@@ -122,9 +121,7 @@ pub(super) async fn await_readable(replica: Weak<Replica>) {
         let reader = replica.clone();
         let read = world::blocking(move || reader.read_through()).await;
         if matches!(read, Ok(Ok(()))) && is_lost(&replica) {
-            return replica
-                .events
-                .push(Event::GroupStopped { group: replica.id });
+            return replica.give_up();
         }
     }
 }

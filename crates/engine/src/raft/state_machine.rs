@@ -84,7 +84,7 @@ impl StateMachine {
                 applied = match &self.replica.shard {
                     Some(shard) => {
                         let taken = taken.unwrap_or_else(|| shard.apply(log_id.index, &entry));
-                        if matches!(taken, Err(EntryError::Unreadable)) && shard.give_up() {
+                        if let Err(EntryError::Unreadable) = taken {
                             // Opened anew, the group is to find the damage at once.
                             self.replica.log.forget_index();
                         }
@@ -276,7 +276,7 @@ impl Drop for StateMachine {
                 group,
                 "the group has stopped here by a fault, and begins anew"
             );
-            self.replica.events.push(Event::GroupStopped { group });
+            self.replica.give_up();
         }
     }
 }

@@ -67,7 +67,6 @@ pub(crate) struct KeptShard {
     is_unsaved: AtomicBool,
     /// The leader's state is waited for.
     awaits_rebuild: AtomicBool,
-    is_given_up: AtomicBool,
     /// The disk has refused a read of keys that rest.
     pub(crate) misread: Arc<AtomicBool>,
 }
@@ -128,7 +127,6 @@ impl KeptShard {
             is_here: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
             awaits_rebuild: AtomicBool::new(false),
-            is_given_up: AtomicBool::new(false),
             misread: Arc::default(),
             keyspace: keyspace.to_owned(),
             standing: Mutex::new(state.standing()),
@@ -222,11 +220,6 @@ impl KeptShard {
     /// Whether the disk has refused a read of them.
     pub(crate) fn was_misread(&self) -> bool {
         self.misread.load(Ordering::Relaxed)
-    }
-
-    /// Its group is to begin anew. `false`: somebody else sees to that.
-    pub(crate) fn give_up(&self) -> bool {
-        !self.is_given_up.swap(true, Ordering::Relaxed)
     }
 
     /// Whether applying an entry may wait for the disk.
