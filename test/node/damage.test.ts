@@ -1,9 +1,20 @@
 /** Data of which a snapshot is damaged. */
 
-import { closeSync, openSync, readdirSync, rmSync, statSync, writeSync } from "node:fs";
+import {
+  closeSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
+import { OWN_CALL } from "../../ts/client/call.ts";
+import { FOR_HOSTS, groupRoute } from "../../ts/client/outbox.ts";
 import type { NodeOptions, RaftKVNode } from "../../ts/index.ts";
 import { coreOf, replicaOf } from "./support/checksums.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
@@ -275,3 +286,26 @@ it("that is damaged on its only node fails calls for that reason, and comes back
   await mended(node);
   await node.close();
 });
+
+it.each(["RaftFleet.Fleet", "RaftKV.Keyspaces"])(
+  "of %s is stored anew by a node that runs, and fails a start",
+  async (name) => {
+    const dataDir = scratchDirectory();
+    const node = await open(dataDir, { logger: null });
+    const { client, engine } = coreOf(node);
+    const { group } = replicaOf(node, name);
+    const ballast = { ballast: "x".repeat(500_000) };
+    while (engine.statistics().snapshots === 0)
+      await client.command(groupRoute(group), FOR_HOSTS, ballast, OWN_CALL);
+    const harm = () => {
+      const bytes = readFileSync(largestIn(dataDir));
+      writeFileSync(largestIn(dataDir), bytes.fill(1, 200, 220));
+    };
+    harm();
+    expect(await engine.scrub(group)).toBe(false);
+    await eventually("a sound snapshot", () => engine.scrub(group));
+    await node.close();
+    harm();
+    await expect(open(dataDir)).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
+  },
+);

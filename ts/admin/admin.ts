@@ -152,7 +152,7 @@ export class AdminFunctions {
 
   /**
    * Compares all replicas of every shard and every program's group at the same index of their log.
-   * It costs a pass over each replica's state. The comparisons that run by themselves deal with what
+   * It costs a pass over each replica's state and snapshot. The comparisons that run by themselves deal with what
    * differs, and tell of it by the event `replicaDivergence`. With `group`, the name of a shard or
    * group, its replicas alone are compared. @throws `NOT_FOUND`
    */

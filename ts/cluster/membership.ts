@@ -57,7 +57,6 @@ export interface MembershipPorts {
 
 /** A group whose step failed, and will be tried again. */
 interface Retry {
-  readonly delay: number;
   readonly version: number;
   readonly tries: number;
   /** How often it has failed, other than for having to wait. */
@@ -284,17 +283,14 @@ export class GroupMembership {
     }
     const before = this.retries.get(id);
     const repeated = before?.version === version ? before : undefined;
-    const delay = Math.min(
-      (repeated?.delay ?? MEMBERSHIP_RETRY_MS_MIN / 2) * 2,
-      MEMBERSHIP_RETRY_MS_MAX,
-    );
     const failures = (repeated?.failures ?? 0) + (failure === undefined ? 0 : 1);
     if (failure !== undefined && failures === MEMBERSHIP_FAILURES_TOLD) {
       const name = this.group(id)?.name ?? `group ${id}`;
       this.ports.warn(`could not change the members of ${name}; trying again`, failure);
     }
     const tries = (repeated?.tries ?? 0) + 1;
-    const retry: Retry = { delay, version, tries, failures, cancel: null };
+    const delay = Math.min(MEMBERSHIP_RETRY_MS_MIN * 2 ** (tries - 1), MEMBERSHIP_RETRY_MS_MAX);
+    const retry: Retry = { version, tries, failures, cancel: null };
     retry.cancel = this.ports.schedule(delay, () => {
       retry.cancel = null;
       if (this.stopped || this.running.has(id)) return;

@@ -22,7 +22,7 @@ export interface ReplicaDivergence {
   readonly shard?: string;
   /** The index in the group's log at which the states were compared. */
   readonly index: number;
-  /** The node of the replica, and the one that led. */
+  /** The node of the replica, and the one that led: from then on, where a majority had another state than their leader. */
   readonly node: string;
   readonly leader: string;
   /** Checksums of the two states, 16 hexadecimal digits each. */

@@ -61,7 +61,7 @@ export interface NodeOptions {
   readonly shardIneligiblePeriodAfterSplitOrMerge?: number | undefined;
   /** Milliseconds between two steps of balancing groups over nodes. */
   readonly balancingInterval?: number | undefined;
-  /** Milliseconds between two comparisons of the replicas of a group that changes. */
+  /** Milliseconds between two comparisons of the replicas of a group that changes. Snapshots are read for damage after 240 of them. */
   readonly replicaCheckInterval?: number | undefined;
   /** Milliseconds after which an unreachable node is replaced. */
   readonly nodePurgeFailureTimeWindow?: number | undefined;

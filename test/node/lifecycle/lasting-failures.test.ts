@@ -41,7 +41,12 @@ it("asks less and less often for the leader of a keyspace that a program opens",
   vi.useFakeTimers();
   const attempt = vi.fn(async () => "no leader");
   const reads = { attempt, clock: performance };
-  const core = { reads, host: { replica: () => undefined }, checkFollows() {} };
+  const core = {
+    reads,
+    engine: { damaged: () => null },
+    host: { replica: () => undefined },
+    checkFollows() {},
+  };
   const entry = { name: "k", shards: [{ group: 3 }] } as unknown as KeyspaceEntry;
   const waiting = served(core as never, () => entry).catch((error: unknown) => error);
   await vi.advanceTimersByTimeAsync(GROUP_WAIT_MS_MAX + 1_000);

@@ -25,7 +25,9 @@ it("does not wait for commands that need the very replica which has stopped", as
   await Promise.all(nodes.map((node) => node.kv.init()));
   for (const node of nodes) await node.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
   await inPlace(nodes);
-  const follower = await eventually("a follower", () => nodes.find((node) => !replicaOf(node, "kv_0").leading));
+  const follower = await eventually("a follower", () =>
+    nodes.find((node) => !replicaOf(node, "kv_0").leading),
+  );
   await breakGroup(follower, "kv_0");
   expect(await follower.kv.command("kv", "key", { set: 1 })).toBe("ok");
 });
