@@ -58,6 +58,10 @@ impl NativeEngine {
         catch_unwind,
         ts_return_type = "Buffer | null | Promise<Buffer | null>"
     )]
+    #[allow(
+        clippy::too_many_arguments,
+        reason = "numbers cross faster than an object"
+    )]
     pub fn copy_shard<'env>(
         &self,
         env: &'env Env,
