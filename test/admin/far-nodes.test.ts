@@ -11,8 +11,9 @@ async function leads(electionTimeout: number, confirmedAfter: number) {
   const reports = new NodeReports({
     node: 1,
     electionTimeout,
-    host: { replica: () => ({ leading: true, confirmed }), problems: () => [] },
-    engine: { statistics: () => ({}) },
+    host: { replica: () => ({ leading: true, confirmed }) },
+    problems: () => [],
+    engine: { statistics: () => ({}), damaged: () => null },
     calls: { handle: () => undefined },
     storedGroups: () => [7],
     requestsInFlight: () => 0,

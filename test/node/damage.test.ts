@@ -309,3 +309,18 @@ it.each(["RaftFleet.Fleet", "RaftKV.Keyspaces"])(
     await expect(open(dataDir)).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
   },
 );
+
+it("whose directory is deleted under its node is told of while a backup can still be made", async () => {
+  const dataDir = scratchDirectory();
+  const node = await filled(dataDir, { logger: null, replicaCheckInterval: 100 });
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
+  expect(await problemsOf(node)).toBe("");
+  rmSync(dataDir, { recursive: true, maxRetries: 3 });
+  await eventually("word of it", () => warnings.join().includes(`${dataDir} was deleted`));
+  expect(await problemsOf(node)).toContain("make a backup");
+  expect(await node.fleet.admin.backup(join(scratchDirectory(), "backup"))).toMatchObject({
+    keys: KEYS,
+  });
+  await node.close();
+});

@@ -84,6 +84,8 @@ export interface ReportsContext {
   readonly electionTimeout: number;
   /** The groups of which there is a replica here. */
   storedGroups(): Iterable<number>;
+  /** What is wrong with its storage, a sentence each. */
+  problems(): readonly string[];
   requestsInFlight(): number;
   hookCallsWaiting(): ReadonlyMap<string, number>;
   cacheHits(): number | null;
@@ -234,7 +236,7 @@ export class NodeReports {
       cacheHits: this.context.cacheHits(),
       diskBytes: counted.journalDiskBytes,
       requestsInFlight: this.context.requestsInFlight(),
-      problems: [...host.problems(), ...catchingUp(counted), ...fallenBehind(counted)],
+      problems: [...this.context.problems(), ...catchingUp(counted), ...fallenBehind(counted)],
       hookCallsWaiting: this.context.hookCallsWaiting(),
     };
   }

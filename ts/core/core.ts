@@ -4,7 +4,7 @@
  */
 import { BackupReadings } from "../admin/backup/readings.ts";
 import { NodeReports } from "../admin/reports.ts";
-import { type CallSettings, type CallTarget, OWN_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { Client } from "../client/client.ts";
 import { withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
@@ -32,13 +32,14 @@ import {
 import type { LogFields } from "../host/log-line.ts";
 import type { Replica } from "../host/replica.ts";
 import type { EngineOpener, NativeEngine } from "../native/engine.ts";
-import { ROUTE_GROUP, STREAM_REFUSAL } from "../native/frames.ts";
+import { STREAM_REFUSAL } from "../native/frames.ts";
 import { wantsKeptShards } from "../native/kept-shards.ts";
 import type { LogLevel } from "../options/logger.ts";
 import type { NodeSettings } from "../options/node-options.ts";
 import { ClusterOfNode } from "./cluster.ts";
 import { consoleLogger } from "./console-logger.ts";
 import type { CoreView } from "./core-view.ts";
+import { DiskChecks } from "./disk-checks.ts";
 import { Divergence } from "./divergence.ts";
 import { type EngineNames, named, namedText } from "./engine-names.ts";
 import {
@@ -52,7 +53,7 @@ import {
 import type { RaftKVEventEmitter } from "./events.ts";
 import { FleetDuties } from "./fleet-duties.ts";
 import { ForgottenGroups } from "./forgotten-groups.ts";
-import { absenceOfGroup, isRuined } from "./group-absence.ts";
+import { isRuined } from "./group-absence.ts";
 import { GroupNews } from "./group-news.ts";
 import { GroupSurvey } from "./group-survey.ts";
 import { LocalGroups } from "./groups.ts";
@@ -62,6 +63,7 @@ import { nodeDetails } from "./node-details.ts";
 import { NodeLog } from "./node-log.ts";
 import type { GroupFinder, KeyspacesOfNode } from "./ports.ts";
 import { GroupRecovery } from "./recovery.ts";
+import { absenceOf, targetOf } from "./routes.ts";
 import { ShardSurvey } from "./shard-survey.ts";
 import { textWithoutData } from "./texts-without-data.ts";
 import { warningOf, warningOfSnapshots } from "./warnings.ts";
@@ -110,6 +112,7 @@ export class Core implements CoreView, HostListener {
   /** What the node's storage failed with, if it did: nothing is written here any more. */
   storageFailure: RaftKVError | undefined;
   private fullCallback: (() => void) | undefined;
+  private readonly diskChecks: DiskChecks;
   private readonly localFleet: LocalFleet;
   private closed: RaftKVError | undefined;
 
@@ -141,8 +144,8 @@ export class Core implements CoreView, HostListener {
     this.client = new Client(engine, {
       ...known,
       withdraw: withdrawalCalls(this.host, this.calls, identity, members),
-      target: (route) => this.target(route),
-      absence: (route) => this.absence(route),
+      target: (route) => targetOf(this, route),
+      absence: (route) => absenceOf(this, route),
     });
     this.calls.handle(RESULTS_CALL, ({ results }) => {
       this.host.takeResults(results as Uint8Array);
@@ -185,9 +188,12 @@ export class Core implements CoreView, HostListener {
     );
     this.divergence = new Divergence(this, this.client, this.groups);
     this.shardSurvey = new ShardSurvey(this);
+    const storedGroups = () => [FLEET_GROUP, ...this.groups.storedGroups()];
+    this.diskChecks = new DiskChecks(this, storedGroups);
     this.reports = new NodeReports({
       ...{ engine, host: this.host, calls: this.calls, node: identity.node },
-      storedGroups: () => [FLEET_GROUP, ...this.groups.storedGroups()],
+      storedGroups,
+      problems: () => [...this.diskChecks.problems, ...this.host.problems()],
       requestsInFlight: () => this.client.inFlight,
       hookCallsWaiting: () => this.keyspaces?.hookCallsWaiting() ?? new Map(),
       cacheHits: () => this.keyspaces?.cacheHits() ?? null,
@@ -339,6 +345,7 @@ export class Core implements CoreView, HostListener {
     this.closed ??= closed;
     this.duties.stop();
     this.divergence.stop();
+    this.diskChecks.stop();
     this.readings.stop();
     this.view?.close();
     this.groups.close(closed);
@@ -479,21 +486,5 @@ export class Core implements CoreView, HostListener {
   /** The name of a node of the fleet. */
   nameOf(node: number): string {
     return this.fleet.nodes.get(node)?.name ?? `node-${node.toString(36)}`;
-  }
-
-  private target(route: number): CallTarget {
-    if ((route & ROUTE_GROUP) === 0) {
-      const keyspace = this.keyspaces?.keyspaceOf(route);
-      return keyspace === undefined ? {} : { keyspace };
-    }
-    const name = this.host.replica((route & ~ROUTE_GROUP) >>> 0)?.name;
-    return name === undefined ? {} : { group: name };
-  }
-
-  private absence(route: number): RaftKVError | undefined {
-    if ((route & ROUTE_GROUP) === 0) return this.keyspaces?.absence(route);
-    const id = (route & ~ROUTE_GROUP) >>> 0;
-    if (id === FLEET_GROUP) return this.cluster.absenceOfFleet();
-    return absenceOfGroup(this, id);
   }
 }

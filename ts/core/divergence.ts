@@ -8,10 +8,9 @@ import type { Client } from "../client/client.ts";
 import { FOR_HOSTS, groupRoute } from "../client/outbox.ts";
 import { Comparisons } from "../cluster/comparisons.ts";
 import { Rebuilds } from "../cluster/rebuilds.ts";
-import { Scrubs } from "../cluster/scrubs.ts";
 import { Verdicts } from "../cluster/verdicts.ts";
 import { RaftKVError } from "../errors.ts";
-import { FLEET_GROUP, groupById, votersOf } from "../fleet/state.ts";
+import { groupById, votersOf } from "../fleet/state.ts";
 import type { HostCommand } from "../host/checks.ts";
 import type { Difference, PeerState } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
@@ -31,7 +30,6 @@ export class Divergence {
   private readonly client: Client;
   private readonly groups: LocalGroups;
   private readonly comparisons: Comparisons;
-  private readonly scrubs: Scrubs;
   private readonly verdicts: Verdicts;
   private readonly rebuilds: Rebuilds;
 
@@ -41,23 +39,14 @@ export class Divergence {
     this.groups = groups;
     const { host, engine, calls } = core;
     const node = core.nodeId;
-    const time = {
-      schedule,
-      interval: core.settings.replicaCheckInterval,
-      now: () => performance.now(),
-    };
     const voters = (group: number) => votersOf(core.fleet, group);
     this.comparisons = new Comparisons({
-      node,
-      ...time,
+      ...{ node, schedule },
+      interval: core.settings.replicaCheckInterval,
       replicas: () => this.compared(),
       result: (replica, index) => host.checks.result(replica, index),
       send: (group, command) => this.send(group, command),
-    });
-    this.scrubs = new Scrubs({
-      ...time,
-      groups: () => [FLEET_GROUP, ...groups.storedGroups()],
-      scrub: (group) => engine.scrub(group),
+      now: () => performance.now(),
     });
     this.verdicts = new Verdicts({
       ...{ node, calls, engine, voters },
@@ -81,16 +70,14 @@ export class Divergence {
     });
   }
 
-  /** Starts to have replicas compared and scrubbed. */
+  /** Starts to have replicas compared. */
   start(): void {
     this.comparisons.start();
-    this.scrubs.start();
   }
 
   /** Does nothing more. */
   stop(): void {
     this.comparisons.stop();
-    this.scrubs.stop();
     this.rebuilds.stop();
   }
 

@@ -14,7 +14,7 @@ import type { NativeEngine } from "../native/engine.ts";
 import type { LocalGroups } from "./groups.ts";
 
 /** What a node knows of groups. */
-interface Knowledge {
+export interface Knowledge {
   readonly fleet: FleetState;
   readonly engine: Pick<NativeEngine, "damaged">;
   readonly groups: Pick<LocalGroups, "isBound">;

@@ -86,7 +86,7 @@ impl Replica {
         }
         for mut layer in stored.into_iter().flat_map(|it| it.layers) {
             if !rests {
-                layer.uncache();
+                layer.forget_cached();
             }
             while layer.next()?.is_some() {
                 if self.stop.load(Ordering::SeqCst) {

@@ -86,16 +86,6 @@ pub(crate) fn read_at(file: &File, mut position: u64, mut into: &mut [u8]) -> io
     Ok(())
 }
 
-/// Has the system forget what it has of a file in memory.
-#[cfg(target_os = "linux")]
-pub(crate) fn uncache(file: &File) {
-    rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap_or_default();
-}
-
-/// Other systems are not told.
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn uncache(_: &File) {}
-
 /// The same as [`read_at`] if the system has all of that in memory.
 #[cfg(target_os = "linux")]
 pub(crate) fn read_cached(file: &File, position: u64, into: &mut [u8]) -> io::Result<()> {

@@ -12,7 +12,7 @@ use crate::format::{
     snapshot_end,
 };
 
-use super::files::{read_at, read_cached, uncache};
+use super::files::{forget_cached, read_at, read_cached};
 use super::held_file::HeldFile;
 
 /// Length and checksum.
@@ -153,11 +153,9 @@ impl SnapshotFileReader {
     }
 
     /// Has the pieces come from the disk, where the system can be told so: what it has in memory hides damage there.
-    pub fn uncache(&self) {
-        if let Source::File(reader, _) = &self.source
-            && let Ok(file) = reader.get_ref().file()
-        {
-            uncache(file);
+    pub fn forget_cached(&self) {
+        if let Source::File(_, path) = &self.source {
+            forget_cached(path);
         }
     }
 

@@ -1,0 +1,32 @@
+/** What the route of a call stands for, a keyspace or a group, as its errors need it. */
+import type { CallTarget } from "../client/call.ts";
+import type { RaftKVError } from "../errors.ts";
+import { FLEET_GROUP } from "../fleet/state.ts";
+import type { Host } from "../host/host.ts";
+import { ROUTE_GROUP } from "../native/frames.ts";
+import type { ClusterOfNode } from "./cluster.ts";
+import { absenceOfGroup, type Knowledge } from "./group-absence.ts";
+import type { KeyspacesOfNode } from "./ports.ts";
+
+interface Routes extends Knowledge {
+  readonly host: Host;
+  readonly cluster: ClusterOfNode;
+  readonly keyspaces: KeyspacesOfNode | undefined;
+}
+
+/** What a route is about. */
+export function targetOf(node: Routes, route: number): CallTarget {
+  if ((route & ROUTE_GROUP) === 0) {
+    const keyspace = node.keyspaces?.keyspaceOf(route);
+    return keyspace === undefined ? {} : { keyspace };
+  }
+  const name = node.host.replica((route & ~ROUTE_GROUP) >>> 0)?.name;
+  return name === undefined ? {} : { group: name };
+}
+
+/** Why nothing will answer for it, if that is known. */
+export function absenceOf(node: Routes, route: number): RaftKVError | undefined {
+  if ((route & ROUTE_GROUP) === 0) return node.keyspaces?.absence(route);
+  const id = (route & ~ROUTE_GROUP) >>> 0;
+  return id === FLEET_GROUP ? node.cluster.absenceOfFleet() : absenceOfGroup(node, id);
+}
