@@ -1,7 +1,6 @@
 /** Looks, while a node runs, whether what it has stored is still there: at its next start memory has it no more. */
 import { statSync } from "node:fs";
 import { stat } from "node:fs/promises";
-import { resolve } from "node:path";
 import { RaftKVError } from "../errors.ts";
 import { SCRUB_INTERVALS, SCRUB_PAUSE_MS_MAX, SCRUB_REST_FACTOR } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
@@ -46,7 +45,7 @@ export class DiskChecks {
   /** Files that were deleted take writes all the same. */
   private async watchDirectory(): Promise<void> {
     const { dataDir, replicaCheckInterval } = this.core.settings;
-    const path = resolve(dataDir, LOG_FILE);
+    const path = `${dataDir}/${LOG_FILE}`;
     const own = statSync(path).ino;
     const message =
       `the data directory ${dataDir} was deleted, moved or replaced: the next start will not find what this node ` +

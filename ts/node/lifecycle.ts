@@ -24,6 +24,7 @@ import { type EngineOpener, openEngine } from "../native/engine.ts";
 import { checkOptions } from "../option-values.ts";
 import { checkZone } from "../options/checks.ts";
 import {
+  anchored,
   mergeNodeOptions,
   type NodeOptions,
   type NodeSettings,
@@ -130,7 +131,7 @@ export class NodeLifecycle implements AdministeredNode {
   /** Opens the node. */
   async activate(zone: string, options: NodeOptions | undefined): Promise<void> {
     checkZone(zone);
-    const settings = resolveNodeOptions(mergeNodeOptions(this.options, options));
+    const settings = anchored(resolveNodeOptions(mergeNodeOptions(this.options, options)));
     while (this.state.name === "closing" || this.state.name === "left") {
       if (this.state.name === "closing") await this.state.done;
       else await this.finish(this.state.client.core);

@@ -3,6 +3,7 @@
  * and the defaults. Everything is judged here, before anything is opened.
  */
 
+import { isAbsolute, resolve } from "node:path";
 import type { AdminSettings } from "../admin/http/settings.ts";
 import { checkDurability, type Durability } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
@@ -16,7 +17,7 @@ import { resolveTls, type TlsOptions, type TlsSettings } from "./tls.ts";
 
 /** Options of a node. What is left out comes from the environment, otherwise from the defaults. */
 export interface NodeOptions {
-  /** Where the log and snapshots live; ":memory:" keeps nothing. `RAFT_KV_DATA_DIR` */
+  /** Where the log and snapshots live, seen from the working directory at `activate`; ":memory:" keeps nothing. `RAFT_KV_DATA_DIR` */
   readonly dataDir?: string | undefined;
   /** `host:port` for peers, port 0 picks one; unset: a cluster of one. `RAFT_KV_LISTEN` */
   readonly listen?: string | undefined;
@@ -203,6 +204,18 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
   };
   checkTogether(settings);
   return Object.freeze(settings);
+}
+
+/** The same settings with a data directory that stays where it is when the process changes its working directory. */
+export function anchored(settings: NodeSettings): NodeSettings {
+  const { dataDir } = settings;
+  if (dataDir === ":memory:" || isAbsolute(dataDir)) return settings;
+  return judged("INVALID_OPTION", "The working directory, in which dataDir lies,", () => {
+    // Behind a link `resolve` would take ".." otherwise than the system does, except on Windows.
+    const absolute =
+      process.platform === "win32" ? resolve(dataDir) : `${process.cwd()}/${dataDir}`;
+    return Object.freeze({ ...settings, dataDir: absolute });
+  });
 }
 
 /** Options of which the later ones count, but for those that are undefined. */

@@ -1,0 +1,33 @@
+/** A data directory that is named from the working directory. */
+import { existsSync, mkdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { afterEach, expect, it } from "vitest";
+import { coreOf } from "../support/checksums.ts";
+import { add, KEYS, open } from "../support/counters.ts";
+import { scratchDirectory } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
+
+const FIRST = process.cwd();
+
+afterEach(() => process.chdir(FIRST));
+
+it("stays where it is when the process goes elsewhere", async () => {
+  process.chdir(scratchDirectory());
+  const node = await open("data");
+  process.chdir(scratchDirectory());
+  await add(node, Array.from(Array(KEYS).keys()), 1);
+  await eventually("a snapshot", () => coreOf(node).engine.statistics().snapshots > 0);
+  expect((await node.fleet.admin.status()).problems).toEqual([]);
+  await node.close();
+});
+
+it.skipIf(process.platform === "win32")(
+  "is where the system finds it, behind a link too",
+  async () => {
+    process.chdir(scratchDirectory());
+    mkdirSync("releases/1", { recursive: true });
+    symlinkSync("releases/1", "current");
+    await (await open("current/../data")).close();
+    expect(existsSync(join("releases", "data", "format"))).toBe(true);
+  },
+);
