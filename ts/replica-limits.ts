@@ -34,5 +34,5 @@ export const DETERMINISM_REPORTS_MAX = 100;
 export const SCRUB_INTERVALS = 240;
 /** How many times as long as the scrubbing of a snapshot took no other begins. */
 export const SCRUB_REST_FACTOR = 200;
-/** Milliseconds that either of these pauses takes at most. */
+/** Milliseconds that a pause between checks of the disk takes at most. */
 export const SCRUB_PAUSE_MS_MAX = 7 * 24 * 3_600_000;

@@ -210,12 +210,15 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
 export function anchored(settings: NodeSettings): NodeSettings {
   const { dataDir } = settings;
   if (dataDir === ":memory:" || isAbsolute(dataDir)) return settings;
-  return judged("INVALID_OPTION", "The working directory, in which dataDir lies,", () => {
+  try {
     // Behind a link `resolve` would take ".." otherwise than the system does, except on Windows.
     const absolute =
       process.platform === "win32" ? resolve(dataDir) : `${process.cwd()}/${dataDir}`;
     return Object.freeze({ ...settings, dataDir: absolute });
-  });
+  } catch (cause) {
+    const message = `the data directory ${dataDir} cannot be opened: the working directory is gone`;
+    throw new RaftKVError("STORAGE_FAILED", message, { cause });
+  }
 }
 
 /** Options of which the later ones count, but for those that are undefined. */
