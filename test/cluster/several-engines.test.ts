@@ -141,11 +141,12 @@ test("calls follow the leader from node to node, and nothing is lost or doubled"
     }
   };
   const workers = ["a", "b", "c"].map(work);
+  let from = nodes[0]!;
   for (const to of [1, 2, 0, 1]) {
-    const from = nodes.slice(0, 3).find((it) => it.host.replica(GROUP)?.leading)!;
     const before = acknowledged.length;
     await from.engine.transferLeader(GROUP, nodes[to]!.id);
-    await nodes[to]!.until(() => nodes[to]!.host.replica(GROUP)!.leading);
+    from = nodes[to]!;
+    await from.until(() => from.host.replica(GROUP)!.leading);
     await outside.until(() => acknowledged.length >= before + 20);
   }
   stop = true;

@@ -46,8 +46,13 @@ async function open(
 }
 
 /** Has all commands of a burst run before any is settled: so their results are kept together. */
-function inOneGo() {
-  return vi.spyOn(Admission.prototype, "admits").mockReturnValue(true);
+function inOneGo(): void {
+  const admission = vi.spyOn(Admission.prototype, "admits").mockReturnValue(true);
+  const slices = vi.spyOn(Slice.prototype, "isOver").mockReturnValue(false);
+  onTestFinished(() => {
+    admission.mockRestore();
+    slices.mockRestore();
+  });
 }
 
 it("does not begin to split while a hook is far behind, and does once it has caught up", async () => {
@@ -87,9 +92,7 @@ it.each([
 ])("gives a split up at the last moment for results that %s", async (_what, isAwaited) => {
   const { node, commandAll, split, warned, sizes } = await open(null);
   await commandAll({});
-  using _burst = inOneGo();
-  // On busy cores the last ones would not have run by then, and would follow their keys.
-  using _ = vi.spyOn(Slice.prototype, "isOver").mockReturnValue(false);
+  inOneGo();
   let commanded: Promise<unknown> | undefined;
   const { step } = LedShard.prototype;
   const spy = vi.spyOn(LedShard.prototype, "step");
@@ -112,7 +115,7 @@ it.each([
 it.each(["begin", "handOver"])(
   "forgets in step %s the results of a node that has been silent for long, and takes its next commands",
   async (type) => {
-    using _burst = inOneGo();
+    inOneGo();
     await using cluster = await createTestCluster({ nodes: 1 });
     const [node] = cluster.nodes as readonly [TestNode];
     const keyspace = await node.kv.openKeyspace("bags", bags, null, { maxShards: 2 });
