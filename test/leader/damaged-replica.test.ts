@@ -89,26 +89,34 @@ it("is found, told of, and made what its leader's is, while commands go on", asy
   expect(await follower.kv.query("kv", 1_000, null, { consistency: "stale" })).toBe(last);
 });
 
-it("is the leader's where both followers agree against it", async () => {
-  const { nodes } = await startCluster(3, { replicaCheckInterval: 1_000 });
-  await Promise.all(nodes.map((node) => node.kv.init()));
-  for (const node of nodes) await node.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
-  await inPlace(nodes);
-  const { group, leader, follower } = await rolesIn(nodes);
-  const wrong = new Set<string>();
-  for (const node of nodes) node.kv.events.on("replicaDivergence", ({ node }) => wrong.add(node));
-  const former = piecesOf(leader, group);
-  await leader.kv.command("kv", 7, -7);
-  await damage(leader, group, former);
-  await eventually("word of it", async () => {
+it.each([false, true])(
+  "is the leader's where both followers agree against it (one late: %s)",
+  async (isLate) => {
+    const { nodes } = await startCluster(3, { replicaCheckInterval: 1_000 });
+    await Promise.all(nodes.map((node) => node.kv.init()));
+    for (const node of nodes) await node.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
+    await inPlace(nodes);
+    const { group, leader, follower } = await rolesIn(nodes);
+    const wrong = new Set<string>();
+    for (const node of nodes) node.kv.events.on("replicaDivergence", ({ node }) => wrong.add(node));
+    const warned: string[] = [];
+    for (const node of nodes) node.kv.events.on("warning", ({ message }) => warned.push(message));
+    const former = piecesOf(leader, group);
+    await leader.kv.command("kv", 7, -7);
+    const silence = vi.spyOn(engineOf(follower), "shardChecksum");
+    if (isLate) silence.mockRejectedValue(new Error("busy"));
+    await damage(leader, group, former);
     await follower.kv.command("kv", 8, 8);
-    return wrong.size > 0;
-  });
-  await eventually("equal replicas", async () => (await follower.fleet.admin.verify()).verified);
-  expect([...wrong]).toEqual([await leader.fleet.nodeName()]);
-  for (const node of nodes)
-    expect(await node.kv.query("kv", 7, null, { consistency: "stale" })).toBe(-7);
-});
+    if (isLate)
+      await eventually("a doubt", () => warned.join().includes("which is wrong") || wrong.size > 0);
+    silence.mockRestore();
+    await eventually("word of it", () => wrong.size > 0);
+    await eventually("equal replicas", async () => (await follower.fleet.admin.verify()).verified);
+    expect([...wrong]).toEqual([await leader.fleet.nodeName()]);
+    for (const node of nodes)
+      expect(await node.kv.query("kv", 7, null, { consistency: "stale" })).toBe(-7);
+  },
+);
 
 /** A follower without the code lacks the key 7, and knows that it differs. It stays so until `goOn` is called. */
 async function differingWithoutCode() {

@@ -1,6 +1,7 @@
 /**
  * Which replica of a shard is wrong, where the engine keeps the states and a follower's is not its leader's. That is the
- * follower's, unless a majority of the voters has it: then the leader hands over, and is rebuilt itself.
+ * follower's, unless a majority of the voters has it: then the leader hands over, and is rebuilt itself. While
+ * voters that give no checksum could decide that, nothing is overwritten.
  */
 import { majority } from "../fleet/targets.ts";
 import type { Claim, Difference } from "../host/checks.ts";
@@ -12,6 +13,7 @@ import type { CallMessage, HostCalls } from "./calls.ts";
 const CALL = {
   claim: "replicaIsCompared",
   checksum: "replicaChecksum",
+  undecided: "replicaIsInDoubt",
   outvoted: "replicaIsOutvoted",
 } as const;
 
@@ -25,6 +27,10 @@ export interface VerdictPorts {
   voters(group: number): readonly number[];
   /** This node's replica is the wrong one. */
   isWrong(group: number, difference: Difference): Promise<void>;
+  /** It, or its leader's. */
+  isInDoubt(group: number): void;
+  /** A group that this node leads is to be compared at its next turn. */
+  compareAgain(group: number): void;
 }
 
 /** See the head of this file. */
@@ -41,6 +47,7 @@ export class Verdicts {
     calls.handle(CALL.checksum, ({ group, index }) =>
       engine.shardChecksum(Number(group), Number(index)),
     );
+    calls.handle(CALL.undecided, ({ group }) => ports.compareAgain(Number(group)));
     calls.handle(CALL.outvoted, ({ group, difference }) =>
       this.giveWay(Number(group), difference as Difference),
     );
@@ -56,12 +63,19 @@ export class Verdicts {
     const { index } = claim;
     const own = await engine.shardChecksum(group, index);
     if (own === null || own === claim.checksum) return;
-    const voters = this.ports.voters(group);
+    // Amid a move: those that have had the data all along.
+    const [voters = []] = (await engine.groupStatus(group)).voterSets;
     const followers = voters.filter((one) => one !== claim.node);
     const others = await this.ask(followers, { type: CALL.checksum, group, index });
-    if (others.filter((checksum) => checksum === own).length + 1 >= majority(voters.length)) {
+    const agreeing =
+      others.filter((checksum) => checksum === own).length + Number(voters.includes(node));
+    const silent = others.filter((checksum) => typeof checksum !== "string").length;
+    if (agreeing >= majority(voters.length)) {
       const difference = { ...claim, node, checksum: own, own: claim.checksum };
       await this.ask([claim.node], { type: CALL.outvoted, group, difference });
+    } else if (agreeing + silent >= majority(voters.length)) {
+      this.ports.isInDoubt(group);
+      await this.ask([claim.node], { type: CALL.undecided, group });
     } else if (await this.leads(group, claim.node, claim.term)) {
       await this.ports.isWrong(group, { ...claim, own });
     }

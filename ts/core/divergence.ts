@@ -51,6 +51,11 @@ export class Divergence {
     this.verdicts = new Verdicts({
       ...{ node, calls, engine, voters },
       isWrong: (group, difference) => this.quarantine(group, difference),
+      isInDoubt: (group) => this.tellOfDoubt(group),
+      compareAgain: (group) => {
+        const replica = host.replica(group);
+        if (replica !== undefined) this.comparisons.again(replica);
+      },
     });
     this.rebuilds = new Rebuilds({
       ...{ node, schedule, calls, voters },
@@ -136,6 +141,14 @@ export class Divergence {
 
   private soundUnbound(group: number): HostedGroup | undefined {
     return this.core.host.unbound.isInQuarantine(group) ? undefined : this.groups.unbound(group);
+  }
+
+  private tellOfDoubt(group: number): void {
+    const name = groupById(this.core.fleet, group)?.name;
+    const message =
+      `the replica of ${name} on this node is not what its leader's is, and too few others answer to tell ` +
+      "which is wrong. Both stay as they are: bring the group's other nodes back";
+    this.core.tell(new RaftKVError("DATA_CORRUPTED", message, { group: name }));
   }
 
   private async quarantine(group: number, difference: Difference): Promise<void> {
