@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (114e0b6c9e920f86) by `npm run build`. Private.
+// Generated from crates/addon/src (1cc23f04e216250b) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -5,8 +5,10 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   statSync,
+  symlinkSync,
   writeFileSync,
   writeSync,
 } from "node:fs";
@@ -21,7 +23,7 @@ import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
 import { add, counters, KEYS, MEMORY, open, textOf } from "./support/counters.ts";
 import { scratchDirectory } from "./support/nodes.ts";
 import { inPlace } from "./support/placement.ts";
-import { eventually } from "./support/waiting.ts";
+import { eventually, shardsServing } from "./support/waiting.ts";
 
 function largestIn(dataDir: string): string {
   const folder = join(dataDir, "snapshots");
@@ -231,6 +233,21 @@ it.each([false, true])(
   },
 );
 
+it("whose files cannot be opened is not verified, and loses no replica until they can", async () => {
+  const { nodes, directories, led, other, some } = await resting();
+  const folder = join(directories[led] as string, "snapshots");
+  renameSync(folder, `${folder}.aside`);
+  symlinkSync(folder, folder);
+  expect((await other.fleet.admin.verify()).groups).toMatchObject([{ result: "incomplete" }]);
+  const left = other.fleet.deactivate();
+  expect(await Promise.race([left, setTimeout(3_000, "waits")])).toBe("waits");
+  rmSync(folder);
+  renameSync(`${folder}.aside`, folder);
+  await left;
+  expect(await add(nodes[led] as RaftKVNode, some, 1)).toEqual(new Set([2]));
+  await Promise.all(nodes.map((node) => node.close()));
+});
+
 it("that a node stored while it was alone comes back from those that have joined since", async () => {
   const [listen = "", ...addresses] = await freeAddresses(3);
   const options = { ...QUICK_CLUSTER, seeds: [listen], listen, logger: null, memory: 16 * MEMORY };
@@ -284,6 +301,29 @@ it("that is damaged on its only node fails calls for that reason, and comes back
   await node.fleet.admin.restore(backup);
   expect(await add(node, [1], 1)).toEqual(new Set([2]));
   await mended(node);
+  await node.close();
+});
+
+it("that is damaged on its only node stops no other shard, and is not left out of a listing", async () => {
+  const dataDir = scratchDirectory();
+  const node = await open(dataDir, { logger: null });
+  await node.kv.setKeyspacePolicy("kv", { maxShards: 2, minShards: 2 });
+  await shardsServing(node, "kv", 2);
+  await add(node, Array.from(Array(2 * KEYS).keys()), 1);
+  await node.fleet.close();
+  damage(dataDir);
+  rmSync(largestIn(dataDir).replace(/snapshot$/, "index"));
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  const keyspace = await node.kv.openKeyspace("kv", counters, null, { maxShards: 2, minShards: 2 });
+  const calls = Array.from({ length: 50 }, (_, key) =>
+    node.kv.command("kv", `key-${key}`, 1, { retry: 0 }).catch(({ code }) => code),
+  );
+  expect(new Set(await Promise.all(calls))).toEqual(new Set([2, "DATA_CORRUPTED"]));
+  const listed = async () => {
+    for await (const _ of keyspace.keys());
+  };
+  await expect(listed()).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
   await node.close();
 });
 

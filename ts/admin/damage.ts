@@ -2,12 +2,10 @@
 import type { FleetGroup } from "../fleet/group.ts";
 import { votersOf } from "../fleet/state.ts";
 import type { AdminPorts } from "./ports.ts";
-import type { NodeReport } from "./reports.ts";
-
-type Reports = ReadonlyMap<number, NodeReport | undefined>;
+import type { ReportsByNode } from "./reports.ts";
 
 /** A sentence for each group that has any. */
-export function problemsOfDamage(ports: AdminPorts, reports: Reports): string[] {
+export function problemsOfDamage(ports: AdminPorts, reports: ReportsByNode): string[] {
   return [...ports.fleet().groups.values()].flatMap(({ id, name }) => {
     const nodes = [...reports.keys()].filter((node) => reports.get(node)?.damaged?.has(id));
     if (nodes.length === 0) return [];
@@ -23,7 +21,7 @@ export function problemsOfDamage(ports: AdminPorts, reports: Reports): string[] 
 /** Why a group needs a node for mending another one's replica, if it may. */
 export function mendingNeeds(
   ports: AdminPorts,
-  reports: Reports,
+  reports: ReportsByNode,
   { id }: FleetGroup,
   node: number,
 ): string | null {

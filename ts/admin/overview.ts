@@ -14,7 +14,7 @@ import { type Memberships, membershipsOf } from "./members.ts";
 import { problemsOfCode, warningsOfCode } from "./missing-code.ts";
 import { countingOn } from "./moves.ts";
 import type { AdminPorts } from "./ports.ts";
-import type { NodeReport } from "./reports.ts";
+import type { ReportsByNode } from "./reports.ts";
 import { schedulesView } from "./schedules-view.ts";
 import type {
   GroupView,
@@ -27,12 +27,10 @@ import type {
   TransferView,
 } from "./types.ts";
 
-type Reports = ReadonlyMap<number, NodeReport | undefined>;
-
 /** What the nodes say of themselves, and of the groups' members. */
 interface Survey {
   readonly fleetGroups: readonly FleetGroup[];
-  readonly reports: Reports;
+  readonly reports: ReportsByNode;
   readonly memberships: Memberships;
 }
 
@@ -88,7 +86,7 @@ function storageOf(nodes: readonly NodeView[]): NonNullable<StatusView["storage"
   return { memoryBytes: sum("memoryBytes"), diskBytes: sum("diskBytes"), cacheHits };
 }
 
-function hookCallsIn(reports: Reports): Record<string, number> {
+function hookCallsIn(reports: ReportsByNode): Record<string, number> {
   const waiting = new Map<string, number>();
   for (const report of reports.values()) {
     for (const [name, calls] of report?.hookCallsWaiting ?? []) {
@@ -230,7 +228,7 @@ function groupState(group: FleetGroup, leader: number | undefined): GroupView["s
   return group.confirmed === group.version ? "ok" : "moving";
 }
 
-function leadersOf(reports: Reports): Map<number, number> {
+function leadersOf(reports: ReportsByNode): Map<number, number> {
   const leaders = new Map<number, number>();
   for (const [node, report] of reports) {
     for (const group of report?.leads ?? []) leaders.set(group, node);
@@ -262,7 +260,7 @@ function problemsOf(nodes: readonly NodeView[], groups: readonly GroupView[]): s
   return problems;
 }
 
-function reportedProblems(ports: AdminPorts, reports: Reports): string[] {
+function reportedProblems(ports: AdminPorts, reports: ReportsByNode): string[] {
   return [...reports].flatMap(([node, report]) =>
     (report?.problems ?? []).map((problem) => `node ${ports.nameOf(node)}: ${problem}`),
   );

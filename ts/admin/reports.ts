@@ -49,6 +49,9 @@ export interface NodeReport {
   readonly hookCallsWaiting?: ReadonlyMap<string, number>;
 }
 
+/** The same of several; `undefined` of one that did not answer. */
+export type ReportsByNode = ReadonlyMap<number, NodeReport | undefined>;
+
 /** The voters of a group, as its leader sees them. */
 export interface Quorum {
   readonly group: number;

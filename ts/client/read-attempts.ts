@@ -38,6 +38,7 @@ export class ReadAttempts extends Place {
 }
 
 /** The error of a call whose time is over. */
-export function missError(miss: Miss, target: CallTarget): RaftKVError {
+export function missError(miss: Miss, target: CallTarget, isRuined = false): RaftKVError {
+  if (isRuined) return callError("DATA_CORRUPTED", "not applied", target);
   return callError(miss === "no answer" ? "TIMEOUT" : "NO_LEADER", "not applied", target);
 }

@@ -390,9 +390,7 @@ export class Reads {
     if (overrun !== undefined && miss === "no answer" && group !== null)
       this.calls.windows.group(group, call).allowance.shorten(overrun, now);
     if (call.signal?.aborted) return callError("ABORTED", "not applied", target);
-    return group !== null && this.context.isRuined?.(group)
-      ? callError("DATA_CORRUPTED", "not applied", target)
-      : missError(miss, target);
+    return missError(miss, target, group !== null && this.context.isRuined?.(group));
   }
 
   private async isConfirmed(

@@ -1,10 +1,10 @@
 /** Looks, while a node runs, whether what it has stored is still there: at its next start memory has it no more. */
 import { statSync } from "node:fs";
 import { stat } from "node:fs/promises";
+import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
 import { SCRUB_INTERVALS, SCRUB_PAUSE_MS_MAX, SCRUB_REST_FACTOR } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
-import { schedule } from "./schedule.ts";
 
 /** The file that the log is written to. While it is open no other gets its number. */
 const LOG_FILE = "front";
@@ -14,7 +14,7 @@ export class DiskChecks {
   /** That the directory is gone, for as long as it is. */
   problems: readonly string[] = [];
   private readonly core: CoreView;
-  private readonly timers = new Set<() => void>();
+  private readonly closed = new AbortController();
 
   /** `groups`: those of which there is a replica here. */
   constructor(core: CoreView, groups: () => readonly number[]) {
@@ -26,18 +26,21 @@ export class DiskChecks {
 
   /** The node is being closed. */
   stop(): void {
-    for (const cancel of this.timers) cancel();
+    this.closed.abort();
   }
 
   /** Has the engine read snapshots to their end, one at a time. It sees to what it finds. */
   private async scrub(groups: () => readonly number[]): Promise<void> {
     const { engine, settings } = this.core;
-    for (;;) {
-      await this.pause(settings.replicaCheckInterval * SCRUB_INTERVALS);
+    const between = settings.replicaCheckInterval * SCRUB_INTERVALS;
+    while (await this.goesOnAfter(between)) {
       for (const group of groups()) {
         const begun = performance.now();
-        await engine.scrub(group);
-        await this.pause((performance.now() - begun) * SCRUB_REST_FACTOR);
+        await engine
+          .scrub(group)
+          .catch((error) => this.core.warn("a snapshot could not be checked", error));
+        const rest = (performance.now() - begun) * SCRUB_REST_FACTOR;
+        if (!(await this.goesOnAfter(Math.min(rest, between)))) return;
       }
     }
   }
@@ -50,8 +53,7 @@ export class DiskChecks {
     const message =
       `the data directory ${dataDir} was deleted, moved or replaced: the next start will not find what this node ` +
       "stores. Unless other nodes have it, make a backup before the process ends";
-    for (;;) {
-      await this.pause(replicaCheckInterval);
+    while (await this.goesOnAfter(replicaCheckInterval)) {
       const isGone = await stat(path).then(
         ({ ino }) => ino !== own,
         ({ code }) => code === "ENOENT",
@@ -62,15 +64,8 @@ export class DiskChecks {
     }
   }
 
-  /** Never ends on a node that is closed. */
-  private pause(ms: number): Promise<void> {
-    return new Promise((end) => {
-      if (!this.core.isOpen) return;
-      const cancel = schedule(Math.min(ms, SCRUB_PAUSE_MS_MAX), () => {
-        this.timers.delete(cancel);
-        end();
-      });
-      this.timers.add(cancel);
-    });
+  private async goesOnAfter(ms: number): Promise<boolean> {
+    await pause(Math.min(ms, SCRUB_PAUSE_MS_MAX), this.closed.signal, true);
+    return !this.closed.signal.aborted;
   }
 }

@@ -378,7 +378,7 @@ export interface NativeShards {
   shardChecksum(group: number, index: number): Promise<string | null>;
   /** What has turned out damaged at this node's replica of a group, and is not mended yet. */
   damaged(group: number): "snapshot" | "state" | null;
-  /** Reads the snapshot of that replica to its end. False: something is damaged, and is seen to. */
+  /** Reads the snapshot of that replica to its end. False: something is damaged, and is seen to. Rejects where a file cannot be opened. */
   scrub(group: number): Promise<boolean>;
   /** The state of a shard, or null. */
   shardState(group: number): KeptShardState | null;

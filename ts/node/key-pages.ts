@@ -6,6 +6,7 @@ import { type Key, writeKey } from "../codec/key.ts";
 import { decodeValue, encodeValue } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
 import type { Core } from "../core/core.ts";
+import { isRuined } from "../core/group-absence.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
 import { KEYS_PAGE } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -89,9 +90,10 @@ export class KeyPages {
       core.checkOpen();
       // An attempt with next to no time would blame a leader that had no time to answer.
       const left = end - OWN_CALL.timeout - core.reads.clock.now();
-      if (left < 0) {
+      const isInVain = group !== null && isRuined(core, group);
+      if (left < 0 || isInVain) {
         late.giveUp();
-        if (miss !== undefined) throw missError(miss, target);
+        if (miss !== undefined) throw missError(miss, target, isInVain);
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
       const name = `keys ${keyspace.number} ${group}`;

@@ -31,7 +31,7 @@ impl NativeEngine {
     pub fn scrub<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {
         let (engine, group) = (self.delivery.engine()?, id("group", group)?);
         let asked = engine.clone();
-        promise(env, &engine, async move { Ok(asked.scrub(group).await) })
+        promise(env, &engine, async move { asked.scrub(group).await })
     }
 
     /// The state of a shard, as it is now, or null.

@@ -269,10 +269,10 @@ impl Engine {
     }
 
     /// Reads the snapshot of that member to its end. `false`: something is damaged, and is seen to.
-    pub async fn scrub(&self, group: u32) -> bool {
+    pub async fn scrub(&self, group: u32) -> Result<bool, EngineError> {
         match self.0.find(group) {
             Some(open) => open.replica.scrub().await,
-            None => true,
+            None => Ok(true),
         }
     }
 

@@ -228,14 +228,12 @@ async fn replace_voters(
     if sets.len() == 1 && now == voters {
         return Ok(false);
     }
-    let shrinks = voters.len() < now.len() && replica.shard.is_some();
-    if shrinks && !(replica.scrub().await && replica.has_sound_state()) {
-        return Err(EngineError::DataCorrupted(format!(
-            "group {} is damaged at its leader: a voter that is to go may have the last sound replica",
-            replica.id
-        )));
+    let majority = || wait_for_majority(replica, raft, &voters, shared.election_timeout());
+    majority().await?;
+    if voters.len() < now.len() && replica.shard.is_some() {
+        check_sound(replica).await?;
+        majority().await?;
     }
-    wait_for_majority(replica, raft, &voters, shared.election_timeout()).await?;
     // They answered until a moment ago. From here on a recovery sees whom the group depends on.
     for node in voters.difference(&now) {
         shared.check_not_lost(*node)?;
@@ -244,6 +242,17 @@ async fn replace_voters(
     change(replica, raft, ChangeMembers::ReplaceAllVoters(voters)).await?;
     tracing::info!(group = replica.id, voters = said, "changed the voters");
     Ok(true)
+}
+
+/// Takes as long as the snapshot is read.
+async fn check_sound(replica: &Arc<Replica>) -> Result<(), EngineError> {
+    if replica.scrub().await? && replica.has_sound_state() {
+        return Ok(());
+    }
+    Err(EngineError::DataCorrupted(format!(
+        "group {} is damaged at its leader: a voter that is to go may have the last sound replica",
+        replica.id
+    )))
 }
 
 async fn wait_for_majority(

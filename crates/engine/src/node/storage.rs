@@ -13,7 +13,7 @@ use crate::limits::LOG_MEMORY_PART;
 use crate::node::options::{EngineOptions, Location};
 use crate::node::shared::Shared;
 use crate::raft::doubts;
-use crate::shards::descriptor::{self, passes};
+use crate::shards::descriptor::{is_kept, passes};
 use crate::world::write_for;
 
 /// Has the engine stop when a journal does.
@@ -37,11 +37,7 @@ pub(crate) fn open_journal(options: &EngineOptions) -> Result<Journal, EngineErr
 /// Reads those of the groups whose state is the host's. A shard that is kept here opens without its own; these never would.
 fn check_snapshots(journal: &Journal) -> Result<(), EngineError> {
     for log in journal.groups().into_iter().map(|id| journal.group(id)) {
-        if log
-            .state()
-            .descriptor
-            .is_some_and(|it| descriptor::read(&it).is_some())
-        {
+        if log.state().descriptor.is_some_and(|it| is_kept(&it)) {
             continue;
         }
         for mut layer in log.read_snapshot()?.into_iter().flat_map(|it| it.layers) {

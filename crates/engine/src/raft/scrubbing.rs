@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use raft_kv_journal::{JournalError, SnapshotInfo};
 
-use crate::error::io_error;
+use crate::error::{EngineError, io_error};
 use crate::limits::{SNAPSHOT_PAUSE_MAX, SNAPSHOT_PAUSE_MIN};
 use crate::raft::replica::Replica;
 use crate::raft::snapshot_failures::journal_error;
@@ -39,23 +39,26 @@ impl Replica {
         self.damaged() != Some(Damaged::State)
     }
 
-    /// See the module. Whether all can be read, as far as the files could be opened.
-    pub(crate) async fn scrub(self: &Arc<Self>) -> bool {
+    /// See the module. Whether all is sound; an error where a file cannot be opened.
+    pub(crate) async fn scrub(self: &Arc<Self>) -> Result<bool, EngineError> {
         if self.is_unreadable() || self.snapshots.is_damaged(&self.log) {
-            return false;
+            return Ok(false);
         }
         let Some(stored) = self.log.state().snapshot else {
-            return true;
+            return Ok(true);
         };
         let replica = self.clone();
         let scrub = move || match replica.read_through() {
+            Ok(()) => Ok(true),
             Err(error @ JournalError::Corrupted { .. }) => {
                 replica.snapshot_is_damaged(&stored, &io_error(error));
-                false
+                Ok(false)
             }
-            _ => true,
+            Err(error) => Err(error.into()),
         };
-        world::blocking(scrub).await.unwrap_or(true)
+        world::blocking(scrub)
+            .await
+            .unwrap_or(Err(EngineError::Closed))
     }
 
     /// Further layers would leave it as it is: the next snapshot has all keys.

@@ -23,7 +23,7 @@ pub(crate) fn passes(descriptor: &[u8]) -> bool {
 }
 
 /// The keyspace of a state that the engine keeps, and the first range.
-pub(crate) fn read(mut descriptor: &[u8]) -> Option<(&str, Option<HashRange>)> {
+pub(super) fn read(mut descriptor: &[u8]) -> Option<(&str, Option<HashRange>)> {
     if !is_kept(descriptor) {
         return None;
     }
