@@ -85,6 +85,23 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   expect([empty.code, empty.errors]).toEqual([1, expect.stringContaining("backup.json")]);
 });
 
+test("a backup without a lost shard says so wherever it is shown", async () => {
+  const [earlier, rest] = [scratchDirectory(), scratchDirectory()];
+  const { node, run } = await openNode();
+  await node.kv.command("kv", "large", { set: LARGE });
+  await run("backup", earlier);
+  expect((await run("backup", rest, "--lost-from", earlier)).errors).toContain("needs --lost");
+  const said = "kv_0 was lost: the backup has 1 key of it as of 2";
+  expect((await run("backup", rest, "--lost", "kv_0", "--lost-from", earlier)).output).toContain(
+    said,
+  );
+  expect((await run("backup", "--status", rest)).output).toContain(said);
+  expect((await run("restore", rest, "--yes")).output).toContain(said);
+  expect((await run("backup", scratchDirectory(), "--lost", "kv_0")).output).toContain(
+    "none of its keys",
+  );
+});
+
 test("a cluster that lost its majority goes on without the lost nodes", async () => {
   const { nodes } = await startCluster(3, { admin: { port: 0 } });
   await allKnow(nodes, 3);

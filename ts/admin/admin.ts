@@ -199,6 +199,7 @@ export class AdminFunctions {
    * @throws `INVALID_ARGUMENT` for a directory in use; `NO_SUCH_KEYSPACE`, also for one that is
    * removed meanwhile; `BACKUP_FAILED` when files cannot be written; `NO_LEADER` when a shard has
    * no leader for long; `DATA_CLONE` for a value too large to be restored; `ABORTED`;
+   * `NO_SUCH_SHARD` for a name in `lost`; `BACKUP_DAMAGED` for `lostFrom`;
    * `NOT_ACTIVE` until `RaftKV.init` is over
    */
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupView> {

@@ -13,12 +13,16 @@ export function chosen<K extends { readonly name: string }>(
   return [...new Set(names)].map((name) => {
     const found = all.find((keyspace) => keyspace.name === name);
     if (found !== undefined) return found;
-    const known = all.map((keyspace) => keyspace.name);
-    const near = nearestName(name, known);
-    const hint = near === null ? "" : ` Is ${near} meant?`;
-    const message = `${where} has no keyspace ${name}.${hint}`;
+    const message = `${where} has no keyspace ${name}.${hintFor(name, all)}`;
     throw new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace: name });
   });
+}
+
+/** What to add to the message that none of these has a name. */
+export function hintFor(name: string, all: readonly { readonly name: string }[]): string {
+  const known = all.map((one) => one.name);
+  const near = nearestName(name, known);
+  return near === null ? "" : ` Is ${near} meant?`;
 }
 
 /** The error to tell of work on a backup that ended early. */

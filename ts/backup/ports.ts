@@ -1,4 +1,5 @@
 /** Where backups come from and go to: a cluster, from one of its nodes or over its admin server. */
+import type { HashRange } from "../shard/status.ts";
 import type { BackupKeyspace } from "./types.ts";
 
 /** A keyspace, as it has to be to take what is restored. */
@@ -14,11 +15,22 @@ export interface Registration {
   readonly number?: number | undefined;
 }
 
+/** A shard, and the hashes that it owns. */
+export interface NamedRange extends HashRange {
+  readonly name: string;
+}
+
+/** A keyspace that may be saved. */
+export interface SourceKeyspace extends KeyspaceDescription, Registration {
+  /** Earlier releases do not say. */
+  readonly shards?: readonly NamedRange[];
+}
+
 /** The cluster that a backup is made of. */
 export interface ClusterDescription {
   readonly clusterName: string;
   readonly clusterId: string | null;
-  readonly keyspaces: readonly (KeyspaceDescription & Registration)[];
+  readonly keyspaces: readonly SourceKeyspace[];
 }
 
 /** A range that is being read, as it is at one index of its shard's log. */

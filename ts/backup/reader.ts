@@ -117,7 +117,7 @@ async function checkFiles(
 export async function* piecesOf(
   directory: string,
   keyspace: BackupKeyspace,
-): AsyncGenerator<EntriesPiece, void, undefined> {
+): AsyncGenerator<EntriesPiece & { readonly range: BackupRange }, void, undefined> {
   const path = join(directory, keyspace.file);
   const check = new FileCheck(path, keyspace);
   const handle = await opened(directory, keyspace.file);
@@ -131,7 +131,8 @@ export async function* piecesOf(
       const kind = frame.readUInt32LE(0);
       check.take(kind, content, at);
       if (kind === FRAME.entries) {
-        yield { count: content.readUInt32LE(0), entries: content.subarray(4) };
+        const range = check.range as BackupRange;
+        yield { range, count: content.readUInt32LE(0), entries: content.subarray(4) };
       }
       at += frame.length;
     }
@@ -146,10 +147,11 @@ export async function* piecesOf(
 
 /** Follows the frames of a file, and says what is out of order. */
 class FileCheck {
+  /** The one whose entries come. */
+  range: BackupRange | undefined;
   private readonly path: string;
   private readonly keyspace: BackupKeyspace;
   private headed = false;
-  private range: BackupRange | undefined;
   private next = 0;
   private ranges = 0;
   private inRange = 0;

@@ -6,6 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
 import { BACKUP_ATTEMPTS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
 import { chosen, endedBy } from "./choice.ts";
+import { lostShards, saveLost } from "./lost.ts";
 import type { BackupSource, EntriesPiece, OpenedRange, Registration } from "./ports.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
@@ -14,10 +15,12 @@ import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
 export async function saveBackup(
   source: BackupSource,
   directory: string,
-  { keyspaces, onProgress, signal }: BackupOptions = {},
+  options: BackupOptions = {},
 ): Promise<BackupView> {
+  const { keyspaces, onProgress, signal } = options;
   const cluster = await source.describe();
   const wanted = chosen(cluster.keyspaces, keyspaces, "the cluster");
+  const lost = await lostShards(wanted, options);
   const writer = await BackupWriter.create(directory);
   let keys = 0;
   try {
@@ -27,8 +30,12 @@ export async function saveBackup(
         const done = (at + hash / HASH_END) / wanted.length;
         onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
       };
+      const gaps = lost.filter((shard) => shard.keyspace === keyspace.name);
       for (let from = 0; from < HASH_END; ) {
-        from = await saveRange(source, file, keyspace, from, tell, signal);
+        const gap = gaps.find(({ start, end }) => start <= from && from < end);
+        if (gap === undefined) from = await saveRange(source, file, keyspace, from, tell, signal);
+        else from = await saveLost(file, { ...gap, start: from }, signal);
+        tell(from);
       }
       keys += file.count;
       await writer.end();
@@ -59,7 +66,6 @@ async function saveRange(
         tell(from + (range.end - from) * part);
       };
       await file.range(range, piecesOf(source, range, tellPiece, signal));
-      tell(range.end);
       return range.end;
     } catch (error) {
       await source.close(range.reading).catch(() => undefined);

@@ -15,6 +15,8 @@ export interface BackupRange {
   /** Name of that node. */
   readonly node: string;
   readonly keys: number;
+  /** The shard was not read. Its keys, if any, are those of an earlier backup at `at`; `index` is 0, and `node` empty. */
+  readonly lost?: true;
 }
 
 /** A keyspace of a backup. */
@@ -93,6 +95,10 @@ export interface RestoreView {
 export interface BackupOptions {
   /** Names of the keyspaces; all of them by default. */
   readonly keyspaces?: readonly string[] | undefined;
+  /** Names of shards of which no replica is left. They are not read. */
+  readonly lost?: readonly string[] | undefined;
+  /** The directory of an earlier backup, from which the keys of those are taken. Without one they are left out. */
+  readonly lostFrom?: string | undefined;
   readonly onProgress?: OnProgress | undefined;
   /** Ends it early; nothing that looks like a backup is left. */
   readonly signal?: AbortSignal | undefined;

@@ -21,12 +21,7 @@ import {
   frameOf,
   HASH_VERSION,
 } from "./format.ts";
-import type {
-  ClusterDescription,
-  EntriesPiece,
-  KeyspaceDescription,
-  OpenedRange,
-} from "./ports.ts";
+import type { ClusterDescription, EntriesPiece, KeyspaceDescription } from "./ports.ts";
 import { makePrivateFolder, PRIVATE_FILE } from "./private.ts";
 import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 
@@ -153,11 +148,11 @@ export class KeyspaceWriter {
    * again. `pieces` gives its entries.
    */
   async range(
-    { shard, start, end, index, at, node }: OpenedRange,
+    { shard, start, end, index, at, node, lost }: Omit<BackupRange, "keys">,
     pieces: AsyncIterable<EntriesPiece>,
   ): Promise<void> {
     const mark = this.mark();
-    const about = { shard, start, end, index, at, node };
+    const about = { shard, start, end, index, at, node, ...(lost && { lost }) };
     try {
       await this.value(FRAME.range, about);
       for await (const { count, entries } of pieces) {

@@ -269,7 +269,7 @@ export class GroupRecovery {
         return outcome(
           name,
           "lost",
-          "no survivor has a replica: remove the group, its data is gone",
+          'no survivor has a replica: its data is gone. See "Lost shard" in docs/operations.md',
         );
       case "wait": {
         if (!late && step.silent.length === 0) return undefined;

@@ -4,12 +4,21 @@ import { RaftKVError } from "../../errors.ts";
 import { checkNames } from "../../option-values.ts";
 
 const STATUS_NAMES = ["onProgress", "signal"];
-const BACKUP_NAMES = ["keyspaces", ...STATUS_NAMES];
-const RESTORE_NAMES = ["overwrite", ...BACKUP_NAMES];
+const BACKUP_NAMES = ["keyspaces", "lost", "lostFrom", ...STATUS_NAMES];
+const RESTORE_NAMES = ["overwrite", "keyspaces", ...STATUS_NAMES];
 
 /** The options of saving. @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
 export function checkBackupOptions(options: unknown): BackupOptions {
-  return checkWorkOptions("backup", options, BACKUP_NAMES);
+  const work = checkWorkOptions("backup", options, BACKUP_NAMES);
+  const { lost, lostFrom } = options as BackupOptions;
+  checkList("lost", lost);
+  if (lostFrom !== undefined) {
+    if (typeof lostFrom !== "string" || lostFrom === "")
+      throw wrong("lostFrom has to be the directory of a backup");
+    if (lost === undefined)
+      throw wrong("lostFrom needs lost: the shards that are taken from there");
+  }
+  return { ...work, lost, lostFrom };
 }
 
 /** The options of checking. @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
@@ -21,10 +30,7 @@ function checkWorkOptions(of: string, options: unknown, names: readonly string[]
   if (typeof options !== "object" || options === null) throw wrong("options have to be an object");
   checkNames(`option of ${of}`, options, names);
   const { keyspaces, onProgress, signal } = options as BackupOptions;
-  const areNames =
-    keyspaces === undefined ||
-    (Array.isArray(keyspaces) && keyspaces.every((name) => typeof name === "string"));
-  if (!areNames) throw wrong("keyspaces has to be an array of names");
+  checkList("keyspaces", keyspaces);
   if (onProgress !== undefined && typeof onProgress !== "function") {
     throw wrong("onProgress has to be a function");
   }
@@ -42,6 +48,11 @@ export function checkRestoreOptions(options: unknown): RestoreOptions {
     throw wrong("overwrite has to be true or false");
   }
   return { ...work, overwrite };
+}
+
+function checkList(option: string, names: unknown = []): void {
+  if (Array.isArray(names) && names.every((name) => typeof name === "string")) return;
+  throw wrong(`${option} has to be an array of names`);
 }
 
 function wrong(message: string): RaftKVError {

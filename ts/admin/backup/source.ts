@@ -30,10 +30,11 @@ export class ClusterSource implements BackupSource {
     // Nobody is asked for the keyspaces, so what is known of them here has to be up to date.
     ports.checkInitialized();
     await ports.directoryCommand(emptyReport(Date.now()));
-    const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => ({
-      ...{ name, policy, replicas },
-      number: findKeyspace(ports, name).number,
-    }));
+    const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
+      const { number, shards: entries } = findKeyspace(ports, name);
+      const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
+      return { name, policy, replicas, number, shards };
+    });
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };
   }
@@ -97,7 +98,7 @@ function partsOf(reading: string): [node: number, number: number] {
 }
 
 function noLeader(shard: string): RaftKVError {
-  const message = `no node leads ${shard} at present`;
+  const message = `no node leads ${shard} at present. If no replica is left, see "Lost shard" in docs/operations.md`;
   return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
 }
 

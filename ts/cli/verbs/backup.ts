@@ -18,6 +18,7 @@ import { bytes, count, of } from "../units.ts";
 import { EXIT, UsageError, type Verb } from "../verb.ts";
 
 const KEYSPACES = { type: "string", help: "A,B: only these (all)", isList: true } as const;
+const NO_KEYSPACE = "--keyspaces names no keyspace: leave it out for all of them";
 
 const SAVED: readonly Column<BackupKeyspace>[] = [
   { title: "KEYSPACE", value: ({ name }) => name },
@@ -48,16 +49,24 @@ export const backup: Verb = {
     "is checked, and what it holds is shown.",
   options: {
     keyspaces: KEYSPACES,
+    lost: { type: "string", help: "A,B: shards without a replica, not read", isList: true },
+    "lost-from": { type: "string", help: "DIR: an earlier backup, for their keys" },
     status: { type: "boolean", help: "check and describe the backup that is there" },
   },
   async run({ server, screen, json, given, options }) {
     const directory = given[0] as string;
     const onProgress = shownBy(new ProgressBar(screen, json));
-    const keyspaces = namesOf(options.keyspaces);
+    const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
+    const lost = namesOf(options.lost, "--lost names no shard");
+    const lostFrom = options["lost-from"] as string | undefined;
+    if (lostFrom === "") throw new UsageError("--lost-from names no directory");
+    if (lostFrom !== undefined && lost === undefined)
+      throw new UsageError("--lost-from needs --lost: the shards that are taken from there");
+    const how = { keyspaces, lost, lostFrom, onProgress };
     const view =
       options.status === true
         ? await verifyBackup(directory, { onProgress })
-        : await saveBackup(new RemoteCluster(server), directory, { keyspaces, onProgress });
+        : await saveBackup(new RemoteCluster(server), directory, how);
     if (json) screen.json(view);
     else show(screen, directory, view, options.status === true);
     return EXIT.good;
@@ -80,8 +89,10 @@ export const restore: Verb = {
   async run({ server, screen, json, given, options, confirm }) {
     const directory = given[0] as string;
     const overwrite = options.overwrite === true;
-    const keyspaces = namesOf(options.keyspaces);
-    const { keys, finishedAt, clusterName } = await readDescription(directory);
+    const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
+    const described = await readDescription(directory);
+    const { keys, finishedAt, clusterName } = described;
+    if (!json) showLost(screen, described);
     const how = overwrite ? "and overwrite those that differ" : "where they do not exist";
     await confirm(
       `Restore the backup of ${clusterName} of ${finishedAt} with ${of(keys, "key")} through ` +
@@ -125,11 +136,22 @@ function show(screen: Screen, directory: string, view: BackupView, isChecked: bo
     `: ${of(view.keys, "key")}, ${bytes(view.bytes)} of cluster ${view.clusterName}`,
   );
   screen.line(screen.paint(`begun ${view.startedAt}, ended ${view.finishedAt}`, "dim"));
+  showLost(screen, view);
 }
 
-function namesOf(option: string | boolean | undefined): readonly string[] | undefined {
+function showLost(screen: Screen, { keyspaces }: BackupView): void {
+  for (const { shard, keys, at, lost } of keyspaces.flatMap(({ ranges }) => ranges)) {
+    const what = keys === 0 ? "none of its keys" : `${of(keys, "key")} of it as of ${at}`;
+    if (lost) screen.line(screen.paint(`${shard} was lost: the backup has ${what}`, "yellow"));
+  }
+}
+
+function namesOf(
+  option: string | boolean | undefined,
+  ifEmpty: string,
+): readonly string[] | undefined {
   if (typeof option !== "string") return undefined;
   const names = option.split(",").filter((name) => name !== "");
   if (names.length > 0) return names;
-  throw new UsageError("--keyspaces names no keyspace: leave it out for all of them");
+  throw new UsageError(ifEmpty);
 }

@@ -1,0 +1,109 @@
+/** A shard that is lost costs what it had since the last backup, and nothing of other shards. */
+import { existsSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { expect, it } from "vitest";
+import type { BackupOptions, RaftKVNode } from "../../ts/index.ts";
+import { allKnow, startCluster } from "../node/support/cluster.ts";
+import { expectCode } from "../node/support/errors.ts";
+import { mapModule } from "../node/support/modules.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { inPlace } from "../node/support/placement.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+const KEYS = Array.from(Array(600).keys());
+
+function place(): string {
+  return join(scratchDirectory(), "backup");
+}
+
+async function opened(node: RaftKVNode, minShards = 1): Promise<RaftKVNode> {
+  await node.kv.openKeyspace("kv", mapModule, null, { minShards, maxShards: 16 });
+  return node;
+}
+
+async function setAll({ kv }: RaftKVNode, set: string): Promise<void> {
+  await Promise.all(KEYS.map((key) => kv.command("kv", key, { set })));
+}
+
+function getAll({ kv }: RaftKVNode): Promise<unknown[]> {
+  return Promise.all(KEYS.map((key) => kv.query("kv", key, "get")));
+}
+
+it("whose nodes are all gone comes from an earlier backup, and the others stay as they are", async () => {
+  const { nodes } = await startCluster(5, { logger: null });
+  await allKnow(nodes, 5);
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  for (const node of nodes) await opened(node, 16);
+  await inPlace(nodes);
+  const [first] = nodes as [RaftKVNode];
+  const [earlier, rest] = [place(), place()];
+  await setAll(first, "old");
+  await first.fleet.admin.backup(earlier);
+  await setAll(first, "new");
+  expect((await first.fleet.admin.verify()).verified).toBe(true);
+  const shards = await first.kv.shards("kv");
+  const keysOf = new Map<string, unknown[]>();
+  for (const { name } of shards) keysOf.set(name, await first.kv.listKeysInShard(name));
+  const names = await Promise.all(nodes.map(({ fleet }) => fleet.nodeName()));
+  const lostNodes = shards[3]?.members as string[];
+  const left = nodes.filter((_, at) => !lostNodes.includes(names[at] as string));
+  await Promise.all(nodes.filter((node) => !left.includes(node)).map((node) => node.close()));
+
+  const [survivor] = left as [RaftKVNode];
+  const { fleet, kv } = survivor;
+  const { groups } = await fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
+  const lost = groups.filter(({ action }) => action === "lost").map(({ group }) => group);
+  expect(lost).toContain(shards[3]?.name);
+  expect(lost.length).toBeLessThan(shards.length);
+  await fleet.admin.backup(rest, { lost, lostFrom: earlier });
+  await kv.deregisterKeyspace("kv");
+  for (const node of left) await opened(node);
+  await fleet.admin.restore(rest);
+  const older = lost.flatMap((name) => keysOf.get(name));
+  expect(await getAll(survivor)).toEqual(KEYS.map((key) => (older.includes(key) ? "old" : "new")));
+  await eventually("health", async () => (await fleet.admin.status()).healthy);
+});
+
+it.each([
+  ["one that had fewer shards", 1],
+  ["one that had more shards", 16],
+  ["nowhere", undefined],
+])("gets its keys, and no others, from %s", async (_, shardsBefore) => {
+  const [lostFrom, rest] = [shardsBefore === undefined ? undefined : place(), place()];
+  const before = await opened(await openNode(), shardsBefore);
+  await setAll(before, "old");
+  if (lostFrom !== undefined) await before.fleet.admin.backup(lostFrom);
+  const node = await opened(await openNode(), 4);
+  await setAll(node, "new");
+  const name = (await node.kv.shards("kv"))[1]?.name as string;
+  const own = await node.kv.listKeysInShard(name);
+  await node.fleet.admin.backup(rest, { lost: [name, name], lostFrom });
+
+  const { keyspaces, startedAt } = await node.fleet.admin.backupStatus(rest);
+  const marked = keyspaces.flatMap(({ ranges }) => ranges.filter(({ lost }) => lost));
+  expect(marked).toMatchObject([{ shard: name, keys: lostFrom ? own.length : 0 }]);
+  expect(marked.every(({ at }) => at < startedAt)).toBe(lostFrom !== undefined);
+  const after = await opened(await openNode());
+  await after.fleet.admin.restore(rest);
+  const standIn = lostFrom ? "old" : undefined;
+  expect(await getAll(after)).toEqual(KEYS.map((key) => (own.includes(key) ? standIn : "new")));
+});
+
+it("is not left out by mistake", async () => {
+  const node = await openNode();
+  const { admin } = node.fleet;
+  const [empty, cut, rest] = [place(), place(), place()];
+  await admin.backup(empty);
+  await opened(node);
+  await admin.backup(cut);
+  rmSync(join(cut, "1-kv.entries"));
+  const backup = (options: object) => () => admin.backup(rest, options as BackupOptions);
+  await expect(backup({ lost: ["kv0"] })()).rejects.toThrow("Is kv_0 meant?");
+  await expectCode(backup({ lost: ["kv_0"], keyspaces: [] }), "NO_SUCH_SHARD");
+  await expectCode(backup({ lost: "kv_0" }), "INVALID_ARGUMENT");
+  await expectCode(backup({ lostFrom: empty }), "INVALID_ARGUMENT");
+  await expectCode(backup({ lost: ["kv_0"], lostFrom: "" }), "INVALID_ARGUMENT");
+  await expectCode(backup({ lost: ["kv_0"], lostFrom: empty }), "NO_SUCH_KEYSPACE");
+  await expectCode(backup({ lost: ["kv_0"], lostFrom: cut }), "BACKUP_DAMAGED");
+  expect(existsSync(rest)).toBe(false);
+});
