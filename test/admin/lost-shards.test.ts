@@ -3,12 +3,13 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import type { BackupOptions, RaftKVNode } from "../../ts/index.ts";
+import { GROUP_WAIT_MS_MAX } from "../../ts/limits.ts";
 import { allKnow, startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { inPlace } from "../node/support/placement.ts";
-import { eventually } from "../node/support/waiting.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 
 const KEYS = Array.from(Array(600).keys());
 
@@ -55,6 +56,12 @@ it("whose nodes are all gone comes from an earlier backup, and the others stay a
   const lost = groups.filter(({ action }) => action === "lost").map(({ group }) => group);
   expect(lost).toContain(shards[3]?.name);
   expect(lost.length).toBeLessThan(shards.length);
+  expect((await fleet.admin.status()).problems.join()).toContain(`${lost[0]} has no replica left`);
+  const policy = { minShards: 32, maxShards: 32 };
+  await kv.setKeyspacePolicy("kv", policy);
+  await eventually("the others to be split", async () => (await kv.shards("kv")).length === 32);
+  const reopened = kv.openKeyspace("kv", mapModule, null, policy);
+  expect(await Promise.race([reopened, sleep(GROUP_WAIT_MS_MAX / 2)])).toBeDefined();
   await fleet.admin.backup(rest, { lost, lostFrom: earlier });
   await kv.deregisterKeyspace("kv");
   for (const node of left) await opened(node);

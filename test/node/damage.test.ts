@@ -70,6 +70,7 @@ it("that is damaged on disk answers with an error, and never as if there was not
   // Once the node itself has met the damage it answers none of them.
   outcomes.delete(textOf(1));
   expect(outcomes).toEqual(new Set(["DATA_CORRUPTED"]));
+  await expect(node.fleet.admin.backup(scratchDirectory())).rejects.toThrow(/kv_0.*"Lost shard"/);
   await node.close();
 });
 
@@ -324,6 +325,11 @@ it("that is damaged on its only node stops no other shard, and is not left out o
     for await (const _ of keyspace.keys());
   };
   await expect(listed()).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
+  const upper = (await node.kv.shards("kv"))[1]?.name as string;
+  await node.kv.setKeyspacePolicy("kv", { maxShards: 3 });
+  await expect(node.fleet.admin.merge(upper)).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
+  await node.kv.setKeyspacePolicy("kv", { maxShards: 4, minShards: 4 });
+  await eventually("splits", async () => (await node.kv.shards("kv")).length === 4);
   await node.close();
 });
 

@@ -334,6 +334,7 @@ export class Simulation {
       directory: () => this.directoryState(),
       keepsShards: () => this.keepsShards,
       footing: () => "all",
+      isDown: () => false,
       command: (command) =>
         this.call(`directory ${command.type}`, () => this.tellDirectory(command)),
       createGroup: (request) => this.call("createGroup", () => this.createGroup(request)),

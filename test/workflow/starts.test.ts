@@ -28,7 +28,12 @@ function start(
 ): string[] {
   const { node, now, state } = directory;
   const plan = { node, now, lockPeriod: 0, ineligiblePeriod: INELIGIBLE_MS, keepsShards };
-  const circumstances = { footing: () => "few" as const, isStill: false, ...given };
+  const circumstances = {
+    footing: () => "few" as const,
+    isDown: () => false,
+    isStill: false,
+    ...given,
+  };
   for (const command of nextStarts(state, { type: "plan", ...plan }, circumstances)) {
     expect(directory.send(command).ok).toBe(true);
   }
@@ -50,6 +55,24 @@ test.each([
 
 test("a keyspace that all nodes serve takes all places", () => {
   expect(start(crowded(1_000), { footing: () => "all" })).toHaveLength(TRANSFERS_AT_ONCE);
+});
+
+test.each([
+  ["splits", 1_000],
+  ["merges", 1],
+])("%s pass shards by that are down", (_kind, keys) => {
+  const directory = crowded(keys);
+  const down = new Set(
+    directory
+      .shards()
+      .slice(0, 9)
+      .map(({ shard }) => shard.group),
+  );
+  const isDown = (group: number) => down.has(group);
+  expect(start(directory, { footing: () => "all", isDown })).toHaveLength(TRANSFERS_AT_ONCE);
+  expect(
+    directory.shards().filter(({ shard }) => isDown(shard.group) && shard.lock !== null),
+  ).toEqual([]);
 });
 
 test("nothing begins where no program has the code", () => {

@@ -1,16 +1,19 @@
-/** What is said of replicas that have turned out damaged, until they are mended. */
+/** What is said of replicas that are lost, or have turned out damaged and are not mended yet. */
 import type { FleetGroup } from "../fleet/group.ts";
+import { isLost, SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { votersOf } from "../fleet/state.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { ReportsByNode } from "./reports.ts";
 
 /** A sentence for each group that has any. */
 export function problemsOfDamage(ports: AdminPorts, reports: ReportsByNode): string[] {
-  return [...ports.fleet().groups.values()].flatMap(({ id, name }) => {
+  return [...ports.fleet().groups.values()].flatMap((group) => {
+    const { id, name } = group;
+    if (isLost(group)) return [`group ${name} has no replica left. ${SEE_LOST_SHARD}`];
     const nodes = [...reports.keys()].filter((node) => reports.get(node)?.damaged?.has(id));
     if (nodes.length === 0) return [];
-    const isLost = (node: number) => reports.get(node)?.damaged?.get(id) === "state";
-    const outlook = votersOf(ports.fleet(), id).every(isLost)
+    const isUnreadable = (node: number) => reports.get(node)?.damaged?.get(id) === "state";
+    const outlook = votersOf(ports.fleet(), id).every(isUnreadable)
       ? 'no replica can be read. See "Damaged data" in docs/operations.md'
       : "stop no node until that is mended";
     const where = nodes.map((node) => ports.nameOf(node)).join(", ");

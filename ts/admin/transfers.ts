@@ -22,7 +22,11 @@ export async function splitShard(ports: AdminPorts, name: string): Promise<Moved
 
 /** Merges a shard into its left neighbour. */
 export async function mergeShard(ports: AdminPorts, name: string): Promise<MovedShard> {
-  findShard(ports, name);
+  const { start } = findShard(ports, name);
+  const { shards = [] } = ports.directory().keyspaces.get(keyspaceOfShardName(name) ?? "") ?? {};
+  const both = shards.filter((shard) => shard.start === start || shard.end === start);
+  // One that does not answer would keep the other locked.
+  await Promise.all(both.map(({ group }) => ports.shardRead(group, shardRead.status())));
   return carryOut(ports, "merge", name);
 }
 

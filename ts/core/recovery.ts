@@ -21,6 +21,7 @@ import {
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
 import { isPartOf } from "../fleet/group.ts";
+import { SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
 import {
   HOLDINGS_CALL_MS,
@@ -269,7 +270,7 @@ export class GroupRecovery {
         return outcome(
           name,
           "lost",
-          'no survivor has a replica: its data is gone. See "Lost shard" in docs/operations.md',
+          `no survivor has a replica: its data is gone. ${SEE_LOST_SHARD}`,
         );
       case "wait": {
         if (!late && step.silent.length === 0) return undefined;

@@ -6,15 +6,26 @@
  * nothing. Where the real members are more than a step away from such a target, the group's leader
  * takes several.
  */
+import { isInMemory } from "../durability.ts";
 import { DEPARTED_NODES } from "../limits.ts";
 import { type FleetGroup, isPartOf } from "./group.ts";
 import { type FleetState, withGroup, withoutReplica } from "./state.ts";
+
+/** Where it is said what to do without any replica. */
+export const SEE_LOST_SHARD = 'See "Lost shard" in docs/operations.md';
 
 /** The fleet without these nodes. */
 export function dropLostNodes(state: FleetState, nodes: readonly number[]): FleetState {
   let next = state;
   for (const id of nodes) next = drop(next, id);
   return next;
+}
+
+/** Did a group have all its replicas on such nodes? One in memory begins anew by itself. */
+export function isLost(group: FleetGroup | undefined): boolean {
+  return (
+    group?.state === "active" && group.created && group.members.length === 0 && !isInMemory(group)
+  );
 }
 
 function drop(state: FleetState, id: number): FleetState {

@@ -9,6 +9,8 @@ import type { Core } from "../core/core.ts";
 import { isRuined } from "../core/group-absence.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
+import { isLost } from "../fleet/lost.ts";
+import { groupById } from "../fleet/state.ts";
 import { GROUP_WAIT_MS_MAX } from "../limits.ts";
 import { shardRead } from "../shard/requests.ts";
 
@@ -51,7 +53,9 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
     const applied = silent.reduce((sum, { group }) => sum + (host.replica(group)?.applied ?? 0), 0);
     if (applied !== appliedBefore) patience.renew();
     appliedBefore = applied;
-    if (patience.isOver()) {
+    const areLost =
+      silent.length > 0 && silent.every(({ group }) => isLost(groupById(core.fleet, group)));
+    if (areLost || patience.isOver()) {
       if (silent.length < entry.shards.length) return core.tell(warningOfShards(entry, silent));
       throw callError("NO_LEADER", "not applied", target);
     }

@@ -11,7 +11,8 @@ import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { eligibleNodes, isReachable } from "../fleet/state.ts";
+import { eligibleNodes, groupById, isReachable, votersOf } from "../fleet/state.ts";
+import { majority } from "../fleet/targets.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
 import { LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
@@ -95,6 +96,13 @@ export class NodePorts implements WorkflowPorts {
     const replicas = this.directory().keyspaces.get(keyspace)?.settings.replicas ?? 0;
     const isLasting = replicas >= Math.min(able, LASTING_VOTERS);
     return isLasting && able === fleet.nodes.size ? "all" : "few";
+  }
+
+  isDown(group: number): boolean {
+    const { fleet, engine } = this.core;
+    const reached = votersOf(fleet, group).filter((node) => isReachable(fleet, node));
+    const needed = majority(groupById(fleet, group)?.members.length ?? 0);
+    return reached.length < needed || engine.damaged(group) === "state";
   }
 
   command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {

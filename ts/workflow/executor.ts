@@ -130,6 +130,7 @@ export class WorkflowExecutor {
     const plan = { type: "plan", ineligiblePeriod, keepsShards, ...this.ownership() } as const;
     const starts = nextStarts(ports.directory(), plan, {
       footing: (keyspace) => ports.footing(keyspace),
+      isDown: (group) => ports.isDown(group),
       isStill: this.isStill(),
     });
     if (starts.length === 0) {

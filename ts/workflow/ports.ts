@@ -47,6 +47,8 @@ export interface WorkflowPorts extends Clock {
   keepsShards(): boolean;
   /** Who serves a keyspace, of the nodes that are reached. */
   footing(keyspace: string): Footing;
+  /** Are most nodes of a group out of reach, or is its replica here unreadable? */
+  isDown(group: number): boolean;
   /** A command to the directory; resolves once it is applied here. */
   command(command: DirectoryCommand): Promise<DirectoryReply>;
   /** Adds a group to the fleet, or says that this token has added it already. */

@@ -1,17 +1,20 @@
 /**
  * Which transfers the directory's leader asks for. One whose shard nobody leads stands still, and keeps its place
  * among those that run side by side. So that a keyspace cannot stop the splits of all others in this way, none
- * begins where no program has the code, and one that hangs on few nodes leaves the last place free. Others take
- * it: shards are due in powers of two, and eight would take twice as long in seven places.
+ * begins where no program has the code or a shard is down, and one that hangs on few nodes leaves the last place
+ * free. Others take it: shards are due in powers of two, and eight would take twice as long in seven places.
  *
  * The directory's own `plan` knows of neither, and has to stay as it is: nodes of all versions read one log. Where
  * it would start more, transfers are asked for one by one.
  */
 import type { MergeShard, Ownership, Plan, SplitShard } from "../directory/commands.ts";
 import { keepShards, nextDivided, startWorkflows } from "../directory/plan.ts";
-import type { DirectoryState } from "../directory/state.ts";
+import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { isTransfer, type TransferWorkflow } from "../directory/workflow.ts";
 import { TRANSFERS_AT_ONCE } from "../limits.ts";
+
+/** A lock by which a shard is no candidate. */
+const NO_WORKFLOW = -1;
 
 /** Who serves a keyspace: no program has its code; only some have, or it has few replicas; or neither. */
 export type Footing = "none" | "few" | "all";
@@ -19,6 +22,7 @@ export type Footing = "none" | "few" | "all";
 /** What the leader knows beside the directory. */
 export interface Circumstances {
   footing(keyspace: string): Footing;
+  isDown(group: number): boolean;
   /** Have the transfers that run been doing so for long? Then the last place is for keyspaces without one. */
   readonly isStill: boolean;
 }
@@ -27,7 +31,7 @@ export interface Circumstances {
 export function nextStarts(
   state: DirectoryState,
   plan: Plan,
-  { footing, isStill }: Circumstances,
+  { footing, isDown, isStill }: Circumstances,
 ): (Plan | SplitShard | MergeShard)[] {
   const { node, now, lockPeriod, ineligiblePeriod } = plan;
   const ownership: Ownership = { node, now, lockPeriod };
@@ -36,7 +40,12 @@ export function nextStarts(
   const mayBeLast = (name: string) =>
     isStill ? transfers.every(({ keyspace }) => keyspace !== name) : footing(name) === "all";
   const mayStart = (name: string) => footing(name) !== "none" && (free > 1 || mayBeLast(name));
-  const keyspaces = new Map([...state.keyspaces].filter(([name]) => mayStart(name)));
+  const marked = (shard: ShardEntry) =>
+    isDown(shard.group) ? { ...shard, lock: NO_WORKFLOW } : shard;
+  const keyspaces = new Map<string, KeyspaceEntry>();
+  for (const [name, keyspace] of state.keyspaces) {
+    if (mayStart(name)) keyspaces.set(name, { ...keyspace, shards: keyspace.shards.map(marked) });
+  }
   const able = { ...state, keyspaces };
 
   const divided = nextDivided(able, now, ineligiblePeriod);

@@ -9,6 +9,7 @@ import { pause } from "../../client/pause.ts";
 import { ENDED, within } from "../../client/within.ts";
 import type { CallMessage, HostCalls } from "../../cluster/calls.ts";
 import { RaftKVError } from "../../errors.ts";
+import { SEE_LOST_SHARD } from "../../fleet/lost.ts";
 import type { Host } from "../../host/host.ts";
 import type { Replica, SelfIdentity } from "../../host/replica.ts";
 import { KeptEntries } from "../../leader/saving.ts";
@@ -175,14 +176,15 @@ export class BackupReadings {
 
   /** Where keys cannot be read here, another node comes to lead if one can. */
   private async failed(number: number, error: unknown): Promise<never> {
-    const group = this.open.get(number)?.group;
+    const { group, shard } = this.open.get(number) ?? {};
     this.end(number);
     if (group === undefined || !isUnreadable(error)) throw error;
     for (const patience = new Patience(BACKUP_HEIR_WAIT_MS); !patience.isOver(); ) {
       if (!this.host.leadOf(group).leading) throw ended();
       await pause(BACKUP_OWNER_POLL_MS);
     }
-    throw error;
+    const message = `keys of ${shard} cannot be read. ${SEE_LOST_SHARD} if no other node has them`;
+    throw new RaftKVError("DATA_CORRUPTED", message, { shard, cause: error });
   }
 
   private async read(number: number): Promise<EntriesPiece | null> {

@@ -11,6 +11,7 @@ import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
+import { SEE_LOST_SHARD } from "../../fleet/lost.ts";
 import { holdersOf } from "../../fleet/state.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../finding.ts";
@@ -61,7 +62,10 @@ export class ClusterSource implements BackupSource {
       } catch (error) {
         const passes = error instanceof RaftKVError && error.action === "retry";
         if (!passes) throw error;
-        if (patience.isOver()) throw ports.isBound(keyspace.name) ? error : noCode(keyspace);
+        if (patience.isOver()) {
+          if (!ports.isBound(keyspace.name)) throw noCode(keyspace);
+          throw error.code === "NO_LEADER" ? noLeader((shard ?? keyspace).name) : error;
+        }
       }
       await pause(BACKUP_OWNER_POLL_MS);
     }
@@ -98,7 +102,7 @@ function partsOf(reading: string): [node: number, number: number] {
 }
 
 function noLeader(shard: string): RaftKVError {
-  const message = `no node leads ${shard} at present. If no replica is left, see "Lost shard" in docs/operations.md`;
+  const message = `no node leads ${shard} at present. ${SEE_LOST_SHARD} if no replica is left`;
   return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
 }
 
