@@ -1,9 +1,10 @@
 /** A shard that is lost costs what it had since the last backup, and nothing of other shards. */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { BackupOptions, RaftKVNode } from "../../ts/index.ts";
-import { GROUP_WAIT_MS_MAX } from "../../ts/limits.ts";
+import { LedShard } from "../../ts/leader/led-shard.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END } from "../../ts/limits.ts";
 import { allKnow, startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
@@ -60,6 +61,10 @@ it("whose nodes are all gone comes from an earlier backup, and the others stay a
   const policy = { minShards: 32, maxShards: 32 };
   await kv.setKeyspacePolicy("kv", policy);
   await eventually("the others to be split", async () => (await kv.shards("kv")).length === 32);
+  await eventually(
+    "no split to be left",
+    async () => (await fleet.admin.status()).transfers.length === 0,
+  );
   const reopened = kv.openKeyspace("kv", mapModule, null, policy);
   expect(await Promise.race([reopened, sleep(GROUP_WAIT_MS_MAX / 2)])).toBeDefined();
   await fleet.admin.backup(rest, { lost, lostFrom: earlier });
@@ -95,6 +100,33 @@ it.each([
   const standIn = lostFrom ? "old" : undefined;
   expect(await getAll(after)).toEqual(KEYS.map((key) => (own.includes(key) ? standIn : "new")));
 });
+
+it.each([
+  ["handOver", "new"],
+  ["open", "old"],
+])(
+  "that a split has made, and that stands before the step %s, has %s keys",
+  async (type, upper) => {
+    const [lostFrom, rest] = [place(), place()];
+    const node = await opened(await openNode({ logger: null }));
+    await setAll(node, "old");
+    await node.fleet.admin.backup(lostFrom);
+    await setAll(node, "new");
+    const { step } = LedShard.prototype;
+    using steps = vi.spyOn(LedShard.prototype, "step").mockImplementation(function (
+      this: LedShard,
+      taken,
+    ) {
+      return taken.type === type ? Promise.reject(new Error("gone")) : step.call(this, taken);
+    });
+    await node.kv.setKeyspacePolicy("kv", { minShards: 2, maxShards: 2 });
+    await eventually("that step", () => steps.mock.calls.some(([taken]) => taken.type === type));
+    await node.fleet.admin.backup(rest, { lost: [`kv_${HASH_END / 2}`], lostFrom });
+    const after = await opened(await openNode());
+    await after.fleet.admin.restore(rest);
+    expect(new Set(await getAll(after))).toEqual(new Set(["new", upper]));
+  },
+);
 
 it("is not left out by mistake", async () => {
   const node = await openNode();

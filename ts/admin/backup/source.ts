@@ -4,12 +4,15 @@ import type {
   BackupSource,
   ClusterDescription,
   EntriesPiece,
+  NamedRange,
   OpenedRange,
   Registration,
 } from "../../backup/ports.ts";
 import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
 import { emptyReport } from "../../directory/commands.ts";
+import type { DirectoryState, KeyspaceEntry } from "../../directory/state.ts";
+import { isPublished } from "../../directory/workflow.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost.ts";
 import { holdersOf } from "../../fleet/state.ts";
@@ -32,9 +35,14 @@ export class ClusterSource implements BackupSource {
     ports.checkInitialized();
     await ports.directoryCommand(emptyReport(Date.now()));
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
-      const { number, shards: entries } = findKeyspace(ports, name);
-      const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
-      return { name, policy, replicas, number, shards };
+      const entry = findKeyspace(ports, name);
+      return {
+        name,
+        policy,
+        replicas,
+        number: entry.number,
+        shards: rangesOf(ports.directory(), entry),
+      };
     });
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };
@@ -91,6 +99,16 @@ export class ClusterSource implements BackupSource {
     );
     return (await ports.reports.quorumsOf(holders, [group])).get(group)?.leader ?? 0;
   }
+}
+
+/** With the shards that splits are making: these may own their ranges before the directory hears of it. */
+function rangesOf({ workflows }: DirectoryState, keyspace: KeyspaceEntry): NamedRange[] {
+  const ranges = keyspace.shards.map(({ name, start, end }) => ({ name, start, end }));
+  for (const split of workflows.values()) {
+    if (split.kind !== "split" || split.keyspace !== keyspace.name || isPublished(split)) continue;
+    ranges.push({ name: split.receiver.name, start: split.start, end: split.end });
+  }
+  return ranges;
 }
 
 function partsOf(reading: string): [node: number, number: number] {
