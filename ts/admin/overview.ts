@@ -11,6 +11,7 @@ import { loadRatio } from "../policy.ts";
 import { VERSION } from "../version.ts";
 import { problemsOfDamage } from "./damage.ts";
 import { type Memberships, membershipsOf } from "./members.ts";
+import { problemsOfMisfits } from "./misfits.ts";
 import { problemsOfCode, warningsOfCode } from "./missing-code.ts";
 import { countingOn } from "./moves.ts";
 import type { AdminPorts } from "./ports.ts";
@@ -38,11 +39,13 @@ interface Survey {
 export async function status(ports: AdminPorts): Promise<StatusView> {
   const fleet = ports.fleet();
   const [found, schedules] = await Promise.all([survey(ports), schedulesView(ports.schedules)]);
+  const misfits = await problemsOfMisfits(ports, leadersOf(found.reports));
   const nodes = nodeViews(ports, found);
   const groups = groupViews(ports, found).filter(({ state }) => state !== "removing");
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const problems = [
     ...problemsOfStorage(ports),
+    ...misfits,
     ...problemsOfDamage(ports, found.reports),
     ...problemsOf(nodes, groups),
     ...[...fleet.nodes.values()]

@@ -2,11 +2,11 @@
  * What stands in a backup for shards that are *lost*: their keys as an earlier backup has them, or none. Only who names
  * such shards gets a backup without them, and it says so.
  */
-import { Reader } from "../codec/index.ts";
+import { placeOfShardName } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { readEntry } from "../shard/entry-bytes.ts";
 import type { HashRange } from "../shard/status.ts";
 import { chosen, hintFor } from "./choice.ts";
+import { cutTo } from "./cutting.ts";
 import { HASH_VERSION } from "./format.ts";
 import type { EntriesPiece, NamedRange, SourceKeyspace } from "./ports.ts";
 import { piecesOf, verifyBackup } from "./reader.ts";
@@ -48,7 +48,7 @@ export async function saveLost(
   const [at = new Date().toISOString()] = ranges.map((range) => range.at).sort();
   await file.range(
     { shard: name, start, end, index: 0, at, node: "", lost: true },
-    earlierPieces(shard, signal),
+    cutTo(shard, earlierPieces(shard, signal)),
   );
   return end;
 }
@@ -59,8 +59,10 @@ function find(keyspaces: readonly SourceKeyspace[], name: string): LostShard {
       throw unfit("this node's release cannot leave shards out: ask an upgraded one");
     return shards.map((shard) => ({ ...shard, keyspace }));
   });
-  const found = all.find((shard) => shard.name === name);
-  if (found !== undefined) return found;
+  // The directory may not have heard of the split that made it, or it alone of the merge that ended it.
+  const { keyspace, start = 0 } = placeOfShardName(name) ?? {};
+  const around = all.find((it) => it.keyspace === keyspace && it.start <= start && start < it.end);
+  if (around !== undefined) return { ...around, name, start };
   const message = `the keyspaces that are saved have no shard ${name}.${hintFor(name, all)}`;
   throw new RaftKVError("NO_SUCH_SHARD", message, { shard: name, outcome: "not applied" });
 }
@@ -70,22 +72,11 @@ async function* earlierPieces(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntriesPiece, void, undefined> {
   if (shard.earlier === undefined) return;
-  for await (const { range, entries } of piecesOf(shard.earlier.directory, shard.earlier.saved)) {
+  for await (const piece of piecesOf(shard.earlier.directory, shard.earlier.saved)) {
     signal?.throwIfAborted();
-    if (range.start >= shard.end) return;
-    const own = overlap(range, shard) ? entriesWithin(shard, entries) : [];
-    if (own.length > 0) yield { count: own.length, entries: Buffer.concat(own) };
+    if (piece.range.start >= shard.end) return;
+    if (overlap(piece.range, shard)) yield piece;
   }
-}
-
-function entriesWithin({ start, end }: HashRange, entries: Uint8Array): Uint8Array[] {
-  const found: Uint8Array[] = [];
-  for (const reader = new Reader(entries); reader.at < entries.length; ) {
-    const from = reader.at;
-    const { hash } = readEntry(reader);
-    if (start <= hash && hash < end) found.push(entries.subarray(from, reader.at));
-  }
-  return found;
 }
 
 function overlap(one: HashRange, other: HashRange): boolean {

@@ -5,7 +5,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
 import { BACKUP_ATTEMPTS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
+import type { HashRange } from "../shard/status.ts";
 import { chosen, endedBy } from "./choice.ts";
+import { cutTo } from "./cutting.ts";
 import { lostShards, saveLost } from "./lost.ts";
 import type { BackupSource, EntriesPiece, OpenedRange, Registration } from "./ports.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
@@ -31,9 +33,12 @@ export async function saveBackup(
         onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
       };
       const gaps = lost.filter((shard) => shard.keyspace === keyspace.name);
+      const read = keyspace.shards?.filter(({ start }) => gaps.every((gap) => gap.start !== start));
       for (let from = 0; from < HASH_END; ) {
         const gap = gaps.find(({ start, end }) => start <= from && from < end);
-        if (gap === undefined) from = await saveRange(source, file, keyspace, from, tell, signal);
+        const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
+        const most = { start: from, end };
+        if (gap === undefined) from = await saveRange(source, file, keyspace, most, tell, signal);
         else from = await saveLost(file, { ...gap, start: from }, signal);
         tell(from);
       }
@@ -47,25 +52,28 @@ export async function saveBackup(
   }
 }
 
-/** Writes one range, and says where the next begins. A reading that breaks off is begun anew. */
+/** Writes what one shard has of a range, and says where the next begins. A reading that breaks off is begun anew. */
 async function saveRange(
   source: BackupSource,
   file: KeyspaceWriter,
   keyspace: Registration,
-  from: number,
+  { start: from, end }: HashRange,
   tell: (hash: number) => void,
   signal: AbortSignal | undefined,
 ): Promise<number> {
   for (let attempt = 1; ; attempt++) {
     signal?.throwIfAborted();
-    const range = await source.open(keyspace, from);
+    const opened = await source.open(keyspace, from);
+    // One that was recovered from before its split has old copies of its neighbour's keys.
+    const range = { ...opened, end: Math.min(opened.end, end) };
     try {
       const before = file.count;
       const tellPiece = () => {
         const part = Math.min(1, (file.count - before) / Math.max(1, range.keys));
         tell(from + (range.end - from) * part);
       };
-      await file.range(range, piecesOf(source, range, tellPiece, signal));
+      const pieces = piecesOf(source, range, tellPiece, signal);
+      await file.range(range, range.end < opened.end ? cutTo(range, pieces) : pieces);
       return range.end;
     } catch (error) {
       await source.close(range.reading).catch(() => undefined);

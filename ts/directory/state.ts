@@ -115,6 +115,12 @@ export function keyspaceOfShardName(name: string): string | undefined {
   return SHARD_NAME.exec(name)?.[1];
 }
 
+/** The same, and the hash at which such a shard starts. */
+export function placeOfShardName(name: string): { keyspace: string; start: number } | undefined {
+  const [, keyspace, digits] = SHARD_NAME.exec(name) ?? [];
+  return keyspace === undefined ? undefined : { keyspace, start: Number(digits) };
+}
+
 const SHARD_NAME = /^(.+)_(0|[1-9]\d*)(b?)$/;
 
 /**

@@ -4,18 +4,16 @@ import type {
   BackupSource,
   ClusterDescription,
   EntriesPiece,
-  NamedRange,
   OpenedRange,
   Registration,
 } from "../../backup/ports.ts";
 import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
 import { emptyReport } from "../../directory/commands.ts";
-import type { DirectoryState, KeyspaceEntry } from "../../directory/state.ts";
-import { isPublished } from "../../directory/workflow.ts";
+import { shardName } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost.ts";
-import { holdersOf } from "../../fleet/state.ts";
+import { groupById, holdersOf } from "../../fleet/state.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../finding.ts";
 import { keyspaceViews } from "../overview.ts";
@@ -35,14 +33,9 @@ export class ClusterSource implements BackupSource {
     ports.checkInitialized();
     await ports.directoryCommand(emptyReport(Date.now()));
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
-      const entry = findKeyspace(ports, name);
-      return {
-        name,
-        policy,
-        replicas,
-        number: entry.number,
-        shards: rangesOf(ports.directory(), entry),
-      };
+      const { number, shards: entries } = findKeyspace(ports, name);
+      const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
+      return { name, policy, replicas, number, shards };
     });
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };
@@ -58,21 +51,23 @@ export class ClusterSource implements BackupSource {
       ports.checkFollows();
       const { shards } = findRegistered(ports, keyspace, "backup");
       const shard = shards.find((known) => known.start <= from && from < known.end);
+      const name = shard?.start === from ? shard.name : shardName(keyspace.name, from);
       try {
         if (shard === undefined) throw noLeader(keyspace.name);
-        const leader = await this.leaderOf(shard.group);
-        if (leader === 0) throw noLeader(shard.name);
-        const begun = await ports.readings.begin(leader, shard.group, from);
-        const node = ports.nameOf(leader);
-        const reading = `${leader}:${begun.reading}`;
-        const at = new Date(begun.at).toISOString();
-        return { ...begun, reading, at, node, shard: shard.name };
+        return await this.begin(shard.name, shard.group, from).catch((error) => {
+          // After a recovery the directory may be from before a split.
+          const { groups, lost } = ports.fleet();
+          const heir = groups.get(name);
+          if (heir === undefined || name === shard.name || lost.size === 0) throw error;
+          return this.begin(name, heir.id, from).catch(() => Promise.reject(error));
+        });
       } catch (error) {
         const passes = error instanceof RaftKVError && error.action === "retry";
         if (!passes) throw error;
         if (patience.isOver()) {
           if (!ports.isBound(keyspace.name)) throw noCode(keyspace);
-          throw error.code === "NO_LEADER" ? noLeader((shard ?? keyspace).name) : error;
+          const message = `${name} cannot be read: ${error.message}. ${SEE_LOST_SHARD} if that lasts`;
+          throw new RaftKVError(error.code, message, { shard: name, outcome: "not applied" });
         }
       }
       await pause(BACKUP_OWNER_POLL_MS);
@@ -89,6 +84,18 @@ export class ClusterSource implements BackupSource {
     await this.ports.readings.close(node, number);
   }
 
+  private async begin(shard: string, group: number, from: number): Promise<OpenedRange> {
+    const { ports } = this;
+    // A fleet that was recovered may have given the number to another one.
+    if (groupById(ports.fleet(), group)?.name !== shard) throw noLeader(shard);
+    const leader = await this.leaderOf(group);
+    if (leader === 0) throw noLeader(shard);
+    const begun = await ports.readings.begin(leader, group, from);
+    const reading = `${leader}:${begun.reading}`;
+    const at = new Date(begun.at).toISOString();
+    return { ...begun, reading, at, node: ports.nameOf(leader), shard };
+  }
+
   /** 0: none. Callers are told of no leader that lacks the code. */
   private async leaderOf(group: number): Promise<number> {
     const { ports } = this;
@@ -101,16 +108,6 @@ export class ClusterSource implements BackupSource {
   }
 }
 
-/** With the shards that splits are making: these may own their ranges before the directory hears of it. */
-function rangesOf({ workflows }: DirectoryState, keyspace: KeyspaceEntry): NamedRange[] {
-  const ranges = keyspace.shards.map(({ name, start, end }) => ({ name, start, end }));
-  for (const split of workflows.values()) {
-    if (split.kind !== "split" || split.keyspace !== keyspace.name || isPublished(split)) continue;
-    ranges.push({ name: split.receiver.name, start: split.start, end: split.end });
-  }
-  return ranges;
-}
-
 function partsOf(reading: string): [node: number, number: number] {
   const [node, number] = reading.split(":").map(Number);
   if (!Number.isSafeInteger(node) || !Number.isSafeInteger(number)) {
@@ -120,7 +117,7 @@ function partsOf(reading: string): [node: number, number: number] {
 }
 
 function noLeader(shard: string): RaftKVError {
-  const message = `no node leads ${shard} at present. ${SEE_LOST_SHARD} if no replica is left`;
+  const message = `no node leads ${shard} at present`;
   return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
 }
 

@@ -1,0 +1,56 @@
+/**
+ * A *misfit* is a shard that is not what the directory has it for. A recovery can leave such: each group goes on with
+ * what a survivor had, and that may be from before a split or merge which other groups have seen.
+ */
+import { ENDED, within } from "../client/within.ts";
+import { emptyReport } from "../directory/commands.ts";
+import type { ShardEntry } from "../directory/state.ts";
+import { ADMIN_CALL_MS } from "../limits.ts";
+import { shardRead } from "../shard/requests.ts";
+import type { AdminPorts } from "./ports.ts";
+
+/** A sentence for each, as far as that can be found out in time. `leaders`: by the groups that have one. */
+export async function problemsOfMisfits(
+  ports: AdminPorts,
+  leaders: ReadonlyMap<number, number>,
+): Promise<string[]> {
+  if (!ports.hasDirectory || ports.fleet().lost.size === 0) return [];
+  const found = await within(misfits(ports, leaders), ADMIN_CALL_MS, undefined).catch(() => []);
+  return (found === ENDED ? [] : found).map(
+    ({ name }) =>
+      `shard ${name} does not fit its keyspace since a recovery. See "Shards that do not fit" in docs/operations.md`,
+  );
+}
+
+async function misfits(
+  ports: AdminPorts,
+  leaders: ReadonlyMap<number, number>,
+): Promise<ShardEntry[]> {
+  const among = async (shards: readonly ShardEntry[]) => {
+    const fitting = await Promise.all(
+      shards.map((shard) => fits(ports, shard, leaders.has(shard.group))),
+    );
+    return shards.filter((_, at) => !fitting[at]);
+  };
+  const suspects = await among(atRest(ports));
+  if (suspects.length === 0) return [];
+  // This node may only be behind. A command that changes nothing comes back once it is not.
+  await ports.fleetCommand({ type: "balance", limit: 0 });
+  const left = await among(suspects);
+  await ports.directoryCommand(emptyReport(Date.now()));
+  const changes = new Map(atRest(ports).map(({ token, changedAt }) => [token, changedAt]));
+  return left.filter(({ token, changedAt }) => changes.get(token) === changedAt);
+}
+
+function atRest(ports: AdminPorts): ShardEntry[] {
+  const keyspaces = [...ports.directory().keyspaces.values()];
+  return keyspaces.flatMap(({ shards }) => shards.filter(({ lock }) => lock === null));
+}
+
+async function fits(ports: AdminPorts, shard: ShardEntry, isLed: boolean): Promise<boolean> {
+  const group = ports.fleet().groups.get(shard.name);
+  if (group?.id !== shard.group || group.state !== "active") return false;
+  if (!isLed) return true;
+  const own = await ports.shardRead(group.id, shardRead.status()).catch(() => undefined);
+  return own?.type !== "status" || (own.start === shard.start && own.end === shard.end);
+}

@@ -1,0 +1,21 @@
+/** Takes a part of a range out of its entries. */
+import { Reader } from "../codec/index.ts";
+import { readEntry } from "../shard/entry-bytes.ts";
+import type { HashRange } from "../shard/status.ts";
+import type { EntriesPiece } from "./ports.ts";
+
+/** The entries whose hashes are in a range; no piece is empty. */
+export async function* cutTo(
+  { start, end }: HashRange,
+  pieces: AsyncIterable<EntriesPiece>,
+): AsyncGenerator<EntriesPiece, void, undefined> {
+  for await (const { entries } of pieces) {
+    const own: Uint8Array[] = [];
+    for (const reader = new Reader(entries); reader.at < entries.length; ) {
+      const from = reader.at;
+      const { hash } = readEntry(reader);
+      if (start <= hash && hash < end) own.push(entries.subarray(from, reader.at));
+    }
+    if (own.length > 0) yield { count: own.length, entries: Buffer.concat(own) };
+  }
+}
