@@ -175,17 +175,19 @@ async function recoveredFromBefore(transfer: "split" | "merge", earlier: string)
 }
 
 it.each([
-  ["split", [], "new"],
-  ["merge", [UPPER], "oldest"],
+  ["split", [], "new", "also has"],
+  ["merge", [UPPER], "oldest", "lacks"],
 ] as const)(
   "recovered from before a %s is told of, and a backup has the newest keys that are left",
-  async (transfer, lost, upper) => {
+  async (transfer, lost, upper, how) => {
     const [lostFrom, rest] = [place(), place()];
     const admin = await recoveredFromBefore(transfer, lostFrom);
     const problems = async () => (await admin.status()).problems;
     await expect
       .poll(problems, { timeout: 20_000 })
-      .toEqual([expect.stringContaining("kv_0 does not fit")]);
+      .toEqual([
+        expect.stringContaining(`kv_0 does not fit its keyspace: it ${how} the keys of ${UPPER}`),
+      ]);
     await admin.backup(rest, { lost, lostFrom });
     const after = await opened(await openNode(), 2);
     await after.fleet.admin.restore(rest);

@@ -4,10 +4,14 @@
  */
 import { ENDED, within } from "../client/within.ts";
 import { emptyReport } from "../directory/commands.ts";
-import type { ShardEntry } from "../directory/state.ts";
+import { keyspaceOfShardName, type ShardEntry, shardName } from "../directory/state.ts";
 import { ADMIN_CALL_MS } from "../limits.ts";
 import { shardRead } from "../shard/requests.ts";
 import type { AdminPorts } from "./ports.ts";
+
+interface Misfit extends ShardEntry {
+  readonly how: string;
+}
 
 /** A sentence for each, as far as that can be found out in time. `leaders`: by the groups that have one. */
 export async function problemsOfMisfits(
@@ -17,21 +21,18 @@ export async function problemsOfMisfits(
   if (!ports.hasDirectory || ports.fleet().lost.size === 0) return [];
   const found = await within(misfits(ports, leaders), ADMIN_CALL_MS, undefined).catch(() => []);
   return (found === ENDED ? [] : found).map(
-    ({ name }) =>
-      `shard ${name} does not fit its keyspace since a recovery. See "Shards that do not fit" in docs/operations.md`,
+    ({ name, how }) =>
+      `shard ${name} does not fit its keyspace: ${how}. See "Shards that do not fit" in docs/operations.md`,
   );
 }
 
-async function misfits(
-  ports: AdminPorts,
-  leaders: ReadonlyMap<number, number>,
-): Promise<ShardEntry[]> {
-  const among = async (shards: readonly ShardEntry[]) => {
-    const fitting = await Promise.all(
-      shards.map((shard) => fits(ports, shard, leaders.has(shard.group))),
-    );
-    return shards.filter((_, at) => !fitting[at]);
+async function misfits(ports: AdminPorts, leaders: ReadonlyMap<number, number>): Promise<Misfit[]> {
+  const look = async (shard: ShardEntry) => {
+    const how = await difference(ports, shard, leaders.has(shard.group));
+    return how === null ? [] : [{ ...shard, how }];
   };
+  const among = async (shards: readonly ShardEntry[]) =>
+    (await Promise.all(shards.map(look))).flat();
   const suspects = await among(atRest(ports));
   if (suspects.length === 0) return [];
   // This node may only be behind. A command that changes nothing comes back once it is not.
@@ -47,10 +48,18 @@ function atRest(ports: AdminPorts): ShardEntry[] {
   return keyspaces.flatMap(({ shards }) => shards.filter(({ lock }) => lock === null));
 }
 
-async function fits(ports: AdminPorts, shard: ShardEntry, isLed: boolean): Promise<boolean> {
+async function difference(
+  ports: AdminPorts,
+  shard: ShardEntry,
+  isLed: boolean,
+): Promise<string | null> {
   const group = ports.fleet().groups.get(shard.name);
-  if (group?.id !== shard.group || group.state !== "active") return false;
-  if (!isLed) return true;
+  if (group?.id !== shard.group || group.state !== "active") return "it has no group";
+  if (!isLed) return null;
   const own = await ports.shardRead(group.id, shardRead.status()).catch(() => undefined);
-  return own?.type !== "status" || (own.start === shard.start && own.end === shard.end);
+  if (own?.type !== "status") return null;
+  if (own.start === own.end) return "it has no keys";
+  if (own.end === shard.end) return null;
+  const other = shardName(keyspaceOfShardName(shard.name) ?? "", Math.min(own.end, shard.end));
+  return `it ${own.end < shard.end ? "lacks" : "also has"} the keys of ${other}`;
 }
