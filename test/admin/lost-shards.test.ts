@@ -4,35 +4,14 @@ import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import type { BackupOptions, RaftKVNode } from "../../ts/index.ts";
 import { LedShard } from "../../ts/leader/led-shard.ts";
-import { GROUP_WAIT_MS_MAX, HASH_END } from "../../ts/limits.ts";
-import { WorkflowSteps } from "../../ts/workflow/steps.ts";
-import { coreOf } from "../node/support/checksums.ts";
+import { GROUP_WAIT_MS_MAX } from "../../ts/limits.ts";
 import { allKnow, startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
-import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { openNode } from "../node/support/nodes.ts";
 import { inPlace } from "../node/support/placement.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
-
-const KEYS = Array.from(Array(600).keys());
-const UPPER = `kv_${HASH_END / 2}`;
-
-function place(): string {
-  return join(scratchDirectory(), "backup");
-}
-
-async function opened(node: RaftKVNode, minShards = 1): Promise<RaftKVNode> {
-  await node.kv.openKeyspace("kv", mapModule, null, { minShards, maxShards: 16 });
-  return node;
-}
-
-async function setAll({ kv }: RaftKVNode, set: string): Promise<void> {
-  await Promise.all(KEYS.map((key) => kv.command("kv", key, { set })));
-}
-
-function getAll({ kv }: RaftKVNode): Promise<unknown[]> {
-  return Promise.all(KEYS.map((key) => kv.query("kv", key, "get")));
-}
+import { getAll, KEYS, opened, place, setAll, UPPER } from "./old-and-new.ts";
 
 it("whose nodes are all gone comes from an earlier backup, and the others stay as they are", async () => {
   const { nodes } = await startCluster(5, { logger: null });
@@ -130,115 +109,6 @@ it.each([
     expect(new Set(await getAll(after))).toEqual(new Set(["new", upper]));
   },
 );
-
-/** A cluster that goes on with a replica of its first shard which has missed a transfer, and all commands behind it. */
-async function recoveredFromBefore(transfer: "split" | "merge", earlier: string) {
-  const { nodes } = await startCluster(5, { logger: null }, scratchDirectory);
-  await allKnow(nodes, 5);
-  await Promise.all(nodes.map((node) => node.kv.init()));
-  for (const node of nodes) await opened(node);
-  const [first] = nodes as [RaftKVNode];
-  if (transfer === "merge") await first.fleet.admin.split("kv_0");
-  await inPlace(nodes);
-  await setAll(first, "oldest");
-  await first.fleet.admin.backup(earlier);
-  await setAll(first, "old");
-  expect((await first.fleet.admin.verify()).verified).toBe(true);
-  const names = await Promise.all(nodes.map(({ fleet }) => fleet.nodeName()));
-  const [lagging = "", ...lostNodes] = (await first.kv.shards("kv"))[0]?.members ?? [];
-  const named = (name: string) => nodes[names.indexOf(name)] as RaftKVNode;
-  const survivor = named(names.find((it) => it !== lagging && !lostNodes.includes(it)) ?? "");
-  const { admin } = survivor.fleet;
-  await named(lagging).fleet.close();
-  await eventually("it to be missed", async () =>
-    [...coreOf(survivor).fleet.nodes.values()].some(
-      ({ unreachableSince }) => unreachableSince !== null,
-    ),
-  );
-  await admin[transfer](transfer === "split" ? "kv_0" : UPPER);
-  await setAll(survivor, "new");
-  await admin.verify();
-  await Promise.all(lostNodes.map((name) => named(name).close()));
-  const back = named(lagging)
-    .fleet.activate("abc"[names.indexOf(lagging) % 3] as string)
-    .then(async () => {
-      await named(lagging).kv.init();
-    });
-  await eventually("a recovery", async () => {
-    const result = await survivor.fleet
-      .recoverGroups({ lostNodes, acceptDataLoss: true })
-      .catch(() => null);
-    return result?.groups.every(({ action }) => action !== "waiting");
-  });
-  await back;
-  return admin;
-}
-
-it.each([
-  ["split", [], "new", "also has"],
-  ["merge", [UPPER], "oldest", "lacks"],
-] as const)(
-  "recovered from before a %s is told of, and a backup has the newest keys that are left",
-  async (transfer, lost, upper, how) => {
-    const [lostFrom, rest] = [place(), place()];
-    const admin = await recoveredFromBefore(transfer, lostFrom);
-    const problems = async () => (await admin.status()).problems;
-    await expect
-      .poll(problems, { timeout: 20_000 })
-      .toEqual([
-        expect.stringContaining(`kv_0 does not fit its keyspace: it ${how} the keys of ${UPPER}`),
-      ]);
-    await admin.backup(rest, { lost, lostFrom });
-    const after = await opened(await openNode(), 2);
-    await after.fleet.admin.restore(rest);
-    const lower = await after.kv.listKeysInShard("kv_0");
-    expect(await getAll(after)).toEqual(KEYS.map((key) => (lower.includes(key) ? "old" : upper)));
-  },
-);
-
-/** The only node of a cluster that has given another one up. */
-async function survivorOfTwo(): Promise<RaftKVNode> {
-  const { nodes } = await startCluster(2, { logger: null });
-  const [node, other] = nodes as [RaftKVNode, RaftKVNode];
-  await inPlace(nodes);
-  const lostNodes = [await other.fleet.nodeName()];
-  await other.close();
-  await node.fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
-  await node.kv.init();
-  return opened(node);
-}
-
-it("is told of where the fleet does not have it, and none is while shards split", async () => {
-  const node = await survivorOfTwo();
-  const problems = async () => (await node.fleet.admin.status()).problems.join();
-  await node.kv.setKeyspacePolicy("kv", { minShards: 16, maxShards: 16 });
-  while ((await node.kv.shards("kv")).length < 16) expect(await problems()).not.toContain("fit");
-  await eventually(
-    "the end of that",
-    async () => (await node.fleet.admin.status()).transfers.length === 0,
-  );
-  const { name = "", token = "" } = coreOf(node).group(UPPER) ?? {};
-  await coreOf(node).fleetCommand({ type: "removeGroup", name, token });
-  expect(await problems()).toContain(`${UPPER} does not fit`);
-});
-
-it("is saved where only the directory does not have it", async () => {
-  const node = await survivorOfTwo();
-  await setAll(node, "new");
-  const { carryOut } = WorkflowSteps.prototype;
-  let hasMoved = false;
-  using _ = vi.spyOn(WorkflowSteps.prototype, "carryOut").mockImplementation(async function (
-    this: WorkflowSteps,
-    workflow,
-  ) {
-    const result = await carryOut.call(this, workflow);
-    hasMoved = workflow.step === "handOver";
-    return hasMoved ? new Promise(() => {}) : result;
-  });
-  await node.kv.setKeyspacePolicy("kv", { minShards: 2, maxShards: 2 });
-  await eventually("the hand-over", () => hasMoved);
-  expect(await node.fleet.admin.backup(place())).toMatchObject({ keys: KEYS.length });
-});
 
 it("is not left out by mistake", async () => {
   const node = await openNode();

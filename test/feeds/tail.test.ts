@@ -5,6 +5,7 @@ import { writeKey } from "../../ts/codec/key.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { Writer } from "../../ts/codec/writer.ts";
 import { FeedBatch } from "../../ts/feeds/items.ts";
+import type { Rewound } from "../../ts/feeds/tail.ts";
 import { Tails } from "../../ts/feeds/tails.ts";
 import { type FeedPorts, Watch } from "../../ts/feeds/watch.ts";
 import {
@@ -64,6 +65,7 @@ class Shard {
   since = 0;
   isSilent = false;
   exists = true;
+  rewound: Rewound | undefined;
   reads = 0;
   /** What each has asked for. */
   readonly bytes: number[] = [];
@@ -77,6 +79,13 @@ class Shard {
   apply(...keys: number[]): void {
     const index = ++this.upto;
     for (const key of keys) this.items.push({ index, key, version: this.items.length + 1 });
+  }
+
+  /** Loses the entries behind one. */
+  rewind(to: number): void {
+    this.items.length = this.items.filter(({ index }) => index <= to).length;
+    this.upto = to;
+    this.rewound = { times: (this.rewound?.times ?? 0) + 1, to };
   }
 
   /** What one more node reads through. */
@@ -95,10 +104,12 @@ class Shard {
       more: () => pause(5),
       isForgotten: () => false,
       exists: () => this.exists,
+      rewound: () => this.rewound,
     });
     return {
       keyspace: "kv",
       number: () => 1,
+      cluster: () => null,
       tails,
       groups: () => [3],
       head,
@@ -238,6 +249,34 @@ it("tells only those that changes are gone who have missed them", async () => {
     { values: [], code: "HISTORY_GONE" },
     { values: [3], code: "" },
   ]);
+});
+
+it("ends only those that have come by what a shard has lost, and gives nothing of it to others", async () => {
+  const shard = new Shard();
+  const ports = shard.node();
+  const running = collect(watch(ports, {}));
+  await vi.advanceTimersByTimeAsync(2);
+  for (const key of [1, 1, 1]) shard.apply(key);
+  await vi.advanceTimersByTimeAsync(100);
+  shard.rewind(1);
+  const [behind, beyond] = [1, 2].map((at) =>
+    collect(watch(ports, { keys: [2], from: tokenAt(at) })),
+  );
+  const fresh = watch(ports, { keys: [2] });
+  const anew = collect(fresh);
+  await vi.advanceTimersByTimeAsync(1);
+  shard.apply(2);
+  await vi.advanceTimersByTimeAsync(100);
+  const { token } = fresh;
+  // Nothing is lost this time.
+  shard.rewind(2);
+  shard.apply(2);
+  const [later, older] = [token, tokenAt(2)].map((from) => collect(watch(shard.node(), { from })));
+  await vi.advanceTimersByTimeAsync(100);
+  expect(running).toEqual({ values: [1, 2, 3], code: "HISTORY_GONE" });
+  expect([beyond, older]).toEqual(Array(2).fill({ values: [], code: "HISTORY_GONE" }));
+  expect([behind, anew]).toEqual(Array(2).fill({ values: [2, 3], code: "" }));
+  expect(later).toEqual({ values: [3], code: "" });
 });
 
 it("gives a shard that is silent as much time for a watch that comes late as for the first", async () => {

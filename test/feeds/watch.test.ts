@@ -73,14 +73,22 @@ function page(index: number, value: number): FeedPage {
 }
 
 function portsOf(
-  given: Omit<GroupPorts, "more" | "exists"> & Pick<FeedPorts, "groups" | "present">,
+  given: Omit<GroupPorts, "more" | "exists" | "rewound"> & Pick<FeedPorts, "groups" | "present">,
 ): FeedPorts {
   const tails = new Tails({
     ...given,
     exists: () => true,
+    rewound: () => undefined,
     more: () => new Promise(() => undefined),
   });
-  return { ...given, keyspace: "kv", tails, number: () => 1, hashOf: () => HASH };
+  return {
+    ...given,
+    keyspace: "kv",
+    tails,
+    number: () => 1,
+    cluster: () => null,
+    hashOf: () => HASH,
+  };
 }
 
 it("has each change once, also of a key that had moved and was back when its value was given", async () => {
@@ -163,10 +171,11 @@ it("is told at the first look that a shard has gone with changes that were not r
     isForgotten: (group) => group === 4,
     present: async () => null,
   });
-  const positions = [{ group: 4, after: 1, given: 0 }];
+  const positions = [{ group: 4, after: 1, given: 0, rewinds: 0 }];
   const from = {
     keyspace: "kv",
     number: null,
+    cluster: null,
     positions,
     handed: [],
     presentFrom: 2 ** 27,

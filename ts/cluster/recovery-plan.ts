@@ -15,6 +15,8 @@ export interface Holding {
   /** Term and index of the last entry of its log. */
   readonly lastTerm: number;
   readonly lastIndex: number;
+  /** The last entry that a shard has applied. Earlier releases do not say. */
+  readonly applied?: number | undefined;
   /** The sets of voters of which each must agree, as its log says; none: it has no members yet. */
   readonly voterSets: readonly (readonly number[])[];
   /** All members, as its log says. */

@@ -33,6 +33,8 @@ export interface CoreView {
   checkOpen(): void;
   /** The name of a node of the fleet. */
   nameOf(node: number): string;
+  /** Sends a command to the fleet. */
+  fleetRequest<C extends FleetCommand>(command: C): Promise<FleetReplies[C["type"]]>;
   /** Sends a command to the fleet; a refusal becomes an error. */
   fleetCommand<C extends FleetCommand>(
     command: C,

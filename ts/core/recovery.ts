@@ -291,7 +291,10 @@ export class GroupRecovery {
     late: boolean,
   ): Promise<RecoveredGroup | undefined> {
     const { core } = this;
+    // Behind that a log may have entries that were never committed.
+    const to = Math.max(...Array.from(holdings.values(), (holding) => holding?.applied ?? 0));
     try {
+      if (id !== FLEET_GROUP) await core.fleetRequest({ type: "noteRewind", group: id, to });
       await this.send(node, { step: "force", group: id, term, members }, RECOVER_CALL_MS);
     } catch (error) {
       if (!late) return undefined;
@@ -346,7 +349,8 @@ export class GroupRecovery {
       const established = await isEstablished(replica, core.settings.electionTimeout);
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);
-      return { term, lastTerm, lastIndex, voterSets, members, bound, established };
+      const applied = core.engine.shardStanding(id)?.applied;
+      return { term, lastTerm, lastIndex, applied, voterSets, members, bound, established };
     } catch {
       return null;
     }

@@ -35,6 +35,15 @@ export interface GroupPorts {
   isForgotten(group: number): boolean;
   /** Has the cluster a group that is to serve? Then its changes are not gone where nobody says them. */
   exists(group: number): boolean;
+  /** `undefined`: never. */
+  rewound(group: number): Rewound | undefined;
+}
+
+/** A group is *rewound* when it goes on without its majority: behind an entry it may then bring others than before. */
+export interface Rewound {
+  readonly times: number;
+  /** That entry, of the last time. */
+  readonly to: number;
 }
 
 /** Somebody who follows groups. */
@@ -58,11 +67,30 @@ export class Cursor {
   isParked = false;
   /** How many reads had begun when it began to wait. */
   reads = 0;
+  /** How many rewinds of its group are behind it. */
+  rewinds: number;
+  private shown = 0;
 
-  constructor(group: number, after: number, given: number) {
+  constructor(group: number, after: number, given: number, rewinds: number) {
     this.group = group;
     this.after = after;
     this.given = given;
+    this.rewinds = rewinds;
+  }
+
+  /** Present values were given as they are behind an entry. */
+  show(index: number): void {
+    this.shown = Math.max(this.shown, index);
+  }
+
+  /** Goes on behind the rewinds of its group, unless what it has come by may be undone. */
+  outlasts({ times, to }: Rewound): boolean {
+    if (times <= this.rewinds) return true;
+    const isAmidEntry = this.given > 0 || this.known > 0;
+    const isBeyond = isAmidEntry || Math.max(this.after, this.shown) > to;
+    if (isBeyond || times > this.rewinds + 1) return false;
+    this.rewinds = times;
+    return true;
   }
 
   /** Goes on to a mark, up to which nothing concerns it. */
@@ -104,6 +132,7 @@ export class Tail {
   private front: Reached | null = null;
   private isReading = false;
   private reads = 0;
+  private rewinds = 0;
   /** What was read at the front since it last paused. */
   private bytes = 0;
   /** How much a read asks for. Another node is asked once in a turn at most, however much that has brought. */
@@ -122,6 +151,11 @@ export class Tail {
   /** Has a follower take the next batch that concerns it, now or when there is one. */
   follow(follower: Follower, cursor: Cursor): void {
     this.cursors.set(follower, cursor);
+    const rewound = this.heedRewind();
+    if (rewound !== undefined && !cursor.outlasts(rewound)) {
+      follower.fail(historyUndone());
+      return;
+    }
     if (follower.hashes === null) this.ofAll.add(follower);
     cursor.reads = this.reads;
     while (this.front !== null && isBefore(cursor, this.front)) {
@@ -159,6 +193,25 @@ export class Tail {
     cursor.isParked = false;
   }
 
+  /** Has all begin anew where they stand if the group was rewound since the last look. */
+  private heedRewind(): Rewound | undefined {
+    const rewound = this.common.ports.rewound(this.group);
+    if (rewound === undefined || rewound.times <= this.rewinds) return rewound;
+    this.rewinds = rewound.times;
+    this.dropFront();
+    const late = [...this.late];
+    this.late.clear();
+    for (const [follower, cursor] of late) this.follow(follower, cursor);
+    return rewound;
+  }
+
+  /** Each finds out for itself what it has missed: some are further than the front. */
+  private dropFront(): void {
+    for (const cursor of this.cursors.values()) this.settle(cursor);
+    this.front = null;
+    this.common.recent.forget(this.group);
+  }
+
   private parked(): [Follower, Cursor][] {
     return [...this.cursors].filter(([, { isParked }]) => isParked);
   }
@@ -181,7 +234,9 @@ export class Tail {
   }
 
   private async seekFront(): Promise<void> {
+    const { rewinds } = this;
     const { next } = await this.patiently(() => this.common.ports.head(this.group));
+    if (rewinds !== this.rewinds) return;
     const parked = this.parked();
     for (const [, cursor] of parked) cursor.isParked = false;
     this.front = { after: next, known: 0, filled: 0 };
@@ -189,17 +244,15 @@ export class Tail {
   }
 
   private async readFront(front: Reached, word: Word): Promise<void> {
-    const { ports, recent } = this.common;
+    const { ports } = this.common;
     const readAt = performance.now();
     const span = await this.readSpan(front, word);
     const { batch } = span;
     if (this.isOver) return;
-    if (batch.isGone) {
-      // Each finds out for itself what it has missed: some are further than the front.
-      for (const cursor of this.cursors.values()) this.settle(cursor);
-      this.front = null;
-      recent.forget(this.group);
-    } else this.advance(span);
+    this.heedRewind();
+    if (this.front !== front) return;
+    if (batch.isGone) this.dropFront();
+    else this.advance(span);
     const isFull = batch.byteLength >= this.batchBytes;
     const isQuick = performance.now() - readAt < FEED_GROWTH_MS_MAX;
     const next = batch.byteLength * (isQuick ? 2 : 0.5);
@@ -266,10 +319,12 @@ export class Tail {
   private async readLate(from: Reached): Promise<void> {
     const read = ++this.reads;
     try {
+      const { rewinds } = this;
       const span = await this.readSpan(from);
       if (span.batch.isGone) throw historyGone();
+      this.heedRewind();
       for (const [follower, cursor] of [...this.late].filter(([, it]) => covers(span, it))) {
-        if (!serves(span, follower)) continue;
+        if (!serves(span, follower) || rewinds !== this.rewinds) continue;
         this.late.delete(follower);
         if (concerns(span, follower, cursor)) follower.take(cursor, span.batch);
         else {
@@ -326,6 +381,14 @@ export function historyGone(): RaftKVError {
   return new RaftKVError(
     "HISTORY_GONE",
     "the changes that come next are not kept any more. Begin anew, with the option present and without from",
+  );
+}
+
+function historyUndone(): RaftKVError {
+  return new RaftKVError(
+    "HISTORY_GONE",
+    "a shard went on without most of its nodes, and may have lost changes that this watch gave. " +
+      "Begin anew, with the option present and without from",
   );
 }
 

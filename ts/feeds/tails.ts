@@ -36,6 +36,11 @@ export class Tails {
     tail.follow(follower, cursor);
   }
 
+  /** How often a group was rewound, as far as this node knows. */
+  rewinds(group: number): number {
+    return this.common.ports.rewound(group)?.times ?? 0;
+  }
+
   /** Has a cursor say how far it is. */
   settle(cursor: Cursor): void {
     this.tails.get(cursor.group)?.settle(cursor);

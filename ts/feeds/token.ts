@@ -6,6 +6,8 @@ export interface Position {
   readonly group: number;
   readonly after: number;
   readonly given: number;
+  /** How often the group was rewound before. Earlier releases neither write nor read it. */
+  readonly rewinds: number;
 }
 
 /** Present values that were given: those of a range of hashes, as they were in a group behind an entry. */
@@ -26,6 +28,8 @@ export interface Place {
   readonly keyspace: string;
   /** Which keyspace of that name it is. Earlier releases neither write nor read it. */
   readonly number: number | null;
+  /** The id of its cluster, likewise. */
+  readonly cluster: string | null;
   readonly positions: readonly Position[];
   /** Transfers of which the sender's changes were all given, and the receiver's were not begun. */
   readonly handed: readonly string[];
@@ -39,12 +43,14 @@ const VERSION = 1;
 
 /** Makes a token. */
 export function tokenOf(given: Place): string {
-  const { keyspace, number, positions, handed, presentFrom, pages } = given;
-  const groups = positions.map(({ group, after, given }) => [group, after, given]);
+  const { keyspace, number, cluster, positions, handed, presentFrom, pages } = given;
+  const groups = positions.map(({ group, after, given, rewinds }) =>
+    rewinds === 0 ? [group, after, given] : [group, after, given, rewinds],
+  );
   const ranges = pages.map(({ group, index, start, end, heirs }) => {
     return [group, index, start, end, ...heirs];
   });
-  const place = [VERSION, keyspace, groups, handed, presentFrom, ranges, number];
+  const place = [VERSION, keyspace, groups, handed, presentFrom, ranges, number, cluster];
   return Buffer.from(JSON.stringify(place)).toString("base64url");
 }
 
@@ -58,21 +64,25 @@ export function placeIn(token: unknown, keyspace: string): Place {
   if (typeof token !== "string") throw invalid("no text");
   try {
     const place = JSON.parse(Buffer.from(token, "base64url").toString());
-    const [version, name, groups, handed, presentFrom, ranges, number = null] = place;
+    const [version, name, groups, handed, presentFrom, ranges, number = null, cluster = null] =
+      place;
     if (version !== VERSION) throw invalid("of another release");
     if (name !== keyspace) throw invalid(`of the keyspace ${String(name).slice(0, 80)}`);
     const numbers = [[presentFrom, number ?? 0], ...groups, ...ranges].flat();
     if (!numbers.every(Number.isSafeInteger)) throw invalid("damaged");
-    const positions = (groups as number[][]).map(([group = 0, after = 0, given = 0]) => {
-      return { group, after, given };
-    });
+    if (cluster !== null && typeof cluster !== "string") throw invalid("damaged");
+    const positions = (groups as number[][]).map(
+      ([group = 0, after = 0, given = 0, rewinds = 0]) => {
+        return { group, after, given, rewinds };
+      },
+    );
     const pages = (ranges as number[][]).map(
       ([group = 0, index = 0, start = 0, end = 0, ...heirs]) => {
         return { group, index, start, end, heirs: new Set(heirs) };
       },
     );
     const transfers = (handed as unknown[]).map(String);
-    return { keyspace, number, positions, handed: transfers, presentFrom, pages };
+    return { keyspace, number, cluster, positions, handed: transfers, presentFrom, pages };
   } catch (error) {
     throw error instanceof RaftKVError ? error : invalid("damaged");
   }

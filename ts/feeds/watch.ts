@@ -27,6 +27,8 @@ export interface FeedPorts {
   readonly tails: Tails;
   /** The number of the keyspace that has the name, as far as this node knows now. @throws if none has */
   number(): number;
+  /** The id of its cluster. */
+  cluster(): string | null;
   /**
    * Groups of the keyspace's shards, as far as this node knows now; first the one that owns a hash.
    * @throws once the keyspace is gone
@@ -110,6 +112,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private readonly blocked = new Map<string, Arrival>();
   /** That of the keyspace that it began with. */
   private number: number | null;
+  private cluster: string | null;
   private presentFrom: number;
   private pages: Given[];
   private failure: unknown;
@@ -125,12 +128,14 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.plan = plan;
     const { from, present } = plan;
     this.number = from?.number ?? null;
+    this.cluster = from?.cluster ?? null;
     this.handed = new Set(from?.handed);
     this.presentFrom = from?.presentFrom ?? (present ? 0 : HASHES);
     this.pages = [...(from?.pages ?? [])];
-    for (const { group, after, given } of from?.positions ?? []) {
-      this.cursors.set(group, new Cursor(group, after, given));
+    for (const { group, after, given, rewinds } of from?.positions ?? []) {
+      this.cursors.set(group, new Cursor(group, after, given, rewinds));
     }
+    for (const { group, index } of this.pages) this.cursors.get(group)?.show(index);
   }
 
   /**
@@ -140,9 +145,17 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   get token(): string {
     if (this.cursors.size === 0) return "";
     this.settle();
-    const { number, presentFrom, pages, ports } = this;
+    const { number, cluster, presentFrom, pages, ports } = this;
     const [positions, handed] = [[...this.cursors.values()], [...this.handed]];
-    return tokenOf({ keyspace: ports.keyspace, number, positions, handed, presentFrom, pages });
+    return tokenOf({
+      keyspace: ports.keyspace,
+      number,
+      cluster,
+      positions,
+      handed,
+      presentFrom,
+      pages,
+    });
   }
 
   /** Gives the changes; leaving the loop ends the watch. @throws `HISTORY_GONE`, `ABORTED`, `NO_LEADER` */
@@ -227,7 +240,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private groups(hash?: number): readonly number[] {
     const known = this.ports.number();
     this.number ??= known;
-    if (known > this.number) throw historyGone();
+    this.cluster ??= this.ports.cluster();
+    if (known > this.number || this.cluster !== this.ports.cluster()) throw historyGone();
     return known < this.number ? [] : this.ports.groups(hash);
   }
 
@@ -245,6 +259,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     for (const patience = new Patience(FEED_SETTLE_MS); ; ) {
       if (this.failure !== undefined) throw this.failure;
       const groups = [...this.groups()];
+      const rewinds = new Map(groups.map((group) => [group, this.ports.tails.rewinds(group)]));
       const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
       const parts = heads.flatMap((head, at) => {
         if (head === null || head.start === head.end) return [];
@@ -254,7 +269,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       const isWhole = parts.every(({ start }, at) => start === (parts[at - 1]?.end ?? 0));
       if (isWhole && parts.at(-1)?.end === HASHES) {
         for (const { group, next } of parts) {
-          this.cursors.set(group, new Cursor(group, next, 0));
+          this.cursors.set(group, new Cursor(group, next, 0, rewinds.get(group) ?? 0));
         }
         return;
       }
@@ -299,6 +314,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       const { group, page } = found;
       const given = { group, index: page.index, start, end: start, heirs: new Set<number>() };
       this.pages.push(given);
+      this.cursors.get(group)?.show(page.index);
       const changes = page.items.filter((item) => item.kind === "changed");
       for (const [at, change] of changes.entries()) {
         const { hash } = change;
@@ -397,7 +413,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.blocked.delete(name);
     if (arrival !== undefined) this.arrived.push(arrival);
     if (this.cursors.has(peer)) return;
-    const cursor = new Cursor(peer, 0, 0);
+    const cursor = new Cursor(peer, 0, 0, this.ports.tails.rewinds(peer));
     this.cursors.set(peer, cursor);
     this.follow(cursor);
   }

@@ -38,6 +38,8 @@ export type FleetCommand =
   | PreferLeader
   | SetGroupOptions
   | RenewGroup
+  /** A group is about to go on without its majority, and may lose entries behind this index. Earlier releases refuse it. */
+  | { readonly type: "noteRewind"; readonly group: number; readonly to: number }
   /** Sets the next target of at most `limit` groups that are not placed as they should be. */
   | { readonly type: "balance"; readonly limit: number }
   | NodeCommand;
@@ -182,6 +184,7 @@ export interface FleetReplies {
   keepMembers: { readonly ok: true };
   preferLeader: { readonly ok: true } | FleetError;
   setGroupOptions: { readonly ok: true } | FleetError;
+  noteRewind: { readonly ok: true };
   renewGroup: { readonly ok: true };
   /** How many targets were set. */
   balance: { readonly ok: true; readonly retargeted: number };

@@ -26,6 +26,7 @@ import type {
   SetGroupOptions,
 } from "./commands.ts";
 import type { FleetGroup } from "./group.ts";
+import { noteRewind } from "./lost.ts";
 import { applyNodeCommand, dropWhenBare } from "./nodes.ts";
 import {
   emptyFleet,
@@ -72,6 +73,8 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return setGroupOptions(state, command);
     case "renewGroup":
       return [{ ok: true }, renewGroup(state, command.group)];
+    case "noteRewind":
+      return [{ ok: true }, noteRewind(state, command.group, command.to)];
     case "balance":
       return balance(state, command.limit);
     case "joinNode":

@@ -22,6 +22,8 @@ export interface FleetGroup extends OwnOptions {
   readonly preferred?: number;
   /** The same, where no operator has chosen it (`spreading.ts`). Earlier releases do not note that, so no command's effect may depend on it. */
   readonly spreadTo?: number;
+  /** How often it went on without its majority, and the last index that was safe the last time. As with `spreadTo`, no command's effect may depend on it. */
+  readonly rewound?: { readonly times: number; readonly to: number };
   /** Node ids of members that do not vote; only system groups have them. */
   readonly learners: readonly number[];
   /** Nodes that may still hold a replica of an earlier target. */

@@ -9,7 +9,7 @@
 import { isInMemory } from "../durability.ts";
 import { DEPARTED_NODES } from "../limits.ts";
 import { type FleetGroup, isPartOf } from "./group.ts";
-import { type FleetState, withGroup, withoutReplica } from "./state.ts";
+import { type FleetState, groupById, withGroup, withoutReplica } from "./state.ts";
 
 /** Where it is said what to do without any replica. */
 export const SEE_LOST_SHARD = 'See "Lost shard" in docs/operations.md';
@@ -26,6 +26,13 @@ export function isLost(group: FleetGroup | undefined): boolean {
   return (
     group?.state === "active" && group.created && group.members.length === 0 && !isInMemory(group)
   );
+}
+
+/** The fleet that knows that a group may have other entries behind an index than it had. */
+export function noteRewind(state: FleetState, id: number, to: number): FleetState {
+  const group = groupById(state, id);
+  if (group === undefined) return state;
+  return withGroup(state, { ...group, rewound: { times: (group.rewound?.times ?? 0) + 1, to } });
 }
 
 function drop(state: FleetState, id: number): FleetState {

@@ -52,8 +52,18 @@ export function refusingPorts(keyspace: string, reason: unknown): FeedPorts {
     more: fail,
     isForgotten: fail,
     exists: fail,
+    rewound: fail,
   });
-  return { keyspace, tails, number: fail, groups: fail, head: fail, present: fail, hashOf: fail };
+  return {
+    keyspace,
+    tails,
+    number: fail,
+    cluster: fail,
+    groups: fail,
+    head: fail,
+    present: fail,
+    hashOf: fail,
+  };
 }
 
 /** See the head of this file. */
@@ -76,6 +86,7 @@ class NodeFeeds {
           : pause(FEED_REMOTE_LOOK_MS),
       isForgotten: (group) => isForgotten(core.fleet, group),
       exists: (group) => groupById(core.fleet, group)?.state === "active",
+      rewound: (group) => groupById(core.fleet, group)?.rewound,
     });
   }
 
@@ -85,6 +96,7 @@ class NodeFeeds {
       keyspace,
       tails: this.tails,
       number: () => this.entry(keyspace).number,
+      cluster: () => this.core.fleet.clusterId,
       groups: (hash) => this.groups(keyspace, hash),
       head: (group) => this.head(group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,

@@ -1,0 +1,169 @@
+import { expect, it, vi } from "vitest";
+import type { RaftKVNode } from "../../ts/index.ts";
+import { WorkflowSteps } from "../../ts/workflow/steps.ts";
+import { coreOf } from "../node/support/checksums.ts";
+import { allKnow, startCluster } from "../node/support/cluster.ts";
+import { mapModule } from "../node/support/modules.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { inPlace } from "../node/support/placement.ts";
+import { eventually } from "../node/support/waiting.ts";
+import { getAll, KEYS, opened, place, setAll, UPPER } from "./old-and-new.ts";
+
+/** A cluster that goes on with a replica of its first shard which has missed something, and all commands behind it. */
+async function rewound<T>(
+  shards: 1 | 2,
+  earlier: string,
+  missed: (node: RaftKVNode) => Promise<T>,
+) {
+  const { nodes } = await startCluster(5, { logger: null }, scratchDirectory);
+  await allKnow(nodes, 5);
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  for (const node of nodes) await opened(node);
+  const [first] = nodes as [RaftKVNode];
+  if (shards === 2) await first.fleet.admin.split("kv_0");
+  await inPlace(nodes);
+  await setAll(first, "oldest");
+  await first.fleet.admin.backup(earlier);
+  await setAll(first, "old");
+  expect((await first.fleet.admin.verify()).verified).toBe(true);
+  const names = await Promise.all(nodes.map(({ fleet }) => fleet.nodeName()));
+  const [lagging = "", ...lostNodes] = (await first.kv.shards("kv"))[0]?.members ?? [];
+  const named = (name: string) => nodes[names.indexOf(name)] as RaftKVNode;
+  const survivor = named(names.find((it) => it !== lagging && !lostNodes.includes(it)) ?? "");
+  const { admin } = survivor.fleet;
+  await named(lagging).fleet.close();
+  await eventually("it to be missed", async () =>
+    [...coreOf(survivor).fleet.nodes.values()].some(
+      ({ unreachableSince }) => unreachableSince !== null,
+    ),
+  );
+  const result = await missed(survivor);
+  await setAll(survivor, "new");
+  await admin.verify();
+  await Promise.all(lostNodes.map((name) => named(name).close()));
+  const back = named(lagging)
+    .fleet.activate("abc"[names.indexOf(lagging) % 3] as string)
+    .then(async () => {
+      await named(lagging).kv.init();
+    });
+  await eventually("a recovery", async () => {
+    const result = await survivor.fleet
+      .recoverGroups({ lostNodes, acceptDataLoss: true })
+      .catch(() => null);
+    return result?.groups.every(({ action }) => action !== "waiting");
+  });
+  await back;
+  return [result, survivor] as const;
+}
+
+it.each([
+  ["split", [], "new", "also has"],
+  ["merge", [UPPER], "oldest", "lacks"],
+] as const)(
+  "recovered from before a %s is told of, and a backup has the newest keys that are left",
+  async (transfer, lost, upper, how) => {
+    const [lostFrom, rest] = [place(), place()];
+    const [shards, shard] = transfer === "split" ? ([1, "kv_0"] as const) : ([2, UPPER] as const);
+    const [, survivor] = await rewound(shards, lostFrom, ({ fleet }) =>
+      fleet.admin[transfer](shard),
+    );
+    const { admin } = survivor.fleet;
+    const problems = async () => (await admin.status()).problems;
+    await expect
+      .poll(problems, { timeout: 20_000 })
+      .toEqual([
+        expect.stringContaining(`kv_0 does not fit its keyspace: it ${how} the keys of ${UPPER}`),
+      ]);
+    await admin.backup(rest, { lost, lostFrom });
+    const after = await opened(await openNode(), 2);
+    await after.fleet.admin.restore(rest);
+    const lower = await after.kv.listKeysInShard("kv_0");
+    expect(await getAll(after)).toEqual(KEYS.map((key) => (lower.includes(key) ? "old" : upper)));
+  },
+);
+
+/** The only node of a cluster that has given another one up. */
+async function survivorOfTwo(): Promise<RaftKVNode> {
+  const { nodes } = await startCluster(2, { logger: null });
+  const [node, other] = nodes as [RaftKVNode, RaftKVNode];
+  await inPlace(nodes);
+  const lostNodes = [await other.fleet.nodeName()];
+  await other.close();
+  await node.fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
+  await node.kv.init();
+  return opened(node);
+}
+
+it("is told of where the fleet does not have it, and none is while shards split", async () => {
+  const node = await survivorOfTwo();
+  const problems = async () => (await node.fleet.admin.status()).problems.join();
+  await node.kv.setKeyspacePolicy("kv", { minShards: 16, maxShards: 16 });
+  while ((await node.kv.shards("kv")).length < 16) expect(await problems()).not.toContain("fit");
+  await eventually(
+    "the end of that",
+    async () => (await node.fleet.admin.status()).transfers.length === 0,
+  );
+  const { name = "", token = "" } = coreOf(node).group(UPPER) ?? {};
+  await coreOf(node).fleetCommand({ type: "removeGroup", name, token });
+  expect(await problems()).toContain(`${UPPER} does not fit`);
+});
+
+it("is saved where only the directory does not have it", async () => {
+  const node = await survivorOfTwo();
+  await setAll(node, "new");
+  const { carryOut } = WorkflowSteps.prototype;
+  let hasMoved = false;
+  using _ = vi.spyOn(WorkflowSteps.prototype, "carryOut").mockImplementation(async function (
+    this: WorkflowSteps,
+    workflow,
+  ) {
+    const result = await carryOut.call(this, workflow);
+    hasMoved = workflow.step === "handOver";
+    return hasMoved ? new Promise(() => {}) : result;
+  });
+  await node.kv.setKeyspacePolicy("kv", { minShards: 2, maxShards: 2 });
+  await eventually("the hand-over", () => hasMoved);
+  expect(await node.fleet.admin.backup(place())).toMatchObject({ keys: KEYS.length });
+});
+
+/** What a watch of the key 1 has given so far, and last the code that ended it. */
+async function follow({ kv }: RaftKVNode, from?: string) {
+  const keyspace = await kv.openKeyspace("kv", mapModule, null, { maxShards: 16 });
+  const changes = keyspace.watch({ keys: [1], present: true, from });
+  const given: unknown[] = [];
+  (async () => {
+    for await (const { after } of changes) given.push(after);
+  })().catch(({ code }) => given.push(code));
+  return {
+    changes,
+    given,
+    has: (value: unknown) => eventually(`${value}`, () => given.includes(value)),
+  };
+}
+
+it("ends the watches that gave what it has lost, and gives a new one all that follows", async () => {
+  const [before, survivor] = await rewound(1, place(), async (node) => {
+    const watch = await follow(node);
+    await watch.has("old");
+    for (let set = 0; set <= 20; set++) await node.kv.command("kv", 1, { set });
+    await watch.has(20);
+    return watch;
+  });
+  const fresh = await follow(survivor);
+  await fresh.has("old");
+  const values = Array.from({ length: 10 }, (_, at) => `later ${at}`);
+  for (const set of values) await survivor.kv.command("kv", 1, { set });
+  await expect.poll(() => fresh.given, { timeout: 20_000 }).toEqual(["old", ...values]);
+  await (await follow(survivor, before.changes.token)).has("HISTORY_GONE");
+});
+
+it("that is restored into another cluster takes no token of the former", async () => {
+  const [former, directory] = [await opened(await openNode()), place()];
+  await setAll(former, "old");
+  await former.fleet.admin.backup(directory);
+  const watch = await follow(former);
+  await watch.has("old");
+  const node = await opened(await openNode());
+  await node.fleet.admin.restore(directory);
+  await (await follow(node, watch.changes.token)).has("HISTORY_GONE");
+});
