@@ -45,6 +45,8 @@ export interface OpenedRange {
   readonly node: string;
   /** How many keys will come at most, where that is known; else 0. */
   readonly keys: number;
+  /** The directory has other shards for a part of it. One that was recovered from before its split has old copies of their keys. */
+  readonly overlaps?: boolean;
 }
 
 /** Some entries, in the form in which shards exchange them. */

@@ -52,7 +52,10 @@ export async function saveBackup(
   }
 }
 
-/** Writes what one shard has of a range, and says where the next begins. A reading that breaks off is begun anew. */
+/**
+ * Writes one range, and says where the next begins: at `end` if its shard overlaps others. A reading that breaks off is
+ * begun anew.
+ */
 async function saveRange(
   source: BackupSource,
   file: KeyspaceWriter,
@@ -64,8 +67,7 @@ async function saveRange(
   for (let attempt = 1; ; attempt++) {
     signal?.throwIfAborted();
     const opened = await source.open(keyspace, from);
-    // One that was recovered from before its split has old copies of its neighbour's keys.
-    const range = { ...opened, end: Math.min(opened.end, end) };
+    const range = opened.overlaps ? { ...opened, end: Math.min(opened.end, end) } : opened;
     try {
       const before = file.count;
       const tellPiece = () => {

@@ -68,7 +68,8 @@ function warningOfShards({ name, shards }: KeyspaceEntry, silent: ShardEntry[]):
   const shard = silent[0]?.name;
   const message =
     `keyspace ${name} is open, but ${silent.length} of its ${shards.length} shards, such as ${shard}, have no leader: ` +
-    "calls on their keys fail until a majority of their nodes is back. `npx raft-kv status` says which these are";
+    "calls on their keys fail until a majority of their nodes is back. `npx raft-kv status` says which these are, " +
+    "and whether they are lost";
   return new RaftKVError("NO_LEADER", message, { keyspace: name, shard });
 }
 

@@ -54,13 +54,14 @@ export class ClusterSource implements BackupSource {
       const name = shard?.start === from ? shard.name : shardName(keyspace.name, from);
       try {
         if (shard === undefined) throw noLeader(keyspace.name);
-        return await this.begin(shard.name, shard.group, from).catch((error) => {
+        const range = await this.begin(shard.name, shard.group, from).catch((error) => {
           // After a recovery the directory may be from before a split.
           const { groups, lost } = ports.fleet();
           const heir = groups.get(name);
           if (heir === undefined || name === shard.name || lost.size === 0) throw error;
           return this.begin(name, heir.id, from).catch(() => Promise.reject(error));
         });
+        return { ...range, overlaps: range.end > shard.end };
       } catch (error) {
         const passes = error instanceof RaftKVError && error.action === "retry";
         if (!passes) throw error;
