@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (1cc23f04e216250b) by `npm run build`. Private.
+// Generated from crates/addon/src (c2fe19f9e3a89776) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -119,6 +119,8 @@ export declare class NativeEngine {
    * Resolves to the index of that membership; the group is closed then.
    */
   recoverGroup(group: number, knownTerm: number, members: Array<NativeMember>): Promise<number>
+  /** Term and index of the last entry that is stored of a group. */
+  logEnd(group: number): Promise<[number, number] | null>
   /** Hands leadership to another voter; `abandons`: also to one without the code. */
   transferLeader(group: number, to: number, abandons?: boolean | undefined | null): Promise<void>
   /** Confirms that this node leads; the event "read ready" follows. */

@@ -450,6 +450,12 @@ export const RECOVER_CALL_MS = 30_000;
 export const RECOVERY_PAUSE_MS = 250;
 /** Milliseconds after which a group that could elect a leader, and has none, is reported. */
 export const RECOVERY_WAIT_MS = 20_000;
+/** Terms that a recovery skips: more than the lost majority can have had unseen. */
+export const RECOVERY_TERMS = 1_000_000;
+/** Recoveries of a group of which the fleet remembers what they gave up. */
+export const GAPS_MAX = 8;
+/** Nodes without a place in the fleet whose addresses a node keeps in mind. */
+export const OUTSIDERS_MAX = 16;
 /** How long after another look at groups in memory that nobody leads, in milliseconds. */
 export const FORGOTTEN_LOOK_MS = 500;
 /** Looks that find a new group nowhere before it counts as lost. */

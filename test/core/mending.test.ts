@@ -21,11 +21,14 @@ function surveying(call: (node: number, request: { step: string }) => unknown) {
     calls: { call, handle: () => {} },
     host: { replica: () => ({ leading: true }) },
     ...{ fleetCommand, checkOpen: () => {}, log: () => {} },
+    nameOf: (node: number) => fleet.state.nodes.get(node)?.name,
     get fleet() {
       return fleet.state;
     },
   } as never;
-  const recovery = new GroupRecovery(core, { joinedAgain: () => {} } as never, {} as never);
+  const outsiders = { rollCall: () => ({ named: [1, 2, 3], present: [] }) };
+  const cluster = { isJoined: true, joinedAgain: () => {}, outsiders };
+  const recovery = new GroupRecovery(core, cluster as never, {} as never);
   const drain = () => fleet.send({ type: "drainNode", node: members[0]!, drained: true });
   return { fleet, core, recovery, fleetCommand, id, holder: members[0], drain };
 }

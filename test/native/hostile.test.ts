@@ -15,6 +15,7 @@ const METHODS = [
     "setOtherDurability",
     "setElectionTimeout",
     "groupStatus",
+    "logEnd",
     "addLearner",
     "waitForMember",
     "changeMembers",

@@ -343,6 +343,11 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
 
   setElectionTimeout(): void {}
 
+  /** It matters only after a recovery. */
+  async logEnd(): Promise<null> {
+    return null;
+  }
+
   recoverGroup(): Promise<number> {
     return Promise.reject(new Error("no majority is lost for good here"));
   }

@@ -135,8 +135,8 @@ export async function askBack(ports: JoinPorts): Promise<void> {
 }
 
 /** Calls all seeds at once, and then each host of those that turn out to be several. */
-async function atEachSeed(
-  ports: JoinPorts,
+export async function atEachSeed(
+  ports: Pick<JoinPorts, "seeds" | "behind">,
   call: (address: string, seed: string) => Promise<void>,
 ): Promise<void> {
   const one = async (seed: string) => {

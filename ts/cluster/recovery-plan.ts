@@ -6,15 +6,13 @@
  * that its log names, and where everybody who may hold a replica has spoken: then the one with the
  * newest log has all that any survivor knows to be committed, and may go on as the only voter.
  */
+import { isNewer, type LogEnd } from "../fleet/gaps.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 
 /** What a node holds of a group. */
-export interface Holding {
+export interface Holding extends LogEnd {
   /** The newest term that it knows. */
   readonly term: number;
-  /** Term and index of the last entry of its log. */
-  readonly lastTerm: number;
-  readonly lastIndex: number;
   /** The last entry that a shard has applied. Earlier releases do not say. */
   readonly applied?: number | undefined;
   /** The sets of voters of which each must agree, as its log says; none: it has no members yet. */
@@ -111,10 +109,10 @@ function couldBeElected(
   return own.voterSets.every((voters) => voters.filter(wouldVote).length * 2 > voters.length);
 }
 
-/** Does one log end later than another, as votes compare them? */
-function isNewer(one: Holding, other: Holding): boolean {
-  if (one.lastTerm !== other.lastTerm) return one.lastTerm > other.lastTerm;
-  return one.lastIndex > other.lastIndex;
+/** The members that the newest log names. */
+export function newestMembers(holdings: GroupFacts["holdings"]): readonly number[] {
+  const held = [...holdings].filter((it): it is [number, Holding] => it[1] !== null);
+  return held.sort(newestFirst)[0]?.[1].members ?? [];
 }
 
 function newestFirst([a, one]: [number, Holding], [b, other]: [number, Holding]): number {

@@ -6,7 +6,7 @@
 import { withOutcome } from "../client/failure.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
-import type { Caller, HostCalls } from "../cluster/calls.ts";
+import type { Caller, CallMessage, HostCalls } from "../cluster/calls.ts";
 import {
   type Admission,
   askBack,
@@ -27,6 +27,7 @@ import type { CoreView } from "./core-view.ts";
 import { groupDescriptor } from "./descriptor.ts";
 import type { LocalGroups } from "./groups.ts";
 import { Leaving } from "./leaving.ts";
+import { Outsiders, STATUS_CALL } from "./outsiders.ts";
 import { peerPortWarnings, tlsOfNode, watchCertificate } from "./peer-port.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -34,7 +35,7 @@ import { Waiters } from "./waiters.ts";
 const CLUSTER_ID_END = 2 ** 52;
 
 /** Types of the calls by which nodes find their cluster and each other. */
-const CALL = { status: "status", join: "join", announce: "announce" } as const;
+const CALL = { status: STATUS_CALL, join: "join", announce: "announce" } as const;
 
 /** What this part asks the rest of the node. */
 export interface ClusterContext {
@@ -70,6 +71,7 @@ export class ClusterOfNode {
   private refusal: RaftKVError | undefined;
   private readonly cancelled = new AbortController();
   readonly addresses: AddressBook;
+  readonly outsiders: Outsiders;
   /** Was it taken in, and is yet to read the fleet's log up to there? That tells of nodes that are long gone. */
   private isNewcomer = false;
   /** The nodes that the fleet gave up for lost, as the engine was told. */
@@ -84,6 +86,14 @@ export class ClusterOfNode {
     this.context = context;
     this.calls = core.calls;
     this.addresses = new AddressBook(core, () => this.joined);
+    this.outsiders = new Outsiders(core, {
+      addresses: this.addresses,
+      address: () => this.address,
+      refused: (error) => {
+        if (this.joined && !refusesDirectory(this.refusal)) core.tell(error);
+        this.refusal = error;
+      },
+    });
     this.leaving = new Leaving(core, {
       isInFleet: () => this.isInFleet,
       isBack: () => this.joinedAgain(() => this.staysOut).then(() => this.joined),
@@ -94,7 +104,7 @@ export class ClusterOfNode {
     this.cluster = core.engine.identity().cluster;
     this.fleetStored = core.engine.storedGroups().some(({ group }) => group === FLEET_GROUP);
     const anyone = { fromAnyone: true };
-    this.calls.handle(CALL.status, (_, { node }) => this.status(node), anyone);
+    this.calls.handle(CALL.status, (message, caller) => this.status(message, caller), anyone);
     this.calls.handle(CALL.join, ({ node }, caller) => this.admit(node, caller), anyone);
     this.calls.handle(CALL.announce, ({ address }, { node }) =>
       this.takeAnnouncement(node, address),
@@ -292,14 +302,16 @@ export class ClusterOfNode {
   }
 
   private ports(): JoinPorts {
-    const { core } = this;
+    const { core, outsiders } = this;
     const { engine } = core;
     // Where the others were reached before is as good as a seed for a node that has a cluster.
     const known = this.cluster === 0 ? [] : this.addresses.ofFleet;
     return {
       node: core.nodeId,
       address: this.address ?? "",
-      seeds: [...new Set([...core.settings.seeds, ...known])],
+      get seeds() {
+        return [...new Set([...core.settings.seeds, ...known, ...outsiders.addresses])];
+      },
       behind: (seed) => {
         const addresses = engine.addressesBehind(seed);
         this.behind.set(seed, addresses.length);
@@ -315,10 +327,7 @@ export class ClusterOfNode {
         await this.context.openFleet(() => engine.bindGroup(FLEET_GROUP));
       },
       setCluster: (cluster) => this.setCluster(cluster),
-      status: async (seed, timeoutMs) => {
-        const answer = await this.calls.callAddress(seed, { type: CALL.status }, timeoutMs);
-        return { ...(answer.reply as ReturnType<typeof this.status>), node: answer.node };
-      },
+      status: (seed, timeoutMs) => outsiders.status(seed, timeoutMs),
       requestAdmission: async (seed, timeoutMs) => {
         const message = { type: CALL.join, node: this.description() };
         const { reply } = await this.calls.callAddress(seed, message, timeoutMs);
@@ -334,6 +343,8 @@ export class ClusterOfNode {
           throw this.refusal ?? error;
         });
         this.addresses.learn(reply as Addresses);
+        // Open replicas would be told that they are no members, and deleted.
+        if (core.host.replica(FLEET_GROUP) === undefined) await outsiders.status(seed, timeoutMs);
       },
       awaitFleet: (timeoutMs) => this.awaitFleet(timeoutMs),
       register: () => this.register(),
@@ -352,10 +363,11 @@ export class ClusterOfNode {
   }
 
   /** What a node that looks for a cluster is told. */
-  private status(caller: number): Omit<SeedStatus, "node"> {
+  private async status(message: CallMessage, caller: Caller): Promise<Omit<SeedStatus, "node">> {
     const { joined, cluster, fleetStored } = this;
-    const lacksCaller = joined && !this.core.fleet.nodes.has(caller);
-    return { cluster: joined ? cluster : 0, returns: fleetStored && !joined, lacksCaller };
+    const lacksCaller = joined && !this.core.fleet.nodes.has(caller.node);
+    const more = await this.outsiders.answer(message, caller);
+    return { cluster: joined ? cluster : 0, returns: fleetStored && !joined, lacksCaller, ...more };
   }
 
   private async found(): Promise<void> {
@@ -394,6 +406,7 @@ export class ClusterOfNode {
       await core.fleetCommand({ type: "foundCluster", clusterId, founder: core.nodeId });
     }
     await core.fleetCommand({ type: "joinNode", now: Date.now(), node: this.description() });
+    await this.outsiders.registered();
   }
 
   private description(): JoiningNode {

@@ -28,6 +28,9 @@ const STRANGER_REASONS: readonly number[] = [
 /** The cause of errors that say that a node runs elsewhere. */
 export const RUNS_ELSEWHERE = { code: "NODE_RUNS_ELSEWHERE" } as const;
 
+/** The same of those that say that its cluster went on without it. */
+export const GIVEN_UP = { code: "NODE_LOST" } as const;
+
 /** The error code of a kind of storage failure. */
 export function codeOfStorageFailure(kind: number): ErrorCode {
   return STORAGE_CODES[kind] ?? "STORAGE_FAILED";
@@ -48,7 +51,7 @@ export function causeOfRefusal(
   reason: number,
   node: number,
 ): { readonly code: string } | undefined {
-  if (reason === STREAM_REFUSAL.lost) return { code: "NODE_LOST" };
+  if (reason === STREAM_REFUSAL.lost) return GIVEN_UP;
   // Without a node it is this one that was refused, by whoever is at a seed's address. Otherwise it
   // may be a copy that dialled this node, which must not stop for that.
   if (reason === STREAM_REFUSAL.otherProcess && node === 0) return RUNS_ELSEWHERE;

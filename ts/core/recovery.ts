@@ -2,7 +2,7 @@
  * The last resort of an operator: groups and fleet go on without nodes that are lost for good, also
  * where a majority was on them (`RaftFleet.recoverGroups`).
  *
- * Steps, each of which may be repeated after a crash of any node: nobody may reach a lost node; all
+ * Steps, each of which may be repeated after a crash of any node: survivors are looked for (`outsiders.ts`); nobody may reach a lost node; all
  * survivors refuse them from then on, durably; the fleet's own group is brought back, so that what
  * the fleet knows is the newest there is; then every other group; last, the fleet drops the nodes,
  * and the usual balancing fills up replicas.
@@ -15,11 +15,13 @@ import { pause } from "../client/pause.ts";
 import {
   type GroupFacts,
   type Holding,
+  newestMembers,
   purgedFew,
   recoveryStep,
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
+import type { Gap } from "../fleet/gaps.ts";
 import { isPartOf } from "../fleet/group.ts";
 import { SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
@@ -30,6 +32,7 @@ import {
   LOST_NAMES_POLL_MS,
   RECOVER_CALL_MS,
   RECOVERY_PAUSE_MS,
+  RECOVERY_TERMS,
   RECOVERY_WAIT_MS,
 } from "../limits.ts";
 import { checkNames, invalidOption, isRecord, judged, shown } from "../option-values.ts";
@@ -37,6 +40,7 @@ import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
 import { addressesOf } from "./elsewhere.ts";
 import type { LocalGroups } from "./groups.ts";
+import { type Roll, STATUS_CALL } from "./outsiders.ts";
 
 /** Type of the call by which survivors are asked to take part. */
 const CALL = "recovery";
@@ -45,12 +49,15 @@ type Request =
   | { readonly step: "reach"; readonly lost: readonly number[] }
   | { readonly step: "giveUp"; readonly lost: readonly number[] }
   | { readonly step: "holdings"; readonly groups?: readonly number[] }
-  | {
-      readonly step: "force";
-      readonly group: number;
-      readonly term: number;
-      readonly members: readonly number[];
-    };
+  | Force;
+
+interface Force {
+  readonly step: "force";
+  readonly group: number;
+  readonly term: number;
+  readonly members: readonly number[];
+  readonly gap?: Gap | undefined;
+}
 
 /** What a node holds, group by group. */
 type Holdings = readonly (readonly [group: number, holding: Holding | null])[];
@@ -60,7 +67,8 @@ interface Survey {
   /** The fleet when they were asked. */
   readonly fleet: FleetState;
   readonly byGroup: ReadonlyMap<number, ReadonlyMap<number, Holding | null>>;
-  readonly silent: ReadonlySet<number>;
+  readonly asked: readonly number[];
+  readonly answered: ReadonlySet<number>;
 }
 
 /** See the head of this file. */
@@ -80,22 +88,30 @@ export class GroupRecovery {
   async recover(options: unknown): Promise<RecoveryResult> {
     const names = checkedNames(options);
     const { core } = this;
-    let lost = await this.resolveSoon(names);
-    await this.checkNobodyReaches(lost);
-    await this.ask(lost, { step: "giveUp", lost: [...lost] }, LOST_CALL_MS);
-    const [fleet] = await this.treatAll(lost, () => [FLEET_GROUP]);
+    const { lost, present } = await this.callRoll(names);
+    const all = () => this.survivors(lost, present);
+    await this.checkNobodyReaches(all(), lost);
+    await this.ask(all(), { step: "giveUp", lost: [...lost] }, LOST_CALL_MS);
+    const [fleet] = await this.treatAll(
+      lost,
+      () => [FLEET_GROUP],
+      () => this.survey(all()),
+    );
     if (fleet?.action === "waiting") {
       throw new RaftKVError("NO_LEADER", `the fleet cannot be recovered yet: ${fleet.explanation}`);
     }
     await this.cluster.joinedAgain();
-    // A command that changes nothing comes back once the fleet's state here is the present one.
-    await core.fleetCommand({ type: "balance", limit: 0 });
-    lost = this.resolve(names);
+    await this.catchUp();
     const affected = () => {
       const groups = [...core.fleet.groups.values()].filter(({ state }) => state === "active");
       return groups.map(({ id }) => id).filter((id) => id !== FLEET_GROUP);
     };
-    const groups = await this.treatAll(lost, affected);
+    const groups = await this.treatAll(lost, affected, async () => {
+      const survey = await this.survey(this.survivors(lost));
+      // A member that has just joined is not to be taken for an outsider.
+      await this.catchUp();
+      return survey;
+    });
     await core.fleetCommand({ type: "dropLostNodes", nodes: [...lost] });
     const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups];
     return { droppedNodes: names, groups: concerned };
@@ -107,7 +123,7 @@ export class GroupRecovery {
    */
   async mend(groups: readonly number[]): Promise<ReadonlyMap<number, RecoveredGroup["action"]>> {
     const lost = new Set<number>();
-    const survey = await this.survey(lost, groups);
+    const survey = await this.survey(this.survivors(lost), groups);
     const actions = new Map<number, RecoveredGroup["action"]>();
     const one = async (id: number) => {
       const result = await this.treat(id, lost, survey, false);
@@ -117,13 +133,21 @@ export class GroupRecovery {
     return actions;
   }
 
+  /** A command that changes nothing comes back once the fleet's state here is the present one. */
+  private async catchUp(): Promise<void> {
+    await this.core.fleetCommand({ type: "balance", limit: 0 });
+  }
+
   /** A node that was just opened has its log yet to read before it knows of the others. */
-  private async resolveSoon(names: readonly string[]): Promise<ReadonlySet<number>> {
+  private async callRoll(names: readonly string[]): Promise<Roll & { lost: ReadonlySet<number> }> {
+    const { outsiders, isJoined } = this.cluster;
     const patience = new Patience(LOST_NAMES_MS);
+    if (!isJoined) await outsiders.heard();
     for (;;) {
       this.core.checkOpen();
+      const roll = await outsiders.rollCall();
       try {
-        return this.resolve(names);
+        return { ...roll, lost: this.resolve(names, roll.named) };
       } catch (error) {
         if (this.cluster.isJoined || patience.isOver()) throw error;
         await pause(LOST_NAMES_POLL_MS);
@@ -132,30 +156,30 @@ export class GroupRecovery {
   }
 
   /** The ids of the lost nodes, those dropped before included. */
-  private resolve(names: readonly string[]): ReadonlySet<number> {
-    const { nodes, lost } = this.core.fleet;
-    const known = new Map([...lost].map(([id, name]) => [name, id]));
-    for (const { id, name } of nodes.values()) known.set(name, id);
+  private resolve(names: readonly string[], named: ReadonlySet<number>): ReadonlySet<number> {
+    const { core } = this;
+    const known = new Map([...core.fleet.lost].map(([id, name]) => [name, id]));
+    for (const id of named) known.set(core.nameOf(id), id);
     const found = names.map((name) => {
       const id = known.get(name);
-      if (id !== undefined && id !== this.core.nodeId) return id;
+      if (id !== undefined && id !== core.nodeId) return id;
       const problem = id === undefined ? "is no node of this cluster" : "is this very node";
-      const others = [...nodes.values()].filter((node) => node.id !== this.core.nodeId);
+      const others = [...named].filter((node) => node !== core.nodeId);
       throw new RaftKVError(
         "INVALID_OPTION",
         `lostNodes names ${shown(name)}, which ${problem}; the others are ` +
-          `${others.map((node) => node.name).join(", ") || "none"}`,
+          `${others.map((node) => core.nameOf(node)).join(", ") || "none"}`,
       );
     });
     return new Set(found);
   }
 
-  private survivors(lost: ReadonlySet<number>): number[] {
-    return [...this.core.fleet.nodes.keys()].filter((node) => !lost.has(node));
+  private survivors(lost: ReadonlySet<number>, others: Iterable<number> = []): number[] {
+    return [...new Set([...this.core.fleet.nodes.keys(), ...others])].filter((it) => !lost.has(it));
   }
 
-  private async checkNobodyReaches(lost: ReadonlySet<number>): Promise<void> {
-    const answers = await this.ask(lost, { step: "reach", lost: [...lost] }, LOST_CALL_MS * 2);
+  private async checkNobodyReaches(nodes: number[], lost: ReadonlySet<number>): Promise<void> {
+    const answers = await this.ask(nodes, { step: "reach", lost: [...lost] }, LOST_CALL_MS * 2);
     for (const [survivor, reached] of answers) {
       const [node] = (reached ?? []) as readonly number[];
       if (node === undefined) continue;
@@ -168,9 +192,9 @@ export class GroupRecovery {
     }
   }
 
-  /** Asks every survivor, this node included; `undefined`: no answer. */
+  /** `undefined`: no answer. */
   private async ask(
-    lost: ReadonlySet<number>,
+    nodes: readonly number[],
     request: Request,
     timeoutMs: number,
   ): Promise<Map<number, unknown>> {
@@ -178,7 +202,7 @@ export class GroupRecovery {
     const one = async (node: number) => {
       answers.set(node, await this.send(node, request, timeoutMs).catch(() => undefined));
     };
-    await Promise.all(this.survivors(lost).map(one));
+    await Promise.all(nodes.map(one));
     return answers;
   }
 
@@ -188,31 +212,32 @@ export class GroupRecovery {
   }
 
   /** `groups`: those that are wanted, if not all. */
-  private async survey(lost: ReadonlySet<number>, groups?: readonly number[]): Promise<Survey> {
+  private async survey(asked: readonly number[], groups?: readonly number[]): Promise<Survey> {
     const { fleet } = this.core;
     const wanted = groups === undefined ? {} : { groups };
-    const answers = await this.ask(lost, { step: "holdings", ...wanted }, HOLDINGS_CALL_MS);
+    const answers = await this.ask(asked, { step: "holdings", ...wanted }, HOLDINGS_CALL_MS);
     const byGroup = new Map<number, Map<number, Holding | null>>();
-    const silent = new Set<number>();
+    const answered = new Set<number>();
     for (const [node, holdings] of answers) {
-      if (holdings === undefined) silent.add(node);
+      if (holdings !== undefined) answered.add(node);
       for (const [group, holding] of (holdings ?? []) as Holdings) {
         const held = byGroup.get(group) ?? new Map();
         byGroup.set(group, held.set(node, holding));
       }
     }
-    return { fleet, byGroup, silent };
+    return { fleet, byGroup, asked, answered };
   }
 
   /** Looks at groups until each is led, forced or lost, within limits. */
   private async treatAll(
     lost: ReadonlySet<number>,
     groups: () => readonly number[],
+    look: () => Promise<Survey>,
   ): Promise<RecoveredGroup[]> {
     const patience = new Patience(RECOVERY_WAIT_MS);
     const results = new Map<number, RecoveredGroup>();
     for (;;) {
-      const survey = await this.survey(lost);
+      const survey = await look();
       const late = patience.isOver();
       const open = groups().filter((id) => !results.has(id));
       const one = async (id: number) => {
@@ -238,13 +263,15 @@ export class GroupRecovery {
   private async treat(
     id: number,
     lost: ReadonlySet<number>,
-    { fleet, byGroup, silent }: Survey,
+    { fleet, byGroup, asked, answered }: Survey,
     late: boolean,
   ): Promise<RecoveredGroup | undefined> {
     const { core } = this;
     const group = groupById(core.fleet, id);
     const holdings = byGroup.get(id) ?? new Map<number, Holding | null>();
     const forgets = group !== undefined && isInMemory(group);
+    // Who has no place in the fleet has none in a group. Of the fleet itself the newest log says that.
+    const placed = id === FLEET_GROUP ? [...asked, ...newestMembers(holdings)] : asked;
     const facts: GroupFacts = {
       holdings,
       known: holdersOf(core.fleet, id),
@@ -254,8 +281,8 @@ export class GroupRecovery {
       purged: forgets
         ? purgedFew(group, (node) => core.fleet.nodes.get(node)?.purged === true)
         : [],
-      isLost: (node) => lost.has(node),
-      isSilent: (node) => silent.has(node),
+      isLost: (node) => lost.has(node) || !placed.includes(node),
+      isSilent: (node) => !answered.has(node),
     };
     const step = recoveryStep(facts);
     const name = group?.name ?? (id === FLEET_GROUP ? FLEET_NAME : `${id}`);
@@ -279,30 +306,33 @@ export class GroupRecovery {
         return outcome(name, "waiting", `${step.why}${advice}; then call recoverGroups again`);
       }
       case "force":
-        return this.force(id, name, step, holdings, late);
+        return this.force(id, name, step, facts, late);
     }
   }
 
   private async force(
     id: number,
     name: string,
-    { node, term, members }: { node: number; term: number; members: readonly number[] },
-    holdings: ReadonlyMap<number, Holding | null>,
+    step: { node: number; term: number; members: readonly number[] },
+    { holdings, forgets }: GroupFacts,
     late: boolean,
   ): Promise<RecoveredGroup | undefined> {
     const { core } = this;
+    const { node, members } = step;
+    const { lastTerm, lastIndex } = holdings.get(node) as Holding;
+    const term = step.term + (forgets ? 0 : RECOVERY_TERMS);
+    const gap = forgets ? undefined : { lastTerm, lastIndex, term };
     // Behind that a log may have entries that were never committed.
     const to = Math.max(...Array.from(holdings.values(), (holding) => holding?.applied ?? 0));
     try {
-      if (id !== FLEET_GROUP) await core.fleetRequest({ type: "noteRewind", group: id, to });
-      await this.send(node, { step: "force", group: id, term, members }, RECOVER_CALL_MS);
+      if (id !== FLEET_GROUP) await core.fleetRequest({ type: "noteRewind", group: id, to, gap });
+      await this.send(node, { step: "force", group: id, term, members, gap }, RECOVER_CALL_MS);
     } catch (error) {
       if (!late) return undefined;
       const reason = error instanceof Error ? error.message : String(error);
       const where = core.nameOf(node);
       return outcome(name, "waiting", `${where} could not take it over (${reason}); call again`);
     }
-    const lastIndex = holdings.get(node)?.lastIndex ?? 0;
     const from = core.nameOf(node);
     core.log("warn", `group ${name} goes on with what ${from} had, up to entry ${lastIndex}`);
     const explanation =
@@ -320,14 +350,14 @@ export class GroupRecovery {
       case "holdings":
         return this.holdings(request.groups);
       case "force":
-        return this.forceHere(request.group, request.term, request.members);
+        return this.forceHere(request);
     }
   }
 
   /** Those of these nodes that answer this one. */
   private async reached(nodes: readonly number[]): Promise<number[]> {
     const one = async (node: number) => {
-      const call = this.core.calls.call(node, { type: "status" }, LOST_CALL_MS);
+      const call = this.core.calls.call(node, { type: STATUS_CALL }, LOST_CALL_MS);
       return call.then(() => [node]).catch(() => []);
     };
     return (await Promise.all(nodes.map(one))).flat();
@@ -356,11 +386,14 @@ export class GroupRecovery {
     }
   }
 
-  private async forceHere(id: number, term: number, nodes: readonly number[]): Promise<void> {
+  private async forceHere({ group: id, term, members: nodes, gap }: Force): Promise<void> {
     const { core } = this;
-    const members = addressesOf(core.fleet, nodes);
+    // An outsider has to ask to be taken in.
+    const isPlaced = (node: number) => node === core.nodeId || core.fleet.nodes.has(node);
+    const members = addressesOf(core.fleet, nodes.filter(isPlaced));
     const force = async () => {
       await core.engine.recoverGroup(id, term, members);
+      if (id === FLEET_GROUP && gap !== undefined) this.cluster.outsiders.fleetRewound(gap);
     };
     if (id === FLEET_GROUP) await this.cluster.reopenFleet(force);
     else await this.groups.reopen(id, force);

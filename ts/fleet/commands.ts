@@ -1,6 +1,7 @@
 /** What the fleet is asked, and what it answers. All of it is plain data. */
 
 import type { OwnOptions } from "../own-options.ts";
+import type { Gap } from "./gaps.ts";
 import type { FleetGroup, GroupSettings } from "./group.ts";
 import type { FleetImage, FleetNode } from "./state.ts";
 
@@ -39,7 +40,12 @@ export type FleetCommand =
   | SetGroupOptions
   | RenewGroup
   /** A group is about to go on without its majority, and may lose entries behind this index. Earlier releases refuse it. */
-  | { readonly type: "noteRewind"; readonly group: number; readonly to: number }
+  | {
+      readonly type: "noteRewind";
+      readonly group: number;
+      readonly to: number;
+      readonly gap?: Gap | undefined;
+    }
   /** Sets the next target of at most `limit` groups that are not placed as they should be. */
   | { readonly type: "balance"; readonly limit: number }
   | NodeCommand;

@@ -74,7 +74,7 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
     case "renewGroup":
       return [{ ok: true }, renewGroup(state, command.group)];
     case "noteRewind":
-      return [{ ok: true }, noteRewind(state, command.group, command.to)];
+      return [{ ok: true }, noteRewind(state, command.group, command.to, command.gap)];
     case "balance":
       return balance(state, command.limit);
     case "joinNode":

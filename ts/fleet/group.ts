@@ -1,6 +1,7 @@
 /** A consensus group as the fleet knows it. */
 
 import type { OwnOptions } from "../own-options.ts";
+import type { Gap } from "./gaps.ts";
 
 /** What a group is opened with: plain data that the fleet keeps and does not look into. */
 export type GroupSettings = Readonly<Record<string, unknown>>;
@@ -24,6 +25,8 @@ export interface FleetGroup extends OwnOptions {
   readonly spreadTo?: number;
   /** How often it went on without its majority, and the last index that was safe the last time. As with `spreadTo`, no command's effect may depend on it. */
   readonly rewound?: { readonly times: number; readonly to: number };
+  /** What it gave up the last times, likewise. None of a group in memory. */
+  readonly gaps?: readonly Gap[];
   /** Node ids of members that do not vote; only system groups have them. */
   readonly learners: readonly number[];
   /** Nodes that may still hold a replica of an earlier target. */

@@ -7,7 +7,8 @@
  * takes several.
  */
 import { isInMemory } from "../durability.ts";
-import { DEPARTED_NODES } from "../limits.ts";
+import { DEPARTED_NODES, GAPS_MAX } from "../limits.ts";
+import type { Gap, Gaps } from "./gaps.ts";
 import { type FleetGroup, isPartOf } from "./group.ts";
 import { type FleetState, groupById, withGroup, withoutReplica } from "./state.ts";
 
@@ -29,10 +30,17 @@ export function isLost(group: FleetGroup | undefined): boolean {
 }
 
 /** The fleet that knows that a group may have other entries behind an index than it had. */
-export function noteRewind(state: FleetState, id: number, to: number): FleetState {
+export function noteRewind(state: FleetState, id: number, to: number, gap?: Gap): FleetState {
   const group = groupById(state, id);
   if (group === undefined) return state;
-  return withGroup(state, { ...group, rewound: { times: (group.rewound?.times ?? 0) + 1, to } });
+  const rewound = { times: (group.rewound?.times ?? 0) + 1, to };
+  const given = gap && { gaps: [...(group.gaps ?? []), gap].slice(-GAPS_MAX) };
+  return withGroup(state, { ...group, ...given, rewound });
+}
+
+/** All that the fleet has noted. */
+export function gapsOf({ groups }: FleetState): Gaps {
+  return groups.values().flatMap(({ id, gaps }) => (gaps ? [[id, gaps] as const] : []));
 }
 
 function drop(state: FleetState, id: number): FleetState {

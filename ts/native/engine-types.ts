@@ -204,6 +204,8 @@ export interface NativeGroups {
     knownTerm: number,
     members: readonly MemberAddress[],
   ): Promise<number>;
+  /** The last entry that is stored of a group, which need not be open. */
+  logEnd(group: number): Promise<Pick<GroupStatus, "lastTerm" | "lastIndex"> | null>;
   /** Hands leadership to another voter that answers, at the leader; resolves once it leads. `abandons`: it need not have the code, or be level. */
   transferLeader(group: number, to: number, abandons?: boolean): Promise<void>;
   /**

@@ -162,6 +162,11 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return typedAsync(() => this.#native.recoverGroup(group, knownTerm, [...members]));
   }
 
+  async logEnd(group: number): ReturnType<NativeEngine["logEnd"]> {
+    const end = await typedAsync(() => this.#native.logEnd(group));
+    return end && { lastTerm: end[0], lastIndex: end[1] };
+  }
+
   transferLeader(group: number, to: number, abandons?: boolean): Promise<void> {
     return typedAsync(() => this.#native.transferLeader(group, to, abandons));
   }

@@ -257,6 +257,17 @@ impl NativeEngine {
         })
     }
 
+    /// Term and index of the last entry that is stored of a group.
+    #[napi(catch_unwind, ts_return_type = "Promise<[number, number] | null>")]
+    pub fn log_end<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {
+        let (engine, group) = (self.delivery.engine()?, id("group", group)?);
+        let reading = engine.clone();
+        promise(env, &engine, async move {
+            let end = reading.log_end(group).await?;
+            Ok(end.map(|(term, index)| vec![term as f64, index as f64]))
+        })
+    }
+
     /// Hands leadership to another voter; `abandons`: also to one without the code.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn transfer_leader<'env>(

@@ -110,6 +110,11 @@ impl Engine {
             .run(lifecycle::recover(shared, group, known_term, members))
     }
 
+    /// Term and index of the last entry that is stored of a group, which need not be open.
+    pub fn log_end(&self, group: u32) -> Work<Option<(u64, u64)>> {
+        self.0.run(lifecycle::log_end(self.0.clone(), group))
+    }
+
     /// How a group stands, as far as this node knows.
     pub fn group_status(&self, group: u32) -> Work<GroupStatus> {
         self.0.run(lifecycle::status(self.0.clone(), group))

@@ -51,3 +51,13 @@ pub(crate) async fn recover(
     let voters = BTreeSet::from([node]);
     write_members(&shared, &log, term, voters, nodes(&members)).await
 }
+
+/// Term and index of the last entry that is stored of a group.
+pub(crate) async fn log_end(
+    shared: Arc<Shared>,
+    id: u32,
+) -> Result<Option<(u64, u64)>, EngineError> {
+    shared.check_open()?;
+    let last = last_log_id(&shared.log(id)).await.map_err(damaged)?;
+    Ok(last.map(|last| (last.leader_id.term, last.index)))
+}
