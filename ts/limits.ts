@@ -456,6 +456,8 @@ export const RECOVERY_TERMS = 1_000_000;
 export const GAPS_MAX = 8;
 /** Nodes without a place in the fleet whose addresses a node keeps in mind. */
 export const OUTSIDERS_MAX = 16;
+/** Milliseconds that a recovery gives them to join. */
+export const OUTSIDERS_WAIT_MS = 10_000;
 /** How long after another look at groups in memory that nobody leads, in milliseconds. */
 export const FORGOTTEN_LOOK_MS = 500;
 /** Looks that find a new group nowhere before it counts as lost. */

@@ -83,8 +83,8 @@ export function recoveryStep(facts: GroupFacts): RecoveryStep {
   const isGone = held.size === 0 && silent.every((node) => facts.purged?.includes(node));
   if (silent.length > 0 && !isGone)
     return wait("nodes that may hold a replica do not answer", silent);
-  if (held.size === 0) return { type: facts.created ? "lost" : "kept" };
-  const [best] = [...held].sort(newestFirst) as [[number, Holding]];
+  const best = newest(held);
+  if (best === undefined) return { type: facts.created ? "lost" : "kept" };
   const term = Math.max(...[...held.values()].map((holding) => holding.term));
   return { type: "force", node: best[0], term, members: [...held.keys()] };
 }
@@ -109,10 +109,10 @@ function couldBeElected(
   return own.voterSets.every((voters) => voters.filter(wouldVote).length * 2 > voters.length);
 }
 
-/** The members that the newest log names. */
-export function newestMembers(holdings: GroupFacts["holdings"]): readonly number[] {
-  const held = [...holdings].filter((it): it is [number, Holding] => it[1] !== null);
-  return held.sort(newestFirst)[0]?.[1].members ?? [];
+/** Who has the newest log, and that. */
+export function newest(holdings: GroupFacts["holdings"]): [number, Holding] | undefined {
+  const held = [...holdings].filter((it): it is [number, Holding] => Boolean(it[1]?.voterSets[0]));
+  return held.sort(newestFirst)[0];
 }
 
 function newestFirst([a, one]: [number, Holding], [b, other]: [number, Holding]): number {

@@ -116,6 +116,17 @@ export class ClusterOfNode {
     return this.joined;
   }
 
+  /** Does the directory belong to a cluster, of which other nodes can be asked or the fleet's replica? */
+  get isKnown(): boolean {
+    const isOpen = this.core.host.replica(FLEET_GROUP) !== undefined;
+    return isOpen || (this.cluster !== 0 && this.address !== null);
+  }
+
+  /** Is a replica of the fleet's group stored here, open or not? */
+  get hasFleet(): boolean {
+    return this.fleetStored;
+  }
+
   /** Has the fleet a place for this node? Not once it has left. */
   get isInFleet(): boolean {
     return this.joined && this.core.fleet.nodes.has(this.core.nodeId);
@@ -421,6 +432,7 @@ export class ClusterOfNode {
       endsLives: true,
       knowsAlarms: true,
       keepsInMemory: true,
+      adoptsStrays: true,
       ...(settings.dataDir === ":memory:" && { inMemory: true }),
     };
   }

@@ -5,6 +5,7 @@
  * Promises: a recovery hears of every node that a survivor can find; one that it did not hear of, and that has more
  * than it went on with, does not come in again.
  */
+import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Caller, CallMessage } from "../cluster/calls.ts";
 import { atEachSeed, type SeedStatus, seedCallTime } from "../cluster/joining.ts";
@@ -13,7 +14,13 @@ import { isText } from "../fleet/admission.ts";
 import { endsIn, type Gap, type Gaps, type LogEnd } from "../fleet/gaps.ts";
 import { gapsOf } from "../fleet/lost.ts";
 import { FLEET_GROUP } from "../fleet/state.ts";
-import { ADDRESS_LENGTH_MAX, OUTSIDERS_MAX, UNREACHABLE_AFTER_MS } from "../limits.ts";
+import {
+  ADDRESS_LENGTH_MAX,
+  JOIN_RETRY_MS,
+  OUTSIDERS_MAX,
+  OUTSIDERS_WAIT_MS,
+  UNREACHABLE_AFTER_MS,
+} from "../limits.ts";
 import type { AddressBook, Addresses } from "./addresses.ts";
 import type { CoreView } from "./core-view.ts";
 import { GIVEN_UP } from "./engine-reasons.ts";
@@ -118,6 +125,15 @@ export class Outsiders {
     const seeds = { seeds: settings.seeds, behind: (seed: string) => engine.addressesBehind(seed) };
     await Promise.all([askAll(await this.known()), atEachSeed(seeds, askOne)]);
     return roll;
+  }
+
+  /** Resolves once the fleet has taken these in, or they have had their time. */
+  async takenIn(nodes: readonly number[]): Promise<void> {
+    const patience = new Patience(OUTSIDERS_WAIT_MS);
+    while (!nodes.every((node) => this.core.fleet.nodes.has(node)) && !patience.isOver()) {
+      await pause(JOIN_RETRY_MS);
+      this.core.checkOpen();
+    }
   }
 
   /** The fleet's group goes on here, without its majority. */

@@ -2,28 +2,26 @@
  * The last resort of an operator: groups and fleet go on without nodes that are lost for good, also
  * where a majority was on them (`RaftFleet.recoverGroups`).
  *
- * Steps, each of which may be repeated after a crash of any node: survivors are looked for (`outsiders.ts`); nobody may reach a lost node; all
- * survivors refuse them from then on, durably; the fleet's own group is brought back, so that what
- * the fleet knows is the newest there is; then every other group; last, the fleet drops the nodes,
- * and the usual balancing fills up replicas.
+ * Steps, each of which may be repeated after a crash of any node: survivors are looked for (`outsiders.ts`); nobody
+ * may reach a lost node; all survivors refuse them from then on, durably; the fleet's own group is brought back, so
+ * that what the fleet knows is the newest there is; then every other group; last, the fleet drops the nodes, and the
+ * usual balancing fills up replicas.
  */
 
 import type { RecoveredGroup, RecoveryResult } from "../admin/types.ts";
-import { isEstablished } from "../client/established.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import {
   type GroupFacts,
   type Holding,
-  newestMembers,
+  newest,
   purgedFew,
   recoveryStep,
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
-import type { Gap } from "../fleet/gaps.ts";
 import { isPartOf } from "../fleet/group.ts";
-import { SEE_LOST_SHARD } from "../fleet/lost.ts";
+import { isLost, SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
 import {
   HOLDINGS_CALL_MS,
@@ -38,29 +36,12 @@ import {
 import { checkNames, invalidOption, isRecord, judged, shown } from "../option-values.ts";
 import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
-import { addressesOf } from "./elsewhere.ts";
 import type { LocalGroups } from "./groups.ts";
-import { type Roll, STATUS_CALL } from "./outsiders.ts";
+import type { Roll } from "./outsiders.ts";
+import { type Holdings, type Request, Survivor } from "./survivor.ts";
 
-/** Type of the call by which survivors are asked to take part. */
-const CALL = "recovery";
-
-type Request =
-  | { readonly step: "reach"; readonly lost: readonly number[] }
-  | { readonly step: "giveUp"; readonly lost: readonly number[] }
-  | { readonly step: "holdings"; readonly groups?: readonly number[] }
-  | Force;
-
-interface Force {
-  readonly step: "force";
-  readonly group: number;
-  readonly term: number;
-  readonly members: readonly number[];
-  readonly gap?: Gap | undefined;
-}
-
-/** What a node holds, group by group. */
-type Holdings = readonly (readonly [group: number, holding: Holding | null])[];
+const NO_FLEET =
+  "this node was replaced, and finds no survivor that knows the cluster: recover on another one";
 
 /** What the survivors answered, and who did not. */
 interface Survey {
@@ -75,13 +56,12 @@ interface Survey {
 export class GroupRecovery {
   private readonly core: CoreView;
   private readonly cluster: ClusterOfNode;
-  private readonly groups: LocalGroups;
+  private readonly survivor: Survivor;
 
   constructor(core: CoreView, cluster: ClusterOfNode, groups: LocalGroups) {
     this.core = core;
     this.cluster = cluster;
-    this.groups = groups;
-    core.calls.handle(CALL, (message) => this.answer(message as unknown as Request));
+    this.survivor = new Survivor(core, cluster, groups);
   }
 
   /** See `RaftFleet.recoverGroups`. */
@@ -97,11 +77,13 @@ export class GroupRecovery {
       () => [FLEET_GROUP],
       () => this.survey(all()),
     );
+    if (fleet?.action === "lost") throw new RaftKVError("NO_LEADER", NO_FLEET);
     if (fleet?.action === "waiting") {
       throw new RaftKVError("NO_LEADER", `the fleet cannot be recovered yet: ${fleet.explanation}`);
     }
     await this.cluster.joinedAgain();
     await this.catchUp();
+    await this.cluster.outsiders.takenIn(all());
     const affected = () => {
       const groups = [...core.fleet.groups.values()].filter(({ state }) => state === "active");
       return groups.map(({ id }) => id).filter((id) => id !== FLEET_GROUP);
@@ -113,6 +95,7 @@ export class GroupRecovery {
       return survey;
     });
     await core.fleetCommand({ type: "dropLostNodes", nodes: [...lost] });
+    await this.adoptStrays(lost);
     const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups];
     return { droppedNodes: names, groups: concerned };
   }
@@ -131,6 +114,17 @@ export class GroupRecovery {
     };
     await Promise.all(groups.map(one));
     return actions;
+  }
+
+  /** A group may have gone on with a replica that was replaced while its node was away. */
+  private async adoptStrays(lost: ReadonlySet<number>): Promise<void> {
+    const { groups, nodes } = this.core.fleet;
+    const ids = groups.values().flatMap((group) => (isLost(group) ? [group.id] : []));
+    if (ids.length === 0 || [...nodes.values()].some((node) => !node.adoptsStrays)) return;
+    for (const [group, holdings] of (await this.survey(this.survivors(lost), ids)).byGroup) {
+      const node = newest(holdings)?.[0];
+      if (node !== undefined) await this.core.fleetCommand({ type: "adoptStray", group, node });
+    }
   }
 
   /** A command that changes nothing comes back once the fleet's state here is the present one. */
@@ -200,15 +194,10 @@ export class GroupRecovery {
   ): Promise<Map<number, unknown>> {
     const answers = new Map<number, unknown>();
     const one = async (node: number) => {
-      answers.set(node, await this.send(node, request, timeoutMs).catch(() => undefined));
+      answers.set(node, await this.survivor.send(node, request, timeoutMs).catch(() => undefined));
     };
     await Promise.all(nodes.map(one));
     return answers;
-  }
-
-  private async send(node: number, request: Request, timeoutMs: number): Promise<unknown> {
-    if (node === this.core.nodeId) return this.answer(request);
-    return this.core.calls.call(node, { type: CALL, ...request }, timeoutMs);
   }
 
   /** `groups`: those that are wanted, if not all. */
@@ -271,7 +260,8 @@ export class GroupRecovery {
     const holdings = byGroup.get(id) ?? new Map<number, Holding | null>();
     const forgets = group !== undefined && isInMemory(group);
     // Who has no place in the fleet has none in a group. Of the fleet itself the newest log says that.
-    const placed = id === FLEET_GROUP ? [...asked, ...newestMembers(holdings)] : asked;
+    const placed =
+      id === FLEET_GROUP ? [...asked, ...(newest(holdings)?.[1].members ?? [])] : asked;
     const facts: GroupFacts = {
       holdings,
       known: holdersOf(core.fleet, id),
@@ -326,7 +316,11 @@ export class GroupRecovery {
     const to = Math.max(...Array.from(holdings.values(), (holding) => holding?.applied ?? 0));
     try {
       if (id !== FLEET_GROUP) await core.fleetRequest({ type: "noteRewind", group: id, to, gap });
-      await this.send(node, { step: "force", group: id, term, members, gap }, RECOVER_CALL_MS);
+      await this.survivor.send(
+        node,
+        { step: "force", group: id, term, members, gap },
+        RECOVER_CALL_MS,
+      );
     } catch (error) {
       if (!late) return undefined;
       const reason = error instanceof Error ? error.message : String(error);
@@ -339,64 +333,6 @@ export class GroupRecovery {
       `a majority of its replicas is lost: it goes on with what ${from} had, up to entry ` +
       `${lastIndex}; later ones that only lost nodes had are gone`;
     return { ...outcome(name, "recovered", explanation), node: from, lastIndex };
-  }
-
-  private answer(request: Request): Promise<unknown> {
-    switch (request.step) {
-      case "reach":
-        return this.reached(request.lost);
-      case "giveUp":
-        return this.core.engine.giveUpNodes(request.lost);
-      case "holdings":
-        return this.holdings(request.groups);
-      case "force":
-        return this.forceHere(request);
-    }
-  }
-
-  /** Those of these nodes that answer this one. */
-  private async reached(nodes: readonly number[]): Promise<number[]> {
-    const one = async (node: number) => {
-      const call = this.core.calls.call(node, { type: STATUS_CALL }, LOST_CALL_MS);
-      return call.then(() => [node]).catch(() => []);
-    };
-    return (await Promise.all(nodes.map(one))).flat();
-  }
-
-  private async holdings(wanted: readonly number[] | undefined): Promise<Holdings> {
-    const { core } = this;
-    const groups = new Set([...this.groups.storedGroups(), ...this.groups.openingGroups()]);
-    if (core.host.replica(FLEET_GROUP) !== undefined) groups.add(FLEET_GROUP);
-    const asked = [...groups].filter((id) => wanted?.includes(id) ?? true);
-    return Promise.all(asked.map(async (id) => [id, await this.holding(id)] as const));
-  }
-
-  private async holding(id: number): Promise<Holding | null> {
-    const { core } = this;
-    try {
-      const status = await core.engine.groupStatus(id);
-      const replica = core.host.leadOf(id);
-      const established = await isEstablished(replica, core.settings.electionTimeout);
-      const { term, lastTerm, lastIndex, voterSets, bound } = status;
-      const members = status.members.map(({ node }) => node);
-      const applied = core.engine.shardStanding(id)?.applied;
-      return { term, lastTerm, lastIndex, applied, voterSets, members, bound, established };
-    } catch {
-      return null;
-    }
-  }
-
-  private async forceHere({ group: id, term, members: nodes, gap }: Force): Promise<void> {
-    const { core } = this;
-    // An outsider has to ask to be taken in.
-    const isPlaced = (node: number) => node === core.nodeId || core.fleet.nodes.has(node);
-    const members = addressesOf(core.fleet, nodes.filter(isPlaced));
-    const force = async () => {
-      await core.engine.recoverGroup(id, term, members);
-      if (id === FLEET_GROUP && gap !== undefined) this.cluster.outsiders.fleetRewound(gap);
-    };
-    if (id === FLEET_GROUP) await this.cluster.reopenFleet(force);
-    else await this.groups.reopen(id, force);
   }
 }
 

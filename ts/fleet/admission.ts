@@ -38,13 +38,15 @@ export function faultOfJoining(description: unknown, from: Applicant): string | 
 /** The description of a node without anything that does not belong there. */
 export function joiningNode(description: JoiningNode): JoiningNode {
   const { id, name, zone, address, version, incarnation, modules } = description;
-  const { keepsShards, endsLives, knowsAlarms, keepsInMemory, inMemory } = description;
+  const { keepsShards, endsLives, knowsAlarms, keepsInMemory, adoptsStrays, inMemory } =
+    description;
   return {
     ...{ id, name, zone, address, version, incarnation, modules },
     ...(keepsShards === true && { keepsShards }),
     ...(endsLives === true && { endsLives }),
     ...(knowsAlarms === true && { knowsAlarms }),
     ...(keepsInMemory === true && { keepsInMemory }),
+    ...(adoptsStrays === true && { adoptsStrays }),
     ...(inMemory === true && { inMemory }),
   };
 }

@@ -18,6 +18,7 @@ export type JoiningNode = Pick<
   | "keepsShards"
   | "endsLives"
   | "knowsAlarms"
+  | "adoptsStrays"
   | "keepsInMemory"
   | "inMemory"
 >;
@@ -46,6 +47,8 @@ export type FleetCommand =
       readonly to: number;
       readonly gap?: Gap | undefined;
     }
+  /** A group that has lost all its members goes on with a former one. Only where all nodes know this command. */
+  | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
   /** Sets the next target of at most `limit` groups that are not placed as they should be. */
   | { readonly type: "balance"; readonly limit: number }
   | NodeCommand;
@@ -190,6 +193,7 @@ export interface FleetReplies {
   keepMembers: { readonly ok: true };
   preferLeader: { readonly ok: true } | FleetError;
   setGroupOptions: { readonly ok: true } | FleetError;
+  adoptStray: { readonly ok: true };
   noteRewind: { readonly ok: true };
   renewGroup: { readonly ok: true };
   /** How many targets were set. */

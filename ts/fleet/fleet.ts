@@ -26,7 +26,7 @@ import type {
   SetGroupOptions,
 } from "./commands.ts";
 import type { FleetGroup } from "./group.ts";
-import { noteRewind } from "./lost.ts";
+import { adoptStray, noteRewind } from "./lost.ts";
 import { applyNodeCommand, dropWhenBare } from "./nodes.ts";
 import {
   emptyFleet,
@@ -75,6 +75,8 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return [{ ok: true }, renewGroup(state, command.group)];
     case "noteRewind":
       return [{ ok: true }, noteRewind(state, command.group, command.to, command.gap)];
+    case "adoptStray":
+      return [{ ok: true }, adoptStray(state, command.group, command.node)];
     case "balance":
       return balance(state, command.limit);
     case "joinNode":

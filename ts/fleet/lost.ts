@@ -29,6 +29,13 @@ export function isLost(group: FleetGroup | undefined): boolean {
   );
 }
 
+/** The fleet in which such a group has a node for its member. */
+export function adoptStray(state: FleetState, id: number, node: number): FleetState {
+  const group = groupById(state, id);
+  if (group === undefined || !isLost(group) || !state.nodes.has(node)) return state;
+  return withGroup(state, { ...group, members: [node], version: group.version + 1 });
+}
+
 /** The fleet that knows that a group may have other entries behind an index than it had. */
 export function noteRewind(state: FleetState, id: number, to: number, gap?: Gap): FleetState {
   const group = groupById(state, id);

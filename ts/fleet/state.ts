@@ -40,6 +40,8 @@ export interface FleetNode {
   readonly endsLives?: true;
   /** It knows the alarms of keys. Releases before this one say nothing of it, and do not. */
   readonly knowsAlarms?: true;
+  /** Its release knows the command `adoptStray`. */
+  readonly adoptsStrays?: true;
   /**
    * It can have groups in memory alone, and such as have an election timeout of their own. Releases before
    * this one say nothing of it, and cannot.

@@ -18,7 +18,6 @@ import type { BuildMachine } from "../core/groups.ts";
 import { Dashboard } from "../dashboard/dashboard.ts";
 import { dashboardRoutes } from "../dashboard/routes.ts";
 import { RaftKVError } from "../errors.ts";
-import { FLEET_GROUP } from "../fleet/state.ts";
 import { ANSWERED_LOOK_MS } from "../limits.ts";
 import { type EngineOpener, openEngine } from "../native/engine.ts";
 import { checkOptions } from "../option-values.ts";
@@ -213,7 +212,7 @@ export class NodeLifecycle implements AdministeredNode {
   coreToRecover(): Core {
     const { state } = this;
     const waiting = state.name === "activating" ? state.core : undefined;
-    return waiting?.host.replica(FLEET_GROUP) === undefined ? this.core() : waiting;
+    return waiting?.cluster.isKnown ? waiting : this.core();
   }
 
   /** The node's keyspaces, bound before or after `init`. @throws `NOT_ACTIVE` */

@@ -1,18 +1,20 @@
 /** Survivors of a lost majority that do not know of each other: one has taken the other's place. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { pause } from "../../../ts/client/pause.ts";
+import { Outsiders } from "../../../ts/core/outsiders.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { newNode, scratchDirectory } from "../support/nodes.ts";
-import { addGroups, inPlace, sumModule } from "../support/placement.ts";
+import { addGroups, groupsOf, inPlace, sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 const [FORMER, HEIR] = [2, 3];
 
-/** Of three nodes, which are the seeds, one ends at the sum 1. Its heir has the sum 2 when the other two are lost. */
-async function disaster() {
-  const addresses = await freeAddresses(4);
+/** Nodes by their numbers, of which the first three are the seeds. */
+async function machines() {
+  const addresses = await freeAddresses(5);
   const directories = addresses.map(() => scratchDirectory());
   const start = (at: number, seeds = [0, 1, FORMER]) => {
     const node = newNode({
@@ -34,6 +36,24 @@ async function disaster() {
     await active;
     return node;
   };
+  return { addresses, start, started };
+}
+
+/** Ends nodes for good, and gives what has a survivor go on without them. */
+async function lose(nodes: readonly RaftKVNode[]) {
+  const lostNodes = await Promise.all(nodes.map(({ fleet }) => fleet.nodeName()));
+  await Promise.all(nodes.map((node) => node.close()));
+  return ({ fleet }: RaftKVNode) =>
+    eventually("an open directory", () =>
+      fleet.recoverGroups({ lostNodes, acceptDataLoss: true }).catch((error) => {
+        if (error.code !== "NOT_ACTIVE") throw error;
+      }),
+    );
+}
+
+/** Of three nodes one ends at the sum 1. Its heir has the sum 2 when the other two are lost. */
+async function disaster() {
+  const { addresses, start, started } = await machines();
   const [one, two, former] = await Promise.all([started(0), started(1), started(FORMER)]);
   await addGroups([one, two, former], ["sum"]);
   await inPlace([one, two, former]);
@@ -42,14 +62,7 @@ async function disaster() {
   const heir = await started(HEIR);
   await inPlace([one, two, heir]);
   await add(heir, 2);
-  const lostNodes = await Promise.all([one, two].map(({ fleet }) => fleet.nodeName()));
-  await Promise.all([one.close(), two.close()]);
-  const recover = ({ fleet }: RaftKVNode) =>
-    eventually("an open directory", () =>
-      fleet.recoverGroups({ lostNodes, acceptDataLoss: true }).catch((error) => {
-        if (error.code !== "NOT_ACTIVE") throw error;
-      }),
-    );
+  const recover = await lose([one, two]);
   const isListening = (at: number) =>
     eventually("an answer", () =>
       coreOf(heir)
@@ -100,4 +113,46 @@ it("an heir that was down meanwhile is refused, and keeps what it has", async ()
   await recover(alone.node);
   await alone.active;
   await add(alone.node, 3);
+});
+
+it("an heir that has yet to open its logs is waited for", async () => {
+  const { heir, start, recover } = await disaster();
+  await heir.close();
+  const former = start(FORMER);
+  await pause(1_000);
+  const { status } = Outsiders.prototype;
+  const due = pause(7_000);
+  using _ = vi.spyOn(Outsiders.prototype, "status").mockImplementation(async function (
+    this: Outsiders,
+    ...given
+  ) {
+    return (await Promise.all([status.apply(this, given), due]))[0];
+  });
+  const late = start(HEIR);
+  await recover(former.node);
+  await Promise.all([former.active, late.active]);
+  await add(late.node, 3);
+});
+
+it("a group goes on with a replica that was replaced, asked at a node that has heard that it is out", async () => {
+  const { start, started } = await machines();
+  const nodes = await Promise.all([0, 1, 2, 3, 4].map((at) => started(at)));
+  await addGroups(nodes, ["sum"]);
+  await inPlace(nodes);
+  const holds = (node: RaftKVNode) => groupsOf(node)[0]?.members.includes(coreOf(node).nodeId);
+  const at = nodes.findIndex(holds);
+  const [former] = nodes.splice(at, 1) as [RaftKVNode];
+  await add(former, 1);
+  await former.close();
+  await inPlace(nodes);
+  const witness = nodes.find((node) => !holds(node)) as RaftKVNode;
+  const recover = await lose(nodes.filter(holds));
+  const { node, active } = start(at, [0, 1, 2, 3, 4]);
+  await new Promise((resolve) => node.kv.events.once("warning", resolve));
+  expect((await recover(node))?.groups).toContainEqual(
+    expect.objectContaining({ group: "sum", action: "recovered" }),
+  );
+  await active;
+  await inPlace([node, witness]);
+  await add(witness, 2);
 });
