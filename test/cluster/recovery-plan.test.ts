@@ -41,6 +41,14 @@ describe("a group without its lost members", () => {
     expect(recoveryStep(facts(two, [1])).type).toBe("wait");
   });
 
+  test("does not wait for ever for the vote of a node that has no replica", () => {
+    const stray = [[3, holding(9)]] as const;
+    const late = { isLate: true };
+    expect(recoveryStep(facts(stray, [1])).type).toBe("wait");
+    expect(recoveryStep(facts(stray, [1], [], late))).toMatchObject({ type: "force", node: 3 });
+    expect(recoveryStep(facts([...stray, [2, holding(7)]], [1], [], late)).type).toBe("wait");
+  });
+
   test("begins anew without a purged node, and is not forced past one", () => {
     const memory = { forgets: true, purged: [3] };
     expect(recoveryStep(facts([], [], [3], memory)).type).toBe("lost");

@@ -37,6 +37,8 @@ export interface GroupFacts {
   readonly created: boolean;
   /** Does a node that answers without a replica have lost it, with its memory? */
   readonly forgets: boolean;
+  /** Have the survivors had all the time that an election takes? */
+  readonly isLate?: boolean;
   isLost(node: number): boolean;
   /** Does a node that is not lost give no answer? */
   isSilent(node: number): boolean;
@@ -97,14 +99,15 @@ function wait(why: string, silent: readonly number[] = []): RecoveryStep {
 function couldBeElected(
   candidate: number,
   held: ReadonlyMap<number, Holding>,
-  { isLost, isSilent, forgets }: GroupFacts,
+  { isLost, isSilent, forgets, isLate }: GroupFacts,
 ): boolean {
   const own = held.get(candidate) as Holding;
   if (!own.voterSets.some((voters) => voters.includes(candidate))) return false;
   const wouldVote = (voter: number) => {
     if (isLost(voter) || isSilent(voter)) return false;
     const holding = held.get(voter);
-    return holding === undefined ? !forgets : !isNewer(holding, own);
+    // A candidate has a replica made where there is none, but not by a node that has left the group since.
+    return holding === undefined ? !forgets && !isLate : !isNewer(holding, own);
   };
   return own.voterSets.every((voters) => voters.filter(wouldVote).length * 2 > voters.length);
 }

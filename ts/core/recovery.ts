@@ -268,6 +268,7 @@ export class GroupRecovery {
       hasMoved: group !== groupById(fleet, id),
       created: forgets || (group?.created ?? true),
       forgets,
+      isLate: late,
       purged: forgets
         ? purgedFew(group, (node) => core.fleet.nodes.get(node)?.purged === true)
         : [],
@@ -296,7 +297,7 @@ export class GroupRecovery {
         return outcome(name, "waiting", `${step.why}${advice}; then call recoverGroups again`);
       }
       case "force":
-        return this.force(id, name, step, facts, late);
+        return this.force(id, name, step, facts);
     }
   }
 
@@ -304,25 +305,25 @@ export class GroupRecovery {
     id: number,
     name: string,
     step: { node: number; term: number; members: readonly number[] },
-    { holdings, forgets }: GroupFacts,
-    late: boolean,
+    { holdings, forgets, isLate }: GroupFacts,
   ): Promise<RecoveredGroup | undefined> {
     const { core } = this;
     const { node, members } = step;
     const { lastTerm, lastIndex } = holdings.get(node) as Holding;
-    const term = step.term + (forgets ? 0 : RECOVERY_TERMS);
-    const gap = forgets ? undefined : { lastTerm, lastIndex, term };
+    const term = step.term + RECOVERY_TERMS;
+    const gap = { lastTerm, lastIndex, term };
     // Behind that a log may have entries that were never committed.
     const to = Math.max(...Array.from(holdings.values(), (holding) => holding?.applied ?? 0));
     try {
-      if (id !== FLEET_GROUP) await core.fleetRequest({ type: "noteRewind", group: id, to, gap });
+      if (id !== FLEET_GROUP)
+        await core.fleetRequest({ type: "noteRewind", group: id, to, ...(!forgets && { gap }) });
       await this.survivor.send(
         node,
         { step: "force", group: id, term, members, gap },
         RECOVER_CALL_MS,
       );
     } catch (error) {
-      if (!late) return undefined;
+      if (!isLate) return undefined;
       const reason = error instanceof Error ? error.message : String(error);
       const where = core.nameOf(node);
       return outcome(name, "waiting", `${where} could not take it over (${reason}); call again`);

@@ -1,6 +1,7 @@
 /** What each survivor does for a recovery (`recovery.ts`): it says what it holds, and takes groups over. */
 import { isEstablished } from "../client/established.ts";
 import type { Holding } from "../cluster/recovery-plan.ts";
+import { RaftKVError } from "../errors.ts";
 import type { Gap } from "../fleet/gaps.ts";
 import { FLEET_GROUP } from "../fleet/state.ts";
 import { LOST_CALL_MS } from "../limits.ts";
@@ -25,7 +26,8 @@ interface Force {
   readonly group: number;
   readonly term: number;
   readonly members: readonly number[];
-  readonly gap?: Gap | undefined;
+  /** Earlier releases do not say. */
+  readonly gap?: Gap;
 }
 
 /** What a node holds, group by group. */
@@ -36,6 +38,7 @@ export class Survivor {
   private readonly core: CoreView;
   private readonly cluster: ClusterOfNode;
   private readonly groups: LocalGroups;
+  private readonly forcing = new Set<number>();
 
   constructor(core: CoreView, cluster: ClusterOfNode, groups: LocalGroups) {
     this.core = core;
@@ -59,7 +62,7 @@ export class Survivor {
       case "holdings":
         return this.holdings(request.groups);
       case "force":
-        return this.forceHere(request);
+        return this.forceOnce(request);
     }
   }
 
@@ -91,6 +94,21 @@ export class Survivor {
       return { term, lastTerm, lastIndex, applied, voterSets, members, bound, established };
     } catch {
       return null;
+    }
+  }
+
+  /** Operators may ask at several nodes. A second time would take the group from the leader that it has by then. */
+  private async forceOnce(force: Force): Promise<void> {
+    const { group, gap } = force;
+    const overtaken = new RaftKVError("NO_LEADER", "another recovery is ahead of this one");
+    if (this.forcing.has(group)) throw overtaken;
+    this.forcing.add(group);
+    try {
+      const end = gap && (await this.core.engine.logEnd(group));
+      if (end && end.lastTerm > gap.lastTerm) throw overtaken;
+      await this.forceHere(force);
+    } finally {
+      this.forcing.delete(group);
     }
   }
 

@@ -45,7 +45,7 @@ export type FleetCommand =
       readonly type: "noteRewind";
       readonly group: number;
       readonly to: number;
-      readonly gap?: Gap | undefined;
+      readonly gap?: Gap;
     }
   /** A group that has lost all its members goes on with a former one. Only where all nodes know this command. */
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }

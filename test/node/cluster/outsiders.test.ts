@@ -134,7 +134,7 @@ it("an heir that has yet to open its logs is waited for", async () => {
   await add(late.node, 3);
 });
 
-it("a group goes on with a replica that was replaced, asked at a node that has heard that it is out", async () => {
+it("a group goes on with a replica that was replaced, and grows to a node that it had left since", async () => {
   const { start, started } = await machines();
   const nodes = await Promise.all([0, 1, 2, 3, 4].map((at) => started(at)));
   await addGroups(nodes, ["sum"]);
@@ -142,17 +142,23 @@ it("a group goes on with a replica that was replaced, asked at a node that has h
   const holds = (node: RaftKVNode) => groupsOf(node)[0]?.members.includes(coreOf(node).nodeId);
   const at = nodes.findIndex(holds);
   const [former] = nodes.splice(at, 1) as [RaftKVNode];
+  const witness = nodes.find(holds) as RaftKVNode;
   await add(former, 1);
   await former.close();
+  for (let sum = 2; sum < 20; sum++) await add(witness, sum);
   await inPlace(nodes);
-  const witness = nodes.find((node) => !holds(node)) as RaftKVNode;
+  const name = await witness.fleet.nodeName();
+  await witness.fleet.admin.drain(name);
+  await inPlace(nodes);
   const recover = await lose(nodes.filter(holds));
   const { node, active } = start(at, [0, 1, 2, 3, 4]);
+  // It has heard that it is out, and has no replica of the fleet.
   await new Promise((resolve) => node.kv.events.once("warning", resolve));
   expect((await recover(node))?.groups).toContainEqual(
     expect.objectContaining({ group: "sum", action: "recovered" }),
   );
   await active;
-  await inPlace([node, witness]);
+  await witness.fleet.admin.drain(name, { undo: true });
+  await inPlace([witness, node]);
   await add(witness, 2);
 });

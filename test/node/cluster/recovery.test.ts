@@ -1,6 +1,7 @@
 /** Nodes are lost for good, and an operator has the cluster go on without them. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { newNode, scratchDirectory } from "../support/nodes.ts";
@@ -189,4 +190,18 @@ it("a survivor that was started anew recovers, grows, and refuses the lost ones"
     for (const name of NAMES) expect(await node.fleet.query(name, "get")).toBe(2);
   }
   await addToAll(added[0] as RaftKVNode, 3);
+});
+
+it("that is asked for many times at once takes each group over once", async () => {
+  const { nodes } = await startCluster(3, {}, scratchDirectory);
+  await addGroups(nodes, NAMES);
+  await inPlace(nodes);
+  const [survivor, ...lost] = nodes as [RaftKVNode, ...RaftKVNode[]];
+  const lostNodes = await namesOf(lost);
+  await Promise.all(lost.map((node) => node.close()));
+  const forced = vi.spyOn(coreOf(survivor).engine, "recoverGroup");
+  const recover = () => survivor.fleet.recoverGroups({ lostNodes, acceptDataLoss: true });
+  await Promise.all([recover(), recover(), recover()]);
+  expect(forced).toHaveBeenCalledTimes(NAMES.length + 1);
+  await addToAll(survivor, 1);
 });

@@ -92,7 +92,7 @@ pub(crate) async fn create_wanted(
     membership: Option<LogId>,
     descriptor: Bytes,
 ) -> Result<(), EngineError> {
-    let membership = membership.map(|membership| membership.index);
+    let membership = membership.map(|membership| (membership.term, membership.index));
     if let Some(removal) = removal_of(&shared.log(id))?
         && !removal.may_return(membership)
     {

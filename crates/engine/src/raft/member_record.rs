@@ -40,11 +40,14 @@ impl Removal {
         matches!(self, Removal::LeftOut(None))
     }
 
-    /// Whether a leader's membership shows that it has a member here again.
-    pub(crate) fn may_return(&self, membership: Option<u64>) -> bool {
+    /// Whether term and index of a leader's membership show that it has a member here again. After
+    /// a recovery a later one may have a lower index.
+    pub(crate) fn may_return(&self, membership: Option<(u64, u64)>) -> bool {
         match self {
             Removal::Gone => false,
-            Removal::LeftOut(left) => membership > left.as_ref().map(|left| left.index),
+            Removal::LeftOut(left) => {
+                membership > left.map(|left| (left.leader_id.term, left.index))
+            }
         }
     }
 }
@@ -201,10 +204,10 @@ mod tests {
 
     #[test]
     fn a_member_returns_only_by_a_newer_membership() {
-        assert!(!Removal::Gone.may_return(Some(100)));
+        assert!(!Removal::Gone.may_return(Some((1, 100))));
         let left = Removal::LeftOut(Some(log_id(1, 10)));
-        assert!(!left.may_return(Some(10)) && !left.may_return(None));
-        assert!(left.may_return(Some(11)));
+        assert!(!left.may_return(Some((1, 10))) && !left.may_return(None));
+        assert!(left.may_return(Some((1, 11))) && left.may_return(Some((2, 5))));
         assert!(is_older(Some((2, 9)), &log_id(2, 10)) && is_older(None, &log_id(0, 0)));
         assert!(!is_older(Some((3, 1)), &log_id(2, 10)));
     }
