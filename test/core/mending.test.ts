@@ -26,7 +26,10 @@ function surveying(call: (node: number, request: { step: string }) => unknown) {
       return fleet.state;
     },
   } as never;
-  const outsiders = { rollCall: () => ({ named: [1, 2, 3], present: [] }), takenIn: () => {} };
+  const outsiders = {
+    rollCall: () => ({ named: [1, 2, 3], present: [] }),
+    takenIn: async () => {},
+  };
   const cluster = { isJoined: true, joinedAgain: () => {}, outsiders };
   const recovery = new GroupRecovery(core, cluster as never, {} as never);
   const drain = () => fleet.send({ type: "drainNode", node: members[0]!, drained: true });

@@ -20,7 +20,7 @@ import {
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
-import { isPartOf } from "../fleet/group.ts";
+import { type FleetGroup, isPartOf } from "../fleet/group.ts";
 import { isLost, SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
 import {
@@ -75,7 +75,7 @@ export class GroupRecovery {
     const [fleet] = await this.treatAll(
       lost,
       () => [FLEET_GROUP],
-      () => this.survey(all()),
+      () => this.survey(all(), [FLEET_GROUP]),
     );
     if (fleet?.action === "lost") throw new RaftKVError("NO_LEADER", NO_FLEET);
     if (fleet?.action === "waiting") {
@@ -83,20 +83,14 @@ export class GroupRecovery {
     }
     await this.cluster.joinedAgain();
     await this.catchUp();
-    await this.cluster.outsiders.takenIn(all());
-    const affected = () => {
-      const groups = [...core.fleet.groups.values()].filter(({ state }) => state === "active");
-      return groups.map(({ id }) => id).filter((id) => id !== FLEET_GROUP);
-    };
-    const groups = await this.treatAll(lost, affected, async () => {
-      const survey = await this.survey(this.survivors(lost));
-      // A member that has just joined is not to be taken for an outsider.
-      await this.catchUp();
-      return survey;
-    });
+    // Programs that start wait for the directory only so long.
+    const groups = await Promise.all([
+      this.treatOthers(lost, true),
+      this.cluster.outsiders.takenIn(all()).then(() => this.treatOthers(lost, false)),
+    ]);
     await core.fleetCommand({ type: "dropLostNodes", nodes: [...lost] });
     await this.adoptStrays(lost);
-    const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups];
+    const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups.flat()];
     return { droppedNodes: names, groups: concerned };
   }
 
@@ -116,13 +110,28 @@ export class GroupRecovery {
     return actions;
   }
 
+  /** Treats the system's groups but for the fleet, or those of programs. */
+  private treatOthers(lost: ReadonlySet<number>, ofSystem: boolean): Promise<RecoveredGroup[]> {
+    const isMeant = ({ id, state, system }: FleetGroup) =>
+      state === "active" && system === ofSystem && id !== FLEET_GROUP;
+    const affected = () =>
+      this.core.fleet.groups.values().flatMap((it) => (isMeant(it) ? [it.id] : []));
+    return this.treatAll(lost, affected, async () => {
+      const survey = await this.survey(this.survivors(lost), ofSystem ? affected() : undefined);
+      // A member that has just joined is not to be taken for an outsider.
+      await this.catchUp();
+      return survey;
+    });
+  }
+
   /** A group may have gone on with a replica that was replaced while its node was away. */
   private async adoptStrays(lost: ReadonlySet<number>): Promise<void> {
     const { groups, nodes } = this.core.fleet;
     const ids = groups.values().flatMap((group) => (isLost(group) ? [group.id] : []));
     if (ids.length === 0 || [...nodes.values()].some((node) => !node.adoptsStrays)) return;
     for (const [group, holdings] of (await this.survey(this.survivors(lost), ids)).byGroup) {
-      const node = newest(holdings)?.[0];
+      // One that has just taken it over may not be open yet.
+      const node = [...holdings].find(([, it]) => it === null)?.[0] ?? newest(holdings)?.[0];
       if (node !== undefined) await this.core.fleetCommand({ type: "adoptStray", group, node });
     }
   }
@@ -140,8 +149,10 @@ export class GroupRecovery {
     for (;;) {
       this.core.checkOpen();
       const roll = await outsiders.rollCall();
+      // Earlier releases name nobody in a roll call.
+      const logs = (await this.survey([...roll.present], [FLEET_GROUP])).byGroup.get(FLEET_GROUP);
       try {
-        return { ...roll, lost: this.resolve(names, roll.named) };
+        return { ...roll, lost: this.resolve(names, new Set([...roll.named, ...membersIn(logs)])) };
       } catch (error) {
         if (this.cluster.isJoined || patience.isOver()) throw error;
         await pause(LOST_NAMES_POLL_MS);
@@ -260,8 +271,7 @@ export class GroupRecovery {
     const holdings = byGroup.get(id) ?? new Map<number, Holding | null>();
     const forgets = group !== undefined && isInMemory(group);
     // Who has no place in the fleet has none in a group. Of the fleet itself the newest log says that.
-    const placed =
-      id === FLEET_GROUP ? [...asked, ...(newest(holdings)?.[1].members ?? [])] : asked;
+    const placed = id === FLEET_GROUP ? [...asked, ...membersIn(holdings)] : asked;
     const facts: GroupFacts = {
       holdings,
       known: holdersOf(core.fleet, id),
@@ -335,6 +345,11 @@ export class GroupRecovery {
       `${lastIndex}; later ones that only lost nodes had are gone`;
     return { ...outcome(name, "recovered", explanation), node: from, lastIndex };
   }
+}
+
+/** Those that the newest log names. */
+function membersIn(holdings: GroupFacts["holdings"] = new Map()): readonly number[] {
+  return newest(holdings)?.[1].members ?? [];
 }
 
 function outcome(
