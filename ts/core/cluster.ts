@@ -333,6 +333,7 @@ export class ClusterOfNode {
       hasFleet: () => this.fleetStored,
       found: () => this.found(),
       openStored: async () => {
+        await outsiders.keepEndOfFleet();
         this.groups.openStored();
         if (core.host.replica(FLEET_GROUP) !== undefined) return;
         await this.context.openFleet(() => engine.bindGroup(FLEET_GROUP));

@@ -19,6 +19,7 @@ import {
   JOIN_RETRY_MS,
   OUTSIDERS_MAX,
   OUTSIDERS_WAIT_MS,
+  STRANGERS_KEPT_MS,
   UNREACHABLE_AFTER_MS,
 } from "../limits.ts";
 import type { AddressBook, Addresses } from "./addresses.ts";
@@ -56,8 +57,8 @@ export class Outsiders {
   private readonly core: CoreView;
   private readonly context: OutsiderContext;
   private readonly openedAt = performance.now();
-  /** Where those are that this node has met, the latest last. */
-  private readonly met = new Map<number, string>();
+  /** Where and when this node has met some, the latest last. */
+  private readonly met = new Map<number, { address: string; at: number }>();
   /** Outlasts the replica, which is deleted when it hears that it is no member. */
   private endOfFleet: LogEnd | null = null;
   /** That of the fleet's own group, which can note it only once it goes on. */
@@ -70,13 +71,19 @@ export class Outsiders {
 
   /** As good as seeds. */
   get addresses(): string[] {
-    return [...this.met.values()];
+    return this.metLately().map(([, address]) => address);
+  }
+
+  /** To be called before the fleet's replica can hear of others. */
+  async keepEndOfFleet(): Promise<void> {
+    const end = await this.core.engine.logEnd(FLEET_GROUP).catch(() => null);
+    this.endOfFleet = end ?? this.endOfFleet;
   }
 
   /** Asks the node at an address who it is. @throws `CLUSTER_MISMATCH` where a log here ends in one of its gaps */
   async status(seed: string, timeoutMs: number): Promise<SeedStatus> {
     const { engine } = this.core;
-    this.endOfFleet = (await engine.logEnd(FLEET_GROUP).catch(() => null)) ?? this.endOfFleet;
+    await this.keepEndOfFleet();
     const { node, reply } = await this.ask(seed, timeoutMs);
     for (const [group, gaps] of reply.gaps ?? []) {
       const end = group === FLEET_GROUP ? this.endOfFleet : await engine.logEnd(group);
@@ -161,9 +168,15 @@ export class Outsiders {
     const { met, core } = this;
     met.delete(node);
     if (node === core.nodeId || core.fleet.nodes.has(node)) return false;
-    met.set(node, address);
+    met.set(node, { address, at: performance.now() });
     for (const oldest of met.keys()) if (met.size > OUTSIDERS_MAX) met.delete(oldest);
     return true;
+  }
+
+  /** Later an address may be that of a node of another cluster. */
+  private metLately(): Addresses {
+    const lately = [...this.met].filter(([, { at }]) => performance.now() - at < STRANGERS_KEPT_MS);
+    return lately.map(([node, { address }]) => [node, address]);
   }
 
   private async known(): Promise<Addresses> {
@@ -172,7 +185,7 @@ export class Outsiders {
     const status = await engine.groupStatus(FLEET_GROUP).catch(() => undefined);
     const known = new Map(status?.members.map(({ node, address }) => [node, address]));
     for (const { id, address } of fleet.nodes.values()) known.set(id, address ?? "");
-    return [...known, ...this.context.addresses.known, ...this.met];
+    return [...known, ...this.context.addresses.known, ...this.metLately()];
   }
 }
 
