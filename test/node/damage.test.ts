@@ -268,10 +268,6 @@ it("that a node stored while it was alone comes back from those that have joined
 it.each([
   ["written over", damage],
   ["deleted", (dataDir: string) => rmSync(largestIn(dataDir))],
-  [
-    "deleted with its folder",
-    (dataDir: string) => rmSync(join(dataDir, "snapshots"), { recursive: true, maxRetries: 3 }),
-  ],
 ])("that is in memory is stored anew when its file was %s", async (_, harm) => {
   const dataDir = scratchDirectory();
   const options = { memory: 16 * MEMORY, replicaCheckInterval: 2, logger: null };

@@ -55,13 +55,7 @@ impl SnapshotHome {
             SnapshotHome::Memory(snapshots) => {
                 Ok(UnfinishedSnapshot::in_memory(name, Arc::clone(snapshots)))
             }
-            SnapshotHome::Directory(folder) => {
-                // Somebody may have deleted it to make room. Not so a whole directory: that is no journal any more.
-                if !folder.exists() && folder.with_file_name("log").is_dir() {
-                    make_folder(folder)?;
-                }
-                UnfinishedSnapshot::in_folder(name, folder)
-            }
+            SnapshotHome::Directory(folder) => UnfinishedSnapshot::in_folder(name, folder),
         }
     }
 
