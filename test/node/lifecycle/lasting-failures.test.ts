@@ -2,7 +2,7 @@
 import { afterEach, expect, it, vi } from "vitest";
 import { LocalFleet } from "../../../ts/core/local-fleet.ts";
 import type { KeyspaceEntry } from "../../../ts/directory/state.ts";
-import { FLEET_NAME } from "../../../ts/fleet/state.ts";
+import { emptyFleet, FLEET_NAME } from "../../../ts/fleet/state.ts";
 import { RaftKVError } from "../../../ts/index.ts";
 import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
 import { served } from "../../../ts/node/shard-waits.ts";
@@ -44,6 +44,7 @@ it("asks less and less often for the leader of a keyspace that a program opens",
   const core = {
     reads,
     engine: { damaged: () => null },
+    fleet: emptyFleet(),
     host: { replica: () => undefined },
     checkFollows() {},
   };
