@@ -259,7 +259,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range stay where it was",
     put: () => patch(Sessions.prototype, "within", () => () => []),
     breach: /took effect 2 times|sessions of .* differ/,
-    seed: 75,
+    seed: 28,
   },
   {
     name: "a range is opened without its certificate, and without what changed last",

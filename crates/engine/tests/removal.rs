@@ -178,10 +178,14 @@ fn wanted(index: u64) -> Bytes {
 }
 
 fn wanted_of(group: u32, index: u64) -> Bytes {
+    wanted_in(group, 9, index)
+}
+
+fn wanted_in(group: u32, term: u64, index: u64) -> Bytes {
     let mut body = BytesMut::new();
     body.put_u32_le(group);
     body.put_u8(1);
-    body.put_u64_le(9);
+    body.put_u64_le(term);
     body.put_u64_le(1);
     body.put_u64_le(index);
     body.put_slice(b"machine");
@@ -319,7 +323,7 @@ async fn a_member_that_comes_back_keeps_its_vote_and_knows_how_far_its_log_reach
     for restarts in 0..2 {
         let engine = cluster.node(2).engine.clone();
         // A leader that missed the removal, and one that came later.
-        let late = engine.answer_call(77, 1, wanted(1)).await;
+        let late = engine.answer_call(77, 1, wanted_in(GROUP, term, 1)).await;
         assert_eq!(late.is_err(), restarts == 0);
         engine
             .answer_call(77, 1, wanted(floor + 100))
