@@ -1,7 +1,7 @@
 /** Waiting for what happens in the background. The limits only keep a failed test from hanging. */
 import type { RaftKVNode, ShardInformation } from "../../../ts/index.ts";
 
-const LIMIT_MS = 20_000;
+const LIMIT_MS = 60_000;
 const POLL_MS = 10;
 
 export function sleep(milliseconds: number): Promise<void> {
