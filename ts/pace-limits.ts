@@ -14,7 +14,11 @@ export const PACE_WINDOW_MS = 20;
 export const TIMED_FROM_LINES = 4;
 /** Between two of its commits a shard runs commands on values of so many bytes, however full the heap is. */
 export const ADMITTED_BYTES_MIN: number = 256 * 1024;
-/** With so many bytes of a shard on their way through the log, commands on further keys wait. */
+/** Commands on further keys wait once so many bytes of a shard are on their way through the log, */
+export const LOGGING_BYTES_MIN: number = 512 * 1024;
+/** beyond what it has committed within so many milliseconds, or twice as many, */
+export const LOGGING_SPAN_MS = 200;
+/** or so many in all. */
 export const LOGGING_BYTES_MAX: number = 16 * 1024 * 1024;
 /** A value of up to so many bytes stays in the heap while its key waits for room there. */
 export const LIGHT_VALUE_BYTES_MAX = 1024;

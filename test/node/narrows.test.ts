@@ -2,11 +2,11 @@
 import { expect, it, vi } from "vitest";
 import type { NodeOptions } from "../../ts/index.ts";
 import { freeAddresses } from "./support/cluster.ts";
-import { letters, logBytesIn, MIB, open, write } from "./support/letters.ts";
+import { KEYS_PER_MIB, letters, logBytesIn, MIB, open, write } from "./support/letters.ts";
 import { Narrows } from "./support/narrows.ts";
 import { scratchDirectory } from "./support/nodes.ts";
 import { cutOff } from "./support/placement.ts";
-import { eventually, sleep } from "./support/waiting.ts";
+import { eventually } from "./support/waiting.ts";
 
 /** Three nodes, of which the first leads, and the last one is behind narrows. */
 async function withNarrows(more: NodeOptions = {}) {
@@ -81,34 +81,61 @@ it("has other groups wait behind little of what shards have missed, and tells ho
   cutOff(last, [first, second]);
   // Too little for a snapshot.
   for (const name of names) await write(first, [0, 7], "a", name);
-  /** Lets some 2 MB pass in a second until something is so; how many that were. */
-  const trickle = async (isSo: (bytes: number) => Promise<boolean> | boolean) => {
-    const before = narrows.passed;
-    await eventually(
-      "a slow catching up",
-      async () => {
-        narrows.allow(0);
-        await sleep(30);
-        return isSo(narrows.passed - before);
-      },
-      120_000,
-    );
-    return narrows.passed - before;
-  };
   narrows.allow(0);
   cutOff(last, []);
-  await trickle((bytes) => bytes > 2 * MIB);
+  await narrows.trickle((bytes) => bytes > 2 * MIB);
   await first.kv.command("kv", 0, "n");
   const isThere = async () =>
     (await last.kv.query("kv", 0, null, { consistency: "stale" })) === "n";
-  expect(await trickle(isThere)).toBeLessThan(6 * MIB);
+  expect(await narrows.trickle(isThere)).toBeLessThan(6 * MIB);
 
   const lag = async () =>
     Number(/^raftkv_replica_lag_seconds (.*)/m.exec(await last.fleet.metrics())?.[1]);
-  await trickle(async () => (await lag()) > 10);
+  await narrows.trickle(async () => (await lag()) > 10);
   expect((await last.fleet.admin.status()).problems.join()).toMatch(
     /up to \d+ s behind its leader/,
   );
   await agree();
   await eventually("health", async () => (await first.fleet.admin.status()).healthy);
 });
+
+it.each(["leader", "follower"])(
+  "a %s's burst that fills the line holds up no other shard",
+  async (from) => {
+    const { first, second, last, narrows } = await withNarrows({
+      memory: "1 GiB",
+      electionTimeout: 10_000,
+    });
+    const command = vi.fn<typeof letters.command>((_text, _size, _key, text) => [
+      null,
+      1,
+      text ?? "",
+      1,
+    ]);
+    const names = ["a", "b", "c", "d", "e", "f"];
+    const leader = await (from === "leader" ? first : last).fleet.nodeName();
+    for (const name of names) {
+      for (const { kv } of [first, second, last])
+        await kv.openKeyspace(name, { ...letters, command }, null, { maxShards: 1 });
+      await first.fleet.admin.transferLeader(`${name}_0`, leader);
+    }
+    await eventually("equal replicas", async () => (await first.fleet.admin.verify()).verified);
+    // The majority is behind the narrows.
+    cutOff(second, [first]);
+    narrows.allow(0);
+    const [text, patient] = ["x".repeat(MIB / KEYS_PER_MIB), { timeout: 300_000 }];
+    const burst = Array.from({ length: 48 * KEYS_PER_MIB }, (_, key) =>
+      first.kv.command(names[key % names.length]!, key, text, patient),
+    );
+    const before = await narrows.trickle((bytes) => bytes > MIB);
+    const told = vi.fn();
+    void first.kv.command("kv", 0, "n", patient).then(told);
+    const behind = await narrows.trickle(() => told.mock.calls.length > 0);
+    const ahead = command.mock.calls.length * text.length - before - behind;
+    narrows.allow(Number.POSITIVE_INFINITY);
+    await Promise.all(burst);
+    expect(behind).toBeLessThan(4 * MIB);
+    expect(ahead).toBeLessThan(8 * MIB);
+    expect(command).toHaveBeenCalledTimes(burst.length);
+  },
+);

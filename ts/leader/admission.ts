@@ -1,12 +1,18 @@
 /**
  * Has commands on further keys of a shard wait while values and results take twice the room that they have in the heap: those that
  * commands have run on cannot be forgotten until they are committed. So they do while much is on its way through the log: what
- * has run cannot be taken back, and all that follows would wait behind it.
+ * has run cannot be taken back, and all that follows would wait behind it, a hand-over too.
  *
  * A shard waits only for its own entries, and behind each it has a little room of its own. So it always goes on, whatever
  * holds others up.
  */
-import { ADMITTED_BYTES_MIN, LIGHT_VALUE_BYTES_MAX, LOGGING_BYTES_MAX } from "../limits.ts";
+import {
+  ADMITTED_BYTES_MIN,
+  LIGHT_VALUE_BYTES_MAX,
+  LOGGING_BYTES_MAX,
+  LOGGING_BYTES_MIN,
+  LOGGING_SPAN_MS,
+} from "../limits.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
 
@@ -27,6 +33,13 @@ export class Admission {
   /** Bytes of the entries that are on their way, and of what lines bring that have yet to be written. */
   private logging = 0;
   private brought = 0;
+  /** Bytes of those lines' values. Only a text's are known: others count as a part of the last entry did. */
+  private values = 0;
+  private perPart = 0;
+  /** Bytes that were committed since a moment, and in the span before. */
+  private since = 0;
+  private lately = 0;
+  private before = 0;
   /** The keys that wait for their turn. */
   waiting: LiveKey[] = [];
   /** Has one of them kept a heavy value? */
@@ -52,7 +65,8 @@ export class Admission {
   }
 
   private get isLogBehind(): boolean {
-    return this.logging + this.brought > LOGGING_BYTES_MAX;
+    const room = Math.min(LOGGING_BYTES_MIN + this.lately + this.before, LOGGING_BYTES_MAX);
+    return this.logging + this.brought + this.values > room;
   }
 
   /** May a line begin on a key? If not, the key goes on in its turn. */
@@ -74,21 +88,30 @@ export class Admission {
     if (left > LIGHT_VALUE_BYTES_MAX && left > key.bytes) this.context.weighed(key, left);
     this.bytes += key.bytes;
     this.brought += brought - before;
+    if (key.count <= 1 && key.change === "set")
+      this.values += typeof value === "string" ? kept : this.perPart;
   }
 
-  /** An entry of so many bytes is on its way. */
-  wrote(bytes: number): void {
+  /** An entry of so many bytes and parts is on its way. */
+  wrote(bytes: number, parts: number): void {
     this.bytes += bytes;
     this.logging += bytes;
-    this.brought = 0;
+    this.brought = this.values = 0;
+    if (parts > 0) this.perPart = (bytes / parts) | 0;
   }
 
   /** One of so many was committed. */
-  committed(bytes: number): void {
+  committed(bytes: number, now: number): void {
     const { waiting, context } = this;
     this.bytes = 0;
     this.hasHeavy = false;
     this.logging -= bytes;
+    if (now - this.since >= LOGGING_SPAN_MS) {
+      this.before = now - this.since < 2 * LOGGING_SPAN_MS ? this.lately : 0;
+      this.lately = 0;
+      this.since = now;
+    }
+    this.lately += bytes;
     if (waiting.length === 0 || this.isLogBehind) return;
     this.waiting = [];
     context.heap.trim();
@@ -100,7 +123,7 @@ export class Admission {
 
   /** Forgets all. */
   clear(): void {
-    this.bytes = this.logging = this.brought = 0;
+    this.bytes = this.logging = this.brought = this.values = 0;
     this.hasHeavy = false;
     this.waiting = [];
   }

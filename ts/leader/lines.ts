@@ -320,7 +320,7 @@ export class Lines {
     index: number,
     since: number,
     effects: ReadonlyMap<number, Effect>,
-    toldAt?: number,
+    toldAt: number = performance.now(),
   ): void {
     const { parts, first, round, bytes, onTold } = this.written.take(number);
     this.context.crowd.arrived(round);
@@ -340,7 +340,8 @@ export class Lines {
       else this.refused(part, answersIn(effects, place, end));
       place = end;
     }
-    this.admission.committed(bytes);
+    this.overtime.isShort ||= !this.admission.isIdle;
+    this.admission.committed(bytes, toldAt);
     this.overtime.committed();
     onTold?.();
     this.tellIdle();
@@ -485,7 +486,7 @@ export class Lines {
     }
     const written = end - from === parts.length ? parts : parts.slice(from, end);
     this.pace.wrote(end - from);
-    this.admission.wrote(writer.length);
+    this.admission.wrote(writer.length, end - from);
     const number = this.written.add(written, first, crowd.wrote(), writer.length);
     writer.propose(engine, group, number);
     return end;

@@ -34,7 +34,7 @@ export class Overtime implements LeftOver {
   private readonly lineSlice = new Slice();
   /** The keys that wait for their turn. */
   waiting: LiveKey[] = [];
-  /** Has a command had to wait for time, or for a further line, since the last commit? */
+  /** Has a command had to wait for time, room or a further line since the last commit? */
   isShort = false;
 
   constructor(context: OvertimeContext) {

@@ -26,6 +26,18 @@ pub const ENCODE_BUFFER_BYTES: usize = 8 * 1024;
 /// Bytes that may wait to be sent to a peer; one item of any length may wait alone.
 pub const QUEUE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Bytes on their way to a peer that never fill its line.
+pub const WINDOW_BYTES_MIN: u64 = 128 * 1024;
+
+/// Nor does what it takes in so much time beyond its round trips: threads that wait for a core shall not leave it idle.
+pub const WINDOW_SLACK: Duration = Duration::from_millis(30);
+
+/// Pings among as many bytes as fill it.
+pub const WINDOW_MARKS: u64 = 8;
+
+/// Pings without an answer that are remembered.
+pub const WINDOW_MARKS_MAX: usize = 256;
+
 /// Items that may wait to be sent to a peer.
 pub const QUEUE_ITEMS_MAX: usize = 64 * 1024;
 

@@ -84,6 +84,13 @@ impl Peer {
             .request(group, kind)
     }
 
+    /// What to wait for before something long is sent, so that heartbeats and queries are not behind seconds of it; `None`:
+    /// the line is not full. Those that wait go on one by one, in their order, or all when the stream ends.
+    #[must_use]
+    pub fn turn(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.lane.outbox(&self.core, true).ok()?.turn()
+    }
+
     /// Asks the peer's member of a group.
     pub fn request(
         &self,

@@ -51,7 +51,8 @@ pub struct RoundTrips {
     pub node: u64,
     /// It can be called.
     pub up: bool,
-    /// The longest that one waited for an answer; `None`: none came.
+    /// The longest that one waited for an answer; `None`: none came. Behind much that this node has sent, half of
+    /// the time counts: with that load any other one would wait too.
     pub longest: Option<Duration>,
 }
 
@@ -91,7 +92,7 @@ impl Counters {
         self.round_trip_nanoseconds
             .store(nanoseconds, Ordering::Relaxed);
         let mut longest = self.longest_round_trip.lock();
-        *longest = longest.max(Some(waited.max(round_trip)));
+        *longest = longest.max(Some(waited));
     }
 
     /// How long the last answered ping took.

@@ -64,6 +64,25 @@ async fn a_dead_peer_costs_nothing_and_calls_fail_at_once() {
     assert_eq!(a.handler.states(2).len(), 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn turns_come_with_what_arrives_and_with_the_end_of_the_stream() {
+    let (a, b) = (start(1), start(2));
+    let peer = a.peer(&b);
+    works(&peer).await;
+    assert!(peer.turn().is_none());
+    let fill = || loop {
+        drop(peer.request(1, numbered(1, 8_000_000), soon()));
+        if let Some(turns) = peer.turn().zip(peer.turn()) {
+            return join_all(<[_; 2]>::from(turns));
+        }
+    };
+    within(fill()).await;
+    assert!(matches!(a.handler.states(2)[..], [PeerState::Up]));
+    let turns = fill();
+    a.transport.close().await;
+    within(turns).await;
+}
+
 /// The system takes connections for a process that stands still, and nothing answers on them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_stands_still_from_the_beginning_holds_nobody_up() {

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { onTestFinished } from "vitest";
+import { eventually } from "./waiting.ts";
 
 /** So far into a connection stands the address of who has dialled, and no other. */
 const HELLO_BYTES = 256;
@@ -36,6 +37,18 @@ export class Narrows {
   allow(bytes: number): void {
     this.limit = this.passed + bytes;
     for (const socket of this.sockets) socket.resume();
+  }
+
+  /** Lets some 2 MB pass in a second until something is so; how many that were. */
+  async trickle(isSo: (bytes: number) => Promise<boolean> | boolean): Promise<number> {
+    const before = this.passed;
+    const look = async () => {
+      this.allow(0);
+      await sleep(30);
+      return isSo(this.passed - before);
+    };
+    await eventually("enough to have trickled", look, 120_000);
+    return this.passed - before;
   }
 
   /** Has answers come so many milliseconds later: all, or those to the node that says, without TLS, that it has an address. */

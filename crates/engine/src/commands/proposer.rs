@@ -125,7 +125,7 @@ impl Proposer {
                         self.propose(group, &to).await
                     }
                     _ => {
-                        while let Some(proposal) = to.queue().next() {
+                        while let Some(proposal) = self.next(&to) {
                             self.send_on(&to, proposal);
                         }
                         self.time_row(&to);
@@ -154,7 +154,7 @@ impl Proposer {
             return;
         }
         propose_written(group, raft).await;
-        while let Some(proposal) = group.queue.next() {
+        while let Some(proposal) = self.next(to) {
             replica.sleep.touch();
             if replica.sends_on() {
                 self.send_on(to, proposal);
@@ -179,6 +179,12 @@ impl Proposer {
             }
         }
         self.time_row(to);
+    }
+
+    /// On a full line to its leader a group has one entry at a time: the end of that lists it again.
+    fn next(&self, to: &Destination) -> Option<Proposal> {
+        let waits = to.queue().flight.count() > 0 && self.links.turn(to.leader()).is_some();
+        if waits { None } else { to.queue().next() }
     }
 
     /// Has what waits behind a row that broke off refused, should that take too long.

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::{Semaphore, mpsc};
@@ -89,6 +90,11 @@ impl Links {
     pub(crate) fn request(&self, to: &Member, group: u32, request: Request) -> Answer<Response> {
         let peers = self.peers.get();
         peers.map_or_else(alone, |peers| peers.request(to, group, request))
+    }
+
+    /// See [`Peers::turn`].
+    pub(crate) fn turn(&self, node: u64) -> Option<BoxFuture<'static, ()>> {
+        self.peers.get()?.turn(node)
     }
 
     /// The room on the way to a node for entries that it has missed, in bytes.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use raft_kv_transport::{
     CallError, NodeName, Peer, RefusalReason, Request, Response, SnapshotError, Transport,
@@ -195,6 +196,10 @@ impl Peers for Nodes {
         let wait = REQUEST_WAIT + Duration::from_secs(bytes / REQUEST_BYTES_A_SECOND);
         let answer = peer.request(group, request, until(wait));
         answer.map(|answer| answer.map_err(peer_error)).boxed()
+    }
+
+    fn turn(&self, node: u64) -> Option<BoxFuture<'static, ()>> {
+        Some(self.peers.read().get(&node)?.turn()?.boxed())
     }
 
     fn snapshot(&self, node: &Member, header: Bytes, pieces: Pieces) -> Answer<Bytes> {

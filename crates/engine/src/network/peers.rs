@@ -54,6 +54,11 @@ pub trait Peers: Send + Sync + 'static {
     /// Sends a request to the member of `group` on a node.
     fn request(&self, node: &Member, group: u32, request: Request) -> Answer<Response>;
 
+    /// What further entries wait for, if the line to a node is full.
+    fn turn(&self, _node: u64) -> Option<BoxFuture<'static, ()>> {
+        None
+    }
+
     /// Sends a snapshot; see [`Engine::deliver_snapshot`](crate::Engine). Apart from requests, and
     /// only as quickly as the node takes it. Ends also when the node goes away.
     fn snapshot(&self, node: &Member, header: Bytes, pieces: Pieces) -> Answer<Bytes>;

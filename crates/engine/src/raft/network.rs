@@ -243,7 +243,15 @@ impl RaftNetworkV2<TypeConfig> for Way {
             let bytes = arrears
                 .bytes(&request)
                 .filter(|_| way.replica.shard.is_some());
-            room(bytes.map(|bytes| (way.links.arrears(node), bytes))).map(|room| (request, room))
+            async move {
+                let room = room(bytes.map(|bytes| (way.links.arrears(node), bytes))).await;
+                if !request.entries.is_empty()
+                    && let Some(turn) = way.links.turn(node)
+                {
+                    turn.await;
+                }
+                (request, room)
+            }
         });
         // Queued where openraft's stream is read, in its order; only the answers are waited for
         // side by side.

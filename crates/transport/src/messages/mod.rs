@@ -8,6 +8,7 @@ pub(crate) mod link;
 mod message;
 mod outbox;
 mod snapshot_stream;
+mod window;
 pub(crate) mod wire;
 
 pub(crate) use assembly::Assembly;
@@ -20,3 +21,4 @@ pub use message::{
 pub(crate) use outbox::{Frames, Outbox, PendingCall};
 pub use snapshot_stream::SnapshotStream;
 pub(crate) use snapshot_stream::{Replies, reply};
+pub(crate) use window::Window;

@@ -9,7 +9,7 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::Stream;
@@ -19,6 +19,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
 use super::convert;
+use super::window::Window;
 use super::wire;
 use super::wire::item::Kind;
 use crate::error::CallError;
@@ -54,6 +55,8 @@ struct State {
     waker: Option<Waker>,
     waiting: FxHashMap<u64, Settle>,
     last_id: u64,
+    /// While this side pings.
+    window: Option<Window>,
 }
 
 impl State {
@@ -63,6 +66,12 @@ impl State {
 
     fn has_room(&self) -> bool {
         self.bytes < QUEUE_BYTES_MAX && self.items.len() < QUEUE_ITEMS_MAX
+    }
+
+    /// The place behind all that was put in, if that fills the line.
+    fn full_up_to(&self) -> Option<u64> {
+        let window = self.window.as_ref()?;
+        Some(window.behind(self.bytes)).filter(|end| !window.reaches(*end))
     }
 
     fn put(&mut self, item: wire::Item, bytes: usize) {
@@ -123,10 +132,12 @@ impl State {
 pub(crate) struct Outbox {
     state: Mutex<State>,
     counters: Arc<Counters>,
-    /// Told whenever a frame leaves, and when the stream fails.
+    /// Told whenever a frame leaves or has arrived, and when the stream fails.
     moved: Notify,
     /// Told when the stream fails.
     gone: Notify,
+    /// Held by the first of those that wait for a full line.
+    turns: tokio::sync::Mutex<()>,
 }
 
 impl Outbox {
@@ -136,6 +147,7 @@ impl Outbox {
             counters,
             moved: Notify::new(),
             gone: Notify::new(),
+            turns: tokio::sync::Mutex::default(),
         })
     }
 
@@ -178,6 +190,30 @@ impl Outbox {
 
     pub(crate) fn pong(&self, pong: wire::Pong) {
         self.urgent(|frame| frame.pong = Some(pong));
+    }
+
+    /// Keeps count of what is on its way from now on.
+    pub(crate) fn measure(&self, window: Window) {
+        self.state.lock().window = Some(window);
+    }
+
+    /// See [`Window::answer`].
+    pub(crate) fn ping_answered(&self, at: Duration, now: Duration) -> bool {
+        let was_behind = (self.state.lock().window.as_mut()).is_some_and(|it| it.answer(at, now));
+        self.moved.notify_waiters();
+        was_behind
+    }
+
+    /// See [`Peer::turn`](crate::Peer::turn).
+    pub(crate) fn turn(self: Arc<Self>) -> Option<impl Future<Output = ()>> {
+        let is_free = self.turns.try_lock().is_ok() && self.state.lock().full_up_to().is_none();
+        (!is_free).then_some(async move {
+            let _first = self.turns.lock().await;
+            // What is put in later, without a turn, does not count: there may be no end to it.
+            let end = self.state.lock().full_up_to().unwrap_or(0);
+            let is_near = |state: &State| state.window.as_ref().is_none_or(|it| it.reaches(end));
+            wait(&self.moved, || is_near(&self.state.lock())).await;
+        })
     }
 
     /// Lets items go: both sides have agreed.
@@ -300,6 +336,7 @@ impl Outbox {
             state.failed = Some(error.clone());
             state.bytes = 0;
             state.rest = Bytes::new();
+            state.window = None;
             let kept = mem::take(&mut state.items)
                 .into_iter()
                 .map(|queued| queued.item.id)
@@ -428,7 +465,10 @@ impl Stream for Frames {
             return Poll::Pending;
         }
         self.yielded = false;
-        let (frame, items, bytes) = state.next_frame();
+        let (mut frame, items, bytes) = state.next_frame();
+        if let Some(window) = &mut state.window {
+            window.send(bytes, &mut frame.ping, Instant::now);
+        }
         drop(state);
         outbox.counters.sent(items, bytes);
         outbox.moved.notify_waiters();

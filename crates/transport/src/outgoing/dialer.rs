@@ -16,7 +16,7 @@ use crate::error::{CallError, Refusal, RefusalReason, undecodable, with_causes};
 use crate::limits::{HELLO_WAIT, RECONNECT_WAIT_MIN, REFUSED_WAIT};
 use crate::messages::link::LinkClient;
 use crate::messages::{
-    Assembly, Outbox, PeerIdentity, convert, refusal_from_wire, refusal_to_wire, wire,
+    Assembly, Outbox, PeerIdentity, Window, convert, refusal_from_wire, refusal_to_wire, wire,
 };
 use crate::nodes::{Core, Lane};
 
@@ -191,6 +191,7 @@ async fn follow(
         answered: Duration::ZERO,
     };
     let own_incarnation = core.introduction.read().identity.incarnation;
+    outbox.measure(Window::new(pings.clock, own_incarnation));
     let mut unanswered = 0;
     let mut assembly = Assembly::default();
     loop {
@@ -267,7 +268,12 @@ async fn take_frame(
         if pong.stamp != 0 {
             let (now, sent) = (pings.clock.elapsed(), Duration::from_nanos(pong.stamp));
             let first = std::mem::replace(&mut pings.answered, sent) + core.rhythm.ping_interval;
-            counters.answered(now.saturating_sub(sent), now.saturating_sub(first));
+            let waited = now.saturating_sub(first.min(sent));
+            let was_behind = outbox.ping_answered(sent, now);
+            counters.answered(
+                now.saturating_sub(sent),
+                if was_behind { waited / 2 } else { waited },
+            );
         }
     }
     let items = assembly.items(frame).map_err(|text| {
