@@ -4,10 +4,12 @@
 //! the same thread as openraft, so a command's way from here to the journal needs no further
 //! thread.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
+use futures::future::{BoxFuture, select};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
@@ -20,7 +22,7 @@ use crate::entries::{Calls, Flights, Proposal, STORED_HEADER_BYTES, Unheard, fol
 use crate::error::EngineError;
 use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};
 use crate::host::{Desk, Event, EventQueue, Reason};
-use crate::limits::{DISK_LOOK_INTERVAL, ROW_WAIT};
+use crate::limits::{DISK_LOOK_INTERVAL, REQUEST_WAIT, ROW_WAIT};
 use crate::network::Links;
 use crate::raft::{Applied, Callback, Commands, TypeConfig};
 use crate::statistics::Counters;
@@ -181,10 +183,39 @@ impl Proposer {
         self.time_row(to);
     }
 
-    /// On a full line to its leader a group has one entry at a time: the end of that lists it again.
-    fn next(&self, to: &Destination) -> Option<Proposal> {
-        let waits = to.queue().flight.count() > 0 && self.links.turn(to.leader()).is_some();
-        if waits { None } else { to.queue().next() }
+    /// A group's next entry, unless the line to its leader is full: then it is sent on in its turn.
+    fn next(self: &Arc<Self>, to: &Destination) -> Option<Proposal> {
+        let (queue, leader) = (to.queue(), to.leader());
+        if queue.awaits_turn.load(Ordering::SeqCst) || queue.intake.lock().pending.is_empty() {
+            return None;
+        }
+        let Some(turn) = self.links.turn(leader) else {
+            return queue.next();
+        };
+        queue.awaits_turn.store(true, Ordering::SeqCst);
+        spawn(self.clone().send_in_turn(to.clone(), leader, turn));
+        None
+    }
+
+    async fn send_in_turn(self: Arc<Self>, to: Destination, leader: u64, turn: BoxFuture<'_, ()>) {
+        // Without a member here nothing else ends the wait for a node that reads no more.
+        drop(
+            timeout(
+                REQUEST_WAIT,
+                select(turn, pin!(to.wait_until_over(&[leader]))),
+            )
+            .await,
+        );
+        to.queue().awaits_turn.store(false, Ordering::SeqCst);
+        if to.leader() == leader {
+            // Else the end of one that is in flight lists the group.
+            let Some(proposal) = to.queue().next() else {
+                return;
+            };
+            self.send_on(&to, proposal);
+        }
+        self.list(&to);
+        self.notify();
     }
 
     /// Has what waits behind a row that broke off refused, should that take too long.

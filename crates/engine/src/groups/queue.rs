@@ -29,6 +29,8 @@ pub(crate) struct CommandQueue {
     pub(crate) flight: Arc<Flight>,
     /// Whether the proposer has the group on its list.
     pub(crate) listed: AtomicBool,
+    /// Whether its next entry waits for a turn on the line to the leader.
+    pub(crate) awaits_turn: AtomicBool,
     /// The node that has lately taken what was sent on; 0 = none.
     pub(crate) taker: AtomicU64,
 }
@@ -45,6 +47,7 @@ impl CommandQueue {
             }),
             flight,
             listed: AtomicBool::new(false),
+            awaits_turn: AtomicBool::new(false),
             taker: AtomicU64::new(0),
         }
     }
