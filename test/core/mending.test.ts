@@ -9,17 +9,21 @@ import { Fleet } from "../fleet/harness.ts";
 const LED = { voterSets: [[1]], established: true };
 
 /** A fleet with a group of one replica, as a node sees it that leads the fleet and gets these answers. */
-function surveying(call: (node: number, request: { step: string }) => unknown) {
+function surveying(
+  call: (node: number, request: { step: string }) => unknown,
+  durability: "memory" | "fsync" = "memory",
+) {
   const fleet = Fleet.of(1, 2, 3);
   fleet.send({ type: "drainNode", node: 3, drained: true });
   const added = { name: "g", replicas: 1, module: "m", settings: {}, token: "t" };
-  fleet.send({ type: "addGroup", ...added, durability: "memory" });
+  fleet.send({ type: "addGroup", ...added, durability });
   fleet.settle();
   const { id, members } = fleet.group("g");
   const fleetCommand = vi.fn();
   const core = {
     calls: { call, handle: () => {} },
     host: { replica: () => ({ leading: true }) },
+    fleetRequest: fleet.send.bind(fleet),
     ...{ fleetCommand, checkOpen: () => {}, log: () => {} },
     nameOf: (node: number) => fleet.state.nodes.get(node)?.name,
     get fleet() {
@@ -77,4 +81,23 @@ test("a group whose move is not confirmed begins anew only when nobody has it tw
   expect(fleetCommand).not.toHaveBeenCalled();
   await vi.advanceTimersByTimeAsync(FORGOTTEN_LOOK_MS);
   expect(fleetCommand.mock.calls).toEqual([[{ type: "renewGroup", group: id }]]);
+});
+
+test("of two replaced replicas the one goes on that took the group over, after one rewind however many tries it took", async () => {
+  const forced: number[] = [];
+  const { fleet, recovery, fleetCommand, id, holder } = surveying((node, { step }) => {
+    if (step === "force" && forced.push(node) === 1) throw new Error("not now");
+    if (step !== "holdings") return [];
+    const stray = { term: 1, lastTerm: 1, lastIndex: node, voterSets: [[holder]], members: [] };
+    return [
+      [FLEET_GROUP, LED],
+      [id, forced.length < 2 ? stray : null],
+    ];
+  }, "fsync");
+  for (const node of fleet.state.nodes.values()) Object.assign(node, { adoptsStrays: true });
+  fleetCommand.mockImplementation((command) => fleet.send(command));
+  const lostNodes = [fleet.state.nodes.get(holder!)?.name];
+  await recovery.recover({ lostNodes, acceptDataLoss: true });
+  expect(forced).toEqual([3, 3]);
+  expect(fleet.group("g")).toMatchObject({ members: [3], rewound: { times: 1 } });
 });

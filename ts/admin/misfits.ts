@@ -5,6 +5,7 @@
 import { ENDED, within } from "../client/within.ts";
 import { emptyReport } from "../directory/commands.ts";
 import { keyspaceOfShardName, type ShardEntry, shardName } from "../directory/state.ts";
+import { CATCH_UP } from "../fleet/commands.ts";
 import { ADMIN_CALL_MS } from "../limits.ts";
 import { shardRead } from "../shard/requests.ts";
 import type { AdminPorts } from "./ports.ts";
@@ -35,8 +36,8 @@ async function misfits(ports: AdminPorts, leaders: ReadonlyMap<number, number>):
     (await Promise.all(shards.map(look))).flat();
   const suspects = await among(atRest(ports));
   if (suspects.length === 0) return [];
-  // This node may only be behind. A command that changes nothing comes back once it is not.
-  await ports.fleetCommand({ type: "balance", limit: 0 });
+  // This node may only be behind.
+  await ports.fleetCommand(CATCH_UP);
   const left = await among(suspects);
   await ports.directoryCommand(emptyReport(Date.now()));
   const changes = new Map(atRest(ports).map(({ token, changedAt }) => [token, changedAt]));

@@ -32,14 +32,16 @@ export async function saveBackup(
         const done = (at + hash / HASH_END) / wanted.length;
         onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
       };
-      const gaps = lost.filter((shard) => shard.keyspace === keyspace.name);
-      const read = keyspace.shards?.filter(({ start }) => gaps.every((gap) => gap.start !== start));
+      const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
+      const read = keyspace.shards?.filter(({ start }) =>
+        holes.every((hole) => hole.start !== start),
+      );
       for (let from = 0; from < HASH_END; ) {
-        const gap = gaps.find(({ start, end }) => start <= from && from < end);
+        const hole = holes.find(({ start, end }) => start <= from && from < end);
         const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
         const most = { start: from, end };
-        if (gap === undefined) from = await saveRange(source, file, keyspace, most, tell, signal);
-        else from = await saveLost(file, { ...gap, start: from }, signal);
+        if (hole === undefined) from = await saveRange(source, file, keyspace, most, tell, signal);
+        else from = await saveLost(file, { ...hole, start: from }, signal);
         tell(from);
       }
       keys += file.count;

@@ -8,6 +8,7 @@
  * usual balancing fills up replicas.
  */
 
+import { isDeepStrictEqual } from "node:util";
 import type { RecoveredGroup, RecoveryResult } from "../admin/types.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
@@ -20,6 +21,7 @@ import {
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
 import { RaftKVError } from "../errors.ts";
+import { CATCH_UP } from "../fleet/commands.ts";
 import { type FleetGroup, isPartOf } from "../fleet/group.ts";
 import { isLost, SEE_LOST_SHARD } from "../fleet/lost.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState, groupById, holdersOf } from "../fleet/state.ts";
@@ -27,7 +29,6 @@ import {
   HOLDINGS_CALL_MS,
   LOST_CALL_MS,
   LOST_NAMES_MS,
-  LOST_NAMES_POLL_MS,
   RECOVER_CALL_MS,
   RECOVERY_PAUSE_MS,
   RECOVERY_TERMS,
@@ -82,14 +83,14 @@ export class GroupRecovery {
       throw new RaftKVError("NO_LEADER", `the fleet cannot be recovered yet: ${fleet.explanation}`);
     }
     await this.cluster.joinedAgain();
-    await this.catchUp();
+    await core.fleetCommand(CATCH_UP);
     // Programs that start wait for the directory only so long.
     const groups = await Promise.all([
       this.treatOthers(lost, true),
       this.cluster.outsiders.takenIn(all()).then(() => this.treatOthers(lost, false)),
     ]);
     await core.fleetCommand({ type: "dropLostNodes", nodes: [...lost] });
-    await this.adoptStrays(lost);
+    await this.adoptStrays(lost, groups.flat());
     const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups.flat()];
     return { droppedNodes: names, groups: concerned };
   }
@@ -119,26 +120,26 @@ export class GroupRecovery {
     return this.treatAll(lost, affected, async () => {
       const survey = await this.survey(this.survivors(lost), ofSystem ? affected() : undefined);
       // A member that has just joined is not to be taken for an outsider.
-      await this.catchUp();
+      await this.core.fleetCommand(CATCH_UP);
       return survey;
     });
   }
 
   /** A group may have gone on with a replica that was replaced while its node was away. */
-  private async adoptStrays(lost: ReadonlySet<number>): Promise<void> {
+  private async adoptStrays(lost: ReadonlySet<number>, treated: RecoveredGroup[]): Promise<void> {
     const { groups, nodes } = this.core.fleet;
     const ids = groups.values().flatMap((group) => (isLost(group) ? [group.id] : []));
     if (ids.length === 0 || [...nodes.values()].some((node) => !node.adoptsStrays)) return;
     for (const [group, holdings] of (await this.survey(this.survivors(lost), ids)).byGroup) {
       // One that has just taken it over may not be open yet.
-      const node = [...holdings].find(([, it]) => it === null)?.[0] ?? newest(holdings)?.[0];
+      const name = groupById(this.core.fleet, group)?.name;
+      const chosen = treated.find((it) => it.group === name)?.node;
+      const heir = [...holdings].find(
+        ([id, it]) => it?.established || this.core.nameOf(id) === chosen,
+      );
+      const node = (heir ?? newest(holdings))?.[0];
       if (node !== undefined) await this.core.fleetCommand({ type: "adoptStray", group, node });
     }
-  }
-
-  /** A command that changes nothing comes back once the fleet's state here is the present one. */
-  private async catchUp(): Promise<void> {
-    await this.core.fleetCommand({ type: "balance", limit: 0 });
   }
 
   /** A node that was just opened has its log yet to read before it knows of the others. */
@@ -155,7 +156,7 @@ export class GroupRecovery {
         return { ...roll, lost: this.resolve(names, new Set([...roll.named, ...membersIn(logs)])) };
       } catch (error) {
         if (this.cluster.isJoined || patience.isOver()) throw error;
-        await pause(LOST_NAMES_POLL_MS);
+        await pause(RECOVERY_PAUSE_MS);
       }
     }
   }
@@ -324,8 +325,10 @@ export class GroupRecovery {
     const gap = { lastTerm, lastIndex, term };
     // Behind that a log may have entries that were never committed.
     const to = Math.max(...Array.from(holdings.values(), (holding) => holding?.applied ?? 0));
+    // Watches outlast one rewind, but not two.
+    const isNoted = isDeepStrictEqual(groupById(core.fleet, id)?.gaps?.at(-1), gap);
     try {
-      if (id !== FLEET_GROUP)
+      if (id !== FLEET_GROUP && !isNoted)
         await core.fleetRequest({ type: "noteRewind", group: id, to, ...(!forgets && { gap }) });
       await this.survivor.send(
         node,

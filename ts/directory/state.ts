@@ -112,7 +112,7 @@ export function isToMove({ settings }: KeyspaceEntry, shard: ShardEntry): boolea
 
 /** The keyspace whose shard has, or may come to have, this name; `undefined` for other names. */
 export function keyspaceOfShardName(name: string): string | undefined {
-  return SHARD_NAME.exec(name)?.[1];
+  return placeOfShardName(name)?.keyspace;
 }
 
 /** The same, and the hash at which such a shard starts. */

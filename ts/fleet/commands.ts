@@ -224,3 +224,6 @@ export interface FleetAnswers {
 
 /** Any answer. */
 export type FleetAnswer = FleetAnswers[FleetQuery["type"]];
+
+/** It changes nothing, and comes back once the fleet's state on the sender's node is the present one. */
+export const CATCH_UP = { type: "balance", limit: 0 } as const;
