@@ -2,7 +2,8 @@
  * `npm run test:chaos [-- --seconds N] [--seed N] [--nodes N] [--rounds N] [--faults "kill,leave"] [--against FOLDER]`:
  * real processes under chaos, one run after another with the seeds from `--seed` on, until one
  * fails. With `--against`, nodes begin with the build of an earlier checkout, and are upgraded
- * as they are restarted. test/chaos/ has how.
+ * as they are restarted. With `--disasters`, clusters lose most of their nodes for good
+ * instead, and are recovered. test/chaos/ has how.
  */
 import { resolve } from "node:path";
 import { parseArgs } from "node:util";
@@ -16,6 +17,7 @@ const { values } = parseArgs({
     nodes: { type: "string" },
     faults: { type: "string" },
     against: { type: "string" },
+    disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
@@ -40,6 +42,7 @@ function chaos(seed) {
     ...(nodes !== undefined && { RAFT_KV_CHAOS_NODES: nodes }),
   };
   const vitest = `${ROOT}node_modules/.bin/vitest`;
-  const args = ["run", "test/chaos/chaos.test.ts", "--disable-console-intercept"];
+  const file = values.disasters ? "disasters" : "chaos";
+  const args = ["run", `test/chaos/${file}.test.ts`, "--disable-console-intercept"];
   return run(vitest, args, { env });
 }

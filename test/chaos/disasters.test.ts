@@ -1,0 +1,94 @@
+/**
+ * A cluster loses nodes for good, and an operator follows "Lost majority" of docs/operations.md. Afterwards it is
+ * whole, or names the shards that are not; and nothing is gone unless the recovery has said that it may be.
+ */
+import { expect, it } from "vitest";
+import type { RecoveryResult, StatusView } from "../../ts/index.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { type CallFailed, type ProcessNode, spread } from "../process/support/cluster.ts";
+import { AgingCluster, KEYS } from "./support/aging-cluster.ts";
+
+const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? 1);
+const BEYOND_REPAIR = /no replica left|does not fit/;
+const ATTEMPTS_MAX = 6;
+
+/** Ends some nodes for good, and returns their names. Others go down with them. */
+async function strike(cluster: AgingCluster): Promise<string[]> {
+  const lost: ProcessNode[] = [];
+  const most = Math.min(cluster.pick([2, 3]), cluster.nodes.size - 1, cluster.running.length);
+  while (lost.length < most) {
+    lost.push(cluster.pick(cluster.running));
+    cluster.nodes.delete(lost.at(-1)!);
+  }
+  const down = cluster.running.filter(() => cluster.pick([true, false, false]));
+  await Promise.all([...lost, ...down].map((node) => node.kill()));
+  return lost.map(({ name }) => name);
+}
+
+/** Recovers, and does as the answers advise. Whether they say that data may be lost. */
+async function recover(cluster: AgingCluster, lost: Set<string>): Promise<boolean> {
+  const node = cluster.pick(cluster.running);
+  let mayHaveLost = false;
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    const options = { lostNodes: [...lost], acceptDataLoss: true };
+    console.log("recover at", node.name, "without", ...lost);
+    const advice = await node.call<RecoveryResult>("fleet.recoverGroups", options).then(
+      ({ groups }) => {
+        console.log(groups.map(({ group, action }) => `${group} ${action}`).join(", "));
+        mayHaveLost ||= groups.some((it) => it.mayHaveLostData);
+        return groups.flatMap((it) => (it.action === "waiting" ? [it.explanation] : [])).join();
+      },
+      (error: CallFailed) => error.message,
+    );
+    if (advice === "") return mayHaveLost;
+    console.log(advice);
+    // Survivors that were away know of other nodes than were there last.
+    for (const [name] of advice.matchAll(/node-\w+/g)) lost.add(name);
+    for (const { name } of cluster.nodes) lost.delete(name);
+    lost.delete(/"(\S+)", which is no node/.exec(advice)?.[1] ?? "");
+    // A majority that was left has dropped them by itself.
+    if (lost.size === 0) return mayHaveLost;
+  }
+  throw new Error("the advice leads to no recovery");
+}
+
+/** The problems that stay. */
+async function settle(cluster: AgingCluster): Promise<readonly string[]> {
+  let problems: readonly string[] = [];
+  const isExplained = (problem: string) =>
+    problems.some(
+      (it) =>
+        BEYOND_REPAIR.test(it) && it.startsWith(problem.replace("no leader", "no replica left")),
+    );
+  await eventually("other problems to end", async () => {
+    ({ problems } = await cluster.admin<StatusView>("status"));
+    return problems.every(isExplained);
+  }).finally(() => console.log("problems:", problems));
+  return problems;
+}
+
+it(`is recovered: npm run test:chaos -- --disasters --seed ${SEED}`, async () => {
+  const cluster = new AgingCluster(SEED);
+  await cluster.age();
+  const lost = new Set(await strike(cluster));
+  const down = [...cluster.nodes].filter(({ isRunning }) => !isRunning);
+  console.log("start", ...down.map(({ name }) => name));
+  const starts = Promise.allSettled(down.map((node) => cluster.start(node)));
+  await Promise.all(down.map((node) => node.call("logged").catch(() => sleep(2_000))));
+  const mayHaveLost = await recover(cluster, lost);
+  // Programs whose first calls have failed meanwhile.
+  for (const [at, { status }] of (await starts).entries()) {
+    if (status === "rejected") await down[at]!.kill().then(() => cluster.start(down[at]!));
+  }
+
+  if ((await settle(cluster)).length > 0) return expect(mayHaveLost).toBe(true);
+  await spread(cluster.running, cluster.running.length);
+  const counts = await cluster.countUp();
+  expect(Math.max(...counts)).toBeLessThanOrEqual(cluster.count);
+  if (!mayHaveLost) expect(new Set(counts)).toEqual(new Set([cluster.count]));
+  for (const node of cluster.running)
+    expect(await node.call("counts", "counts", KEYS)).toEqual(counts);
+  await expect
+    .poll(() => cluster.admin("verify"), { timeout: 60_000 })
+    .toMatchObject({ verified: true });
+});
