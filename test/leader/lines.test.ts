@@ -9,7 +9,7 @@ import { type Sender, Senders } from "../../ts/leader/senders.ts";
 import { Shares } from "../../ts/leader/shares.ts";
 import { Call } from "../../ts/leader/tickets.ts";
 import { notYet } from "../../ts/leader/told.ts";
-import { CROWD_ENTRIES_MAX } from "../../ts/limits.ts";
+import { CROWD_ENTRIES_MAX, LOGGING_BYTES_MIN, LOGGING_SPAN_MS } from "../../ts/limits.ts";
 import { ReplicaContext } from "../../ts/machine/context.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { CommandRunner } from "../../ts/shard/command.ts";
@@ -40,7 +40,7 @@ function linesOf(written: string[], told: string[], crowd = new Crowd()) {
     ringer: new CommandRunner("numbers", numbers),
     settled: ({ request }, result) =>
       void told.push(`${request}: ${result instanceof Refusal ? result.code : result}`),
-    take: (call) => lines.take(key, call),
+    take: (call) => lines.take((call.key ?? key) as LiveKey, call),
     ...{ observer: () => null, took: ignore, rested: ignore },
     ...{
       alarmFailed: ignore,
@@ -88,6 +88,34 @@ it("takes the commands of a long queue twice at most, in their order, and says t
   expect(told).toEqual(requests.map((request) => `${request}: ${request}`));
   expect(take.mock.calls.length).toBeLessThan(2 * requests.length);
   expect(workedOff.mock.calls.length).toBeGreaterThanOrEqual(requests.length - 2);
+});
+
+it("runs as far ahead as the shard has lately committed, and says that it gets on", () => {
+  const written: string[] = [];
+  const { lines, key, workedOff } = linesOf(written, []);
+  const sender = new Senders().own(1, 1);
+  for (let at = 1; at <= 60; at++) {
+    const call = callOf(sender, at);
+    call.argument = "x".repeat(LOGGING_BYTES_MIN);
+    call.key = new LiveKey(key.shard, at, keyIdentity(at), at, at, 0);
+    lines.take(call.key as LiveKey, call);
+  }
+  // So no slice of time is over.
+  const later = performance.now() + 600_000;
+  let entry = 0;
+  const round = (pause: number) => {
+    lines.flush();
+    const { length } = written.splice(0);
+    for (let left = length; left > 0; left--)
+      lines.committed(++entry, entry, entry - 1, new Map(), later + entry * pause);
+    return length;
+  };
+  const [first, , third] = [round(0), round(0), round(0)];
+  round(2 * LOGGING_SPAN_MS);
+  expect(first).toBe(1);
+  expect(third).toBeGreaterThan(3);
+  expect(round(2 * LOGGING_SPAN_MS)).toBeLessThan(3);
+  expect(workedOff).toHaveBeenCalledTimes(entry);
 });
 
 it("has commands gather in a crowd, but writes them before anything that cannot wait", () => {

@@ -36,7 +36,7 @@ it("commands that wait for longer than a call may are not sent again, with a rep
   // Behind whatever was sent again.
   for (const { kv } of others) await kv.command("kv", 0, "add", PATIENT);
   expect(seen.slowRuns).toBe(18_003);
-}, 90_000);
+});
 
 it("results that have gone ahead and do not arrive hold nobody up", async () => {
   const { follower, leader } = await start();

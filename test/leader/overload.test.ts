@@ -102,7 +102,7 @@ it("a shard with too many queries is walked over, looked into and split", async 
   await follower.kv.setKeyspacePolicy("kv", { maxShards: 2 });
   await follower.fleet.admin.split("kv_0");
   expect(await follower.fleet.admin.shards("kv")).toHaveLength(2);
-}, 90_000);
+});
 
 it("a command on all keys is not left half done behind a line that grows", async () => {
   const { follower, seen } = await start();

@@ -104,7 +104,9 @@ it.each(["leader", "follower"])(
   async (from) => {
     const { first, second, last, narrows } = await withNarrows({
       memory: "1 GiB",
-      electionTimeout: 10_000,
+      // A line that counts as slow would have others lead.
+      heartbeatInterval: 3_000,
+      electionTimeout: 15_000,
     });
     const command = vi.fn<typeof letters.command>((_text, _size, _key, text) => [
       null,
@@ -121,7 +123,7 @@ it.each(["leader", "follower"])(
     }
     await eventually("equal replicas", async () => (await first.fleet.admin.verify()).verified);
     // The majority is behind the narrows.
-    cutOff(second, [first]);
+    await second.close();
     narrows.allow(0);
     const [text, patient] = ["x".repeat(MIB / KEYS_PER_MIB), { timeout: 300_000 }];
     const burst = Array.from({ length: 48 * KEYS_PER_MIB }, (_, key) =>

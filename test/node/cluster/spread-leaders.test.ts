@@ -33,4 +33,4 @@ it("three shards that one node leads get a leader each", async () => {
   };
   await eventually("three leaders", isSpread, 3 * SPREAD_AFTER_MS);
   expect(rounds).toBeGreaterThan(1);
-}, 60_000);
+});
