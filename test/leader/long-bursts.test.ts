@@ -9,18 +9,19 @@ import { LONG_RESULT, PATIENT, start } from "./slow-shard.ts";
 
 it("another node hears of its first commands before the last have run, and the shard forgets their results", async () => {
   const { seen, leader, follower, group } = await start();
+  const kept = () => coreOf(leader).engine.luggage(group, 0, 2 ** 27).bytes;
+  await follower.kv.command("kv", 8_000, "add", PATIENT);
+  const bytesOfOne = kept();
   let told = 0;
   const calls = Array.from({ length: 8_000 }, (_, key) =>
     follower.kv.command("kv", key, "add", PATIENT).then(() => told++),
   );
-  const kept = () => coreOf(leader).engine.luggage(group, 0, 2 ** 27).bytes;
   await eventually("many to have run", () => seen.slowRuns > 3_000);
   const [early, keptEarly] = [told, kept()];
   seen.isSlow = false;
   await Promise.all(calls);
   expect(early).toBeGreaterThan(2_100);
-  // By now it has those of the last 5,000 too.
-  expect(keptEarly).toBeLessThan(kept() / 4);
+  expect(keptEarly / bytesOfOne).toBeLessThan(1_500);
 });
 
 it("commands that wait for longer than a call may are not sent again, with a replica or without", async () => {
