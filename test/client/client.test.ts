@@ -21,6 +21,11 @@ import {
   withClients,
 } from "./seam.ts";
 
+// The client's time passes only where a test says so.
+beforeEach(
+  () => void vi.useFakeTimers({ toFake: ["setInterval", "clearInterval", "performance"] }),
+);
+afterEach(() => void vi.useRealTimers());
 withClients();
 
 describe("a request that was sent twice", () => {
@@ -74,13 +79,6 @@ describe("a request that was sent twice", () => {
 });
 
 describe("a request that no leader takes", () => {
-  beforeEach(() => {
-    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval", "performance"] });
-  });
-  afterEach(() => {
-    vi.useRealTimers();
-  });
-
   /** Lets time go by and refuses whatever was sent, until there is an outcome. */
   const refuseAll = async (outcome: readonly unknown[]) => {
     for (let refused = 0; outcome.length === 0; await tick()) {
@@ -223,7 +221,8 @@ describe("a request whose shard nobody knows here", () => {
   it("is sent again until its time is over: no leader was found", async () => {
     const outcome = settled(client.command(KEYSPACE, "a", 1, call));
     for (let answered = 0; outcome.length === 0; ) {
-      await new Promise((resolve) => setTimeout(resolve, 5));
+      vi.advanceTimersByTime(5);
+      await tick();
       while (answered < sent.length) {
         answered++;
         client.refused(1, COMMAND_REFUSAL.unknownGroup, false);

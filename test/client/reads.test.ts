@@ -340,9 +340,11 @@ test("few ask while the leader's program stands still, and all take its late ans
 test("a late answer does not have all ask around that wait for theirs", async () => {
   const { one, two, three } = cluster();
   const reads: { arrive: () => void; asking: Promise<unknown> }[] = [];
+  const { calls } = vi.spyOn(three.host.replica(GROUP)!.machine, "query").mock;
   while (reads.length < 100) {
     reads.push({ arrive: slow(three), asking: read(one, "value", HASTY) });
-    await expect.poll(() => three.called, { interval: 1 }).toBe(reads.length);
+    // A call may wait there for its turn, and would be held back with the next.
+    while (calls.length < reads.length) await sleep(1);
   }
   const asked = vi.spyOn(two.host, "replica");
   for (const { arrive, asking } of reads) {
