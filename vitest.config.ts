@@ -7,6 +7,8 @@ const { plugin, pure } = await bundleTests();
 
 /** It only ends a test that hangs. On busy cores the longest ones take five minutes. */
 const HANGS_AFTER_MS = 600_000;
+/** Likewise: the second that vitest allows by itself passes while a busy machine does other things. */
+const POLLS_FOR_MS = 60_000;
 
 /** Files with a process of their own come first: shared ones are not kept while they wait. */
 class SharedLast extends BaseSequencer {
@@ -25,6 +27,8 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
       pool: "forks",
       testTimeout: HANGS_AFTER_MS,
       hookTimeout: HANGS_AFTER_MS,
+      setupFiles: process.env.RAFT_KV_TEST_STALLS ? ["test/stalls.ts"] : [],
+      expect: { poll: { timeout: POLLS_FOR_MS } },
       server: { deps: { external: [/[\\/]target[\\/]tests-/] } },
       ...test,
     },

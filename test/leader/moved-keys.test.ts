@@ -91,7 +91,7 @@ it("nor from one that was taken into use again meanwhile, as by an alarm that wa
   const { admin, counters, addToAll } = await filled();
   const drop = vi.spyOn(LiveKeys.prototype, "drop");
   await admin.split("kv_0");
-  await vi.waitFor(() => expect(drop).toHaveBeenCalled());
+  await expect.poll(() => drop).toHaveBeenCalled();
   const [keys, [key]] = [drop.mock.contexts[0] as LiveKeys, drop.mock.calls[0]!];
   await addToAll();
   aroundSteps("open", (step) => {

@@ -45,7 +45,7 @@ it("lets the event loop rest while threads wait for a slow disk, and finds the o
   await turn();
   expect(isAtHand).not.toHaveBeenCalled();
   for (const { resolve } of threads) resolve();
-  await vi.waitFor(() => expect(come).toHaveLength(20));
+  await expect.poll(() => come).toHaveLength(20);
   expect(threads).toHaveLength(FETCHING_THREADS_MAX);
 });
 
@@ -83,7 +83,7 @@ it("has many queries go on over some turns, the more the more wait", async () =>
   await turn();
   expect(come.length).toBeGreaterThan(FETCHED_PER_TURN_MIN);
   expect(come.length).toBeLessThan(500);
-  await vi.waitFor(() => expect(come).toHaveLength(1000));
+  await expect.poll(() => come).toHaveLength(1000);
 });
 
 it("tells each of what has failed", async () => {
@@ -94,5 +94,5 @@ it("tells each of what has failed", async () => {
     throw closed;
   });
   for (const { reject } of threads) reject(closed);
-  await vi.waitFor(() => expect(come).toEqual(new Array(FETCHING_THREADS_MAX + 2).fill(closed)));
+  await expect.poll(() => come).toEqual(new Array(FETCHING_THREADS_MAX + 2).fill(closed));
 });

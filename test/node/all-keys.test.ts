@@ -56,9 +56,9 @@ it("does not wait for shards that fail one after the other", async () => {
       : new Promise((_, reject) => failures.push(() => reject(error))),
   );
   const swept = keyspace.commandOnAllKeys({ by: 1 });
-  await vi.waitFor(() => expect(failures.length).toBeGreaterThan(0));
+  await expect.poll(() => failures.length).toBeGreaterThan(0);
   failures[0]?.();
-  await vi.waitFor(() => expect(failures).toHaveLength(SHARDS));
+  await expect.poll(() => failures).toHaveLength(SHARDS);
   for (const fail of failures) fail();
   await expect(swept).rejects.toMatchObject({ code: "NO_LEADER", outcome: "not applied" });
 });

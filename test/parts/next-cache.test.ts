@@ -42,7 +42,7 @@ it("lets no request wait for a keyspace that does not open, or an entry that is 
   const storing = vi.spyOn(NextCache.prototype, "set");
   const times = { stale: 30, timestamp: 0, expire: 3600, revalidate: 60 };
   void cache.set("key", Promise.resolve({ value: new Blob([]).stream(), tags: [], ...times }));
-  await vi.waitFor(() => expect(storing).toHaveBeenCalled());
+  await expect.poll(() => storing).toHaveBeenCalled();
   void cache.get("key", []).then(found);
   await vi.advanceTimersByTimeAsync(1_000);
   expect(found).toHaveBeenCalledTimes(2);
