@@ -83,7 +83,7 @@ it("takes the commands of a long queue twice at most, in their order, and says t
   for (const request of requests) lines.take(key, callOf(sender, request));
   for (const entry of requests) {
     lines.flush();
-    lines.committed(entry, entry, entry - 1, new Map());
+    lines.committed(entry, entry, entry - 1, new Map(), performance.now());
   }
   expect(told).toEqual(requests.map((request) => `${request}: ${request}`));
   expect(take.mock.calls.length).toBeLessThan(2 * requests.length);
@@ -148,27 +148,27 @@ it("lets no command spoil a line that is behind one which was turned away", () =
   take(one, 5);
   take(one, 6);
   take(other, 1);
-  lines.committed(1, 1, 0, new Map([[0, [notYet()]]]));
+  lines.committed(1, 1, 0, new Map([[0, [notYet()]]]), performance.now());
   expect(told.splice(0)).toEqual(["5: NOT_YET", "6: NOT_YET"]);
   lines.flush();
   take(one, 7);
   expect(told.splice(0)).toEqual(["7: NOT_YET"]);
-  lines.committed(2, 2, 0, new Map());
+  lines.committed(2, 2, 0, new Map(), performance.now());
   expect(told.splice(0)).toEqual(["1: 1"]);
   take(one, 5);
-  lines.committed(3, 3, 1, new Map());
+  lines.committed(3, 3, 1, new Map(), performance.now());
   // Those that were called before it are still to come.
   take(one, 8);
   expect(told.splice(0)).toEqual(["5: 5", "8: NOT_YET"]);
   take(one, 6, 7, 8);
-  lines.committed(4, 4, 2, new Map());
+  lines.committed(4, 4, 2, new Map(), performance.now());
   expect(told.splice(0)).toEqual(["6: 6", "7: 7", "8: 8"]);
   take(one, 9);
-  lines.committed(5, 5, 3, new Map([[0, [notYet()]]]));
+  lines.committed(5, 5, 3, new Map([[0, [notYet()]]]), performance.now());
   // Nobody waits for it any more.
   one.settled = 10;
   take(one, 11);
-  lines.committed(6, 6, 3, new Map());
+  lines.committed(6, 6, 3, new Map(), performance.now());
   expect(told).toEqual(["9: NOT_YET", "11: 11"]);
 });
 
@@ -179,6 +179,6 @@ it("has no entry count as on its way that it has given up", () => {
   lines.flush();
   expect(crowd.entries).toBe(1);
   lines.clear();
-  lines.committed(1, 1, 0, new Map());
+  lines.committed(1, 1, 0, new Map(), performance.now());
   expect(crowd.entries).toBe(0);
 });

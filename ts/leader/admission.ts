@@ -15,6 +15,7 @@ import {
 } from "../limits.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import type { LiveKey } from "./live-key.ts";
+import { RecentBytes } from "./recent-bytes.ts";
 
 /** Whose keys wait. */
 export interface AdmissionContext {
@@ -36,10 +37,7 @@ export class Admission {
   /** Bytes of those lines' values. Only a text's are known: others count as a part of the last entry did. */
   private values = 0;
   private perPart = 0;
-  /** Bytes that were committed since a moment, and in the span before. */
-  private since = 0;
-  private lately = 0;
-  private before = 0;
+  private readonly logged = new RecentBytes(LOGGING_SPAN_MS);
   /** The keys that wait for their turn. */
   waiting: LiveKey[] = [];
   /** Has one of them kept a heavy value? */
@@ -65,7 +63,7 @@ export class Admission {
   }
 
   private get isLogBehind(): boolean {
-    const room = Math.min(LOGGING_BYTES_MIN + this.lately + this.before, LOGGING_BYTES_MAX);
+    const room = Math.min(LOGGING_BYTES_MIN + this.logged.sum, LOGGING_BYTES_MAX);
     return this.logging + this.brought + this.values > room;
   }
 
@@ -106,12 +104,7 @@ export class Admission {
     this.bytes = 0;
     this.hasHeavy = false;
     this.logging -= bytes;
-    if (now - this.since >= LOGGING_SPAN_MS) {
-      this.before = now - this.since < 2 * LOGGING_SPAN_MS ? this.lately : 0;
-      this.lately = 0;
-      this.since = now;
-    }
-    this.lately += bytes;
+    this.logged.add(bytes, now);
     if (waiting.length === 0 || this.isLogBehind) return;
     this.waiting = [];
     context.heap.trim();

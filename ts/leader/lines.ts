@@ -320,7 +320,7 @@ export class Lines {
     index: number,
     since: number,
     effects: ReadonlyMap<number, Effect>,
-    toldAt: number = performance.now(),
+    toldAt: number,
   ): void {
     const { parts, first, round, bytes, onTold } = this.written.take(number);
     this.context.crowd.arrived(round);
