@@ -127,7 +127,7 @@ impl Proposer {
                         self.propose(group, &to).await
                     }
                     _ => {
-                        while let Some(proposal) = self.next(&to) {
+                        while let Some(proposal) = self.next_to_send(&to) {
                             self.send_on(&to, proposal);
                         }
                         self.time_row(&to);
@@ -156,9 +156,16 @@ impl Proposer {
             return;
         }
         propose_written(group, raft).await;
-        while let Some(proposal) = self.next(to) {
+        loop {
+            let sends_on = replica.sends_on();
+            let next = if sends_on {
+                self.next_to_send(to)
+            } else {
+                group.queue.next()
+            };
+            let Some(proposal) = next else { break };
             replica.sleep.touch();
-            if replica.sends_on() {
+            if sends_on {
                 self.send_on(to, proposal);
                 continue;
             }
@@ -184,7 +191,7 @@ impl Proposer {
     }
 
     /// A group's next entry, unless the line to its leader is full: then it is sent on in its turn.
-    fn next(self: &Arc<Self>, to: &Destination) -> Option<Proposal> {
+    fn next_to_send(self: &Arc<Self>, to: &Destination) -> Option<Proposal> {
         let (queue, leader) = (to.queue(), to.leader());
         if queue.awaits_turn.load(Ordering::SeqCst) || queue.intake.lock().pending.is_empty() {
             return None;

@@ -9,7 +9,7 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::Stream;
@@ -184,8 +184,9 @@ impl Outbox {
         self.end();
     }
 
-    pub(crate) fn ping(&self, ping: wire::Ping) {
-        self.urgent(|frame| frame.ping = Some(ping));
+    pub(crate) fn ping(&self) {
+        let ping = (self.state.lock().window.as_ref()).map(|it| it.ping(Instant::now()));
+        self.urgent(|frame| frame.ping = ping);
     }
 
     pub(crate) fn pong(&self, pong: wire::Pong) {
@@ -198,10 +199,13 @@ impl Outbox {
     }
 
     /// See [`Window::answer`].
-    pub(crate) fn ping_answered(&self, at: Duration, now: Duration) -> bool {
-        let was_behind = (self.state.lock().window.as_mut()).is_some_and(|it| it.answer(at, now));
+    pub(crate) fn ping_answered(&self, stamp: u64) {
+        let now = Instant::now();
+        let times = (self.state.lock().window.as_mut()).map(|it| it.answer(stamp, now));
+        if let Some((round_trip, waited)) = times {
+            self.counters.answered(round_trip, waited);
+        }
         self.moved.notify_waiters();
-        was_behind
     }
 
     /// See [`Peer::turn`](crate::Peer::turn).

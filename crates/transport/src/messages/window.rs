@@ -25,9 +25,11 @@ pub(crate) struct Window {
     /// What stamps count from.
     clock: Instant,
     incarnation: u64,
+    ping_interval: Duration,
+    /// The stamp that came back last.
+    answered: Duration,
     sent: u64,
     arrived: u64,
-    size: u64,
     /// That of the empty line.
     round_trip: Duration,
     marks: VecDeque<Mark>,
@@ -36,13 +38,14 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    pub(crate) fn new(clock: Instant, incarnation: u64) -> Self {
+    pub(crate) fn new(clock: Instant, incarnation: u64, ping_interval: Duration) -> Self {
         Self {
             clock,
             incarnation,
+            ping_interval,
+            answered: Duration::ZERO,
             sent: 0,
             arrived: 0,
-            size: WINDOW_BYTES_MIN,
             round_trip: Duration::MAX,
             marks: VecDeque::new(),
             answers: VecDeque::new(),
@@ -56,7 +59,20 @@ impl Window {
 
     /// Whether more may follow a place.
     pub(super) fn reaches(&self, place: u64) -> bool {
-        place < self.arrived + self.size
+        place < self.arrived + self.size()
+    }
+
+    fn size(&self) -> u64 {
+        let before = self.answers.front().map_or(0, |(_, before)| *before);
+        WINDOW_BYTES_MIN + self.arrived - before
+    }
+
+    /// Its stamp is never 0, which answers have that nobody asked for.
+    pub(super) fn ping(&self, now: Instant) -> Ping {
+        Ping {
+            incarnation: self.incarnation,
+            stamp: ((now - self.clock).as_nanos() as u64).max(1),
+        }
     }
 
     /// A frame leaves with so many bytes. It is given a ping if one is due.
@@ -68,13 +84,10 @@ impl Window {
     ) {
         self.sent += bytes as u64;
         let marked = self.marks.back().map_or(self.arrived, |mark| mark.sent);
-        if ping.is_none() && self.sent - marked < self.size / WINDOW_MARKS {
+        if ping.is_none() && self.sent - marked < self.size() / WINDOW_MARKS {
             return;
         }
-        let ping = ping.get_or_insert_with(|| Ping {
-            incarnation: self.incarnation,
-            stamp: (now() - self.clock).as_nanos() as u64,
-        });
+        let ping = ping.get_or_insert_with(|| self.ping(now()));
         if self.marks.len() == WINDOW_MARKS_MAX {
             self.marks.pop_back();
         }
@@ -86,11 +99,22 @@ impl Window {
         });
     }
 
-    /// The ping of a time was answered, and with it the earlier ones. Whether it was behind much.
-    pub(super) fn answer(&mut self, at: Duration, now: Duration) -> bool {
+    /// A ping was answered, and with it the earlier ones: its round trip, and what counts as
+    /// [`RoundTrips::longest`](crate::RoundTrips::longest).
+    pub(super) fn answer(&mut self, stamp: u64, now: Instant) -> (Duration, Duration) {
+        let (at, now) = (Duration::from_nanos(stamp), now - self.clock);
+        let first = std::mem::replace(&mut self.answered, at) + self.ping_interval;
+        let waited = now.saturating_sub(first.min(at));
+        let was_behind = self.arrive(at, now) >= WINDOW_BYTES_MIN;
+        let counted = if was_behind { waited / 2 } else { waited };
+        (now.saturating_sub(at), counted)
+    }
+
+    /// What was sent up to a time has arrived. How many bytes were on their way then.
+    fn arrive(&mut self, at: Duration, now: Duration) -> u64 {
         let count = self.marks.iter().take_while(|mark| mark.at <= at).count();
         let Some(mark) = self.marks.drain(..count).next_back() else {
-            return false;
+            return 0;
         };
         let took = now.saturating_sub(mark.at);
         if mark.is_alone || mark.behind < WINDOW_BYTES_MIN / 2 || took < self.round_trip {
@@ -101,8 +125,7 @@ impl Window {
         self.answers.drain(..old);
         self.answers.push_back((now, self.arrived));
         self.arrived = mark.sent;
-        self.size = WINDOW_BYTES_MIN + self.arrived - self.answers[0].1;
-        mark.behind >= WINDOW_BYTES_MIN
+        mark.behind
     }
 }
 
@@ -111,12 +134,27 @@ mod tests {
     use super::*;
 
     const FRAME: u64 = 64_000;
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    /// Sends so many bytes with a ping, which is answered after so long.
+    fn exchange(
+        window: &mut Window,
+        bytes: u64,
+        at: Duration,
+        takes: Duration,
+    ) -> (Duration, Duration) {
+        let at = window.clock + at;
+        let ping = window.ping(at);
+        let stamp = ping.stamp;
+        window.send(bytes as usize, &mut Some(ping), || at);
+        window.answer(stamp, at + takes)
+    }
 
     /// Sends all that it may for two stretches on each line, of so many megabytes a second and milliseconds of round trip, with
     /// a pause before the next. Of the last stretch: how many percent of the line were used, and the longest round trip.
     fn fill(lines: &[(u64, u64)]) -> (u64, u128) {
         let clock = Instant::now();
-        let mut window = Window::new(clock, 1);
+        let mut window = Window::new(clock, 1, INTERVAL);
         let (mut now, mut free_at) = (Duration::ZERO, Duration::ZERO);
         let mut answers = VecDeque::new();
         let mut stretch = |(rate, distance): (u64, u64), is_first: bool| {
@@ -124,16 +162,7 @@ mod tests {
                 now += Duration::from_secs(1);
                 answers.clear();
                 for _ in 0..2 {
-                    let (sent, stamp) = (now, now.as_nanos() as u64);
-                    window.send(
-                        0,
-                        &mut Some(Ping {
-                            incarnation: 1,
-                            stamp,
-                        }),
-                        Instant::now,
-                    );
-                    window.answer(sent, sent + Duration::from_millis(distance));
+                    exchange(&mut window, 0, now, Duration::from_millis(distance));
                     now += Duration::from_secs(1);
                 }
             }
@@ -148,7 +177,7 @@ mod tests {
                 }
                 let (sent, back) = answers.pop_front().expect("it waits for no answer");
                 now = now.max(back);
-                window.answer(sent, now);
+                window.arrive(sent, now);
                 longest = longest.max((now - sent).as_millis());
             }
             ((window.arrived - before) / (rate * 50_000), longest)
@@ -157,6 +186,16 @@ mod tests {
             stretch(*line, true);
             stretch(*line, false)
         })
+    }
+
+    #[test]
+    fn a_wait_counts_from_the_first_ping_that_was_due_and_half_behind_much() {
+        let mut window = Window::new(Instant::now(), 1, INTERVAL);
+        let trip = INTERVAL / 2;
+        let mut after = |bytes, intervals| exchange(&mut window, bytes, INTERVAL * intervals, trip);
+        assert_eq!(after(100, 1), (trip, trip));
+        assert_eq!(after(WINDOW_BYTES_MIN, 2), (trip, trip / 2));
+        assert_eq!(after(100, 5), (trip, INTERVAL * 2 + trip));
     }
 
     #[test]

@@ -28,12 +28,6 @@ pub(crate) struct Opened {
     _client: LinkClient,
 }
 
-/// The pings of a stream: what their stamps count from, and the last one that came back.
-struct Pings {
-    clock: Instant,
-    answered: Duration,
-}
-
 /// Why a stream ended, from what tonic says of it.
 pub(crate) fn ended_by(status: &Status) -> CallError {
     CallError::unreachable(with_causes(status))
@@ -186,12 +180,8 @@ async fn follow(
 ) -> CallError {
     let mut ticks = tokio::time::interval(core.rhythm.ping_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut pings = Pings {
-        clock: Instant::now(),
-        answered: Duration::ZERO,
-    };
     let own_incarnation = core.introduction.read().identity.incarnation;
-    outbox.measure(Window::new(pings.clock, own_incarnation));
+    outbox.measure(Window::new(Instant::now(), own_incarnation, ticks.period()));
     let mut unanswered = 0;
     let mut assembly = Assembly::default();
     loop {
@@ -199,7 +189,7 @@ async fn follow(
             frame = opened.inbound.message() => match frame {
                 Ok(Some(frame)) => {
                     unanswered = 0;
-                    let result = take_frame(core, lane, run, &mut opened, outbox, frame, &mut pings,
+                    let result = take_frame(core, lane, run, &mut opened, outbox, frame,
                         &mut assembly).await;
                     if let Err(problem) = result {
                         return problem;
@@ -218,19 +208,12 @@ async fn follow(
                     return CallError::unreachable("the node gives no sign of life");
                 }
                 unanswered += 1;
-                outbox.ping(wire::Ping {
-                    incarnation: own_incarnation,
-                    stamp: (pings.clock.elapsed().as_nanos() as u64).max(1),
-                });
+                outbox.ping();
             }
         }
     }
 }
 
-#[allow(
-    clippy::too_many_arguments,
-    reason = "the body of one loop, kept short by standing here"
-)]
 async fn take_frame(
     core: &Arc<Core>,
     lane: &Arc<Lane>,
@@ -238,11 +221,9 @@ async fn take_frame(
     opened: &mut Opened,
     outbox: &Arc<Outbox>,
     mut frame: wire::Frame,
-    pings: &mut Pings,
     assembly: &mut Assembly,
 ) -> Result<(), CallError> {
-    let counters = outbox.counters();
-    counters.received_frame();
+    outbox.counters().received_frame();
     let hello = frame.hello.take();
     let refusal = frame.refusal.take();
     if hello.is_some() || refusal.is_some() {
@@ -266,14 +247,7 @@ async fn take_frame(
         }
         // An unasked one, of a node that pings do not get through to, has no stamp.
         if pong.stamp != 0 {
-            let (now, sent) = (pings.clock.elapsed(), Duration::from_nanos(pong.stamp));
-            let first = std::mem::replace(&mut pings.answered, sent) + core.rhythm.ping_interval;
-            let waited = now.saturating_sub(first.min(sent));
-            let was_behind = outbox.ping_answered(sent, now);
-            counters.answered(
-                now.saturating_sub(sent),
-                if was_behind { waited / 2 } else { waited },
-            );
+            outbox.ping_answered(pong.stamp);
         }
     }
     let items = assembly.items(frame).map_err(|text| {
