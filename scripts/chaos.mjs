@@ -8,11 +8,11 @@
 import { resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { build } from "./build.mjs";
-import { ROOT, run, script, step } from "./steps.mjs";
+import { ROOT, run, ScriptError, script, step } from "./steps.mjs";
 
 const { values } = parseArgs({
   options: {
-    seconds: { type: "string", default: "60" },
+    seconds: { type: "string" },
     seed: { type: "string", default: String(Math.floor(Math.random() * 1_000_000)) },
     nodes: { type: "string" },
     faults: { type: "string" },
@@ -23,6 +23,9 @@ const { values } = parseArgs({
 });
 
 await script(async () => {
+  const unused = ["seconds", "nodes", "faults", "against"].find((name) => name in values);
+  if (values.disasters && unused !== undefined)
+    throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
   await build();
   const first = Number(values.seed);
   for (let seed = first; seed < first + Number(values.rounds); seed++) {
@@ -32,7 +35,7 @@ await script(async () => {
 
 /** @param {number} seed */
 function chaos(seed) {
-  const { seconds, nodes, faults, against } = values;
+  const { seconds = "60", nodes, faults, against } = values;
   const env = {
     ...process.env,
     RAFT_KV_TEST_SEED: String(seed),

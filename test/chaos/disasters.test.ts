@@ -4,7 +4,7 @@
  */
 import { expect, it } from "vitest";
 import type { RecoveryResult, StatusView } from "../../ts/index.ts";
-import { eventually, sleep } from "../node/support/waiting.ts";
+import { eventually } from "../node/support/waiting.ts";
 import { type CallFailed, type ProcessNode, spread } from "../process/support/cluster.ts";
 import { AgingCluster, KEYS } from "./support/aging-cluster.ts";
 
@@ -23,6 +23,13 @@ async function strike(cluster: AgingCluster): Promise<string[]> {
   const down = cluster.running.filter(() => cluster.pick([true, false, false]));
   await Promise.all([...lost, ...down].map((node) => node.kill()));
   return lost.map(({ name }) => name);
+}
+
+/** Waits until a node that starts is so far that it looks at the options of a recovery. */
+function takesRecoveries(node: ProcessNode): Promise<unknown> {
+  return eventually("a survivor to open", () =>
+    node.call("fleet.recoverGroups", {}).catch(({ code }: CallFailed) => code !== "NOT_ACTIVE"),
+  );
 }
 
 /** Recovers, and does as the answers advise. Whether they say that data may be lost. */
@@ -74,7 +81,7 @@ it(`is recovered: npm run test:chaos -- --disasters --seed ${SEED}`, async () =>
   const down = [...cluster.nodes].filter(({ isRunning }) => !isRunning);
   console.log("start", ...down.map(({ name }) => name));
   const starts = Promise.allSettled(down.map((node) => cluster.start(node)));
-  await Promise.all(down.map((node) => node.call("logged").catch(() => sleep(2_000))));
+  await Promise.race([starts, Promise.all(down.map(takesRecoveries))]);
   const mayHaveLost = await recover(cluster, lost);
   // Programs whose first calls have failed meanwhile.
   for (const [at, { status }] of (await starts).entries()) {

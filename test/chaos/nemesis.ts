@@ -3,6 +3,7 @@
  * that is chosen comes from the run's seed. A fault that the system does not allow says why.
  */
 import { mkdirSync, rmSync } from "node:fs";
+import { pick } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import { type CallFailed, type GroupStanding, leaderOf } from "../process/support/cluster.ts";
 import type { ChaosNode } from "./support/chaos-node.ts";
@@ -72,7 +73,7 @@ const SLOW_NETWORKS = [
 const WATCHED_GROUPS = ["still_0", "moving_0", "RaftKV.Keyspaces"];
 
 function chosen<T>({ random }: Scene, all: readonly T[]): T {
-  return all[Math.floor(random() * all.length)] as T;
+  return pick(random, all);
 }
 
 /** Half of the time whoever leads something, for that hurts most. */

@@ -1,5 +1,5 @@
 /** Virtual time and chance of a simulation: one seed decides everything, and the first failure ends the run. */
-import { seeded } from "../node/support/random.ts";
+import { pick, seeded } from "../node/support/random.ts";
 import { Timers } from "./timers.ts";
 
 export class SeededTime {
@@ -15,7 +15,7 @@ export class SeededTime {
   }
 
   pick<T>(all: readonly T[]): T {
-    return all[Math.floor(this.random() * all.length)] as T;
+    return pick(this.random, all);
   }
 
   schedule(delay: number, callback: () => void): () => void {

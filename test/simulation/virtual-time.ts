@@ -6,7 +6,7 @@
  * After each timer all promises that can go on without time passing do so, before the next one.
  */
 import { Timers } from "../cluster/timers.ts";
-import { seeded } from "../node/support/random.ts";
+import { pick, seeded } from "../node/support/random.ts";
 
 /** A process that can die. */
 export interface Owner {
@@ -70,7 +70,7 @@ export class VirtualTime {
   }
 
   pick<T>(all: readonly T[]): T | undefined {
-    return all[Math.floor(this.random() * all.length)];
+    return pick(this.random, all);
   }
 
   /** Calls back later on behalf of `owner`, unless that has died by then. */

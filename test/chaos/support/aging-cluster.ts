@@ -1,7 +1,7 @@
 /** A cluster of processes with a history: nodes have come, left and died, while its keys were counted up. */
 import type { SafetyView, ShardInformation } from "../../../ts/index.ts";
 import { freeAddresses } from "../../node/support/cluster.ts";
-import { seeded } from "../../node/support/random.ts";
+import { pick, seeded } from "../../node/support/random.ts";
 import { sleep } from "../../node/support/waiting.ts";
 import { ProcessNode, spread } from "../../process/support/cluster.ts";
 
@@ -31,7 +31,7 @@ export class AgingCluster {
   }
 
   pick<T>(all: readonly T[]): T {
-    return all[Math.floor(this.random() * all.length)] as T;
+    return pick(this.random, all);
   }
 
   /** Calls `fleet.admin` on the oldest node that runs. */
