@@ -39,7 +39,7 @@ function linesOf(output: string): string[] {
   return lines;
 }
 
-test("tables have a line for each, and JSON has all as it is", { timeout: 60_000 }, async () => {
+test("tables have a line for each, and JSON has all as it is", async () => {
   const { node, connect } = await openNode();
   const { admin } = node.fleet;
   const groups = (await admin.groups()).map(({ name }) => name);

@@ -75,7 +75,7 @@ function overflow(page: Page): Promise<number> {
   return page.evaluate("document.documentElement.scrollWidth - innerWidth");
 }
 
-describe("in Chromium", { timeout: 60_000 }, () => {
+describe("in Chromium", () => {
   test("the page shows the README example split and merge, and asks no other server", async () => {
     const node = await openNode(QUICK);
     const { address, url } = await node.fleet.dashboard({ port: 0, token: TOKEN });

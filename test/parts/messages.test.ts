@@ -16,23 +16,19 @@ it.each([
     (node: RaftKVNode) => node.kv.deregisterKeyspace("messages"),
     "NO_SUCH_KEYSPACE",
   ],
-] as const)(
-  "fails to open where %s before it listens",
-  async (_what, end, code) => {
-    await using node = createNode({ dataDir: ":memory:" });
-    await node.fleet.activate("zone");
-    await node.kv.init();
-    const { command } = Keyspace.prototype;
-    const closing = vi.spyOn(Keyspace.prototype, "command");
-    closing.mockImplementationOnce(async function (this: unknown, ...call) {
-      closing.mockRestore();
-      await command.apply(this, call);
-      await end(node);
-    });
-    await expectCode(() => openMessages("messages", { kv: node.kv }), code);
-  },
-  10_000,
-);
+] as const)("fails to open where %s before it listens", async (_what, end, code) => {
+  await using node = createNode({ dataDir: ":memory:" });
+  await node.fleet.activate("zone");
+  await node.kv.init();
+  const { command } = Keyspace.prototype;
+  const closing = vi.spyOn(Keyspace.prototype, "command");
+  closing.mockImplementationOnce(async function (this: unknown, ...call) {
+    closing.mockRestore();
+    await command.apply(this, call);
+    await end(node);
+  });
+  await expectCode(() => openMessages("messages", { kv: node.kv }), code);
+});
 
 it("lets go of a closed node once nobody listens", async () => {
   setFlagsFromString("--expose-gc");

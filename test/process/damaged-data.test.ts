@@ -5,7 +5,7 @@
  */
 import { cpSync, readdirSync, readFileSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
-import { expect, it, vi } from "vitest";
+import { expect, it } from "vitest";
 import { seeded } from "../node/support/random.ts";
 import { run, scratchDirectory, start } from "./support/programs.ts";
 
@@ -23,9 +23,6 @@ interface Contents {
   readonly counts?: Record<string, number>;
   readonly error?: { readonly code: string; readonly action: string; readonly message: string };
 }
-
-// Each test starts a process for every damage.
-vi.setConfig({ testTimeout: 180_000 });
 
 function files(directory: string): string[] {
   return readdirSync(directory, { recursive: true, withFileTypes: true })

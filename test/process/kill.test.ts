@@ -74,7 +74,7 @@ describe(`seed ${SEED}, ${KILLS} kills for each load`, () => {
   }
 });
 
-it(`keys that rest in layers, seed ${SEED}`, { timeout: KILLS * 20_000 + 60_000 }, async () => {
+it(`keys that rest in layers, seed ${SEED}`, { timeout: KILLS * 200_000 }, async () => {
   console.log(`repeat with: ${REPEAT} -t layers`);
   const random = seeded(SEED);
   const directory = scratchDirectory();

@@ -18,7 +18,7 @@ async function breachFrom(first: number, options: RunOptions = {}): Promise<stri
   return undefined;
 }
 
-test.each(KNOWN_BUGS)("finds that $name", { timeout: 180_000 }, async (bug) => {
+test.each(KNOWN_BUGS)("finds that $name", async (bug) => {
   const { put, breach, seed, isKept = false, errands = [] } = bug;
   const takeBack = put();
   try {

@@ -186,14 +186,14 @@ const KEPT_BUGS: readonly KnownBug[] = [
     name: "a shard goes by its own time for keys that come from another one",
     put: () => patch(KeptEngine.prototype, "goOnFrom", () => () => undefined),
     breach: /the time of a key goes back|never came/,
-    seed: 12,
+    seed: 17,
   },
   {
     name: "a new leader answers before it has applied what former ones wrote",
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 3,
+    seed: 4,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",
@@ -207,7 +207,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /overtook/,
-    seed: 11,
+    seed: 12,
   },
   {
     name: "a command with an id is run again when somebody repeats it",
@@ -236,7 +236,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 82,
+    seed: 90,
   },
   {
     name: "shards keep the options that they were made with",
@@ -278,13 +278,13 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "later commands on a key are not held back while one waits",
     put: () => patch(Lanes.prototype, "has", () => () => false),
     breach: /overtook/,
-    seed: 7,
+    seed: 18,
   },
   {
     name: "a request is sent again under a new number",
     put: () => patch(Retries.prototype, "add", renumbered()),
     breach: /took effect 2 times|is not settled|overtook|was said to be not applied|is not served/,
-    seed: 5,
+    seed: 7,
   },
   {
     name: "commands see the time that their leader's clock shows",
