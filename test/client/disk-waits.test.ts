@@ -2,7 +2,7 @@ import { expect, test, vi } from "vitest";
 import { DEFAULT_CALL } from "../../ts/client/call.ts";
 import { queried } from "../../ts/client/disk-waits.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
-import { SHORT } from "./network.ts";
+import { endOf, SHORT } from "./network.ts";
 import { cluster, GROUP, read, STALE } from "./read-cluster.ts";
 
 test("a read that waited for the disk is answered by who leads by then", async () => {
@@ -29,7 +29,8 @@ test("a read that waited for the disk is answered by who leads by then", async (
 test("a disk that does not answer ends a read in time", async () => {
   const { three } = cluster();
   three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise(() => undefined);
-  await expect(read(three, "value", SHORT)).rejects.toMatchObject({ code: "TIMEOUT" });
+  three.stopTime();
+  expect(await endOf(read(three, "value", SHORT))).toMatchObject({ code: "TIMEOUT" });
 });
 
 test.each([

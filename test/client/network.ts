@@ -1,5 +1,6 @@
 /** Several hosts with calls between them, and leases and confirmations as a test gives them. */
 
+import { onTestFinished, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { Reads } from "../../ts/client/reads.ts";
 import { HostCalls } from "../../ts/cluster/calls.ts";
@@ -9,9 +10,22 @@ import type { Result, StateMachine } from "../../ts/machine/machine.ts";
 import type { Sessions } from "../../ts/machine/sessions.ts";
 import { LEASE_FOREVER } from "../../ts/native/frames.ts";
 import { entryOf, events, hostOf, type SentCommand } from "../host/support.ts";
+import { settled } from "./seam.ts";
 
 /** Settings whose time is over soon, so that a test of a failure does not take long. */
 export const SHORT: CallSettings = { ...DEFAULT_CALL, timeout: 60, retry: 1, retryInterval: 1 };
+
+/** Lets time pass that was stopped. */
+export async function pass(milliseconds: number): Promise<void> {
+  for (let left = milliseconds; left > 0; left--) await vi.advanceTimersByTimeAsync(1);
+}
+
+/** Lets it pass until a call has ended: its value or its error. */
+export async function endOf(call: Promise<unknown>): Promise<unknown> {
+  const ends = settled(call);
+  while (ends.length === 0) await pass(1);
+  return ends[0];
+}
 
 /** One node: its host over a seam, its calls, its reads. */
 export class Node {
@@ -51,6 +65,15 @@ export class Node {
 
   get host() {
     return this.made.host;
+  }
+
+  /** For the rest of a test time passes only where that says so, also for this node's reads. */
+  stopTime(): void {
+    this.reads.clock.stop();
+    vi.useFakeTimers({
+      toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
+    });
+    onTestFinished(() => void vi.useRealTimers());
   }
 
   attach(group: number, build: (sessions: Sessions) => StateMachine): Replica {

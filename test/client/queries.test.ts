@@ -1,5 +1,5 @@
 /** Queries on keys from a node that has no replica: over shards that split, with stale routes. */
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { type CallSettings, DEFAULT_CALL } from "../../ts/client/call.ts";
 import { type KeyspaceReplica, Queries } from "../../ts/client/queries.ts";
 import { type Key, writeKey } from "../../ts/codec/key.ts";
@@ -18,7 +18,8 @@ import {
   shardRead,
 } from "../../ts/shard/requests.ts";
 import { OPTIONS } from "../native/support.ts";
-import { Network, type Node, SHORT } from "./network.ts";
+import { endOf, Network, type Node, pass, SHORT } from "./network.ts";
+import { settled } from "./seam.ts";
 
 const KEYSPACE = 3;
 const [LOWER, UPPER] = [10, 11];
@@ -146,13 +147,20 @@ test("a query waits for a range that is being handed over, and for no longer tha
   const here = queriesOf(one);
   const key = KEYS.find((it) => hashOf(it).hash >= END / 2)!;
   const open = handOver(two, three);
-  const call: CallSettings = { ...SHORT, shardLockRetry: 1, shardLockRetryInterval: 10 };
-  await expect(here.query(key, 1, call)).rejects.toMatchObject({
-    ...{ code: "SHARD_TRANSITION_TIMEOUT", keyspace: "kv", outcome: "not applied" },
-  });
-  const asking = here.query(key, 1);
-  setTimeout(open, 20);
-  expect(await asking).toEqual({ value: { kept: "first" }, key, arg: 1 });
+  const call: CallSettings = { ...DEFAULT_CALL, retry: 0 };
+  one.stopTime();
+  const [hasty, patient] = [3, 10].map((shardLockRetry) =>
+    settled(here.query(key, 1, { ...call, shardLockRetry })),
+  );
+  await pass(1_000);
+  expect(hasty).toEqual([]);
+  await pass(1_000);
+  expect(hasty).toMatchObject([
+    { code: "SHARD_TRANSITION_TIMEOUT", keyspace: "kv", outcome: "not applied" },
+  ]);
+  open();
+  await pass(200);
+  expect(patient).toEqual([{ value: { kept: "first" }, key, arg: 1 }]);
 });
 
 test("few of many such queries ask again and again", async () => {
@@ -253,15 +261,16 @@ test("a shard without a leader is waited for, and named by its keyspace when tim
   const { one, two, three, queriesOf } = cluster();
   two.follow(LOWER, 0);
   const target = { code: "NO_LEADER", keyspace: "kv", outcome: "not applied" };
-  await expect(queriesOf(one).query("a", 1, SHORT)).rejects.toMatchObject(target);
-  await expect(queriesOf(two).query("a", 1, SHORT)).rejects.toMatchObject(target);
+  one.stopTime();
+  expect(await endOf(queriesOf(one).query("a", 1, SHORT))).toMatchObject(target);
+  expect(await endOf(queriesOf(two).query("a", 1, SHORT))).toMatchObject(target);
   two.state = "silent";
   three.state = "silent";
-  await expect(queriesOf(one).query("a", 1, SHORT)).rejects.toMatchObject({ code: "TIMEOUT" });
+  expect(await endOf(queriesOf(one).query("a", 1, SHORT))).toMatchObject({ code: "TIMEOUT" });
   two.state = "up";
   const asking = [queriesOf(one).query("a", 1), queriesOf(two).query("a", 1)];
   setTimeout(() => two.lead(LOWER), 20);
-  expect(await Promise.all(asking)).toMatchObject([{ arg: 1 }, { arg: 1 }]);
+  expect(await endOf(Promise.all(asking))).toMatchObject([{ arg: 1 }, { arg: 1 }]);
   const signal = AbortSignal.timeout(10);
   two.follow(LOWER, 0);
   for (const node of [one, two]) {
@@ -296,11 +305,7 @@ test.each([
   ["down", "NO_LEADER"],
 ] as const)("where it is %s, a query ends with %s in its own time", async (state, code) => {
   const { one, two, queries } = await withKnownLeader();
-  vi.useFakeTimers({
-    toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
-  });
-  onTestFinished(() => void vi.useRealTimers());
-  one.reads.clock.stop();
+  one.stopTime();
   two.state = state;
   const failed = vi.fn();
   queries.query("a", 1, { ...DEFAULT_CALL, retry: 0 }).catch(failed);
@@ -312,10 +317,12 @@ test("a node that leads by the time that the former leader is overdue answers it
   const { one, two, queries, attach, set } = await withKnownLeader();
   const called = vi.spyOn(one.calls, "call");
   two.state = "silent";
+  one.stopTime();
   const asking = queries.query("a", 1, SHORT);
   attach(one, LOWER);
   one.lead(LOWER);
   set(one, LOWER, "a", "second");
+  await pass(200);
   expect(await asking).toMatchObject({ value: { kept: "second" } });
   await expect(called.mock.results[0]?.value).rejects.toMatchObject({ code: "TIMEOUT" });
 });

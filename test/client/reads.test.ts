@@ -9,7 +9,7 @@ import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { EVENT_TYPE } from "../../ts/native/frames.ts";
 import { event, events } from "../host/support.ts";
 import { inCallbacks } from "./callbacks.ts";
-import { Network, type Node, SHORT } from "./network.ts";
+import { endOf, Network, type Node, pass, SHORT } from "./network.ts";
 import { cluster, GROUP, module, read, STALE } from "./read-cluster.ts";
 
 test("a node without a replica finds the leader, and remembers it", async () => {
@@ -46,9 +46,10 @@ test("so do those of several callbacks while another is under way, whatever time
 test("reads that share a call end each in its own time", async () => {
   const { one, three } = cluster();
   await read(one);
+  one.stopTime();
   const short = read(one, 0, { ...SHORT, retry: 0 }).catch(({ code }) => code);
   three.slowUntil = short;
-  expect(await Promise.all([short, read(one)])).toEqual(["TIMEOUT", "new"]);
+  expect(await endOf(Promise.all([short, read(one)]))).toEqual(["TIMEOUT", "new"]);
 });
 
 test("a group that nobody confirms holds up no reads of others, and is waited for apart", async () => {
@@ -114,9 +115,12 @@ test("a leader that waits in vain to be confirmed blames nobody who had no time 
   const { two, three } = cluster();
   three.lease(GROUP, false);
   two.state = "silent";
+  three.stopTime();
   const call = { ...SHORT, timeout: 100 };
   const until = three.reads.clock.now() + call.timeout + 10;
-  expect(await three.reads.attempt(GROUP, encodeValue(0), call, until, {})).toBe("no leader");
+  expect(await endOf(three.reads.attempt(GROUP, encodeValue(0), call, until, {}))).toBe(
+    "no leader",
+  );
 });
 
 test("nobody leads: NO_LEADER after the call's time, TIMEOUT when the leader is silent", async () => {
@@ -124,13 +128,14 @@ test("nobody leads: NO_LEADER after the call's time, TIMEOUT when the leader is 
   three.follow(GROUP, 0);
   two.follow(GROUP, 0);
   const target = { group: "g" };
-  await expect(read(one, "value", SHORT)).rejects.toMatchObject({ code: "NO_LEADER", ...target });
-  await expect(read(two, "value", SHORT)).rejects.toMatchObject({ outcome: "not applied" });
+  one.stopTime();
+  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "NO_LEADER", ...target });
+  expect(await endOf(read(two, "value", SHORT))).toMatchObject({ outcome: "not applied" });
   two.state = "silent";
   three.state = "silent";
-  await expect(read(one, "value", SHORT)).rejects.toMatchObject({ code: "TIMEOUT", ...target });
+  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "TIMEOUT", ...target });
   network.members.set(GROUP, []);
-  await expect(read(one, "value", SHORT)).rejects.toMatchObject({ code: "NO_LEADER" });
+  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "NO_LEADER" });
 });
 
 test("where the storage failed, others are asked once, and its error comes instead of a wait", async () => {
@@ -237,11 +242,11 @@ test("a caller's signal ends a read, before and while it is asked", async () => 
 
 test("who leads is asked of others where this node has no replica", async () => {
   const { one, two, three } = cluster();
-  expect(await one.reads.leader(GROUP, SHORT)).toBe(3);
-  expect(await two.reads.leader(GROUP, SHORT)).toBe(3);
+  expect(await one.reads.leader(GROUP, DEFAULT_CALL)).toBe(3);
+  expect(await two.reads.leader(GROUP, DEFAULT_CALL)).toBe(3);
   two.follow(GROUP, 0);
   three.follow(GROUP, 0);
-  expect(await one.reads.leader(GROUP, SHORT)).toBe(0);
+  expect(await one.reads.leader(GROUP, DEFAULT_CALL)).toBe(0);
 });
 
 test("questions of one tick about who leads share a call per node", async () => {
@@ -253,7 +258,7 @@ test("questions of one tick about who leads share a call per node", async () => 
     network.node(2).follow(group, group % 2 === 0 ? 2 : 3);
   }
   const { reads } = network.node(1);
-  const leaders = await Promise.all(groups.map((group) => reads.leader(group, SHORT)));
+  const leaders = await Promise.all(groups.map((group) => reads.leader(group, DEFAULT_CALL)));
   expect(leaders).toEqual([3, 2, 3, 2]);
   expect([network.node(2).called, network.node(3).called]).toEqual([1, 0]);
 });
@@ -294,10 +299,6 @@ async function inOutage(
   }
   await pass(10);
   return { three, ended, attempts: vi.spyOn(one.reads, "attempt") };
-}
-
-async function pass(milliseconds: number): Promise<void> {
-  for (let left = milliseconds; left > 0; left--) await vi.advanceTimersByTimeAsync(1);
 }
 
 test("few ask for all that wait for a leader, and all are answered once there is one", async () => {
@@ -374,11 +375,7 @@ test.each(["timeout", "signal"])(
   async (limit) => {
     const { one, two, three } = cluster();
     await read(one);
-    vi.useFakeTimers({
-      toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
-    });
-    onTestFinished(() => void vi.useRealTimers());
-    one.reads.clock.stop();
+    one.stopTime();
     const limited = (): CallSettings => {
       if (limit === "timeout") return { ...DEFAULT_CALL, timeout: 1_000, retry: 0 };
       const caller = new AbortController();

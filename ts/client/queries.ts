@@ -302,8 +302,9 @@ export class Queries {
     first: number | null,
   ): Promise<unknown> {
     const { reads, target } = this;
-    const until = attempts.first?.question.until ?? reads.clock.now() + leaderLimit(call);
+    let until = attempts.first?.question.until ?? reads.clock.now() + leaderLimit(call);
     const transferLimit = call.timeout + call.shardLockRetry * call.shardLockRetryInterval;
+    const latest = until + transferLimit;
     let settings = call;
     let transferSince: number | undefined;
     let moved = first ?? undefined;
@@ -356,6 +357,8 @@ export class Queries {
       reads.missed();
       const transfer = { name: `transfer ${group}`, group, interval: TRANSFER_POLL_MS };
       await reads.lines.wait(attempts, transfer, left, call.signal);
+      // That was no wait for a leader: the next attempt has its time.
+      until = Math.min(Math.max(until, reads.clock.now() + call.timeout), latest);
     }
   }
 
