@@ -2,7 +2,7 @@
  * With `RAFT_KV_TEST_STALLS=1` the thread of the tests stands still now and then, as on a crowded machine: mostly just
  * after it has read the clock. What fails once in a hundred runs for that then fails in a few.
  */
-import { afterAll } from "vitest";
+import { afterAll, beforeEach } from "vitest";
 
 const [STALL_MS_MIN, STALL_MS_MAX] = [3, 150];
 /** Of the time, and the milliseconds that are saved up for stalls in a row. */
@@ -28,8 +28,12 @@ function readAndStall(chance: number): number {
   return time;
 }
 
-// Each file has a chance of its own: a high one meets the first readings, a low one all alike.
-const chance = 0.003 * 100 ** random();
+// Each test has a chance of its own: a high one meets its first readings, a low one all alike.
+let chance = 0;
+beforeEach(() => {
+  chance = 0.005 ** random();
+  dueAt = 0;
+});
 clocks.now = () => readAndStall(chance);
 const timer = setInterval(() => readAndStall(0.05), 11).unref();
 

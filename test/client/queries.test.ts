@@ -169,12 +169,13 @@ test("few of many such queries ask again and again", async () => {
   const key = KEYS.find((it) => hashOf(it).hash >= END / 2)!;
   const open = handOver(two, three);
   const attempts = vi.spyOn(one.reads, "attempt");
+  one.stopTime();
   const asking = Array.from({ length: 500 }, () => here.query(key, 1));
-  while (three.called < 20) await new Promise((resolve) => setTimeout(resolve));
+  while (three.called < 20) await pass(1);
   // Each has asked the sender and the receiver once.
   expect(attempts.mock.calls.length).toBeLessThan(2 * 500 + 200);
   open();
-  expect(await Promise.all(asking)).toEqual(
+  expect(await endOf(Promise.all(asking))).toEqual(
     Array(500).fill({ value: { kept: "first" }, key, arg: 1 }),
   );
 });

@@ -1,5 +1,5 @@
 /** A shard at its leader's host, over an engine that notes what it is given. */
-import { expect, it } from "vitest";
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { Reader, readByte } from "../../ts/codec/reader.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
@@ -22,6 +22,10 @@ const GROUP_TIME = 1_700_000_000_000;
 const OWNED_END = 1_000;
 
 type Times = ValuePerKey<number, string, number, number, null, number>;
+
+// So no slice of time is over.
+beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
+afterEach(() => void vi.useRealTimers());
 
 /** Notes the time that each command sees. */
 function timesModule(seen: number[]): Times {

@@ -1,5 +1,5 @@
 /** In which order a leader writes what commands did, and commands that it could not run. */
-import { expect, it, onTestFinished, vi } from "vitest";
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { keyIdentity } from "../../ts/codec/key.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
 import { Crowd } from "../../ts/leader/crowd.ts";
@@ -18,6 +18,10 @@ const numbers: ValuePerKey<number, string, number, number, null, number> = {
   command: (_before, _size, _key, value) => [value, 1, value, 1],
   query: (value) => [value, 1],
 };
+
+// So no slice of time is over.
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "performance"] }));
+afterEach(() => void vi.useRealTimers());
 
 /** Lines of numbers: what they write, and what commands are told, goes into these lists. */
 function linesOf(written: string[], told: string[], crowd = new Crowd()) {
@@ -83,7 +87,7 @@ it("takes the commands of a long queue twice at most, in their order, and says t
   for (const request of requests) lines.take(key, callOf(sender, request));
   for (const entry of requests) {
     lines.flush();
-    lines.committed(entry, entry, entry - 1, new Map(), performance.now());
+    lines.committed(entry, entry, entry - 1, new Map(), 0);
   }
   expect(told).toEqual(requests.map((request) => `${request}: ${request}`));
   expect(take.mock.calls.length).toBeLessThan(2 * requests.length);
@@ -100,14 +104,12 @@ it("runs as far ahead as the shard has lately committed, and says that it gets o
     call.key = new LiveKey(key.shard, at, keyIdentity(at), at, at, 0);
     lines.take(call.key as LiveKey, call);
   }
-  // So no slice of time is over.
-  const later = performance.now() + 600_000;
   let entry = 0;
   const round = (pause: number) => {
     lines.flush();
     const { length } = written.splice(0);
     for (let left = length; left > 0; left--)
-      lines.committed(++entry, entry, entry - 1, new Map(), later + entry * pause);
+      lines.committed(++entry, entry, entry - 1, new Map(), entry * pause);
     return length;
   };
   const [first, , third] = [round(0), round(0), round(0)];
@@ -119,8 +121,6 @@ it("runs as far ahead as the shard has lately committed, and says that it gets o
 });
 
 it("has commands gather in a crowd, but writes them before anything that cannot wait", () => {
-  vi.useFakeTimers({ toFake: ["setTimeout", "performance"] });
-  onTestFinished(() => void vi.useRealTimers());
   const [written, crowd] = [[] as string[], new Crowd()];
   for (let left = CROWD_ENTRIES_MAX; left > 0; left--) crowd.wrote();
   const { lines, key } = linesOf(written, [], crowd);
@@ -148,27 +148,27 @@ it("lets no command spoil a line that is behind one which was turned away", () =
   take(one, 5);
   take(one, 6);
   take(other, 1);
-  lines.committed(1, 1, 0, new Map([[0, [notYet()]]]), performance.now());
+  lines.committed(1, 1, 0, new Map([[0, [notYet()]]]), 0);
   expect(told.splice(0)).toEqual(["5: NOT_YET", "6: NOT_YET"]);
   lines.flush();
   take(one, 7);
   expect(told.splice(0)).toEqual(["7: NOT_YET"]);
-  lines.committed(2, 2, 0, new Map(), performance.now());
+  lines.committed(2, 2, 0, new Map(), 0);
   expect(told.splice(0)).toEqual(["1: 1"]);
   take(one, 5);
-  lines.committed(3, 3, 1, new Map(), performance.now());
+  lines.committed(3, 3, 1, new Map(), 0);
   // Those that were called before it are still to come.
   take(one, 8);
   expect(told.splice(0)).toEqual(["5: 5", "8: NOT_YET"]);
   take(one, 6, 7, 8);
-  lines.committed(4, 4, 2, new Map(), performance.now());
+  lines.committed(4, 4, 2, new Map(), 0);
   expect(told.splice(0)).toEqual(["6: 6", "7: 7", "8: 8"]);
   take(one, 9);
-  lines.committed(5, 5, 3, new Map([[0, [notYet()]]]), performance.now());
+  lines.committed(5, 5, 3, new Map([[0, [notYet()]]]), 0);
   // Nobody waits for it any more.
   one.settled = 10;
   take(one, 11);
-  lines.committed(6, 6, 3, new Map(), performance.now());
+  lines.committed(6, 6, 3, new Map(), 0);
   expect(told).toEqual(["9: NOT_YET", "11: 11"]);
 });
 
@@ -179,6 +179,6 @@ it("has no entry count as on its way that it has given up", () => {
   lines.flush();
   expect(crowd.entries).toBe(1);
   lines.clear();
-  lines.committed(1, 1, 0, new Map(), performance.now());
+  lines.committed(1, 1, 0, new Map(), 0);
   expect(crowd.entries).toBe(0);
 });
