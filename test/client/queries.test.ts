@@ -163,6 +163,21 @@ test("a query waits for a range that is being handed over, and for no longer tha
   expect(patient).toEqual([{ value: { kept: "first" }, key, arg: 1 }]);
 });
 
+test("it ends too where the range's leader comes and goes meanwhile", async () => {
+  const { one, two, three, queriesOf } = cluster();
+  handOver(two, three);
+  one.stopTime();
+  const key = KEYS.find((it) => hashOf(it).hash >= END / 2)!;
+  const ends = settled(queriesOf(one).query(key, 1, { ...DEFAULT_CALL, retry: 0 }));
+  for (let left = 10; left > 0; left--) {
+    await pass(100);
+    three.follow(UPPER, 0);
+    await pass(100);
+    three.lead(UPPER);
+  }
+  expect(ends).toMatchObject([{ code: "NO_LEADER" }]);
+});
+
 test("few of many such queries ask again and again", async () => {
   const { one, two, three, queriesOf } = cluster();
   const here = queriesOf(one);
