@@ -30,7 +30,7 @@ test("a disk that does not answer ends a read in time", async () => {
   const { three } = cluster();
   three.host.replica(GROUP)!.machine.queryAtHand = () => new Promise(() => undefined);
   three.stopTime();
-  expect(await endOf(read(three, "value", SHORT))).toMatchObject({ code: "TIMEOUT" });
+  await expect(endOf(read(three, "value", SHORT))).rejects.toMatchObject({ code: "TIMEOUT" });
 });
 
 test.each([

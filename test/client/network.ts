@@ -20,11 +20,11 @@ export async function pass(milliseconds: number): Promise<void> {
   for (let left = milliseconds; left > 0; left--) await vi.advanceTimersByTimeAsync(1);
 }
 
-/** Lets it pass until a call has ended: its value or its error. */
-export async function endOf(call: Promise<unknown>): Promise<unknown> {
+/** Lets it pass until a call has ended, and ends as that does. */
+export async function endOf<T>(call: Promise<T>): Promise<T> {
   const ends = settled(call);
   while (ends.length === 0) await pass(1);
-  return ends[0];
+  return call;
 }
 
 /** One node: its host over a seam, its calls, its reads. */

@@ -147,17 +147,18 @@ test("a query waits for a range that is being handed over, and for no longer tha
   const here = queriesOf(one);
   const key = KEYS.find((it) => hashOf(it).hash >= END / 2)!;
   const open = handOver(two, three);
-  const call: CallSettings = { ...DEFAULT_CALL, retry: 0 };
+  const call: CallSettings = { ...DEFAULT_CALL, retry: 0, shardLockRetryInterval: 100 };
   one.stopTime();
-  const [hasty, patient] = [3, 10].map((shardLockRetry) =>
-    settled(here.query(key, 1, { ...call, shardLockRetry })),
-  );
+  const failing = here.query(key, 1, { ...call, shardLockRetry: 6 });
+  const hasty = settled(failing);
+  const patient = settled(here.query(key, 1, { ...call, shardLockRetry: 20 }));
   await pass(1_000);
   expect(hasty).toEqual([]);
   await pass(1_000);
-  expect(hasty).toMatchObject([
-    { code: "SHARD_TRANSITION_TIMEOUT", keyspace: "kv", outcome: "not applied" },
-  ]);
+  expect(hasty).toHaveLength(1);
+  await expect(failing).rejects.toMatchObject({
+    ...{ code: "SHARD_TRANSITION_TIMEOUT", keyspace: "kv", outcome: "not applied" },
+  });
   open();
   await pass(200);
   expect(patient).toEqual([{ value: { kept: "first" }, key, arg: 1 }]);
@@ -278,11 +279,13 @@ test("a shard without a leader is waited for, and named by its keyspace when tim
   two.follow(LOWER, 0);
   const target = { code: "NO_LEADER", keyspace: "kv", outcome: "not applied" };
   one.stopTime();
-  expect(await endOf(queriesOf(one).query("a", 1, SHORT))).toMatchObject(target);
-  expect(await endOf(queriesOf(two).query("a", 1, SHORT))).toMatchObject(target);
+  await expect(endOf(queriesOf(one).query("a", 1, SHORT))).rejects.toMatchObject(target);
+  await expect(endOf(queriesOf(two).query("a", 1, SHORT))).rejects.toMatchObject(target);
   two.state = "silent";
   three.state = "silent";
-  expect(await endOf(queriesOf(one).query("a", 1, SHORT))).toMatchObject({ code: "TIMEOUT" });
+  await expect(endOf(queriesOf(one).query("a", 1, SHORT))).rejects.toMatchObject({
+    code: "TIMEOUT",
+  });
   two.state = "up";
   const asking = [queriesOf(one).query("a", 1), queriesOf(two).query("a", 1)];
   setTimeout(() => two.lead(LOWER), 20);

@@ -1,6 +1,6 @@
 /** More reads than another node answers wait where they are made, and hold up no others. */
 import { setImmediate as turn } from "node:timers/promises";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type CallSettings, callError, DEFAULT_CALL, OWN_CALL } from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { READS_HELD_MANY, READS_WEIGHT_MAX, STACKS_PER_SECOND_MAX } from "../../ts/limits.ts";
@@ -15,12 +15,9 @@ const PATIENT = { timeout: 600_000 };
 
 /** Node 1 asks, and has had one answer. Node 3 leads both groups; its further answers arrive as the test says. */
 async function cluster(answer: () => string = () => LARGE) {
-  vi.useFakeTimers({
-    toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance"],
-  });
-  onTestFinished(() => void vi.useRealTimers());
   const network = new Network([1, 2, 3]);
   const [one, two, three] = [1, 2, 3].map((id) => network.node(id)) as [Node, Node, Node];
+  one.stopTime();
   const ran: unknown[] = [];
   const query = (_state: unknown, argument: unknown) => ran.push(argument) && answer();
   for (const group of [GROUP, OTHER]) {

@@ -129,13 +129,19 @@ test("nobody leads: NO_LEADER after the call's time, TIMEOUT when the leader is 
   two.follow(GROUP, 0);
   const target = { group: "g" };
   one.stopTime();
-  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "NO_LEADER", ...target });
-  expect(await endOf(read(two, "value", SHORT))).toMatchObject({ outcome: "not applied" });
+  await expect(endOf(read(one, "value", SHORT))).rejects.toMatchObject({
+    code: "NO_LEADER",
+    ...target,
+  });
+  await expect(endOf(read(two, "value", SHORT))).rejects.toMatchObject({ outcome: "not applied" });
   two.state = "silent";
   three.state = "silent";
-  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "TIMEOUT", ...target });
+  await expect(endOf(read(one, "value", SHORT))).rejects.toMatchObject({
+    code: "TIMEOUT",
+    ...target,
+  });
   network.members.set(GROUP, []);
-  expect(await endOf(read(one, "value", SHORT))).toMatchObject({ code: "NO_LEADER" });
+  await expect(endOf(read(one, "value", SHORT))).rejects.toMatchObject({ code: "NO_LEADER" });
 });
 
 test("where the storage failed, others are asked once, and its error comes instead of a wait", async () => {
@@ -345,7 +351,8 @@ test("a late answer does not have all ask around that wait for theirs", async ()
   while (reads.length < 100) {
     reads.push({ arrive: slow(three), asking: read(one, "value", HASTY) });
     // A call may wait there for its turn, and would be held back with the next.
-    while (calls.length < reads.length) await sleep(1);
+    await expect.poll(() => calls.length, { interval: 1 }).toBe(reads.length);
+    expect(three.called).toBe(reads.length);
   }
   const asked = vi.spyOn(two.host, "replica");
   for (const { arrive, asking } of reads) {

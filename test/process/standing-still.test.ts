@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { FLEET_NAME } from "../../ts/fleet/state.ts";
-import { seeded } from "../node/support/random.ts";
+import { pick, seeded } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import {
   checkCounts,
@@ -55,7 +55,7 @@ it(
       const key = `key-${round}`;
       const old = await leaderOf(nodes, "counts_0");
       const others = nodes.filter((node) => node !== old);
-      const writer = others[Math.floor(random() * others.length)] as ProcessNode;
+      const writer = pick(random, others);
       expect(await add(writer, key)).toBe(1);
       expect(await old.call<number>("kv.query", "counts", key, "get")).toBe(1);
       old.signal("SIGSTOP");

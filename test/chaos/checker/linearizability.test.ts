@@ -1,7 +1,7 @@
 /** The checker itself: known histories of both kinds, and every order of small ones. */
 import { fc, test as property } from "@fast-check/vitest";
 import { describe, expect, test } from "vitest";
-import { seeded } from "../../node/support/random.ts";
+import { pick, seeded } from "../../node/support/random.ts";
 import { judge } from "./linearizability.ts";
 import { counter, type Model, register } from "./models.ts";
 import { type Action, isUnknown, type Operation } from "./operation.ts";
@@ -199,7 +199,7 @@ const counterActions = fc.array(fc.constantFrom(add, add, get), { maxLength: 7 }
 /** Changes one answer, or one time. */
 function spoilt(operations: Operation[], random: () => number): Operation[] {
   const at = Math.floor(random() * operations.length);
-  const other = operations[Math.floor(random() * operations.length)];
+  const other = pick(random, operations);
   return operations.map((one, position) =>
     position !== at || isUnknown(one)
       ? one
