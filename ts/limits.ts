@@ -319,6 +319,20 @@ export const CUT_LOOK_MS = 500;
 export const CUT_AFTER_MS = 2_500;
 /** Milliseconds for which a node counts as an end of a cut after that was last said. */
 export const CUT_KNOWN_MS = 5_000;
+/** Milliseconds between two looks at whether the event loop was held. */
+export const STALL_LOOK_MS = 100;
+/** Milliseconds that such a look is late behind a stall: more than raft-kv's own slices make it. */
+export const STALL_MS_MIN = 200;
+/** Milliseconds that one stall counts at most: then the engine has others lead. */
+export const STALL_MS_MAX = 1_500;
+/** Milliseconds for which a stall counts. */
+export const STALLS_KNOWN_MS = 60_000;
+/** Milliseconds of stalls in that time from which on others are to lead. */
+export const STALLS_BORNE_MS = 3_000;
+/** Milliseconds of stalls that these stay below meanwhile. */
+export const STALLS_SMOOTH_MS = 1_000;
+/** Milliseconds after which a node tells of its stalls again. */
+export const STALLS_TOLD_MS = 2_000;
 /** Milliseconds that the fleet's leader has missed a node itself before it replaces it, at most. */
 export const PURGE_OBSERVED_MS = 30_000;
 /** Milliseconds before a command of the watch that failed is sent again. */

@@ -156,6 +156,7 @@ describe("the next step", () => {
     return {
       ...{ node: 1, fleet: fleet.state, group, confirmed: false, reachable: () => true },
       isCut: () => false,
+      relieves: () => false,
       status: {
         ...{ role: "leader", term: 1, leader: 1, changing, lastIndex: 1000, bound: true },
         ...{ lastTerm: 1, voterSets: [voters] },
@@ -259,6 +260,18 @@ describe("the next step", () => {
     expect(step({})).toEqual({ type: "transfer", to: 3 });
     expect(step({ confirmed: true, node: 3 })).toEqual({ type: "done" });
     expect(step({ confirmed: true, node: 2, behind: [3] })).toMatchObject({ type: "wait" });
+  });
+
+  test("has a node lead that relieves the first, unless that one is at a cut", () => {
+    const relieves = (heir: number, node: number) => heir === 3 && node === 1;
+    const step = (change: object) =>
+      nextStep(input([1, 2, 3], [], { confirmed: true, relieves, ...change }));
+    expect(step({})).toEqual({ type: "transfer", to: 3 });
+    expect(step({ node: 3 })).toEqual({ type: "done" });
+    expect(step({ behind: [3] })).toMatchObject({ type: "wait" });
+    const isCut = (node: number) => node >= 2;
+    expect(step({ isCut })).toEqual({ type: "done" });
+    expect(step({ isCut, node: 3 })).toEqual({ type: "transfer", to: 1 });
   });
 });
 

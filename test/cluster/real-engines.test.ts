@@ -145,6 +145,7 @@ class RealNode {
     };
     this.worker = new GroupMembership({
       isCut: () => false,
+      relieves: () => false,
       node: this.id,
       engine,
       fleet: () => fleet.state,

@@ -148,6 +148,7 @@ export class Simulation extends SeededTime {
       this.call(node, mine, group, name, effect);
     const worker: GroupMembership = new GroupMembership({
       isCut: () => false,
+      relieves: () => false,
       node: id,
       fleet: () => node.view,
       leads: (group) => node.alive && this.rafts.get(group)?.leader === id,

@@ -7,6 +7,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import type { GroupView, StatusView } from "../../ts/admin/types.ts";
 import { FLEET_NAME } from "../../ts/fleet/state.ts";
 import { pick, seeded } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
@@ -90,6 +91,27 @@ it("a leader whose event loop stands still is replaced, and no read of another n
   await occupied;
   await says([old], "the program's event loop stood still");
   expect(await old.call<number>("kv.query", "counts", "key", "get", PATIENT)).toBe(2);
+});
+
+it("a node whose event loop is held again and again leads nothing, until it is told to", async () => {
+  const nodes = await startCounting(3, ONE_SHARD);
+  const [held, other] = nodes as [ProcessNode, ProcessNode];
+  const lead = () => other.call("fleet.admin.transferLeader", "counts_0", held.name);
+  const warnings = async () => (await other.call<StatusView>("fleet.admin.status")).warnings.join();
+  await lead();
+  let count = 0;
+  await eventually("others that lead", async () => {
+    // Too short for the engine to hand over.
+    await held.call("occupy", 700);
+    expect(await add(held, "key")).toBe(++count);
+    const groups = await other.call<GroupView[]>("fleet.admin.groups");
+    return groups.every(({ leader }) => leader !== null && leader !== held.name);
+  });
+  await says([held], "held again and again");
+  await expect.poll(warnings).toContain(`node ${held.name} has its event loop held`);
+  await lead();
+  expect(await add(other, "key")).toBe(count + 1);
+  await expect.poll(warnings).not.toContain(held.name);
 });
 
 it("new groups do not wait for a node whose event loop stands still", async () => {

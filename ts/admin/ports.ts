@@ -1,4 +1,6 @@
 /** What administration needs of an active node; `node/` implements it. */
+
+import type { Relief } from "../cluster/relief.ts";
 import type { Key } from "../codec/key.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
 import type { DirectoryState } from "../directory/state.ts";
@@ -58,6 +60,8 @@ export interface AdminPorts {
   unreachable(): Map<number, Date>;
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean;
+  /** Which nodes have others lead for the stalls of their event loop. */
+  readonly relief: Pick<Relief, "isRelieved" | "pardon">;
   /** The name of a node. */
   nameOf(node: number): string;
   /** Who leads a group, 0 = nobody that is known. */

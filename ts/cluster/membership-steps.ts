@@ -48,6 +48,8 @@ export interface StepInput {
   reachable(node: number): boolean;
   /** Is a node cut off from one that others reach? It leads only what no other can. */
   isCut(node: number): boolean;
+  /** Is `heir` to lead in place of `node`, whose event loop stalls? One of them is this node. */
+  relieves(heir: number, node: number): boolean;
 }
 
 /** A group's members, looked at from the target. */
@@ -254,18 +256,27 @@ function keep({ group, reachable }: StepInput, wanted: readonly number[]): Membe
 
 /** The members are right. */
 function conclusion(now: Comparison): MembershipStep {
-  const { node, fleet, group, confirmed, reachable, isCut } = now.input;
+  const { node, group, confirmed, isCut } = now.input;
   if (!confirmed && group.confirmed !== group.version) return { type: "confirm" };
   // The engine hands over once a voter has the code, and knows that better than the fleet.
   if (!now.input.status.bound) return { type: "done" };
   if (isCut(node)) return { type: "wait", why: "no node that reaches all can lead" };
-  const first = group.members[0];
-  if (first === undefined || first === node || !canLead(fleet, group, first) || isCut(first)) {
-    return { type: "done" };
-  }
-  if (!now.couldTakeOver(first)) {
-    const why = reachable(first) ? "has not caught up" : "does not answer";
-    return { type: "wait", why: `node ${first}, which should lead, ${why}` };
-  }
-  return { type: "transfer", to: first };
+  const better = betterLeaders(now.input);
+  if (better.length === 0) return { type: "done" };
+  const to = now.heirAmong(better);
+  if (to !== undefined) return { type: "transfer", to };
+  const why = better.some(now.input.reachable) ? "has not caught up" : "does not answer";
+  return { type: "wait", why: `node ${better.join(" or ")}, which should lead, ${why}` };
+}
+
+/** The members that should lead a group rather than this node: those that relieve it, or else the first. */
+export function betterLeaders(
+  input: Pick<StepInput, "node" | "fleet" | "group" | "isCut" | "relieves">,
+): number[] {
+  const { node, fleet, group, isCut, relieves } = input;
+  const isAble = (one: number) => one !== node && canLead(fleet, group, one) && !isCut(one);
+  const relieving = group.members.filter((one) => relieves(one, node) && isAble(one));
+  if (relieving.length > 0) return relieving;
+  const [first] = group.members;
+  return first !== undefined && isAble(first) && !relieves(node, first) ? [first] : [];
 }

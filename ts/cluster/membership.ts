@@ -10,7 +10,7 @@
 
 import type { FleetGroup } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
-import { canLead, type FleetState, groupById, isReachable } from "../fleet/state.ts";
+import { type FleetState, groupById, isReachable } from "../fleet/state.ts";
 import {
   MEMBERSHIP_FAILURES_TOLD,
   MEMBERSHIP_GROUPS_AT_ONCE,
@@ -20,7 +20,7 @@ import {
   MEMBERSHIP_STEP_MS_MAX,
 } from "../limits.ts";
 import type { GroupStatus, NativeEngine } from "../native/engine.ts";
-import { type MembershipStep, nextStep } from "./membership-steps.ts";
+import { betterLeaders, type MembershipStep, nextStep } from "./membership-steps.ts";
 
 /** Stops a timer that has not fired yet. */
 export type Cancel = () => void;
@@ -43,6 +43,8 @@ export interface MembershipPorts {
   reachable(node: number): boolean;
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean;
+  /** Is `heir` to lead in place of `node`, whose event loop stalls? One of them is this node. */
+  relieves(heir: number, node: number): boolean;
   /** Tells the fleet that the members are at the target of this version. */
   confirmMembers(group: number, version: number, members: readonly number[]): Promise<void>;
   /** Tells the fleet that the target of this version is given up for these voters. */
@@ -151,15 +153,14 @@ export class GroupMembership {
 
   /** What has to be the same for a group to be still in order. */
   private mark(group: FleetGroup): number {
-    const { node, fleet, isCut } = this.ports;
-    const [first] = group.members;
-    const led = first !== undefined && canLead(fleet(), group, first) && !isCut(first);
-    return group.version * 4 + (isCut(node) ? 2 : 0) + (led ? 1 : 0);
+    const { node, fleet, isCut, relieves } = this.ports;
+    const better = betterLeaders({ node, fleet: fleet(), group, isCut, relieves });
+    return group.version * 4 + (isCut(node) ? 2 : 0) + (better.length > 0 ? 1 : 0);
   }
 
   private isDue(group: FleetGroup): boolean {
     if (this.stopped || group.state !== "active") return false;
-    return this.inOrder.get(group.id) !== this.mark(group) && this.ports.leads(group.id);
+    return this.ports.leads(group.id) && this.inOrder.get(group.id) !== this.mark(group);
   }
 
   private look(group: FleetGroup): void {
@@ -223,9 +224,10 @@ export class GroupMembership {
         if (group === undefined || !this.isDue(group)) return false;
         const confirmed = this.confirmed.get(id) === group.version;
         const fleet = ports.fleet();
-        const { node, isCut } = ports;
+        const { node, isCut, relieves } = ports;
         const tries = this.retries.get(id)?.tries;
-        const step = nextStep({ node, fleet, group, status, confirmed, tries, reachable, isCut });
+        const nodes = { node, reachable, isCut, relieves };
+        const step = nextStep({ fleet, group, status, confirmed, tries, ...nodes });
         if (step.type === "wait") return true;
         if (step.type === "done") {
           this.inOrder.set(id, this.mark(group));

@@ -7,6 +7,7 @@ import { Arrivals } from "../cluster/arrivals.ts";
 import { Confirmations } from "../cluster/confirmations.ts";
 import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
+import { Relief, STALLS } from "../cluster/relief.ts";
 import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
 import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
@@ -27,6 +28,7 @@ type DutiesCore = CoreView & { readonly groups: LocalGroups; readonly cluster: C
 
 /** See the head of this file. */
 export class FleetDuties {
+  readonly relief: Relief;
   private readonly core: DutiesCore;
   private readonly arrivals: Arrivals;
   private readonly ownOptions: GroupsOwnOptions;
@@ -68,6 +70,7 @@ export class FleetDuties {
       engine: core.engine,
       reachable: (other) => this.watch.isReachable(other),
       isCut: (other) => this.isCut(other),
+      relieves: (heir, other) => this.relief.relieves(heir, other),
       confirmMembers: (group, version, members) =>
         confirmations.confirm({ group, version, members }),
       keepMembers: async (group, version, members) => {
@@ -97,6 +100,12 @@ export class FleetDuties {
         this.membership.fleetChanged();
       },
     });
+    this.relief = new Relief({
+      ...{ node, fleet, schedule, elapsed },
+      calls: core.calls,
+      changed: () => this.membership.fleetChanged(),
+      begun: () => core.log("warn", `this node ${STALLS}`),
+    });
     this.strays = new Strays({
       ...{ node, fleet, leads, schedule },
       calls: core.calls,
@@ -111,6 +120,7 @@ export class FleetDuties {
     this.membership.start();
     this.watch.start();
     this.cuts.start();
+    if (this.core.settings.listen !== undefined) this.relief.start();
     this.strays.start();
     this.forgotten.start();
   }
@@ -120,6 +130,7 @@ export class FleetDuties {
     this.membership.stop();
     this.watch.stop();
     this.cuts.stop();
+    this.relief.stop();
     this.strays.stop();
     this.forgotten.stop();
   }

@@ -96,6 +96,10 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.duties.unreachableNodes();
   }
 
+  get relief(): AdminPorts["relief"] {
+    return this.core.duties.relief;
+  }
+
   isCut(node: number): boolean {
     return this.core.duties.isCut(node);
   }

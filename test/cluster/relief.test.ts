@@ -1,0 +1,181 @@
+/** Who leads in place of a node whose event loop is held again and again, in virtual time. */
+import { expect, test } from "vitest";
+import type { CallHandler, CallMessage } from "../../ts/cluster/calls.ts";
+import { Relief } from "../../ts/cluster/relief.ts";
+import { RaftKVError } from "../../ts/errors.ts";
+import type { FleetNode } from "../../ts/fleet/state.ts";
+import { STALLS_KNOWN_MS } from "../../ts/limits.ts";
+import { Fleet } from "../fleet/harness.ts";
+import { VirtualClock } from "./timers.ts";
+
+const NODES = [1, 2, 3];
+const STEP_MS = 50;
+
+class World {
+  /** By node and type. */
+  readonly handlers = new Map<string, CallHandler>();
+  readonly begun: number[] = [];
+  calls = 0;
+  private fleet = Fleet.of(...NODES).state;
+  private readonly clock = new VirtualClock();
+  /** What waits for the nodes that are held. */
+  private readonly held = new Map<number, (() => void)[]>();
+  private readonly reliefs = new Map(NODES.map((node) => [node, this.start(node)]));
+
+  of(node: number): Relief {
+    return this.reliefs.get(node) as Relief;
+  }
+
+  restart(node: number): void {
+    this.of(node).stop();
+    const before = this.fleet.nodes.get(node) as FleetNode;
+    const after = { ...before, incarnation: before.incarnation + 1 };
+    this.fleet = { ...this.fleet, nodes: new Map(this.fleet.nodes).set(node, after) };
+    this.reliefs.set(node, this.start(node));
+  }
+
+  async pass(time: number): Promise<void> {
+    for (let left = time; left > 0; left -= STEP_MS) {
+      this.clock.advance(STEP_MS);
+      await new Promise((resolve) => setImmediate(resolve));
+    }
+  }
+
+  /** Holds nodes for a time, and lets them run for another, so often. */
+  async stall(nodes: number[], time: number, pause = 1_000, times = 1): Promise<void> {
+    for (let turn = 0; turn < times; turn++) {
+      for (const node of nodes) this.held.set(node, []);
+      await this.pass(time);
+      const waiting = [...this.held.values()].flat();
+      this.held.clear();
+      for (const callback of waiting) callback();
+      await this.pass(pause);
+    }
+  }
+
+  /** Who relieves whom, which both have to see alike. */
+  get pairs(): string[] {
+    return NODES.flatMap((node) =>
+      NODES.filter((heir) => heir !== node).flatMap((heir) => {
+        const does = this.of(heir).relieves(heir, node);
+        expect(this.of(node).relieves(heir, node)).toBe(does);
+        return does ? `${heir} for ${node}` : [];
+      }),
+    );
+  }
+
+  private start(node: number): Relief {
+    const relief = new Relief({
+      node,
+      calls: {
+        handle: (type, handler) => void this.handlers.set(`${node} ${type}`, handler),
+        call: (to, message) => this.call(node, to, message),
+      },
+      fleet: () => this.fleet,
+      changed: () => undefined,
+      begun: () => this.begun.push(node),
+      elapsed: () => this.clock.now,
+      schedule: (delay, callback) =>
+        this.clock.schedule(delay, () => this.held.get(node)?.push(callback) ?? callback()),
+    });
+    relief.start();
+    return relief;
+  }
+
+  private async call(from: number, to: number, message: CallMessage): Promise<unknown> {
+    this.calls++;
+    if (this.held.has(to)) await new Promise<void>((resolve) => this.held.get(to)?.push(resolve));
+    const handler = this.handlers.get(`${to} ${message.type}`);
+    if (handler === undefined) throw new RaftKVError("INVALID_ARGUMENT", "an unknown call");
+    const { incarnation } = this.fleet.nodes.get(from) as FleetNode;
+    return handler(message, { node: from, incarnation, isMember: true });
+  }
+}
+
+const BOTH = ["2 for 1", "3 for 1"];
+
+async function withFirstRelieved(): Promise<World> {
+  const world = new World();
+  await world.stall([1], 2_000, 1_000, 2);
+  expect(world.pairs).toEqual(BOTH);
+  return world;
+}
+
+test.each([
+  [2_000, 58_000, 2],
+  [400, 500, 10],
+])("stalls of %i ms, %i ms apart, have a node relieved until they end", async (...stalls) => {
+  const world = new World();
+  for (let round = 0; round < 3; round++) {
+    await world.stall([1], ...stalls);
+    expect(world.pairs).toEqual(BOTH);
+  }
+  expect(world.begun).toEqual([1]);
+  await world.pass(STALLS_KNOWN_MS);
+  expect(world.pairs).toEqual([]);
+  world.calls = 0;
+  await world.pass(10_000);
+  expect(world.calls).toBe(0);
+});
+
+test.each([
+  ["a single stall", 100_000, 1_000, 1],
+  ["rare ones", 5_000, 61_000, 3],
+  ["short ones", 150, 50, 200],
+])("nothing is told of %s", async (_, time, pause, times) => {
+  const world = new World();
+  await world.stall([1], time, pause, times);
+  expect(world.calls).toBe(0);
+});
+
+test("nobody relieves a node that has the same stalls, at the same time or in turn", async () => {
+  const [together, inTurn] = [new World(), new World()];
+  await together.stall(NODES, 2_000, 1_000, 4);
+  for (const node of [...NODES, ...NODES, ...NODES]) await inTurn.stall([node], 2_000);
+  expect([together.begun, inTurn.begun]).toEqual([[], []]);
+});
+
+test("nor one that hears of a stall before it has noticed its own", async () => {
+  const world = new World();
+  await world.stall([1], 2_000);
+  await world.stall(NODES, 2_000);
+  expect(world.begun).toEqual([]);
+});
+
+test("one that has just started does so only for stalls that it was there for", async () => {
+  const world = await withFirstRelieved();
+  world.restart(3);
+  await world.pass(5_000);
+  expect(world.pairs).toEqual(["2 for 1"]);
+  expect(NODES.map((node) => world.of(node).isRelieved(1))).toEqual([true, true, true]);
+  await world.stall([1], 2_000, 3_000, 2);
+  expect(world.pairs).toEqual(BOTH);
+});
+
+test("one goes on after a stall of its own, and not once it has as many", async () => {
+  const world = await withFirstRelieved();
+  await world.stall([2], 2_000, 3_000);
+  expect(world.pairs).toEqual(BOTH);
+  await world.stall([2], 2_000, 100);
+  expect(world.pairs).toEqual(["3 for 1", "3 for 2"]);
+});
+
+test("one of an earlier release is not counted on", async () => {
+  const world = new World();
+  expect(world.handlers.delete("2 stalls.tell")).toBe(true);
+  await world.stall([1], 2_000, 1_000, 2);
+  expect(world.pairs).toEqual(["3 for 1"]);
+});
+
+test.each([
+  ["a restart", (world: World) => world.restart(1)],
+  ["a pardon", (world: World) => world.of(3).pardon(1)],
+])("after %s only further stalls count", async (_, forget) => {
+  const world = await withFirstRelieved();
+  forget(world);
+  await world.stall([1], 2_000);
+  expect(world.pairs).toEqual([]);
+  expect(NODES.map((node) => world.of(node).isRelieved(1))).toEqual([false, false, false]);
+  await world.stall([1], 2_000);
+  expect(world.pairs).toEqual(BOTH);
+});
