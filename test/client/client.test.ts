@@ -176,6 +176,26 @@ describe("a request that no leader takes", () => {
     client.close(new RaftKVError("CLOSED", "over"));
     await Promise.all(calls);
   });
+
+  it("goes once its group has answered another one, of which some go soon however many wait", async () => {
+    const many = 10_000;
+    const patient = { ...DEFAULT_CALL, retry: 100 };
+    const ofOther = new Set<number>();
+    for (let key = 0; key < many; key++) {
+      settled(client.command(groupRoute(key < many / 2 ? GROUP : OTHER), key, 1, patient));
+      if (key >= many / 2) ofOther.add(client.sent);
+    }
+    await vi.advanceTimersByTimeAsync(1_000);
+    for (const { request } of sent.splice(0))
+      client.refused(request, COMMAND_REFUSAL.notLeader, false);
+    const sentToGroup = () => sent.filter(({ request }) => !ofOther.has(request));
+    await vi.advanceTimersByTimeAsync(50);
+    expect(sentToGroup().length).toBeGreaterThan(0);
+    client.settled((sentToGroup()[0] as Sent).request, "ok");
+    await vi.advanceTimersByTimeAsync(50);
+    expect(sentToGroup().length).toBe(many / 2);
+    expect(sent.length - many / 2).toBeLessThan(100 * REFUSED_RETRIES_PER_MS);
+  });
 });
 
 test("every command that fails is counted once, sent or not", async () => {

@@ -16,12 +16,14 @@ import { groupRoute } from "./outbox.ts";
 import type { Requests, Resolve } from "./requests.ts";
 import type { Retries } from "./retries.ts";
 import {
+  awaitsLeader,
   homeOf,
   outcomeOf,
   pauseAfterRefusal,
   putBehind,
   type SlowRequest,
   setOff,
+  turnOf,
   WILL_PASS,
 } from "./slow-request.ts";
 import type { UnderWay } from "./under-way.ts";
@@ -52,6 +54,11 @@ export class Attempts {
   readonly workedOffAt: Map<number | null, number> = new Map();
   /** About how many bytes the requests have that wait here, and so are not counted by the engine. */
   waitingBytes = 0;
+  /** How often no leader has taken a request, and whether one may wait for that reason. */
+  private refusals = 0;
+  private isLeaderAwaited = false;
+  /** Groups that have answered meanwhile, since time limits were last looked at. Only a replica hears of their leaders. */
+  private readonly served = new Set<number | null>();
 
   constructor(shared: Shared, context: ClientContext) {
     this.requests = shared.requests;
@@ -90,11 +97,16 @@ export class Attempts {
   /** Goes on with those whose attempt or wait is over. */
   checkTimeLimits(now: number): void {
     this.waitingBytes = 0;
+    this.isLeaderAwaited = false;
     for (const state of [...this.requests.slow.values()]) {
       if (state.waiting) this.waitingBytes += state.record.length;
       if (this.requests.next - state.request > REQUESTS_BEHIND_MAX) {
         this.leaveBehind(state);
         continue;
+      }
+      if (awaitsLeader(state)) {
+        if (this.isServed(state)) this.sendToLeader(state);
+        else this.isLeaderAwaited = true;
       }
       if (state.deadline > now) continue;
       if ((state.behind || !state.waiting) && this.prolong(state, now)) continue;
@@ -106,6 +118,17 @@ export class Attempts {
         this.attemptTimedOut(state, now);
       }
     }
+    this.served.clear();
+  }
+
+  private isServed(state: SlowRequest): boolean {
+    return this.served.size > 0 && this.served.has(this.underWay.firstDestination(state));
+  }
+
+  /** The leader is there that a request waits for. */
+  sendToLeader(state: SlowRequest): void {
+    this.lanes.heard(state, false);
+    this.resend(state);
   }
 
   /**
@@ -137,6 +160,7 @@ export class Attempts {
   take(request: number): Resolve | undefined {
     const state = this.requests.slow.get(request);
     if (state === undefined) return undefined;
+    if (this.isLeaderAwaited) this.served.add(this.underWay.firstDestination(state));
     this.lanes.heard(state, false);
     this.forget(state);
     return state.resolve;
@@ -263,7 +287,8 @@ export class Attempts {
     this.metrics.retried("no_leader", state.call.trace);
     const now = this.clock.now();
     this.prolong(state, now);
-    const pause = pauseAfterRefusal(state, now, this.requests.slow.size);
+    this.isLeaderAwaited = true;
+    const pause = pauseAfterRefusal(state, now, turnOf(this.refusals++, this.requests.slow.size));
     if (pause !== null) this.wait(state, pause);
     this.lanes.heard(state, true);
     if (pause === null) this.giveUp(state, "NO_LEADER");

@@ -45,7 +45,7 @@ import { Lanes } from "./lanes.ts";
 import { type Chunk, laneName, Outbox } from "./outbox.ts";
 import { Requests, type Resolve } from "./requests.ts";
 import { Retries } from "./retries.ts";
-import { homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
+import { awaitsLeader, homeOf, outcomeOf, type SlowRequest, slowRequest } from "./slow-request.ts";
 import { type Moves, UnderWay } from "./under-way.ts";
 import { Withdrawals } from "./withdrawals.ts";
 
@@ -221,9 +221,7 @@ export class Client {
     for (const state of this.requests.slow.values()) {
       // It may refuse once more what was on its way: that is no reason for a long pause.
       state.refusals = 0;
-      if (!state.waiting || state.behind || state.lockAttempts !== 0) continue;
-      this.lanes.heard(state, false);
-      this.attempts.resend(state);
+      if (awaitsLeader(state)) this.attempts.sendToLeader(state);
     }
   }
 

@@ -100,17 +100,27 @@ export function setOff(state: SlowRequest, now: number): void {
 /**
  * How long to wait after no leader took it, in milliseconds; `null` when its time is over. Most
  * often a leader is about to: within the time of an attempt it is soon, ever less often. Where it is one of
- * very many, they take turns: else they would leave a busy machine no time to elect one.
+ * very many, it waits for its `turn`: else they would leave a busy machine no time to elect one.
  */
-export function pauseAfterRefusal(state: SlowRequest, now: number, many: number): number | null {
+export function pauseAfterRefusal(state: SlowRequest, now: number, turn: number): number | null {
   const left = state.until - now;
   if (left <= 0) return null;
   const { retryInterval, timeout } = state.call;
   const soon = REFUSED_RETRY_MS_MIN * 2 ** state.refusals++;
   const isSoon = soon < Math.min(timeout, retryInterval);
   if (!isSoon) state.refusals = 0;
-  const pause = Math.max(isSoon ? soon : retryInterval, many / REFUSED_RETRIES_PER_MS);
+  const pause = Math.max(isSoon ? soon : retryInterval, turn);
   return Math.min(pause, left);
+}
+
+/** The milliseconds until the turn of the nth that was refused, among so many: evenly spread, so that some go soon. */
+export function turnOf(nth: number, many: number): number {
+  return (2 * ((nth * Math.SQRT2) % 1) * many) / REFUSED_RETRIES_PER_MS;
+}
+
+/** Does it wait for nothing but a leader? */
+export function awaitsLeader({ waiting, behind, lockAttempts }: SlowRequest): boolean {
+  return waiting && !behind && lockAttempts === 0;
 }
 
 /** Where a request goes as long as no shard says otherwise. */

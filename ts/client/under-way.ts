@@ -80,6 +80,12 @@ export class UnderWay {
     return this.groupOf(state.route, recordKey(state.record));
   }
 
+  /** The same when that was first asked here, which costs less. */
+  firstDestination(state: SlowRequest): number | null {
+    state.group ??= this.destination(state);
+    return state.group;
+  }
+
   /** Those that a group may have got: one whose routes have changed may have gone by the old ones. */
   sentTo(group: number): SlowRequest[] {
     return this.matching(

@@ -85,8 +85,7 @@ export class Withdrawals {
     underWay.sentBefore(now - least);
     for (const state of [...requests.slow.values()]) {
       if (now - state.since < least || (state.isWithdrawn && !state.waiting)) continue;
-      state.group ??= underWay.destination(state);
-      const allowance = this.progress.get(state.group ?? -1)?.allowance;
+      const allowance = this.progress.get(underWay.firstDestination(state) ?? -1)?.allowance;
       if (allowance === undefined || now - state.since < allowance.at(now, state.call)) continue;
       if (state.waiting) turnAway(state);
       else this.add(state);
