@@ -96,15 +96,15 @@ it("a leader whose event loop stands still is replaced, and no read of another n
 it("a node whose event loop is held again and again leads nothing, until it is told to", async () => {
   const nodes = await startCounting(3, ONE_SHARD);
   const [held, other] = nodes as [ProcessNode, ProcessNode];
-  const lead = () => other.call("fleet.admin.transferLeader", "counts_0", held.name);
-  const warnings = async () => (await other.call<StatusView>("fleet.admin.status")).warnings.join();
+  const lead = () => other.call("admin", "transferLeader", "counts_0", held.name);
+  const warnings = async () => (await other.call<StatusView>("admin", "status")).warnings.join();
   await lead();
   let count = 0;
   await eventually("others that lead", async () => {
     // Too short for the engine to hand over.
     await held.call("occupy", 700);
     expect(await add(held, "key")).toBe(++count);
-    const groups = await other.call<GroupView[]>("fleet.admin.groups");
+    const groups = await other.call<GroupView[]>("admin", "groups");
     return groups.every(({ leader }) => leader !== null && leader !== held.name);
   });
   await says([held], "held again and again");
