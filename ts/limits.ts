@@ -333,6 +333,12 @@ export const STALLS_BORNE_MS = 3_000;
 export const STALLS_SMOOTH_MS = 1_000;
 /** Milliseconds after which a node tells of its stalls again. */
 export const STALLS_TOLD_MS = 2_000;
+/** Milliseconds for which a node's restart counts. */
+export const RESTARTS_KNOWN_MS = 300_000;
+/** Restarts in that time behind which it leads again at once: in two rolling upgrades a node may see as many of another. */
+export const RESTARTS_BORNE = 2;
+/** Milliseconds that it has to run first behind further ones. */
+export const RESTARTS_PROBATION_MS = 60_000;
 /** Milliseconds that the fleet's leader has missed a node itself before it replaces it, at most. */
 export const PURGE_OBSERVED_MS = 30_000;
 /** Milliseconds before a command of the watch that failed is sent again. */

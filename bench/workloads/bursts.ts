@@ -7,6 +7,9 @@ import type { Measure, Workload } from "../suite.ts";
 const COMMANDS = 1_000;
 const HOLD_MS = 4_000;
 const PAUSE_MS = 5;
+const SHORT_HOLD_MS = 500;
+/** How many such holds come before those that are measured. */
+const SHORT_HOLDS = 10;
 
 export const bursts: Workload = {
   name: "bursts",
@@ -52,6 +55,15 @@ export const bursts: Workload = {
         unit: "ms",
         values: [longest],
         goal: 2_000,
+      });
+      await node.fleet.admin.transferLeader(`${keyspace}_0`, leader.name);
+      const shares: number[] = [];
+      for (; shares.length < SHORT_HOLDS + extent.failovers; await sleep(SHORT_HOLD_MS / 2))
+        shares.push((await waitBeside(leader, { holdMs: SHORT_HOLD_MS })).share);
+      measures.push({
+        what: `to the time of a hold of ${SHORT_HOLD_MS} ms, from the eleventh in a row on`,
+        unit: "x",
+        values: shares.slice(SHORT_HOLDS),
       });
       return { cases: [], measures };
     } finally {

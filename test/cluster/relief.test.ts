@@ -1,10 +1,10 @@
-/** Who leads in place of a node whose event loop is held again and again, in virtual time. */
+/** Who leads in place of a node that stalls or starts again and again, in virtual time. */
 import { expect, test } from "vitest";
 import type { CallHandler, CallMessage } from "../../ts/cluster/calls.ts";
 import { Relief } from "../../ts/cluster/relief.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import type { FleetNode } from "../../ts/fleet/state.ts";
-import { STALLS_KNOWN_MS } from "../../ts/limits.ts";
+import { RESTARTS_KNOWN_MS, RESTARTS_PROBATION_MS, STALLS_KNOWN_MS } from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
 import { VirtualClock } from "./timers.ts";
 
@@ -15,6 +15,8 @@ class World {
   /** By node and type. */
   readonly handlers = new Map<string, CallHandler>();
   readonly begun: number[] = [];
+  /** The nodes that have all their stalls from work for groups. */
+  readonly serving = new Set<number>();
   calls = 0;
   private fleet = Fleet.of(...NODES).state;
   private readonly clock = new VirtualClock();
@@ -32,6 +34,7 @@ class World {
     const after = { ...before, incarnation: before.incarnation + 1 };
     this.fleet = { ...this.fleet, nodes: new Map(this.fleet.nodes).set(node, after) };
     this.reliefs.set(node, this.start(node));
+    for (const relief of this.reliefs.values()) relief.fleetChanged();
   }
 
   async pass(time: number): Promise<void> {
@@ -73,11 +76,13 @@ class World {
       },
       fleet: () => this.fleet,
       changed: () => undefined,
-      begun: () => this.begun.push(node),
+      warn: () => this.begun.push(node),
+      served: () => (this.serving.has(node) ? this.clock.now : 0),
       elapsed: () => this.clock.now,
       schedule: (delay, callback) =>
         this.clock.schedule(delay, () => this.held.get(node)?.push(callback) ?? callback()),
     });
+    relief.fleetChanged();
     relief.start();
     return relief;
   }
@@ -142,12 +147,19 @@ test("nor one that hears of a stall before it has noticed its own", async () => 
   expect(world.begun).toEqual([]);
 });
 
+test("stalls that come with leading have a node neither relieved nor relieve another", async () => {
+  const world = new World();
+  world.serving.add(2);
+  await world.stall([1, 2], 2_000, 1_000, 4);
+  expect(world.pairs).toEqual(["3 for 1"]);
+});
+
 test("one that has just started does so only for stalls that it was there for", async () => {
   const world = await withFirstRelieved();
   world.restart(3);
   await world.pass(5_000);
   expect(world.pairs).toEqual(["2 for 1"]);
-  expect(NODES.map((node) => world.of(node).isRelieved(1))).toEqual([true, true, true]);
+  expect(NODES.map((node) => world.of(node).warnings().length)).toEqual([1, 1, 1]);
   await world.stall([1], 2_000, 3_000, 2);
   expect(world.pairs).toEqual(BOTH);
 });
@@ -162,7 +174,7 @@ test("one goes on after a stall of its own, and not once it has as many", async 
 
 test("one of an earlier release is not counted on", async () => {
   const world = new World();
-  expect(world.handlers.delete("2 stalls.tell")).toBe(true);
+  expect(world.handlers.delete("2 relief.tell")).toBe(true);
   await world.stall([1], 2_000, 1_000, 2);
   expect(world.pairs).toEqual(["3 for 1"]);
 });
@@ -175,7 +187,33 @@ test.each([
   forget(world);
   await world.stall([1], 2_000);
   expect(world.pairs).toEqual([]);
-  expect(NODES.map((node) => world.of(node).isRelieved(1))).toEqual([false, false, false]);
+  expect(NODES.flatMap((node) => world.of(node).warnings())).toEqual([]);
   await world.stall([1], 2_000);
   expect(world.pairs).toEqual(BOTH);
+});
+
+test("a node that starts again and again is relieved until it has stayed, or is pardoned", async () => {
+  const world = new World();
+  const isRelieved = () => world.of(2).relieves(2, 1);
+  const afterRestart = () => {
+    world.restart(1);
+    return isRelieved();
+  };
+  afterRestart();
+  await world.pass(RESTARTS_KNOWN_MS);
+  expect([afterRestart(), afterRestart(), afterRestart()]).toEqual([false, false, true]);
+  expect(world.of(3).warnings()).toEqual([expect.stringContaining("starts again and again")]);
+  await world.pass(RESTARTS_PROBATION_MS);
+  expect([isRelieved(), afterRestart()]).toEqual([false, true]);
+  world.of(1).pardon(1);
+  expect([isRelieved(), afterRestart()]).toEqual([false, false]);
+});
+
+test("pardons of a node are under way one at a time", async () => {
+  const world = new World();
+  for (const calls of [2, 4]) {
+    for (let times = 0; times < 100; times++) world.of(2).pardon(1);
+    await world.pass(STEP_MS);
+    expect(world.calls).toBe(calls);
+  }
 });

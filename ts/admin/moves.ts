@@ -35,7 +35,7 @@ export async function transferLeader(
       const message = `${group.name} was removed before ${node.name} led it`;
       throw new RaftKVError("NOT_FOUND", message, { group: group.name });
     }
-    if (ports.relief.isRelieved(node.id)) ports.relief.pardon(node.id);
+    ports.relief.pardon(node.id);
     if ((await ports.leader(group.id)) === node.id) return true;
     // One that is away is preferred all the same, and leads once it is back.
     checkAble(ports, present, findNode(ports, node.name));

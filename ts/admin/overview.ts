@@ -3,7 +3,6 @@
  * from what the nodes report of themselves.
  */
 
-import { STALLS } from "../cluster/relief.ts";
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -56,9 +55,6 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     ...problemsOfCode(ports.fleet()),
     ...reportedProblems(ports, found.reports),
   ];
-  const stalling = [...fleet.nodes.values()]
-    .filter(({ id }) => ports.relief.isRelieved(id))
-    .map(({ name }) => `node ${name} ${STALLS}`);
   const sum = (of: "shards" | "keys" | "load") =>
     keyspaces.reduce((total, keyspace) => total + keyspace[of], 0);
   return {
@@ -68,7 +64,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     version: VERSION,
     healthy: problems.length === 0,
     problems,
-    warnings: [...ports.warnings, ...warningsOfCode(ports.fleet()), ...stalling],
+    warnings: [...ports.warnings, ...warningsOfCode(ports.fleet()), ...ports.relief.warnings()],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
     groups: {
       total: groups.length,

@@ -60,8 +60,8 @@ export interface AdminPorts {
   unreachable(): Map<number, Date>;
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean;
-  /** Which nodes have others lead for the stalls of their event loop. */
-  readonly relief: Pick<Relief, "isRelieved" | "pardon">;
+  /** Which nodes have others lead as they stall or start again and again. */
+  readonly relief: Pick<Relief, "warnings" | "pardon">;
   /** The name of a node. */
   nameOf(node: number): string;
   /** Who leads a group, 0 = nobody that is known. */

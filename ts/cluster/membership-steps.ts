@@ -48,7 +48,7 @@ export interface StepInput {
   reachable(node: number): boolean;
   /** Is a node cut off from one that others reach? It leads only what no other can. */
   isCut(node: number): boolean;
-  /** Is `heir` to lead in place of `node`, whose event loop stalls? One of them is this node. */
+  /** Is `heir` to lead in place of `node`, which stalls or starts again and again? One of them is this node. */
   relieves(heir: number, node: number): boolean;
 }
 

@@ -43,7 +43,7 @@ export interface MembershipPorts {
   reachable(node: number): boolean;
   /** Is a node cut off from one that others reach? */
   isCut(node: number): boolean;
-  /** Is `heir` to lead in place of `node`, whose event loop stalls? One of them is this node. */
+  /** Is `heir` to lead in place of `node`, which stalls or starts again and again? One of them is this node. */
   relieves(heir: number, node: number): boolean;
   /** Tells the fleet that the members are at the target of this version. */
   confirmMembers(group: number, version: number, members: readonly number[]): Promise<void>;

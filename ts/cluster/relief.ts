@@ -1,11 +1,12 @@
 /**
- * Finds who is to lead in place of a node whose event loop is held again and again: all callers of its groups wait each time.
+ * Finds who is to lead in place of a node that stalls or starts again and again: all callers of its groups wait each time.
  *
- * Such a node says so to all others. One *relieves* it that ran smoothly in the same time, and for as long as it has not
- * to say the same. That is a preference: it keeps nobody from leading where no other can.
+ * A node whose event loop is held says so to all others. One *relieves* it that ran smoothly in the same time, and for as
+ * long as it has not to say the same. One that sees another start too often keeps what it has taken over from that.
+ * Both are preferences: they keep nobody from leading where no other can.
  *
  * Invariants:
- * - a single stall changes nothing, and neither do stalls that all have alike;
+ * - a single stall changes nothing, and neither do stalls that all have alike, or that come with leading;
  * - a node counts on another one only by its word, so what it hands over is not handed back. Earlier releases give none;
  * - what is not repeated is forgotten, and nothing is sent while all run smoothly.
  */
@@ -19,17 +20,19 @@ import {
 } from "../limits.ts";
 import type { Caller, CallMessage, HostCalls } from "./calls.ts";
 import type { Cancel } from "./membership.ts";
+import { Restarts } from "./restarts.ts";
 import { StallRecord } from "./stall-record.ts";
 
 /**
  * Types of the calls. With `tell` the caller's stalls began `age` milliseconds ago and count for `left` more, and some
- * node relieves it if `isRelieved`. The answer: whether this one does.
+ * node relieves it if `isRelieved`. The answer: whether this one does. With `pardon` what is known of `node` is forgotten.
  */
-const CALL = { tell: "stalls.tell", pardon: "stalls.pardon" } as const;
+const CALL = { tell: "relief.tell", pardon: "relief.pardon" } as const;
 
-/** What is said of a node that is relieved. */
-export const STALLS =
+const STALLS =
   "has its event loop held again and again, so others lead where they can: give long work to a worker thread";
+const RESTARTS =
+  "starts again and again, so others lead where they can until it has run for a minute: look at why its process ends";
 
 /** What relief acts through. */
 export interface ReliefPorts {
@@ -37,10 +40,12 @@ export interface ReliefPorts {
   readonly calls: Pick<HostCalls, "call" | "handle">;
   /** The fleet's state as this node knows it. */
   fleet(): FleetState;
-  /** Who relieves whom has changed, other than by the passing of time. */
+  /** A group that this node leads may have a better leader now. */
   changed(): void;
   /** This node is relieved from now on. */
-  begun(): void;
+  warn(message: string): void;
+  /** Milliseconds of the event loop that work for groups has taken so far. */
+  served(): number;
   /** Milliseconds of a clock that never goes back. */
   elapsed(): number;
   /** Calls back once after so many milliseconds. */
@@ -69,15 +74,18 @@ interface Word {
 export class Relief {
   private readonly ports: ReliefPorts;
   private readonly words = new Map<number, Word>();
+  private readonly restarts = new Restarts();
+  /** The nodes whose pardon is on its way. */
+  private readonly pardoning = new Set<number>();
   private record = new StallRecord(Number.POSITIVE_INFINITY);
   private spell: Spell | undefined;
-  /** When the next look is, and what cancels it. */
-  private next: { readonly due: number; readonly cancel: Cancel } | undefined;
+  /** When the next look is, what was served when it was planned, and what cancels it. */
+  private next: Readonly<{ due: number; served: number; cancel: Cancel }> | undefined;
 
   constructor(ports: ReliefPorts) {
     this.ports = ports;
     ports.calls.handle(CALL.tell, (message, caller) => this.answer(message, caller));
-    ports.calls.handle(CALL.pardon, () => this.pardon(ports.node));
+    ports.calls.handle(CALL.pardon, ({ node }) => this.forget(Number(node)));
   }
 
   /** Starts to look; the node is in its cluster. */
@@ -93,38 +101,67 @@ export class Relief {
     this.next = this.spell = undefined;
   }
 
+  /** The fleet's state has changed. */
+  fleetChanged(): void {
+    this.restarts.follow(this.ports.fleet().nodes, this.ports.elapsed());
+  }
+
   /** Is `heir` to lead in place of `node`? One of them is this node. */
   relieves(heir: number, node: number): boolean {
-    if (heir === this.ports.node)
-      return this.spell === undefined && this.wordOf(node)?.answer === true;
-    return this.spell?.answers.get(heir) === true && this.wordOf(heir) === undefined;
+    if (heir === this.ports.node) return this.hasPromised(node) || this.isOnProbation(node);
+    const isSound = () => this.wordOf(heir) === undefined && !this.isOnProbation(heir);
+    return this.spell?.answers.get(heir) === true && isSound();
   }
 
-  /** Is any other to lead in place of a node? */
-  isRelieved(node: number): boolean {
-    const self = this.ports.node;
-    if (node !== self) return this.relieves(self, node) || this.wordOf(node)?.isRelieved === true;
-    return [...(this.spell?.answers.keys() ?? [])].some((heir) => this.relieves(heir, self));
+  /** Says of each node why others lead in its place, if they do. */
+  warnings(): string[] {
+    return [...this.ports.fleet().nodes.values()].flatMap(({ id, name }) => {
+      if (this.isOnProbation(id)) return `node ${name} ${RESTARTS}`;
+      return this.isRelieved(id) ? `node ${name} ${STALLS}` : [];
+    });
   }
 
-  /** Has a node's stalls so far forgotten. That may be lost on its way. */
+  /** Has all forget a node's stalls and starts so far. That may be lost on its way. */
   pardon(node: number): void {
+    this.forget(node);
+    if (this.pardoning.has(node)) return;
+    this.pardoning.add(node);
+    const calls = this.others().map((other) => this.call(other, { type: CALL.pardon, node }));
+    void Promise.all(calls).then(() => this.pardoning.delete(node));
+  }
+
+  private forget(node: number): void {
     const { ports } = this;
-    if (node !== ports.node) {
-      void this.call(node, { type: CALL.pardon });
-      return;
-    }
+    const did = this.relieves(ports.node, node);
+    this.words.delete(node);
+    this.restarts.forget(node);
+    if (did) ports.changed();
+    if (node !== ports.node || this.spell === undefined) return;
     this.record = new StallRecord(ports.elapsed());
     this.spell = undefined;
-    const over = { type: CALL.tell, age: 0, left: 0, isRelieved: false };
-    for (const other of this.others()) void this.call(other, over);
+    this.lookSoon();
+  }
+
+  private isOnProbation(node: number): boolean {
+    return this.restarts.isOnProbation(node, this.ports.elapsed());
+  }
+
+  private hasPromised(node: number): boolean {
+    return this.spell === undefined && this.wordOf(node)?.answer === true;
+  }
+
+  /** Is any other to lead for a node's stalls? */
+  private isRelieved(node: number): boolean {
+    const self = this.ports.node;
+    if (node !== self) return this.hasPromised(node) || this.wordOf(node)?.isRelieved === true;
+    return this.others().some((heir) => this.relieves(heir, self));
   }
 
   private lookSoon(): void {
     const { ports } = this;
     this.next?.cancel();
     const cancel = ports.schedule(STALL_LOOK_MS, () => this.look());
-    this.next = { due: ports.elapsed() + STALL_LOOK_MS, cancel };
+    this.next = { due: ports.elapsed() + STALL_LOOK_MS, served: ports.served(), cancel };
   }
 
   private look(): void {
@@ -132,7 +169,8 @@ export class Relief {
     if (next === undefined) return;
     const now = this.ports.elapsed();
     this.lookSoon();
-    const since = record.add(next.due, now) ? record.beginOf(STALLS_BORNE_MS) : undefined;
+    const hasStalled = record.add(next.due, now, this.ports.served() - next.served);
+    const since = hasStalled ? record.beginOf(STALLS_BORNE_MS) : undefined;
     if (since !== undefined) {
       const until = now + STALLS_KNOWN_MS;
       this.spell ??= { since, until, toldAt: Number.NEGATIVE_INFINITY, answers: new Map() };
@@ -153,7 +191,7 @@ export class Relief {
 
   private heard(spell: Spell, node: number, answer: boolean): void {
     if (spell !== this.spell || answer === (spell.answers.get(node) ?? false)) return;
-    if (spell.answers.size === 0) this.ports.begun();
+    if (spell.answers.size === 0) this.ports.warn(`this node ${STALLS}`);
     spell.answers.set(node, answer);
     this.ports.changed();
   }
@@ -163,15 +201,13 @@ export class Relief {
     // The same stall may have held this node, whose timer has yet to fire.
     this.look();
     const now = ports.elapsed();
-    const did = this.relieves(ports.node, node);
+    const did = this.hasPromised(node);
     const wasSmooth = this.record.totalFrom(now - Number(age)) < STALLS_SMOOTH_MS;
     const answer = did || (wasSmooth && this.spell === undefined);
     const until = now + Math.min(Number(left), STALLS_KNOWN_MS);
     for (const [other, word] of this.words) if (word.until <= now) this.words.delete(other);
     this.words.set(node, { incarnation, until, isRelieved: isRelieved === true, answer });
-    const does = this.relieves(ports.node, node);
-    if (does !== did) ports.changed();
-    return does;
+    return this.hasPromised(node);
   }
 
   /** What counts of a node's stalls: nothing once it was started anew. */

@@ -7,7 +7,7 @@ import { Arrivals } from "../cluster/arrivals.ts";
 import { Confirmations } from "../cluster/confirmations.ts";
 import { GroupMembership } from "../cluster/membership.ts";
 import { PartialCuts } from "../cluster/partial-cuts.ts";
-import { Relief, STALLS } from "../cluster/relief.ts";
+import { Relief } from "../cluster/relief.ts";
 import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
 import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
@@ -16,6 +16,7 @@ import { eligibleNodes, FLEET_GROUP, type FleetState } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import type { PeerState } from "../host/host.ts";
 import { GATHER_POLL_MS, LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
+import { serving } from "../machine/slice.ts";
 import type { GroupStatus } from "../native/engine-types.ts";
 import type { ClusterOfNode } from "./cluster.ts";
 import type { CoreView } from "./core-view.ts";
@@ -104,7 +105,8 @@ export class FleetDuties {
       ...{ node, fleet, schedule, elapsed },
       calls: core.calls,
       changed: () => this.membership.fleetChanged(),
-      begun: () => core.log("warn", `this node ${STALLS}`),
+      warn: (message) => core.log("warn", message),
+      served: () => serving.milliseconds,
     });
     this.strays = new Strays({
       ...{ node, fleet, leads, schedule },
@@ -169,6 +171,7 @@ export class FleetDuties {
     this.tellOfArrivals();
     this.tell();
     this.ownOptions.follow(changed);
+    this.relief.fleetChanged();
     this.membership.fleetChanged(changed);
     this.watch.fleetChanged();
     this.cuts.changed();

@@ -10,7 +10,7 @@
 import { DRAIN_BYTES_MAX, DRAIN_SLICE_MS_MAX, FINISH_MS_MAX } from "../limits.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import { Sessions } from "../machine/sessions.ts";
-import { lengthAfter } from "../machine/slice.ts";
+import { lengthAfter, serving } from "../machine/slice.ts";
 import { type Drained, drained, readBytes, readLong, readUtf8 } from "../native/drained.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { EVENT, EVENT_TYPE, LINE_LEVEL, RAN } from "../native/frames.ts";
@@ -202,7 +202,8 @@ export class Host {
   }
 
   private work(waited = 0): void {
-    const end = performance.now() + lengthAfter(waited, DRAIN_SLICE_MS_MAX);
+    const begun = performance.now();
+    const end = begun + lengthAfter(waited, DRAIN_SLICE_MS_MAX);
     for (;;) {
       const { current } = this;
       if (current === undefined) break;
@@ -212,12 +213,13 @@ export class Host {
       if (performance.now() >= end) break;
     }
     this.notify();
+    const leftAt = performance.now();
+    serving.milliseconds += leftAt - begun;
     if (this.current === undefined) return;
     if (!this.pulling) {
       this.pulling = true;
       this.engine.hold();
     }
-    const leftAt = performance.now();
     this.continuation = setImmediate(() => this.work(performance.now() - leftAt));
   }
 

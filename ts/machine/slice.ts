@@ -9,6 +9,9 @@ export function lengthAfter(waited: number, usual: number): number {
 /** The milliseconds that work which was left over has had in this process. */
 let resumed = 0;
 
+/** The milliseconds of this process's event loop that the engine's events and left-over work have taken. They go where groups are led. */
+export const serving = { milliseconds: 0 };
+
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */
 export class Slice {
   private length = 0;
@@ -35,7 +38,9 @@ export class Slice {
     const length = lengthAfter(waited, usual) / parts;
     this.renew(length, now);
     work();
-    resumed += Math.min(performance.now() - now, length);
+    const taken = performance.now() - now;
+    resumed += Math.min(taken, length);
+    serving.milliseconds += taken;
   }
 
   /** So many of its milliseconds will be used later. */

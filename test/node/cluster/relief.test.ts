@@ -1,0 +1,55 @@
+/** What real nodes notice of restarts and stalls; test/process/standing-still.test.ts has a node that stalls alone. */
+import { expect, it } from "vitest";
+import type { ValuePerKey } from "../../../ts/index.ts";
+import { serving } from "../../../ts/machine/slice.ts";
+import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { counterModule } from "../support/modules.ts";
+
+const POLICY = { maxShards: 1 };
+
+it("warns of a node that starts again and again, and has it lead when it is told to", async () => {
+  const cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("k", counterModule, null, POLICY),
+  });
+  try {
+    await cluster.settled();
+    const [{ fleet }, , dying] = cluster.nodes as [TestNode, TestNode, TestNode];
+    const warnings = async () => (await fleet.admin.status()).warnings.join();
+    await fleet.admin.transferLeader("k_0", dying.name);
+    for (let count = 1; count <= 3; count++) {
+      expect(await warnings()).not.toContain("again and again");
+      await cluster.kill(cluster.nodes[2] as TestNode);
+      expect(await cluster.nodes[0]?.kv.command("k", "key", "add", { retry: 30 })).toBe(count);
+      await cluster.restart(cluster.nodes[2] as TestNode);
+      await cluster.settled();
+    }
+    await expect.poll(warnings).toContain(`node ${dying.name} starts again and again`);
+    await fleet.admin.transferLeader("k_0", dying.name);
+    expect(await warnings()).not.toContain("again and again");
+  } finally {
+    await cluster.close();
+  }
+});
+
+it("counts the commands of other nodes as work for groups, at once or in a later turn", async () => {
+  const slow: ValuePerKey<null, number, number, null, null, null> = {
+    command(_value, _size, _key, milliseconds) {
+      for (const end = performance.now() + milliseconds; performance.now() < end; );
+      return [null, 1, null, 1];
+    },
+    query: () => [null, 1],
+  };
+  const cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("k", slow, null, POLICY),
+  });
+  try {
+    await cluster.settled();
+    const [{ fleet, kv }, leader] = cluster.nodes as [TestNode, TestNode];
+    await fleet.admin.transferLeader("k_0", leader.name);
+    const before = serving.milliseconds;
+    await Promise.all([1, 2, 3].map((key) => kv.command("k", key, 200, { retry: 30 })));
+    expect(serving.milliseconds - before).toBeGreaterThanOrEqual(600);
+  } finally {
+    await cluster.close();
+  }
+});
