@@ -11,6 +11,7 @@ import {
   GROUP,
   groups,
   KEYSPACE,
+  ledInPlace,
   OTHER,
   openClient,
   requests,
@@ -196,6 +197,21 @@ describe("a request that no leader takes", () => {
     expect(sentToGroup().length).toBe(many / 2);
     expect(sent.length - many / 2).toBeLessThan(100 * REFUSED_RETRIES_PER_MS);
   });
+});
+
+test("a burst has time for as long as it gets on where another node leads in this one's place, and only there", async () => {
+  ledInPlace.push(GROUP);
+  const [own, other] = [KEYSPACE, OTHER].map((route) =>
+    Array.from({ length: 10 }, (_, key) => settled(client.command(route, key, 1))),
+  );
+  for (let request = 1; request < 10; request++) {
+    await vi.advanceTimersByTimeAsync(1_500);
+    for (const one of [request, 10 + request]) client.settled(one, "ok");
+  }
+  await vi.advanceTimersByTimeAsync(5_200);
+  const [ok, late] = [["ok"], [{ code: "TIMEOUT" }]];
+  expect(own).toMatchObject([...Array(9).fill(ok), late]);
+  expect(other).toMatchObject([...Array(3).fill(ok), ...Array(7).fill(late)]);
 });
 
 test("every command that fails is counted once, sent or not", async () => {

@@ -23,6 +23,8 @@ export let withdrawn: {
   heard(applied: number): void;
 }[];
 export let groups: Map<number, number>;
+/** Groups that others lead in place of the client's node. */
+export let ledInPlace: number[];
 export let client: Client;
 export let openClient: () => Client;
 
@@ -33,6 +35,7 @@ function open(): void {
   sent = [];
   unsent = new Set();
   withdrawn = [];
+  ledInPlace = [];
   groups = new Map([
     [KEYSPACE, GROUP],
     [OTHER, GROUP + 1],
@@ -60,6 +63,7 @@ function open(): void {
     new Client(engine as unknown as NativeEngine, {
       target: () => ({}),
       storageError: () => undefined,
+      ledInPlace: () => ledInPlace,
       missed: () => undefined,
       withdraw: (group, requests, heard) => withdrawn.push({ group, requests, heard }),
       absence: (route) =>

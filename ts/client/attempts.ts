@@ -8,7 +8,7 @@ import type { Refusal } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { CallMetrics } from "../metrics/call-metrics.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
-import { type ClientContext, callError, leaderLimit } from "./call.ts";
+import { type ClientContext, callError, DEFAULT_CALL_MS, leaderLimit } from "./call.ts";
 import type { CallClock } from "./call-clock.ts";
 import { commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
 import type { Lanes } from "./lanes.ts";
@@ -57,8 +57,10 @@ export class Attempts {
   /** How often no leader has taken a request, and whether one may wait for that reason. */
   private refusals = 0;
   private isLeaderAwaited = false;
-  /** Groups that have answered meanwhile, since time limits were last looked at. Only a replica hears of their leaders. */
+  /** Groups that have answered slow requests since time limits were last looked at, where that matters. */
   private readonly served = new Set<number | null>();
+  /** Groups that others lead in this node's place: it has as much time for a burst there as if it led them. */
+  private ledInPlace: ReadonlySet<number | null> = new Set();
 
   constructor(shared: Shared, context: ClientContext) {
     this.requests = shared.requests;
@@ -98,6 +100,8 @@ export class Attempts {
   checkTimeLimits(now: number): void {
     this.waitingBytes = 0;
     this.isLeaderAwaited = false;
+    for (const group of this.served)
+      if (this.ledInPlace.has(group)) this.workedOffAt.set(group, now);
     for (const state of [...this.requests.slow.values()]) {
       if (state.waiting) this.waitingBytes += state.record.length;
       if (this.requests.next - state.request > REQUESTS_BEHIND_MAX) {
@@ -119,6 +123,11 @@ export class Attempts {
       }
     }
     this.served.clear();
+    const early = now - DEFAULT_CALL_MS / 2;
+    const takesLong = this.requests.slow.size > 0 || this.underWay.hasSentBefore(early);
+    this.ledInPlace = new Set(takesLong ? this.context.ledInPlace?.() : []);
+    // Answers to fast requests do not pass here.
+    if (this.ledInPlace.size > 0) this.underWay.sentBefore(early);
   }
 
   private isServed(state: SlowRequest): boolean {
@@ -160,7 +169,8 @@ export class Attempts {
   take(request: number): Resolve | undefined {
     const state = this.requests.slow.get(request);
     if (state === undefined) return undefined;
-    if (this.isLeaderAwaited) this.served.add(this.underWay.firstDestination(state));
+    if (this.isLeaderAwaited || this.ledInPlace.size > 0)
+      this.served.add(this.underWay.firstDestination(state));
     this.lanes.heard(state, false);
     this.forget(state);
     return state.resolve;

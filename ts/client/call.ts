@@ -56,6 +56,8 @@ export interface ClientContext {
   absence(route: number): RaftKVError | undefined;
   /** Is this node's replica of a group the only one, and unreadable? */
   isRuined?(group: number): boolean;
+  /** The groups that this node is meant to lead, and does not. */
+  ledInPlace?(): readonly number[];
   /** Tells a group's leader not to run these requests. If it answers, that is with the last entry that it has applied. */
   withdraw(group: number, requests: readonly number[], heard: (applied: number) => void): void;
 }

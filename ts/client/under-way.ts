@@ -54,6 +54,12 @@ export class UnderWay {
     }
   }
 
+  /** May a fast one have been sent at a moment or before? */
+  hasSentBefore(moment: number): boolean {
+    const [oldest] = this.outbox.sent;
+    return oldest !== undefined && oldest.sentAt <= moment;
+  }
+
   /** The slow forms of the fast ones that were sent at a moment or before. */
   sentBefore(moment: number): SlowRequest[] {
     const sent: SlowRequest[] = [];

@@ -142,6 +142,7 @@ export class Core implements CoreView, HostListener {
       isRuined: (group: number) => isRuined(this, group),
     };
     this.client = new Client(engine, {
+      ledInPlace: () => this.duties.ledInPlace(),
       ...known,
       withdraw: withdrawalCalls(this.host, this.calls, identity, members),
       target: (route) => targetOf(this, route),
