@@ -85,6 +85,8 @@ it(
       const splits = kill % 2 === 0;
       // A shard that was made while one was away has two members, and may lose neither.
       await spread(nodes, 3);
+      // By itself one that dies again and again is handed nothing.
+      await caller.call("admin", "transferLeader", DIRECTORY, preferred);
       await caller.call("kv.setKeyspacePolicy", "counts", splits ? MANY : FEW);
       const victim = await leaderOf(others, DIRECTORY);
       // When exactly does not matter: whatever was begun then has to be gone on with.

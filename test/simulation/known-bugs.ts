@@ -186,7 +186,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     name: "a shard goes by its own time for keys that come from another one",
     put: () => patch(KeptEngine.prototype, "goOnFrom", () => () => undefined),
     breach: /the time of a key goes back|never came/,
-    seed: 17,
+    seed: 21,
   },
   {
     name: "a new leader answers before it has applied what former ones wrote",
@@ -236,7 +236,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 90,
+    seed: 92,
   },
   {
     name: "shards keep the options that they were made with",
@@ -259,7 +259,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range stay where it was",
     put: () => patch(Sessions.prototype, "within", () => () => []),
     breach: /took effect 2 times|sessions of .* differ/,
-    seed: 28,
+    seed: 70,
   },
   {
     name: "a range is opened without its certificate, and without what changed last",
