@@ -7,6 +7,7 @@ import {
   lockModule,
 } from "../../ts/parts/lock-module.ts";
 import { assertValuePerKey } from "../../ts/testing/index.ts";
+import { pick } from "../node/support/random.ts";
 
 const START = Date.UTC(2030, 0, 1);
 const LEASE = 10_000;
@@ -172,7 +173,7 @@ it("is a sound module", () => {
   const ids = ["a 1", "a 2", "b 1", "b 2"] as const;
   assertValuePerKey(lockModule, {
     commands: (random): LockCommand => {
-      const id = ids[Math.floor(random() * ids.length)] as string;
+      const id = pick(random, ids);
       const process = id.slice(0, 1);
       const place = random() < 0.5 ? "last" : "next";
       if (random() < 0.4) return { type: "end", id };

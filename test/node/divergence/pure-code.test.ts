@@ -11,7 +11,7 @@ import { freeAddresses, QUICK_CLUSTER } from "../support/cluster.ts";
 import { onEarlierShards } from "../support/earlier-shards.ts";
 import { newNode, QUICK, scratchDirectory } from "../support/nodes.ts";
 import { inPlace } from "../support/placement.ts";
-import { seeded } from "../support/random.ts";
+import { pick, seeded } from "../support/random.ts";
 import { shardNames } from "../support/waiting.ts";
 
 onEarlierShards();
@@ -78,7 +78,6 @@ it(
     };
     const nodes: RaftKVNode[] = await Promise.all([open(0), open(1), open(2)]);
     await inPlace(nodes);
-    const pick = <T>(items: readonly T[]) => items[Math.floor(random() * items.length)] as T;
     const command = (): Command => {
       const chance = random();
       if (chance < 0.1) return "remove";
@@ -89,7 +88,7 @@ it(
     const run = async (keys: number) => {
       for (let sent = 0; sent < COMMANDS_PER_ROUND; sent += 20) {
         const calls = Array.from({ length: 20 }, () =>
-          pick(nodes).kv.command("mixed", `key-${Math.floor(random() * keys)}`, command()),
+          pick(random, nodes).kv.command("mixed", `key-${Math.floor(random() * keys)}`, command()),
         );
         for (const { reason } of (await Promise.allSettled(calls)) as PromiseRejectedResult[]) {
           if (reason !== undefined) expect(reason).toMatchObject({ code: "COMMAND_FAILED" });
@@ -104,9 +103,9 @@ it(
       }
       for (let sent = 0; sent < BALLASTS_PER_ROUND; sent++) {
         const ballast = new Uint8Array(BALLAST).fill(sent);
-        await pick(nodes).kv.command("heavy", `key-${sent % 5}`, { ballast });
+        await pick(random, nodes).kv.command("heavy", `key-${sent % 5}`, { ballast });
       }
-      const at = Math.floor(random() * 3);
+      const at = (SEED + round) % nodes.length;
       snapshots += coreOf(nodes[at] as RaftKVNode).engine.statistics().snapshots;
       await nodes[at]?.close();
       nodes[at] = await open(at);
