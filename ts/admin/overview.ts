@@ -2,7 +2,6 @@
  * The cluster as an operator sees it: from the fleet's and the directory's state on this node, and
  * from what the nodes report of themselves.
  */
-
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../fleet/group.ts";

@@ -1,5 +1,4 @@
 /** What administration needs of an active node; `node/` implements it. */
-
 import type { Relief } from "../cluster/relief.ts";
 import type { Key } from "../codec/key.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";

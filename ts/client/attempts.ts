@@ -123,6 +123,11 @@ export class Attempts {
       }
     }
     this.served.clear();
+    this.findLedInPlace(now);
+  }
+
+  /** That takes a look at all groups: so only while some request takes long. */
+  private findLedInPlace(now: number): void {
     const early = now - DEFAULT_CALL_MS / 2;
     const takesLong = this.requests.slow.size > 0 || this.underWay.hasSentBefore(early);
     this.ledInPlace = new Set(takesLong ? this.context.ledInPlace?.() : []);

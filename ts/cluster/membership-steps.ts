@@ -275,7 +275,7 @@ export function betterLeaders(
 ): number[] {
   const { node, fleet, group, isCut, relieves } = input;
   const isAble = (one: number) => one !== node && canLead(fleet, group, one) && !isCut(one);
-  const relieving = group.members.filter((one) => relieves(one, node) && isAble(one));
+  const relieving = group.members.filter((one) => isAble(one) && relieves(one, node));
   if (relieving.length > 0) return relieving;
   const [first] = group.members;
   return first !== undefined && isAble(first) && !relieves(node, first) ? [first] : [];

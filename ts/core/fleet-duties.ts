@@ -12,7 +12,7 @@ import { Strays } from "../cluster/strays.ts";
 import { NodeWatch } from "../cluster/watch.ts";
 import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
 import type { GroupChange } from "../fleet/groups.ts";
-import { eligibleNodes, FLEET_GROUP, type FleetState, groupsOfNode } from "../fleet/state.ts";
+import { eligibleNodes, FLEET_GROUP, type FleetState } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import type { PeerState } from "../host/host.ts";
 import { GATHER_POLL_MS, LASTING_VOTERS, UNREACHABLE_AFTER_MS } from "../limits.ts";
@@ -209,7 +209,8 @@ export class FleetDuties {
   /** The program's groups that this node is meant to lead, and does not. */
   ledInPlace(): number[] {
     const { fleet, host, nodeId } = this.core;
-    return groupsOfNode(fleet, nodeId)
+    return fleet.groups
+      .values()
       .filter(({ members, system }) => members[0] === nodeId && !system)
       .map(({ id }) => id)
       .filter((id) => host.replica(id)?.leading !== true);
