@@ -39,6 +39,8 @@ export class Node {
   slowUntil: Promise<unknown> | undefined;
   /** What its storage failed with. */
   storageError: RaftKVError | undefined;
+  /** The groups that it is meant to lead, and does not. */
+  readonly ledInPlace = new Set<number>();
   /** Calls that reached it. */
   called = 0;
   private readonly slots = new Map<number, number>();
@@ -58,6 +60,7 @@ export class Node {
       node: id,
       members: (group) => network.members.get(group) ?? [],
       storageError: () => this.storageError,
+      isLedInPlace: (group) => this.ledInPlace.has(group),
       missed: () => undefined,
       checkOpen: () => undefined,
     });

@@ -1,9 +1,20 @@
 /** More reads than another node answers wait where they are made, and hold up no others. */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
-import { type CallSettings, callError, DEFAULT_CALL, OWN_CALL } from "../../ts/client/call.ts";
+import {
+  type CallSettings,
+  callError,
+  DEFAULT_CALL,
+  DEFAULT_CALL_MS,
+  OWN_CALL,
+} from "../../ts/client/call.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
-import { READS_HELD_MANY, READS_WEIGHT_MAX, STACKS_PER_SECOND_MAX } from "../../ts/limits.ts";
+import {
+  READS_HELD_MANY,
+  READS_PER_CALL_MAX,
+  READS_WEIGHT_MAX,
+  STACKS_PER_SECOND_MAX,
+} from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { Network, type Node } from "./network.ts";
 
@@ -63,7 +74,7 @@ async function cluster(answer: () => string = () => LARGE) {
   read(1);
   await rounds(1);
   ran.length = 0;
-  return { two, three, ran, read, pass, rounds };
+  return { one, two, three, ran, read, pass, rounds };
 }
 
 test("large answers are asked for as earlier ones arrive, each once, in their order, and of nobody else", async () => {
@@ -169,6 +180,32 @@ test("behind very many, one that cannot be in time is turned away at once, thoug
   const ends = [early, read(1), read(1, PATIENT)];
   await pass();
   expect(ends).toEqual([{}, { OVERLOADED: 1 }, {}]);
+});
+
+test("where another node leads in place of this one, they keep their time while answers come", async () => {
+  const { one, three, read, pass, rounds } = await cluster();
+  one.ledInPlace.add(GROUP);
+  const burst = read(32 * ROOM);
+  await rounds(6, 400);
+  const beyond = read(1);
+  await pass();
+  expect(beyond).toEqual({ OVERLOADED: 1 });
+  await rounds(24, 400);
+  three.state = "silent";
+  await pass(DEFAULT_CALL_MS / 2);
+  expect(burst).toEqual({ ok: 30 * ROOM });
+  await pass(DEFAULT_CALL_MS);
+  expect(burst).toEqual({ ok: 30 * ROOM, TIMEOUT: 2 * ROOM });
+});
+
+test("a node that has no call gets half a one, to work on while further reads are made", async () => {
+  const { three, read, pass } = await cluster(() => "");
+  for (const calls of [2, 1]) {
+    three.called = 0;
+    read(READS_PER_CALL_MAX);
+    await pass();
+    expect(three.called).toBe(calls);
+  }
 });
 
 test("of very many errors in a second only the first have a stack", async () => {

@@ -68,8 +68,8 @@ export interface Question {
   isPutOff: boolean;
   readonly call: CallSettings;
   readonly target: CallTarget;
-  /** When its time is over, by the callers' clock. */
-  readonly until: number;
+  /** When its time is over, by the callers' clock. A wait that does not count moves it. */
+  until: number;
   /** Will it be asked again? Then an answer counts beyond the time of an attempt. */
   readonly persists: boolean;
 }
@@ -104,6 +104,7 @@ export class ReadCalls {
   readonly windows: ReadWindows = new ReadWindows(() => this.clock.now());
   private readonly calls: NodeCalls;
   private readonly clock: CallClock;
+  private readonly isLedInPlace: (group: number) => boolean;
   /** Mostly one for each node. */
   private readonly open: Batch[] = [];
   /** How many calls have no answer yet, by node. */
@@ -114,9 +115,10 @@ export class ReadCalls {
   );
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(calls: NodeCalls, clock: CallClock) {
+  constructor(calls: NodeCalls, clock: CallClock, isLedInPlace: (group: number) => boolean) {
     this.calls = calls;
     this.clock = clock;
+    this.isLedInPlace = isLedInPlace;
   }
 
   /** Asks a node, and rejects as the call does. After the time of an attempt it is overdue. */
@@ -133,19 +135,30 @@ export class ReadCalls {
     else this.hold(question, waiter, now);
   }
 
-  /** A read keeps its place for as long as those before it are answered. */
+  /**
+   * A read keeps its place for as long as those before it are answered. Where another node leads in place of this one, it
+   * keeps its time too, as in `slow-queries.ts`.
+   */
   private hold(question: Question, waiter: Waiter, since: number): void {
     const { call, until, isPutOff, persists } = question;
     const { window, resolve } = waiter;
     const { allowance } = window.group;
     const goesFirst = isPutOff || !persists;
-    if (!goesFirst && this.windows.isInVain(window, allowance.at(since, call), until - since)) {
+    const keepsTime = persists && !call.isOwn && this.isLedInPlace(question.group);
+    const left = until - since;
+    const allowed = Math.min(
+      allowance.at(since, call),
+      keepsTime ? left : Number.POSITIVE_INFINITY,
+    );
+    if (!goesFirst && this.windows.isInVain(window, allowed, left)) {
       resolve("turned away");
       return;
     }
     const lapses = (now: number) => {
-      const isSilent = now - Math.max(since, window.heardAt) >= call.timeout;
-      if (isSilent || now >= until || call.signal?.aborted) resolve("no answer");
+      const movedAt = Math.max(since, window.heardAt);
+      if (keepsTime) question.until = movedAt + left;
+      const isSilent = now - movedAt >= call.timeout;
+      if (isSilent || now >= question.until || call.signal?.aborted) resolve("no answer");
       else if (window.heardAt - since > allowance.at(now, call)) resolve("turned away");
       else return false;
       return true;
@@ -171,10 +184,15 @@ export class ReadCalls {
     batch.bytes += request.length;
     batch.weight += waiter.weight;
     this.gathering.add();
-    if (isFull(batch)) {
+    if (isFull(batch) || this.isEnoughToBegin(batch)) {
       this.open.splice(this.open.indexOf(batch), 1);
       this.send(batch);
     }
+  }
+
+  /** Else a few hundred callers would all wait for one call, and the two event loops for one another by turns. */
+  private isEnoughToBegin({ node, reads }: Batch): boolean {
+    return reads.length === READS_PER_CALL_MAX / 2 && !this.underWay.has(node);
   }
 
   private batch(node: number, apart: number | null, lane: Lane): Batch {

@@ -6,7 +6,7 @@
  * after the read began; an election is waited for within the call's settings; requests and results
  * cross as bytes, so nobody shares an object.
  */
-import { type ErrorCode, RaftKVError } from "../errors.ts";
+import { RaftKVError } from "../errors.ts";
 import type { Host } from "../host/host.ts";
 import { type Replica, resultValue } from "../host/replica.ts";
 import { ANSWER_BYTES_MAX, REMOTE_READS_MAX, TIME_LIMIT_CHECK_MS } from "../limits.ts";
@@ -38,15 +38,14 @@ import {
   type Question,
   READ_CALL,
   READ_KIND,
-  type ReadAnswer,
   ReadCalls,
-  type ReadKind,
 } from "./read-calls.ts";
 import { type Place, ReadLines } from "./read-lines.ts";
 import { ReadQueue } from "./read-queue.ts";
+import { RemoteReads } from "./remote-reads.ts";
 import { SlowQueries } from "./slow-queries.ts";
 import { Waits } from "./waits.ts";
-import { ENDED, within } from "./within.ts";
+import { within } from "./within.ts";
 
 /** How long to wait before members are asked again for a leader, in milliseconds. */
 const LEADER_POLL_MS = 20;
@@ -57,15 +56,13 @@ export interface ReadsContext
     Pick<ClientContext, "storageError" | "isRuined"> {
   /** A read was not answered where this node looked: what it knows may be old. */
   missed(): void;
+  /** Is this node meant to lead a group, and does not? */
+  isLedInPlace?(group: number): boolean;
   /** @throws `CLOSED` once the node is being closed */
   checkOpen(): void;
 }
 
 type Attempted = Parameters<Reads["attempt"]>;
-
-function nameOf(node: number, group: number, kind: ReadKind): string {
-  return `${node}/${group}/${kind}`;
-}
 
 function isValue(answer: Asked): answer is Asked & { result: Exclude<Result, Refusal> } {
   return typeof answer === "object" && "result" in answer && !(answer.result instanceof Refusal);
@@ -93,7 +90,7 @@ export class Reads {
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
   private readonly hints: LeaderHints;
-  private remote = 0;
+  private readonly remote: RemoteReads;
   private waiting = 0;
 
   constructor(host: Host, calls: NodeCalls, context: ReadsContext) {
@@ -101,7 +98,12 @@ export class Reads {
     this.context = context;
     this.hints = new LeaderHints(host, context);
     this.lines = new ReadLines(host);
-    this.calls = new ReadCalls(calls, this.clock);
+    this.calls = new ReadCalls(
+      calls,
+      this.clock,
+      (group) => context.isLedInPlace?.(group) === true,
+    );
+    this.remote = new RemoteReads(context.node, this.calls, this.hints, this.clock);
     this.waits = new Waits(calls, context.node);
     const queue = new ReadQueue();
     calls.handle(READ_CALL, (message, { node }) =>
@@ -160,7 +162,7 @@ export class Reads {
     const node = this.hints.of(group);
     if (!this.hints.isGood(node) || this.host.replica(group)?.leading) return;
     if (call.signal !== undefined || call.consistency === "stale") return;
-    if (this.remote >= REMOTE_READS_MAX || request.length > ANSWER_BYTES_MAX) return;
+    if (this.remote.underWay >= REMOTE_READS_MAX || request.length > ANSWER_BYTES_MAX) return;
     return new Promise((resolve, reject) => {
       this.checkOpen();
       this.clock.start();
@@ -195,7 +197,7 @@ export class Reads {
 
   private count(reads: number): void {
     this.waiting += reads;
-    this.remote += reads;
+    this.remote.underWay += reads;
   }
 
   /**
@@ -276,7 +278,7 @@ export class Reads {
       });
     }
     const question = this.questionOf(group, request, call, until, target, late);
-    const attempt = await this.elsewhere(question, late);
+    const attempt = await this.remote.attempt(question, late);
     if (signal?.aborted) throw this.givenUp(group, until, call, "no answer", target);
     if (typeof attempt === "object") return attempt;
     // A replica to which nothing was applied yet is better than no answer.
@@ -291,7 +293,8 @@ export class Reads {
 
   private questionOf(...[group, request, call, until, target, late]: Attempted): Question {
     const kind = call.consistency === "stale" ? READ_KIND.stale : READ_KIND.linearizable;
-    if (this.remote >= REMOTE_READS_MAX) throw callError("OVERLOADED", "not applied", target);
+    if (this.remote.underWay >= REMOTE_READS_MAX)
+      throw callError("OVERLOADED", "not applied", target);
     if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
     const persists = late !== undefined;
     return { group, kind, request, isPutOff: false, call, target, until, persists };
@@ -320,7 +323,7 @@ export class Reads {
         return this.attempt(group, request, call, until, target, late, true);
       if (fetched !== "stuck") return fetched;
       if (!isLedElsewhere(replica)) return "no answer";
-      return this.elsewhere(this.questionOf(group, request, call, until, target, late), late);
+      return this.remote.attempt(this.questionOf(group, request, call, until, target, late), late);
     });
   }
 
@@ -330,27 +333,7 @@ export class Reads {
    */
   async leader(group: number, call: CallSettings): Promise<number> {
     const replica = this.host.replica(group);
-    if (replica !== undefined) return replica.leader;
-    const question = {
-      group,
-      kind: READ_KIND.leader,
-      request: new Uint8Array(0),
-      isPutOff: false,
-      call,
-      target: {},
-      until: Number.POSITIVE_INFINITY,
-      persists: false,
-    };
-    const asked = [this.context.node];
-    for (;;) {
-      const node = this.hints.next(group, this.hints.of(group), asked);
-      if (node === undefined) return 0;
-      asked.push(node);
-      const answer = await this.ask(node, question, this.clock.now()).catch(() => undefined);
-      if (typeof answer === "object" && "leader" in answer && answer.leader !== 0) {
-        return answer.leader;
-      }
-    }
+    return replica === undefined ? this.remote.leader(group, call) : replica.leader;
   }
 
   /**
@@ -405,89 +388,5 @@ export class Reads {
     const outcome = await within(confirmed, Math.max(1, milliseconds), signal);
     const isHere = this.host.replica(replica.group) === replica;
     return outcome === true && isHere && replica.leading && replica.whole;
-  }
-
-  private async elsewhere(question: Question, late: ReadAttempts | undefined): Promise<Attempt> {
-    const { group, call, until } = question;
-    const asked: number[] = [this.context.node];
-    let miss: Miss = "no leader";
-    let hint = this.hints.of(group);
-    this.remote++;
-    try {
-      for (;;) {
-        const now = this.clock.now();
-        const first = late?.first?.question.group === group ? late.first : undefined;
-        if (late !== undefined) late.first = undefined;
-        const node = first?.node ?? (now < until ? this.hints.next(group, hint, asked) : undefined);
-        if (node === undefined || call.signal?.aborted) return miss;
-        const asking = this.ask(node, question, now, late, first);
-        const answer = await within(asking, undefined, call.signal);
-        if (answer === ENDED) return miss;
-        if (typeof answer === "object" && "result" in answer) {
-          this.hints.remember(group, node);
-          return answer;
-        }
-        if (answer === "put off") {
-          question.isPutOff = true;
-          [miss, hint] = ["no answer", node];
-          continue;
-        }
-        if (answer === "no answer") miss = answer;
-        asked.push(node);
-        hint = typeof answer === "object" ? answer.leader : 0;
-      }
-    } finally {
-      this.remote--;
-    }
-  }
-
-  private ask(
-    node: number,
-    question: Question,
-    now: number,
-    late?: ReadAttempts,
-    first?: FirstAsked,
-  ): Promise<ReadAnswer | Miss> {
-    const { group, kind, call, until } = question;
-    const coming = late?.coming?.get(nameOf(node, group, kind));
-    const asking =
-      coming === undefined
-        ? (first?.outcome() ??
-          new Promise<Asked>((resolve, reject) =>
-            this.calls.ask(node, question, now, resolve, reject),
-          ))
-        : within(coming, Math.min(call.timeout, until - now), undefined).then((come) =>
-            come === ENDED ? { coming } : come,
-          );
-    return asking.then(
-      (answer) => {
-        if (answer === "no answer") return answer;
-        if (answer === "turned away") throw callError("OVERLOADED", "not applied", question.target);
-        if (typeof answer === "object" && "coming" in answer) {
-          const hurry = () => late?.hurry();
-          if (coming === undefined) answer.coming.then(hurry, hurry);
-          if (late !== undefined) {
-            late.coming ??= new Map();
-            late.coming.set(nameOf(node, group, kind), answer.coming);
-          }
-          return this.unanswered(node, group, "TIMEOUT");
-        }
-        if (coming !== undefined) late?.came(nameOf(node, group, kind));
-        this.hints.heard(node);
-        return answer;
-      },
-      (error: unknown) => {
-        if (coming !== undefined) late?.came(nameOf(node, group, kind));
-        const code = error instanceof RaftKVError ? error.code : "INTERNAL";
-        if (code !== "OVERLOADED") return this.unanswered(node, group, code);
-        this.hints.forget(group, node);
-        throw callError("OVERLOADED", "not applied", question.target, error);
-      },
-    );
-  }
-
-  private unanswered(node: number, group: number, code: ErrorCode): Miss {
-    this.hints.silent(group, node);
-    return code === "TIMEOUT" ? "no answer" : "no leader";
   }
 }

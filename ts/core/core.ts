@@ -154,6 +154,7 @@ export class Core implements CoreView, HostListener {
     });
     this.reads = new Reads(this.host, this.calls, {
       ...{ node: identity.node, members, ...known },
+      isLedInPlace: (group) => this.duties.isLedInPlace(this.fleet.groups.byId(group)),
       checkOpen: () => this.checkOpen(),
     });
     this.groups = new LocalGroups(engine, this.host, this.nodeId, {

@@ -206,14 +206,16 @@ export class FleetDuties {
     return this.cuts.isCut(node);
   }
 
-  /** The program's groups that this node is meant to lead, and does not. */
+  /** Is it one of the program's groups that this node is meant to lead, and does not? */
+  isLedInPlace(group: FleetGroup | undefined): boolean {
+    const { host, nodeId } = this.core;
+    return group?.members[0] === nodeId && !group.system && !host.replica(group.id)?.leading;
+  }
+
+  /** All of those. */
   ledInPlace(): number[] {
-    const { fleet, host, nodeId } = this.core;
-    return fleet.groups
-      .values()
-      .filter(({ members, system }) => members[0] === nodeId && !system)
-      .map(({ id }) => id)
-      .filter((id) => host.replica(id)?.leading !== true);
+    const groups = this.core.fleet.groups.values();
+    return groups.filter((group) => this.isLedInPlace(group)).map(({ id }) => id);
   }
 
   /** Do the groups that say what the cluster has get their first voters at this moment? */
