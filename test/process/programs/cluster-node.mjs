@@ -2,7 +2,7 @@
 import { closeSync, existsSync, openSync } from "node:fs";
 import { serialize } from "node:v8";
 import { createNode } from "raft-kv";
-import { argument, clockModule, counterModule } from "./modules.mjs";
+import { argument, clockModule, counterModule, hold, slowModule } from "./modules.mjs";
 import { overloadCalls } from "./overload.mjs";
 import { groupsOf, loggerOf, serve } from "./serving.mjs";
 import { walkCalls } from "./walks.mjs";
@@ -108,6 +108,9 @@ const own = {
   openClock: async (keyspace) => {
     await node.kv.openKeyspace(keyspace, clockModule, null, { maxShards: 1 });
   },
+  openSlow: async (keyspace) => {
+    await node.kv.openKeyspace(keyspace, slowModule, null, { maxShards: 1 });
+  },
   addCounter: (name, replicas) =>
     node.fleet.addConsensusGroup(name, replicas, { module: counterValue }),
   bindCounter: (name) => node.fleet.bindGroupModule(name, counterValue),
@@ -140,7 +143,7 @@ const own = {
   },
   /** The same until there is this file. */
   occupyUntil: (path) => {
-    while (!existsSync(path)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    while (!existsSync(path)) hold(20);
   },
   takeDescriptors,
   giveDescriptorsBack: () => {

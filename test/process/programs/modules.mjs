@@ -51,3 +51,21 @@ export const mapModule = {
   command: (_previous, _size, _key, arg) => ["ok", 1, arg, 1],
   query: (value) => [value, 1],
 };
+
+/**
+ * Its calls hold the event loop for as many milliseconds as they are told.
+ * @type {import("raft-kv").ValuePerKey<true, number, number, string, number, string>}
+ */
+export const slowModule = {
+  command: (_previous, _size, _key, milliseconds) => [hold(milliseconds), 1, true, 1],
+  query: (_value, _size, _key, milliseconds) => [hold(milliseconds), 1],
+};
+
+/**
+ * Holds the event loop, and leaves the core to others.
+ * @param {number} milliseconds
+ * @returns {string}
+ */
+export function hold(milliseconds) {
+  return Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
+}

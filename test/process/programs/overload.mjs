@@ -32,6 +32,11 @@ export function overloadCalls(node) {
       await Promise.all(all);
       return outcomes;
     },
+    /** Makes the calls of a burst, each of which holds the leader's event loop for so many milliseconds. */
+    slowBurst: async ({ keyspace, verb, calls, milliseconds }) => {
+      const call = (_, key) => node.kv[verb](keyspace, key, milliseconds);
+      return (await Promise.all(Array.from({ length: calls }, call))).length;
+    },
     /** Makes commands with so many bytes each, a few at a time. */
     pour: async ({ keyspace, commands, bytes, options }) => {
       const ballast = "x".repeat(bytes);

@@ -1,0 +1,28 @@
+/** A process that ends again and again is handed nothing back, and its program loses nothing by that. */
+import { expect, it } from "vitest";
+import { DEFAULT_CALL_MS } from "../../ts/client/call.ts";
+import { RESTARTS_BORNE } from "../../ts/limits.ts";
+import { clusterOf, leaderOf, type ProcessNode, spread } from "./support/cluster.ts";
+
+const CALLS = 500;
+/** It takes longer than a call has. */
+const BURST = { keyspace: "slow", calls: CALLS, milliseconds: (1.2 * DEFAULT_CALL_MS) / CALLS };
+
+it("others lead in place of a node that starts again and again, and its bursts keep their time", async () => {
+  const nodes = await clusterOf(3);
+  const [dying, other] = nodes as [ProcessNode, ProcessNode];
+  await Promise.all(nodes.map((node) => node.activate()));
+  for (const node of nodes) await node.call("openSlow", "slow");
+  await spread(nodes, nodes.length);
+  await dying.call("admin", "transferLeader", "slow_0", dying.name);
+  for (let restarts = 0; restarts <= RESTARTS_BORNE; restarts++) {
+    await dying.kill();
+    await other.call("kv.command", "slow", 0, 0, { retry: 30 });
+    await dying.activate();
+    await dying.call("openSlow", "slow");
+  }
+  for (const verb of ["command", "query"]) {
+    expect(await dying.call("slowBurst", { ...BURST, verb })).toBe(CALLS);
+    expect((await leaderOf(nodes, "slow_0")).name).not.toBe(dying.name);
+  }
+});
