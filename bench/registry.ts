@@ -1,6 +1,7 @@
 /** Every workload of the suite, in the order in which they run. */
 import type { Workload } from "./suite.ts";
 import { alarms } from "./workloads/alarms.ts";
+import { backups } from "./workloads/backups.ts";
 import { bursts } from "./workloads/bursts.ts";
 import { cluster, failover } from "./workloads/cluster.ts";
 import { documents } from "./workloads/documents.ts";
@@ -32,7 +33,7 @@ export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts],
-  ...[overload, largeAnswers, idle],
+  ...[overload, largeAnswers, backups, idle],
 ];
 
 /** The workloads of some names, in the suite's order; throws on a name that is none. */

@@ -43,8 +43,12 @@ export const ADMIN_LOOK_MS = 500;
 
 // Backup and restore
 
-/** Bytes of the entries that are read, written and placed at a time; a single one may be longer. */
+/** Bytes of the entries that are read and placed at a time; a single one may be longer. */
 export const BACKUP_PIECE_BYTES = 128 * 1024;
+/** Bytes of pieces that share a call, a write or a read: in a busy service each of these waits for a turn of the event loop. */
+export const BACKUP_BATCH_BYTES = 1024 * 1024;
+/** Milliseconds that a call with several pieces is to take at most: on a thin line others wait behind it. */
+export const BACKUP_BATCH_MS = 100;
 /** Bytes of a backup that are flushed at a time: a log on the same disk waits for each flush. */
 export const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;
 /** Ranges that a node gives to whoever makes a backup, at a time. */

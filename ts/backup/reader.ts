@@ -14,14 +14,13 @@ import {
   DESCRIPTION_FILE,
   damaged,
   descriptionText,
-  digestOf,
   type FileHead,
   FORMAT_VERSION,
   FRAME,
-  FRAME_BYTES_MAX,
   FRAME_HEADER_BYTES,
   failed,
 } from "./format.ts";
+import { framesOf } from "./frames.ts";
 import type { EntriesPiece } from "./ports.ts";
 import { closeToEverybody } from "./private.ts";
 import type { BackupKeyspace, BackupOptions, BackupRange, BackupView } from "./types.ts";
@@ -124,8 +123,7 @@ export async function* piecesOf(
   try {
     const hash = createHash("sha256");
     let at = 0;
-    for (let number = 0; at < keyspace.bytes; number++) {
-      const frame = await readFrame(handle, path, at, keyspace.bytes - at, number);
+    for await (const frame of framesOf(handle, path, keyspace.bytes)) {
       hash.update(frame);
       const content = frame.subarray(FRAME_HEADER_BYTES);
       const kind = frame.readUInt32LE(0);
@@ -210,44 +208,6 @@ class FileCheck {
     this.inRange = 0;
     const isNext = range.start === this.next && range.end > range.start;
     return isNext && range.start === described?.start && range.end === described.end;
-  }
-}
-
-async function readFrame(
-  handle: FileHandle,
-  path: string,
-  at: number,
-  left: number,
-  number: number,
-): Promise<Buffer> {
-  const header = Buffer.alloc(FRAME_HEADER_BYTES);
-  await fill(handle, path, header, 0, at);
-  const length = header.readUInt32LE(4);
-  if (length > FRAME_BYTES_MAX || FRAME_HEADER_BYTES + length > left) {
-    throw damaged(path, `has an impossible length at byte ${at}`);
-  }
-  const frame = Buffer.alloc(FRAME_HEADER_BYTES + length);
-  frame.set(header);
-  await fill(handle, path, frame, FRAME_HEADER_BYTES, at);
-  if (!digestOf(number, frame).equals(header.subarray(8))) {
-    throw damaged(path, `does not have its checksum at byte ${at}`);
-  }
-  return frame;
-}
-
-/** Fills a buffer from `from` on with what stands in the file from `at + from` on. */
-async function fill(
-  handle: FileHandle,
-  path: string,
-  buffer: Buffer,
-  from: number,
-  at: number,
-): Promise<void> {
-  for (let filled = from; filled < buffer.length; ) {
-    const left = buffer.length - filled;
-    const { bytesRead } = await handle.read(buffer, filled, left, at + filled);
-    if (bytesRead === 0) throw damaged(path, `was cut off at byte ${at + filled}`);
-    filled += bytesRead;
   }
 }
 

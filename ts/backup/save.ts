@@ -4,7 +4,14 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
-import { BACKUP_ATTEMPTS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
+import {
+  BACKUP_ATTEMPTS,
+  BACKUP_BATCH_BYTES,
+  BACKUP_BATCH_MS,
+  BACKUP_OWNER_POLL_MS,
+  BACKUP_PIECE_BYTES,
+  HASH_END,
+} from "../limits.ts";
 import type { HashRange } from "../shard/status.ts";
 import { chosen, endedBy } from "./choice.ts";
 import { cutTo } from "./cutting.ts";
@@ -87,18 +94,25 @@ async function saveRange(
   }
 }
 
+/** Each call asks for as much as would come in `BACKUP_BATCH_MS`, at the pace of the one before. */
 async function* piecesOf(
   source: BackupSource,
   { reading }: OpenedRange,
   tell: () => void,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntriesPiece, void, undefined> {
-  for (;;) {
+  for (let bytes = BACKUP_PIECE_BYTES; ; ) {
     signal?.throwIfAborted();
-    const piece = await source.next(reading);
-    if (piece === null) return;
-    yield piece;
-    tell();
+    const begun = performance.now();
+    const next = await source.next(reading, bytes);
+    if (next === null) return;
+    const inTime = Math.floor((bytes * BACKUP_BATCH_MS) / (performance.now() - begun));
+    bytes = Math.max(BACKUP_PIECE_BYTES, Math.min(inTime, BACKUP_BATCH_BYTES));
+    for (const piece of [next, ...(next.further ?? [])]) {
+      yield piece;
+      tell();
+    }
+    if (next.isLast) return;
   }
 }
 

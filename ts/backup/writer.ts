@@ -10,7 +10,7 @@ import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
-import { BACKUP_SYNC_BYTES } from "../limits.ts";
+import { BACKUP_BATCH_BYTES, BACKUP_SYNC_BYTES } from "../limits.ts";
 import { VERSION } from "../version.ts";
 import {
   DESCRIPTION_FILE,
@@ -115,6 +115,9 @@ export class KeyspaceWriter {
   private readonly keyspace: KeyspaceDescription;
   private hash = createHash("sha256");
   private length = 0;
+  /** How much of that is in the file, and the frames that are not. */
+  private written = 0;
+  private unwritten: Buffer[] = [];
   private frames = 0;
   private keys = 0;
   private ranges: BackupRange[] = [];
@@ -151,6 +154,7 @@ export class KeyspaceWriter {
     { shard, start, end, index, at, node, lost }: Omit<BackupRange, "keys">,
     pieces: AsyncIterable<EntriesPiece>,
   ): Promise<void> {
+    await this.write();
     const mark = this.mark();
     const about = { shard, start, end, index, at, node, ...(lost && { lost }) };
     try {
@@ -175,6 +179,7 @@ export class KeyspaceWriter {
   async finish(): Promise<BackupKeyspace> {
     const { name, policy, replicas } = this.keyspace;
     await this.value(FRAME.end, { keys: this.keys });
+    await this.write();
     await trying(`${this.path} cannot be written`, () => sync(this.handle));
     await this.close();
     return {
@@ -194,7 +199,8 @@ export class KeyspaceWriter {
   }
 
   private async back({ length, frames, keys, ranges, hash }: Mark): Promise<void> {
-    this.length = length;
+    this.length = this.written = length;
+    this.unwritten = [];
     this.frames = frames;
     this.keys = keys;
     this.ranges.length = ranges;
@@ -207,19 +213,25 @@ export class KeyspaceWriter {
   }
 
   private async frame(kind: number, content: Uint8Array): Promise<void> {
-    const frame = frameOf(this.frames, kind, content);
-    await trying(`${this.path} cannot be written`, async () => {
-      for (let at = 0; at < frame.length; ) {
-        const left = frame.length - at;
-        const { bytesWritten } = await this.handle.write(frame, at, left, this.length + at);
-        at += bytesWritten;
-      }
-      const unsynced = (this.length % BACKUP_SYNC_BYTES) + frame.length;
-      if (unsynced >= BACKUP_SYNC_BYTES) await sync(this.handle);
-    });
+    const frame = frameOf(this.frames++, kind, content);
     this.hash.update(frame);
     this.length += frame.length;
-    this.frames++;
+    this.unwritten.push(frame);
+    if (this.length - this.written >= BACKUP_BATCH_BYTES) await this.write();
+  }
+
+  private async write(): Promise<void> {
+    const bytes = Buffer.concat(this.unwritten.splice(0));
+    await trying(`${this.path} cannot be written`, async () => {
+      for (let at = 0; at < bytes.length; ) {
+        const left = bytes.length - at;
+        const { bytesWritten } = await this.handle.write(bytes, at, left, this.written + at);
+        at += bytesWritten;
+      }
+      const unsynced = (this.written % BACKUP_SYNC_BYTES) + bytes.length;
+      if (unsynced >= BACKUP_SYNC_BYTES) await sync(this.handle);
+    });
+    this.written = this.length;
   }
 }
 

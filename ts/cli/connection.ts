@@ -1,6 +1,8 @@
 /** The way to a node's admin server. */
 import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
+import { VALUE_TYPE } from "../admin/http/route.ts";
+import { decodeMessage } from "../codec/value.ts";
 import { flawOfCertificate } from "../native/pem.ts";
 
 /** Milliseconds without an answer after which a call is given up. */
@@ -66,10 +68,14 @@ export class Connection {
     given: Readonly<Record<string, unknown>>,
     silenceMs: number,
   ): Promise<T> {
-    const { status, text } = await this.send(`/v1/${verb}`, JSON.stringify(given), silenceMs);
+    const { status, type, bytes } = await this.send(
+      `/v1/${verb}`,
+      JSON.stringify(given),
+      silenceMs,
+    );
     let answer: unknown;
     try {
-      answer = JSON.parse(text);
+      answer = type === VALUE_TYPE ? decodeMessage(bytes) : JSON.parse(bytes.toString());
     } catch {
       const what = `${this.address} answered ${status} with something else than JSON`;
       throw new CallFailed("INTERNAL", `${what}; is it the admin server of a node?`, "fix");
@@ -123,7 +129,7 @@ export class Connection {
     path: string,
     body: string,
     silenceMs: number,
-  ): Promise<{ status: number; text: string }> {
+  ): Promise<{ status: number; type: string | undefined; bytes: Buffer }> {
     const { host, port, tls } = this.settings;
     const headers = {
       "content-type": "application/json",
@@ -134,12 +140,11 @@ export class Connection {
     return new Promise((resolve, reject) => {
       const fail = (error: NodeJS.ErrnoException) => reject(this.failure(error));
       const asking = (tls === undefined ? request : tlsRequest)(options, (response) => {
-        let text = "";
-        response.setEncoding("utf8").on("data", (part: string) => {
-          text += part;
-        });
+        const [status, type] = [response.statusCode ?? 0, response.headers["content-type"]];
+        const parts: Buffer[] = [];
+        response.on("data", (part: Buffer) => parts.push(part));
         response.on("error", fail);
-        response.on("end", () => resolve({ status: response.statusCode ?? 0, text }));
+        response.on("end", () => resolve({ status, type, bytes: Buffer.concat(parts) }));
       });
       asking.on("timeout", () => {
         const isConnected = asking.socket?.connecting === false;

@@ -2,8 +2,8 @@
 import type {
   BackupSource,
   ClusterDescription,
-  EntriesPiece,
   KeyspaceDescription,
+  NextPieces,
   OpenedRange,
   PlacedEntries,
   Registration,
@@ -11,6 +11,11 @@ import type {
 } from "../backup/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import { CallFailed, type Connection } from "./connection.ts";
+
+/** What earlier releases answer, whatever they are asked for: entries in base64. */
+interface TextPiece {
+  readonly piece: { readonly count: number; readonly entries: string } | null;
+}
 
 /** See the head of this file. */
 export class RemoteCluster implements BackupSource {
@@ -28,10 +33,10 @@ export class RemoteCluster implements BackupSource {
     return this.call("backup/open", { keyspace: name, number, from });
   }
 
-  async next(reading: string): Promise<EntriesPiece | null> {
-    const { piece } = await this.call<{
-      readonly piece: { readonly count: number; readonly entries: string } | null;
-    }>("backup/next", { reading });
+  async next(reading: string, bytes?: number): Promise<NextPieces | null> {
+    const next = await this.call<NextPieces | TextPiece | null>("backup/next", { reading, bytes });
+    if (next === null || !("piece" in next)) return next;
+    const { piece } = next;
     if (piece === null) return null;
     return { count: piece.count, entries: new Uint8Array(Buffer.from(piece.entries, "base64")) };
   }

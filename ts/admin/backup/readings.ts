@@ -2,7 +2,7 @@
  * The ranges of shards led by this node that backups are being made of, on this node or another: each
  * is read as it was at one index of its log, piece by piece, while commands go on.
  */
-import type { EntriesPiece } from "../../backup/ports.ts";
+import type { EntriesPiece, NextPieces } from "../../backup/ports.ts";
 import { turnDue } from "../../client/event-loop.ts";
 import { Patience } from "../../client/patience.ts";
 import { pause } from "../../client/pause.ts";
@@ -14,10 +14,13 @@ import type { Host } from "../../host/host.ts";
 import type { Replica, SelfIdentity } from "../../host/replica.ts";
 import { KeptEntries } from "../../leader/saving.ts";
 import {
+  BACKUP_BATCH_BYTES,
+  BACKUP_BATCH_MS,
   BACKUP_CALL_MS,
   BACKUP_HEIR_WAIT_MS,
   BACKUP_IDLE_MS_MAX,
   BACKUP_OWNER_POLL_MS,
+  BACKUP_PIECE_BYTES,
   BACKUP_READINGS_MAX,
 } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
@@ -89,7 +92,9 @@ export class BackupReadings {
     this.node = node;
     this.begun = incarnation * NUMBERS_PER_INCARNATION;
     calls.handle(CALL.open, ({ group, from }) => this.beginHere(Number(group), Number(from)));
-    calls.handle(CALL.next, ({ reading }) => this.nextHere(Number(reading)));
+    calls.handle(CALL.next, ({ reading, bytes }) =>
+      this.nextHere(Number(reading), Number(bytes ?? 0)),
+    );
     calls.handle(CALL.close, ({ reading }) => this.end(Number(reading)));
   }
 
@@ -104,10 +109,10 @@ export class BackupReadings {
     return (await this.ask(node, { type: CALL.open, group, from })) as BegunReading;
   }
 
-  /** The next entries; `null` after the last. @throws `NO_LEADER` when the reading has ended */
-  async next(node: number, reading: number): Promise<EntriesPiece | null> {
-    if (node === this.node) return this.nextHere(reading);
-    return (await this.ask(node, { type: CALL.next, reading })) as EntriesPiece | null;
+  /** See `BackupSource.next`. @throws `NO_LEADER` when the reading has ended */
+  async next(node: number, reading: number, bytes: number): Promise<NextPieces | null> {
+    if (node === this.node) return this.nextHere(reading, bytes);
+    return (await this.ask(node, { type: CALL.next, reading, bytes })) as NextPieces | null;
   }
 
   /** Ends a reading early. */
@@ -165,8 +170,24 @@ export class BackupReadings {
     return { shard: stored.name, index: standing.applied, entries, isSound };
   }
 
+  private async nextHere(number: number, bytes: number): Promise<NextPieces | null> {
+    const until = performance.now() + BACKUP_BATCH_MS;
+    const first = await this.nextPiece(number);
+    if (first === null) return null;
+    const further: EntriesPiece[] = [];
+    let room = Math.min(bytes, BACKUP_BATCH_BYTES) - first.entries.length;
+    while (room >= BACKUP_PIECE_BYTES && performance.now() < until) {
+      await turnDue();
+      const piece = await this.nextPiece(number);
+      if (piece === null) return { ...first, further, isLast: true };
+      further.push(piece);
+      room -= piece.entries.length;
+    }
+    return { ...first, further };
+  }
+
   /** A backup has no empty pieces. */
-  private async nextHere(number: number): Promise<EntriesPiece | null> {
+  private async nextPiece(number: number): Promise<EntriesPiece | null> {
     for (;;) {
       const piece = await this.read(number).catch((error) => this.failed(number, error));
       if (piece?.count !== 0) return piece;

@@ -3,7 +3,7 @@
 import type {
   BackupSource,
   ClusterDescription,
-  EntriesPiece,
+  NextPieces,
   OpenedRange,
   Registration,
 } from "../../backup/ports.ts";
@@ -75,9 +75,9 @@ export class ClusterSource implements BackupSource {
     }
   }
 
-  async next(reading: string): Promise<EntriesPiece | null> {
+  async next(reading: string, bytes = 0): Promise<NextPieces | null> {
     const [node, number] = partsOf(reading);
-    return this.ports.readings.next(node, number);
+    return this.ports.readings.next(node, number, bytes);
   }
 
   async close(reading: string): Promise<void> {

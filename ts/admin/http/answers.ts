@@ -1,7 +1,8 @@
 /** Writes answers and errors of the admin server. */
 import type { ServerResponse } from "node:http";
+import { encodeValue } from "../../codec/value.ts";
 import { type ErrorCode, RaftKVError } from "../../errors.ts";
-import type { AdminAnswer, SendPart } from "./route.ts";
+import { type AdminAnswer, type SendPart, VALUE_TYPE } from "./route.ts";
 
 const STATUS: Partial<Record<ErrorCode, number>> = {
   ACCESS_DENIED: 401,
@@ -32,6 +33,8 @@ export async function writeAnswer(
 ): Promise<void> {
   if ("json" in answer) {
     write(response, answer.status ?? 200, "application/json; charset=utf-8", toText(answer.json));
+  } else if ("value" in answer) {
+    write(response, 200, VALUE_TYPE, encodeValue(answer.value));
   } else if ("text" in answer) {
     for (const [name, value] of Object.entries(answer.headers ?? {})) {
       response.setHeader(name, value);
@@ -68,10 +71,15 @@ function toText(json: unknown): string {
   return `${JSON.stringify(json)}\n`;
 }
 
-function write(response: ServerResponse, status: number, type: string, text: string): void {
-  const length = Buffer.byteLength(text);
+function write(
+  response: ServerResponse,
+  status: number,
+  type: string,
+  body: string | Uint8Array,
+): void {
+  const length = Buffer.byteLength(body);
   response.writeHead(status, { ...HEADERS, "content-type": type, "content-length": length });
-  response.end(text);
+  response.end(body);
 }
 
 function sender(response: ServerResponse, signal: AbortSignal): SendPart {

@@ -1,6 +1,7 @@
 /**
  * Backups over HTTP: the one who asks has the files, this node reads and places entries. Entries are
- * bytes in base64 within JSON, a bounded piece in each request.
+ * bytes in base64 within JSON, a bounded piece in each request. Who says how many `bytes` it has room for gets its
+ * pieces as an encoded value: as text they would take most of the time that a backup costs this event loop.
  */
 import type {
   BackupSource,
@@ -11,7 +12,7 @@ import type {
 import { RaftKVError } from "../../errors.ts";
 import { RESTORE_BODY_BYTES_MAX } from "../../limits.ts";
 import type { Json } from "../types.ts";
-import type { Route } from "./route.ts";
+import type { AdminAnswer, Route } from "./route.ts";
 
 type Body = { readonly [name: string]: Json };
 
@@ -22,12 +23,12 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
     post("/v1/backup/open", async (body) => ({
       ...(await source().open(registration(body), number(body, "from"))),
     })),
-    post("/v1/backup/next", async (body) => {
-      const piece = await source().next(text(body, "reading"));
-      if (piece === null) return { piece };
-      const { count, entries } = piece;
-      return { piece: { count, entries: Buffer.from(entries).toString("base64") } };
-    }),
+    {
+      method: "POST",
+      path: "/v1/backup/next",
+      access: "operators",
+      answer: ({ body }) => next(source(), body),
+    },
     post("/v1/backup/close", async (body) => {
       await source().close(text(body, "reading"));
       return {};
@@ -44,6 +45,15 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
       bodyBytesMax: RESTORE_BODY_BYTES_MAX,
     },
   ];
+}
+
+async function next(source: BackupSource, body: Body): Promise<AdminAnswer> {
+  const reading = text(body, "reading");
+  if (body.bytes !== undefined) return { value: await source.next(reading, number(body, "bytes")) };
+  const piece = await source.next(reading);
+  if (piece === null) return { json: { piece } };
+  const { count, entries } = piece;
+  return { json: { piece: { count, entries: Buffer.from(entries).toString("base64") } } };
 }
 
 function post(path: string, run: (body: Body) => Promise<unknown>): Route {

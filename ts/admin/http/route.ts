@@ -18,9 +18,13 @@ export interface AdminRequest {
 /** Takes the next part of a streamed answer; resolves when there is room for more. */
 export type SendPart = (part: string) => Promise<void>;
 
+/** The content type of an answer that is an encoded value. */
+export const VALUE_TYPE = "application/vnd.raft-kv.value";
+
 /** What is answered. */
 export type AdminAnswer =
   | { readonly status?: number; readonly json: Json }
+  | { readonly value: unknown }
   | {
       readonly status?: number;
       readonly type: string;

@@ -1,0 +1,50 @@
+/** What a backup of another node's shard loses where the event loop has other work in each turn. */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { startCluster } from "../contenders/cluster.ts";
+import { operationsOf } from "../contenders/raft-kv.ts";
+import { fillKeys } from "../many.ts";
+import type { Workload } from "../suite.ts";
+
+const TURN_MS = 10;
+const VALUE_BYTES = 500;
+const KEYS_DIVISOR = 10;
+
+/** The milliseconds of work beside turns of some length. These take no core away from the other processes. */
+async function timeOf(work: () => Promise<unknown>, turnMs: number): Promise<number> {
+  const word = new Int32Array(new SharedArrayBuffer(4));
+  const timer = setInterval(() => Atomics.wait(word, 0, 0, turnMs), 1);
+  const begun = performance.now();
+  await work().finally(() => clearInterval(timer));
+  return performance.now() - begun;
+}
+
+export const backups: Workload = {
+  name: "backups",
+  title: `a backup beside turns of ${TURN_MS} ms, to one in an idle process`,
+  run: async ({ directory, extent }) => {
+    const { node, ledElsewhere, close } = await startCluster(directory);
+    try {
+      const keys = Math.ceil(extent.manyKeys / KEYS_DIVISOR);
+      await fillKeys(operationsOf(ledElsewhere.keyspace), keys, (turn) => turn, VALUE_BYTES);
+      const [{ admin }, backup] = [node.fleet, join(directory, "backup")];
+      const times = async (turnMs: number) => {
+        const made = await timeOf(() => admin.backup(backup), turnMs);
+        const checked = await timeOf(() => admin.backupStatus(backup), turnMs);
+        rmSync(backup, { recursive: true });
+        return { made, checked };
+      };
+      const turns: Record<"made" | "checked", number>[] = [];
+      while (turns.length < extent.failovers) {
+        const [idle, busy] = [await times(0), await times(TURN_MS)];
+        turns.push({ made: busy.made / idle.made, checked: busy.checked / idle.checked });
+      }
+      const measures = (["made", "checked"] as const).map((step) => {
+        return { what: `until it is ${step}`, unit: "x", values: turns.map((turn) => turn[step]) };
+      });
+      return { cases: [], measures };
+    } finally {
+      await close();
+    }
+  },
+};

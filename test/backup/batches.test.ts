@@ -1,0 +1,93 @@
+/** Pieces of a backup share calls, writes and reads, as far as the line allows; none is lost or comes twice by that. */
+import { open } from "node:fs/promises";
+import { join } from "node:path";
+import { expect, test, vi } from "vitest";
+import type { BackupSource } from "../../ts/backup/ports.ts";
+import { verifyBackup } from "../../ts/backup/reader.ts";
+import { saveBackup } from "../../ts/backup/save.ts";
+import { Connection } from "../../ts/cli/connection.ts";
+import { RemoteCluster } from "../../ts/cli/remote.ts";
+import { RaftKVError } from "../../ts/errors.ts";
+import { BACKUP_BATCH_BYTES, BACKUP_PIECE_BYTES, HASH_END } from "../../ts/limits.ts";
+import { mapModule } from "../node/support/modules.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+
+const PIECES = 33;
+const POLICY = { maxShards: 1 };
+const place = () => join(scratchDirectory(), "backup");
+
+/** Saves a range over a line that says how long so many pieces take. How many each call has asked for. */
+async function askedOver(line: (pieces: number, left: number) => number): Promise<number[]> {
+  const piece = { count: 1, entries: new Uint8Array(BACKUP_PIECE_BYTES) };
+  const keyspaces = [{ name: "kv", policy: POLICY, replicas: 1 }];
+  const range = { shard: "kv_0", start: 0, end: HASH_END, index: 1, at: "", node: "" };
+  const asked: number[] = [];
+  let [now, left] = [0, 0];
+  using _ = vi.spyOn(performance, "now").mockImplementation(() => now);
+  const source: BackupSource = {
+    describe: async () => ({ clusterName: "shop", clusterId: null, keyspaces }),
+    open: async () => {
+      left = PIECES;
+      return { ...range, reading: "", keys: left };
+    },
+    next: async (_reading, bytes = 0) => {
+      const pieces = Math.min(left, Math.floor(bytes / BACKUP_PIECE_BYTES));
+      asked.push(pieces);
+      left -= pieces;
+      now += line(pieces, left);
+      return { ...piece, further: Array(pieces - 1).fill(piece), isLast: left === 0 };
+    },
+    close: async () => undefined,
+  };
+  const directory = place();
+  await saveBackup(source, directory);
+  expect(await verifyBackup(directory)).toMatchObject({ keys: PIECES });
+  return asked;
+}
+
+test("a node that is far or busy is asked for many at a time, one behind a thin line for few", async () => {
+  expect(await askedOver(() => 40)).toEqual([1, 2, 6, 8, 8, 8]);
+  expect(Math.max(...(await askedOver((pieces) => 50 * pieces)))).toBe(2);
+  expect(Math.max(...(await askedOver((pieces) => 200 * pieces)))).toBe(1);
+});
+
+test("a range that breaks off leaves nothing of what was written, or of what was still to be", async () => {
+  let breaks = 1;
+  const asked = await askedOver((_pieces, left) => {
+    if (left === 8 && breaks-- > 0) throw new RaftKVError("NO_LEADER", "the leader is gone");
+    return 1;
+  });
+  expect(asked).toEqual([1, 8, 8, 8, 1, 8, 8, 8, 8]);
+});
+
+test("files are written and read in batches", async () => {
+  const handle = await open(import.meta.filename);
+  await handle.close();
+  using write = vi.spyOn(Object.getPrototypeOf(handle), "write");
+  using read = vi.spyOn(Object.getPrototypeOf(handle), "read");
+  await askedOver(() => 1);
+  expect([write.mock.calls.length, read.mock.calls.length]).toEqual([6, 5]);
+});
+
+test("a node gives the same pieces in bounded batches as one by one, which earlier releases ask for", async () => {
+  const { fleet, kv } = await openNode({ admin: { port: 0 } });
+  const values = await kv.openKeyspace("kv", mapModule, null, POLICY);
+  for (let key = 0; key < 200; key++) await values.command(key, { set: "x".repeat(20_000) });
+  const [host, port] = (fleet.adminAddress as string).split(":") as [string, string];
+  const settings = { host, port: Number(port), token: undefined, tls: undefined };
+  const remote = new RemoteCluster(new Connection(settings));
+  const answers = async (bytes?: number) => {
+    const { reading } = await remote.open({ name: "kv" }, 0);
+    const all: Buffer[] = [];
+    for (;;) {
+      const next = await remote.next(reading, bytes);
+      if (next === null) return all;
+      all.push(Buffer.concat([next, ...(next.further ?? [])].map(({ entries }) => entries)));
+      if (next.isLast) return all;
+    }
+  };
+  const [single, batches] = [await answers(), await answers(Number.MAX_SAFE_INTEGER)];
+  expect(Buffer.concat(batches).equals(Buffer.concat(single))).toBe(true);
+  expect(batches.length).toBeLessThan(single.length);
+  for (const { length } of batches) expect(length).toBeLessThan(BACKUP_BATCH_BYTES + 21_000);
+});
