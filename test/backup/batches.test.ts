@@ -16,7 +16,7 @@ const PIECES = 33;
 const POLICY = { maxShards: 1 };
 const place = () => join(scratchDirectory(), "backup");
 
-/** Saves a range over a line that says how long so many pieces take. How many each call has asked for. */
+/** Saves a range over a line that says how long so many pieces take. How many each call has brought. */
 async function askedOver(line: (pieces: number, left: number) => number): Promise<number[]> {
   const piece = { count: 1, entries: new Uint8Array(BACKUP_PIECE_BYTES) };
   const keyspaces = [{ name: "kv", policy: POLICY, replicas: 1 }];
@@ -30,8 +30,8 @@ async function askedOver(line: (pieces: number, left: number) => number): Promis
       left = PIECES;
       return { ...range, reading: "", keys: left };
     },
-    next: async (_reading, bytes = 0) => {
-      const pieces = Math.min(left, Math.floor(bytes / BACKUP_PIECE_BYTES));
+    next: async (_reading, wanted = 1) => {
+      const pieces = Math.min(left, wanted, BACKUP_BATCH_BYTES / BACKUP_PIECE_BYTES);
       asked.push(pieces);
       left -= pieces;
       now += line(pieces, left);
@@ -46,18 +46,18 @@ async function askedOver(line: (pieces: number, left: number) => number): Promis
 }
 
 test("a node that is far or busy is asked for many at a time, one behind a thin line for few", async () => {
-  expect(await askedOver(() => 40)).toEqual([1, 2, 6, 8, 8, 8]);
-  expect(Math.max(...(await askedOver((pieces) => 50 * pieces)))).toBe(2);
+  expect(await askedOver(() => 40)).toEqual([1, 2, 4, 8, 8, 8, 2]);
+  expect(Math.max(...(await askedOver((pieces) => 10 * pieces)))).toBe(2);
   expect(Math.max(...(await askedOver((pieces) => 200 * pieces)))).toBe(1);
 });
 
 test("a range that breaks off leaves nothing of what was written, or of what was still to be", async () => {
   let breaks = 1;
   const asked = await askedOver((_pieces, left) => {
-    if (left === 8 && breaks-- > 0) throw new RaftKVError("NO_LEADER", "the leader is gone");
+    if (left === 10 && breaks-- > 0) throw new RaftKVError("NO_LEADER", "the leader is gone");
     return 1;
   });
-  expect(asked).toEqual([1, 8, 8, 8, 1, 8, 8, 8, 8]);
+  expect(asked).toEqual([1, 2, 4, 8, 8, 1, 2, 4, 8, 8, 8, 2]);
 });
 
 test("files are written and read in batches", async () => {
@@ -76,11 +76,11 @@ test("a node gives the same pieces in bounded batches as one by one, which earli
   const [host, port] = (fleet.adminAddress as string).split(":") as [string, string];
   const settings = { host, port: Number(port), token: undefined, tls: undefined };
   const remote = new RemoteCluster(new Connection(settings));
-  const answers = async (bytes?: number) => {
+  const answers = async (pieces?: number) => {
     const { reading } = await remote.open({ name: "kv" }, 0);
     const all: Buffer[] = [];
     for (;;) {
-      const next = await remote.next(reading, bytes);
+      const next = await remote.next(reading, pieces);
       if (next === null) return all;
       all.push(Buffer.concat([next, ...(next.further ?? [])].map(({ entries }) => entries)));
       if (next.isLast) return all;

@@ -55,7 +55,7 @@ export interface EntriesPiece {
   readonly entries: Uint8Array;
 }
 
-/** The next piece of a range, and what comes with it where there is room for more. Earlier releases give the piece alone. */
+/** The next piece of a range, and what comes with it where several were asked for. Earlier releases give the piece alone. */
 export interface NextPieces extends EntriesPiece {
   readonly further?: readonly EntriesPiece[] | undefined;
   /** The reading has ended with these. */
@@ -67,8 +67,8 @@ export interface BackupSource {
   describe(): Promise<ClusterDescription>;
   /** Begins to read the shard that owns a hash, from that hash on. */
   open(keyspace: Registration, from: number): Promise<OpenedRange>;
-  /** The next entries, about `bytes` of them and one piece at least; `null` after the last. A reading that ended rejects with `NO_LEADER`. */
-  next(reading: string, bytes?: number): Promise<NextPieces | null>;
+  /** The next entries, in so many pieces at most, one by default; `null` after the last. A reading that ended rejects with `NO_LEADER`. */
+  next(reading: string, pieces?: number): Promise<NextPieces | null>;
   /** Ends a reading early. */
   close(reading: string): Promise<void>;
 }

@@ -4,14 +4,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
-import {
-  BACKUP_ATTEMPTS,
-  BACKUP_BATCH_BYTES,
-  BACKUP_BATCH_MS,
-  BACKUP_OWNER_POLL_MS,
-  BACKUP_PIECE_BYTES,
-  HASH_END,
-} from "../limits.ts";
+import { BACKUP_ATTEMPTS, BACKUP_BATCH_MS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
 import type { HashRange } from "../shard/status.ts";
 import { chosen, endedBy } from "./choice.ts";
 import { cutTo } from "./cutting.ts";
@@ -94,21 +87,27 @@ async function saveRange(
   }
 }
 
-/** Each call asks for as much as would come in `BACKUP_BATCH_MS`, at the pace of the one before. */
+/**
+ * A call asks for as many pieces as would come in twice the time of a single one: many where that time is a wait for the other
+ * node, few where it is the line's.
+ */
 async function* piecesOf(
   source: BackupSource,
   { reading }: OpenedRange,
   tell: () => void,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntriesPiece, void, undefined> {
-  for (let bytes = BACKUP_PIECE_BYTES; ; ) {
+  let [wanted, allowedMs] = [1, 0];
+  for (;;) {
     signal?.throwIfAborted();
     const begun = performance.now();
-    const next = await source.next(reading, bytes);
+    const next = await source.next(reading, wanted);
     if (next === null) return;
-    const inTime = Math.floor((bytes * BACKUP_BATCH_MS) / (performance.now() - begun));
-    bytes = Math.max(BACKUP_PIECE_BYTES, Math.min(inTime, BACKUP_BATCH_BYTES));
-    for (const piece of [next, ...(next.further ?? [])]) {
+    const took = Math.max(1, performance.now() - begun);
+    const pieces = [next, ...(next.further ?? [])];
+    if (pieces.length === 1) allowedMs = Math.min(2 * took, BACKUP_BATCH_MS);
+    wanted = Math.max(1, Math.round((pieces.length * allowedMs) / took));
+    for (const piece of pieces) {
       yield piece;
       tell();
     }

@@ -33,8 +33,8 @@ export class RemoteCluster implements BackupSource {
     return this.call("backup/open", { keyspace: name, number, from });
   }
 
-  async next(reading: string, bytes?: number): Promise<NextPieces | null> {
-    const next = await this.call<NextPieces | TextPiece | null>("backup/next", { reading, bytes });
+  async next(reading: string, pieces?: number): Promise<NextPieces | null> {
+    const next = await this.call<NextPieces | TextPiece | null>("backup/next", { reading, pieces });
     if (next === null || !("piece" in next)) return next;
     const { piece } = next;
     if (piece === null) return null;

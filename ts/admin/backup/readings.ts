@@ -92,8 +92,8 @@ export class BackupReadings {
     this.node = node;
     this.begun = incarnation * NUMBERS_PER_INCARNATION;
     calls.handle(CALL.open, ({ group, from }) => this.beginHere(Number(group), Number(from)));
-    calls.handle(CALL.next, ({ reading, bytes }) =>
-      this.nextHere(Number(reading), Number(bytes ?? 0)),
+    calls.handle(CALL.next, ({ reading, pieces }) =>
+      this.nextHere(Number(reading), Number(pieces ?? 1)),
     );
     calls.handle(CALL.close, ({ reading }) => this.end(Number(reading)));
   }
@@ -110,9 +110,9 @@ export class BackupReadings {
   }
 
   /** See `BackupSource.next`. @throws `NO_LEADER` when the reading has ended */
-  async next(node: number, reading: number, bytes: number): Promise<NextPieces | null> {
-    if (node === this.node) return this.nextHere(reading, bytes);
-    return (await this.ask(node, { type: CALL.next, reading, bytes })) as NextPieces | null;
+  async next(node: number, reading: number, pieces: number): Promise<NextPieces | null> {
+    if (node === this.node) return this.nextHere(reading, pieces);
+    return (await this.ask(node, { type: CALL.next, reading, pieces })) as NextPieces | null;
   }
 
   /** Ends a reading early. */
@@ -170,13 +170,13 @@ export class BackupReadings {
     return { shard: stored.name, index: standing.applied, entries, isSound };
   }
 
-  private async nextHere(number: number, bytes: number): Promise<NextPieces | null> {
+  private async nextHere(number: number, pieces: number): Promise<NextPieces | null> {
     const until = performance.now() + BACKUP_BATCH_MS;
     const first = await this.nextPiece(number);
     if (first === null) return null;
     const further: EntriesPiece[] = [];
-    let room = Math.min(bytes, BACKUP_BATCH_BYTES) - first.entries.length;
-    while (room >= BACKUP_PIECE_BYTES && performance.now() < until) {
+    let room = BACKUP_BATCH_BYTES - first.entries.length;
+    while (further.length + 1 < pieces && room >= BACKUP_PIECE_BYTES && performance.now() < until) {
       await turnDue();
       const piece = await this.nextPiece(number);
       if (piece === null) return { ...first, further, isLast: true };

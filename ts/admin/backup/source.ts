@@ -75,9 +75,9 @@ export class ClusterSource implements BackupSource {
     }
   }
 
-  async next(reading: string, bytes = 0): Promise<NextPieces | null> {
+  async next(reading: string, pieces = 1): Promise<NextPieces | null> {
     const [node, number] = partsOf(reading);
-    return this.ports.readings.next(node, number, bytes);
+    return this.ports.readings.next(node, number, pieces);
   }
 
   async close(reading: string): Promise<void> {

@@ -1,7 +1,7 @@
 /**
  * Backups over HTTP: the one who asks has the files, this node reads and places entries. Entries are
- * bytes in base64 within JSON, a bounded piece in each request. Who says how many `bytes` it has room for gets its
- * pieces as an encoded value: as text they would take most of the time that a backup costs this event loop.
+ * bytes in base64 within JSON, a bounded piece in each request. Who asks for a number of `pieces` gets
+ * them as an encoded value: as text they would take most of the time that a backup costs this event loop.
  */
 import type {
   BackupSource,
@@ -49,7 +49,8 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
 
 async function next(source: BackupSource, body: Body): Promise<AdminAnswer> {
   const reading = text(body, "reading");
-  if (body.bytes !== undefined) return { value: await source.next(reading, number(body, "bytes")) };
+  if (body.pieces !== undefined)
+    return { value: await source.next(reading, number(body, "pieces")) };
   const piece = await source.next(reading);
   if (piece === null) return { json: { piece } };
   const { count, entries } = piece;
