@@ -8,7 +8,8 @@ import type { Refusal } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { CallMetrics } from "../metrics/call-metrics.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
-import { type ClientContext, callError, DEFAULT_CALL_MS, leaderLimit } from "./call.ts";
+import { Bursts } from "./bursts.ts";
+import { type ClientContext, callError } from "./call.ts";
 import type { CallClock } from "./call-clock.ts";
 import { commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
 import type { Lanes } from "./lanes.ts";
@@ -50,17 +51,14 @@ export class Attempts {
   private readonly clock: CallClock;
   private readonly metrics: CallMetrics;
   private readonly context: ClientContext;
-  /** When shards that this node leads have last committed while they put commands off, by group. */
-  readonly workedOffAt: Map<number | null, number> = new Map();
+  readonly bursts: Bursts;
   /** About how many bytes the requests have that wait here, and so are not counted by the engine. */
   waitingBytes = 0;
   /** How often no leader has taken a request, and whether one may wait for that reason. */
   private refusals = 0;
   private isLeaderAwaited = false;
-  /** Groups that have answered slow requests since time limits were last looked at, where that matters. */
+  /** Groups that have answered slow requests since time limits were last looked at, while a leader is awaited. */
   private readonly served = new Set<number | null>();
-  /** Groups that others lead in this node's place: it has as much time for a burst there as if it led them. */
-  private ledInPlace: ReadonlySet<number | null> = new Set();
 
   constructor(shared: Shared, context: ClientContext) {
     this.requests = shared.requests;
@@ -71,6 +69,7 @@ export class Attempts {
     this.clock = shared.clock;
     this.metrics = shared.metrics;
     this.context = context;
+    this.bursts = new Bursts(shared.underWay, shared.clock, context);
   }
 
   /** The engine did not take a request; `isClosed`: nothing is sent any more. */
@@ -100,8 +99,6 @@ export class Attempts {
   checkTimeLimits(now: number): void {
     this.waitingBytes = 0;
     this.isLeaderAwaited = false;
-    for (const group of this.served)
-      if (this.ledInPlace.has(group)) this.workedOffAt.set(group, now);
     for (const state of [...this.requests.slow.values()]) {
       if (state.waiting) this.waitingBytes += state.record.length;
       if (this.requests.next - state.request > REQUESTS_BEHIND_MAX) {
@@ -113,7 +110,7 @@ export class Attempts {
         else this.isLeaderAwaited = true;
       }
       if (state.deadline > now) continue;
-      if ((state.behind || !state.waiting) && this.prolong(state, now)) continue;
+      if ((state.behind || !state.waiting) && this.bursts.prolong(state, now)) continue;
       if (state.behind) {
         this.giveUp(state, this.lanes.isLeaderless(state) ? "NO_LEADER" : "TIMEOUT");
       } else if (state.waiting) {
@@ -123,16 +120,7 @@ export class Attempts {
       }
     }
     this.served.clear();
-    this.findLedInPlace(now);
-  }
-
-  /** That takes a look at all groups: so only while some request takes long. */
-  private findLedInPlace(now: number): void {
-    const early = now - DEFAULT_CALL_MS / 2;
-    const takesLong = this.requests.slow.size > 0 || this.underWay.hasSentBefore(early);
-    this.ledInPlace = new Set(takesLong ? this.context.ledInPlace?.() : []);
-    // Answers to fast requests do not pass here.
-    if (this.ledInPlace.size > 0) this.underWay.sentBefore(early);
+    this.bursts.findLedInPlace(now, this.requests.slow.size > 0);
   }
 
   private isServed(state: SlowRequest): boolean {
@@ -143,19 +131,6 @@ export class Attempts {
   sendToLeader(state: SlowRequest): void {
     this.lanes.heard(state, false);
     this.resend(state);
-  }
-
-  /**
-   * A request's time counts from when this node has last got on with a burst on its shard: run in one go, that would
-   * hold the event loop, and the clock with it. Whether it has time left for that reason.
-   */
-  prolong(state: SlowRequest, now: number): boolean {
-    if (this.workedOffAt.size === 0 || state.until > now) return false;
-    const at = this.workedOffAt.get(this.underWay.destination(state));
-    if (at === undefined) return false;
-    state.until = at + leaderLimit(state.call);
-    state.deadline = state.until;
-    return state.until > now;
   }
 
   /** Makes a request of a lane wait for its turn. */
@@ -174,8 +149,8 @@ export class Attempts {
   take(request: number): Resolve | undefined {
     const state = this.requests.slow.get(request);
     if (state === undefined) return undefined;
-    if (this.isLeaderAwaited || this.ledInPlace.size > 0)
-      this.served.add(this.underWay.firstDestination(state));
+    this.bursts.answered(state);
+    if (this.isLeaderAwaited) this.served.add(this.underWay.firstDestination(state));
     this.lanes.heard(state, false);
     this.forget(state);
     return state.resolve;
@@ -301,7 +276,7 @@ export class Attempts {
   private retryLater(state: SlowRequest): void {
     this.metrics.retried("no_leader", state.call.trace);
     const now = this.clock.now();
-    this.prolong(state, now);
+    this.bursts.prolong(state, now);
     this.isLeaderAwaited = true;
     const pause = pauseAfterRefusal(state, now, turnOf(this.refusals++, this.requests.slow.size));
     if (pause !== null) this.wait(state, pause);

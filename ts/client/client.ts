@@ -91,7 +91,7 @@ export class Client {
       add: (call, settings) => this.addHere(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
-      workedOff: (group) => this.attempts.workedOffAt.set(group, this.clock.now()),
+      workedOff: (group) => this.attempts.bursts.workedOffAt.set(group, this.clock.now()),
     });
     this.retries = new Retries(engine, {
       acknowledged: () => this.requests.acknowledged(),
@@ -363,7 +363,8 @@ export class Client {
   private checkTimeLimits(now: number): void {
     this.underWay.slowDown(now);
     for (const state of this.underWay.sentBefore(now - DEFAULT_CALL_MS)) {
-      if (!this.attempts.prolong(state, now)) this.attempts.giveUp(state, "TIMEOUT", "unknown");
+      if (!this.attempts.bursts.prolong(state, now))
+        this.attempts.giveUp(state, "TIMEOUT", "unknown");
     }
     this.outbox.reclaim(this.requests.ringTail);
     this.outbox.dropSettled(this.requests);
@@ -372,7 +373,7 @@ export class Client {
     this.withdrawals.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
-    this.attempts.workedOffAt.clear();
+    this.attempts.bursts.workedOffAt.clear();
     this.attempts.waitingBytes = 0;
   }
 }

@@ -1,0 +1,50 @@
+/**
+ * A request's time counts from when this node has last got on with a burst on its shard: run in one go, that would hold the
+ * event loop, and the clock with it. Where another node leads in its place, it has as much time.
+ */
+import { type ClientContext, DEFAULT_CALL_MS, leaderLimit } from "./call.ts";
+import type { CallClock } from "./call-clock.ts";
+import type { SlowRequest } from "./slow-request.ts";
+import type { UnderWay } from "./under-way.ts";
+
+/** See the head of this file. Moments are readings of the callers' clock. */
+export class Bursts {
+  /** When shards have last got on with one, by group. */
+  readonly workedOffAt: Map<number | null, number> = new Map();
+  private readonly underWay: UnderWay;
+  private readonly clock: CallClock;
+  private readonly context: ClientContext;
+  private ledInPlace: ReadonlySet<number | null> = new Set();
+
+  constructor(underWay: UnderWay, clock: CallClock, context: ClientContext) {
+    this.underWay = underWay;
+    this.clock = clock;
+    this.context = context;
+  }
+
+  /** A slow request has its answer. */
+  answered(state: SlowRequest): void {
+    if (this.ledInPlace.size === 0) return;
+    const group = this.underWay.firstDestination(state);
+    if (this.ledInPlace.has(group)) this.workedOffAt.set(group, this.clock.now());
+  }
+
+  /** That takes a look at all groups: so only while some request takes long. */
+  findLedInPlace(now: number, hasSlowRequests: boolean): void {
+    const early = now - DEFAULT_CALL_MS / 2;
+    const takesLong = hasSlowRequests || this.underWay.hasSentBefore(early);
+    this.ledInPlace = new Set(takesLong ? this.context.ledInPlace?.() : []);
+    // Nothing is heard here of answers to fast requests.
+    if (this.ledInPlace.size > 0) this.underWay.sentBefore(early);
+  }
+
+  /** Whether a request whose time would be over has some left. */
+  prolong(state: SlowRequest, now: number): boolean {
+    if (this.workedOffAt.size === 0 || state.until > now) return false;
+    const at = this.workedOffAt.get(this.underWay.destination(state));
+    if (at === undefined) return false;
+    state.until = at + leaderLimit(state.call);
+    state.deadline = state.until;
+    return state.until > now;
+  }
+}
