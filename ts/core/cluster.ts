@@ -23,6 +23,7 @@ import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS, STOPPED_REST_MS } fr
 import { refusesDirectory } from "../native/failures.ts";
 import { VERSION } from "../version.ts";
 import { AddressBook, type Addresses } from "./addresses.ts";
+import { notTakenInAgain } from "./announcing.ts";
 import type { CoreView } from "./core-view.ts";
 import { groupDescriptor } from "./descriptor.ts";
 import type { LocalGroups } from "./groups.ts";
@@ -262,10 +263,7 @@ export class ClusterOfNode {
     const patience = new Patience(REJOIN_WAIT_MS);
     while (!this.joined && !isInVain()) {
       this.core.checkOpen();
-      if (patience.isOver()) {
-        const message = "the fleet has not taken this node in again yet; call again once it has";
-        throw new RaftKVError("TIMEOUT", message);
-      }
+      if (patience.isOver()) throw notTakenInAgain();
       await pause(JOIN_RETRY_MS, undefined);
     }
   }

@@ -36,6 +36,7 @@ import { STREAM_REFUSAL } from "../native/frames.ts";
 import { wantsKeptShards } from "../native/kept-shards.ts";
 import type { LogLevel } from "../options/logger.ts";
 import type { NodeSettings } from "../options/node-options.ts";
+import { announceModules } from "./announcing.ts";
 import { ClusterOfNode } from "./cluster.ts";
 import { consoleLogger } from "./console-logger.ts";
 import type { CoreView } from "./core-view.ts";
@@ -320,7 +321,7 @@ export class Core implements CoreView, HostListener {
     for (const name of modules) this.modules.add(name);
     const known = this.fleet.nodes.get(this.nodeId)?.modules ?? [];
     if (modules.every((name) => known.includes(name))) return;
-    await this.fleetCommand({ type: "bindModules", node: this.nodeId, modules });
+    await announceModules(this, modules, () => this.cluster.isLeaving);
   }
 
   /** Tells the program about something that ended no call; not once all fails because the engine ends. */

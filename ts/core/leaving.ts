@@ -17,6 +17,7 @@ import {
   replacedAfter,
 } from "../fleet/state.ts";
 import { LEAVE_LOOK_MS, LEAVE_SAY_MS } from "../limits.ts";
+import { announceModules } from "./announcing.ts";
 import type { CoreView } from "./core-view.ts";
 
 /** What leaving depends on beside the fleet's state. */
@@ -66,7 +67,7 @@ export class Leaving {
     // The fleet may have taken it in already, and would count on a node that is gone.
     if (!(await context.isBack()) || core.fleet.nodes.size <= 1) return;
     // A command that changes nothing comes back once the fleet's state here is the present one.
-    await core.fleetCommand({ type: "bindModules", node: core.nodeId, modules: [] });
+    await announceModules(core, [], () => this.isUnderWay);
     // That command may be how it hears that it was taken for lost.
     if (!(await context.isBack())) return;
     const group = this.groupThatNobodyTakes();

@@ -1,0 +1,26 @@
+/** Tells the fleet which code this node has, also where that has dropped it for lost and the node is yet to hear so. */
+import { Patience } from "../client/patience.ts";
+import { pause } from "../client/pause.ts";
+import { RaftKVError } from "../errors.ts";
+import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../limits.ts";
+import type { CoreView } from "./core-view.ts";
+
+/** Waits for the node to join again, unless it leaves. @throws `TIMEOUT` */
+export async function announceModules(
+  core: Pick<CoreView, "nodeId" | "fleetRequest">,
+  modules: readonly string[],
+  isLeaving: () => boolean,
+): Promise<void> {
+  for (const patience = new Patience(REJOIN_WAIT_MS); !patience.isOver(); ) {
+    const { ok } = await core.fleetRequest({ type: "bindModules", node: core.nodeId, modules });
+    if (ok || isLeaving()) return;
+    await pause(JOIN_RETRY_MS);
+  }
+  throw notTakenInAgain();
+}
+
+/** The error of a call that has waited for that in vain. */
+export function notTakenInAgain(): RaftKVError {
+  const message = "the fleet has not taken this node in again yet; call again once it has";
+  return new RaftKVError("TIMEOUT", message);
+}
