@@ -209,6 +209,23 @@ test("a node that starts again and again is relieved until it has stayed, or is 
   expect([isRelieved(), afterRestart()]).toEqual([false, false]);
 });
 
+test("it hands over what it leads all the same, and never to one that would hand it back", async () => {
+  const world = new World();
+  for (const _ of [1, 2, 3]) world.restart(1);
+  await world.pass(10_000);
+  expect(world.pairs).toEqual(BOTH);
+  expect(world.of(1).warnings()).toEqual([expect.stringContaining("starts again and again")]);
+  world.restart(3);
+  expect(world.pairs).toEqual(["2 for 1"]);
+  await world.pass(RESTARTS_PROBATION_MS - 10_000);
+  expect(world.pairs).toEqual([]);
+  world.restart(1);
+  await world.pass(10_000);
+  expect(world.pairs).toEqual(["2 for 1"]);
+  world.of(3).pardon(1);
+  expect(world.pairs).toEqual([]);
+});
+
 test("pardons of a node are under way one at a time", async () => {
   const world = new World();
   for (const calls of [2, 4]) {

@@ -1,7 +1,9 @@
 /** A process that ends again and again is handed nothing back, and its program loses nothing by that. */
 import { expect, it } from "vitest";
+import type { StatusView } from "../../ts/admin/types.ts";
 import { DEFAULT_CALL_MS } from "../../ts/client/call.ts";
 import { RESTARTS_BORNE } from "../../ts/limits.ts";
+import { eventually } from "../node/support/waiting.ts";
 import { clusterOf, leaderOf, type ProcessNode, spread } from "./support/cluster.ts";
 
 const CALLS = 500;
@@ -21,8 +23,13 @@ it("others lead in place of a node that starts again and again, and its bursts k
     await dying.activate();
     await dying.call("openSlow", "slow");
   }
+  const isRelieved = async () => (await leaderOf(nodes, "slow_0")) !== dying;
+  await eventually("others that lead, as it knows itself", async () => {
+    const { warnings } = await dying.call<StatusView>("status");
+    return warnings.join().includes("starts again and again") && isRelieved();
+  });
   for (const verb of ["command", "query"]) {
     expect(await dying.call("slowBurst", { ...BURST, verb })).toBe(CALLS);
-    expect((await leaderOf(nodes, "slow_0")).name).not.toBe(dying.name);
+    await eventually("another leader still", isRelieved);
   }
 });

@@ -2,7 +2,8 @@
  * Finds who is to lead in place of a node that stalls or starts again and again: all callers of its groups wait each time.
  *
  * A node whose event loop is held says so to all others. One *relieves* it that ran smoothly in the same time, and for as
- * long as it has not to say the same. One that sees another start too often keeps what it has taken over from that.
+ * long as it has not to say the same. One that sees another start too often keeps what it has taken over from that,
+ * and offers to take what it leads all the same, by an election or a hand-back that was under way.
  * Both are preferences: they keep nobody from leading where no other can.
  *
  * Invariants:
@@ -26,8 +27,10 @@ import { StallRecord } from "./stall-record.ts";
 /**
  * Types of the calls. With `tell` the caller's stalls began `age` milliseconds ago and count for `left` more, and some
  * node relieves it if `isRelieved`. The answer: whether this one does. With `pardon` what is known of `node` is forgotten.
+ * With `offer` the caller relieves this node for `OFFER_MS`, for its restarts.
  */
-const CALL = { tell: "relief.tell", pardon: "relief.pardon" } as const;
+const CALL = { tell: "relief.tell", offer: "relief.offer", pardon: "relief.pardon" } as const;
+const OFFER_MS: number = 2 * STALLS_TOLD_MS;
 
 const STALLS =
   "has its event loop held again and again, so others lead where they can: give long work to a worker thread";
@@ -62,10 +65,14 @@ interface Spell {
   readonly answers: Map<number, boolean>;
 }
 
-/** What another node has told, and was answered. */
-interface Word {
+/** What another node has said counts for a time, and not once that was started anew. */
+interface Said {
   readonly incarnation: number;
   readonly until: number;
+}
+
+/** What another node has told, and was answered. */
+interface Word extends Said {
   readonly isRelieved: boolean;
   readonly answer: boolean;
 }
@@ -74,6 +81,8 @@ interface Word {
 export class Relief {
   private readonly ports: ReliefPorts;
   private readonly words = new Map<number, Word>();
+  private readonly offers = new Map<number, Said>();
+  private offeredAt = Number.NEGATIVE_INFINITY;
   private readonly restarts = new Restarts();
   /** The nodes whose pardon is on its way. */
   private readonly pardoning = new Set<number>();
@@ -85,6 +94,7 @@ export class Relief {
   constructor(ports: ReliefPorts) {
     this.ports = ports;
     ports.calls.handle(CALL.tell, (message, caller) => this.answer(message, caller));
+    ports.calls.handle(CALL.offer, (_, caller) => this.takeOffer(caller));
     ports.calls.handle(CALL.pardon, ({ node }) => this.forget(Number(node)));
   }
 
@@ -110,13 +120,14 @@ export class Relief {
   relieves(heir: number, node: number): boolean {
     if (heir === this.ports.node) return this.hasPromised(node) || this.isOnProbation(node);
     const isSound = () => this.wordOf(heir) === undefined && !this.isOnProbation(heir);
-    return this.spell?.answers.get(heir) === true && isSound();
+    return (this.spell?.answers.get(heir) === true || this.hasOffered(heir)) && isSound();
   }
 
   /** Says of each node why others lead in its place, if they do. */
   warnings(): string[] {
     return [...this.ports.fleet().nodes.values()].flatMap(({ id, name }) => {
-      if (this.isOnProbation(id)) return `node ${name} ${RESTARTS}`;
+      const hasOffer = id === this.ports.node && this.others().some((it) => this.hasOffered(it));
+      if (hasOffer || this.isOnProbation(id)) return `node ${name} ${RESTARTS}`;
       return this.isRelieved(id) ? `node ${name} ${STALLS}` : [];
     });
   }
@@ -136,6 +147,7 @@ export class Relief {
     this.words.delete(node);
     this.restarts.forget(node);
     if (did) ports.changed();
+    if (node === ports.node) this.offers.clear();
     if (node !== ports.node || this.spell === undefined) return;
     this.record = new StallRecord(ports.elapsed());
     this.spell = undefined;
@@ -144,6 +156,10 @@ export class Relief {
 
   private isOnProbation(node: number): boolean {
     return this.restarts.isOnProbation(node, this.ports.elapsed());
+  }
+
+  private hasOffered(heir: number): boolean {
+    return this.counts(heir, this.offers.get(heir));
   }
 
   private hasPromised(node: number): boolean {
@@ -179,6 +195,21 @@ export class Relief {
     const { spell } = this;
     if (spell === undefined || spell.until <= now) this.spell = undefined;
     else if (now - spell.toldAt >= STALLS_TOLD_MS) this.tell(spell, now);
+    if (now - this.offeredAt >= STALLS_TOLD_MS) this.offer(now);
+  }
+
+  /** The last one is over before this node hands back, also if it took all the time of a call. */
+  private offer(now: number): void {
+    this.offeredAt = now;
+    const end = now + STALLS_TOLD_MS + OFFER_MS;
+    for (const node of this.others())
+      if (this.restarts.isOnProbation(node, end)) void this.call(node, { type: CALL.offer });
+  }
+
+  private takeOffer({ node, incarnation }: Caller): void {
+    const did = this.hasOffered(node);
+    this.offers.set(node, { incarnation, until: this.ports.elapsed() + OFFER_MS });
+    if (!did) this.ports.changed();
   }
 
   private tell(spell: Spell, now: number): void {
@@ -210,12 +241,15 @@ export class Relief {
     return this.hasPromised(node);
   }
 
-  /** What counts of a node's stalls: nothing once it was started anew. */
   private wordOf(node: number): Word | undefined {
     const word = this.words.get(node);
-    if (word === undefined) return undefined;
-    const isSame = this.ports.fleet().nodes.get(node)?.incarnation === word.incarnation;
-    return isSame && word.until > this.ports.elapsed() ? word : undefined;
+    return this.counts(node, word) ? word : undefined;
+  }
+
+  private counts(node: number, said: Said | undefined): boolean {
+    if (said === undefined) return false;
+    const isSame = this.ports.fleet().nodes.get(node)?.incarnation === said.incarnation;
+    return isSame && said.until > this.ports.elapsed();
   }
 
   private others(): number[] {
