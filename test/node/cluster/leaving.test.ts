@@ -205,9 +205,9 @@ it("a node that is taken for lost while it leaves comes back with what it alone 
 it("so it does where that happens between two attempts", async () => {
   const { first, beLost, leftAll } = await withKeys();
   const core = coreOf(first);
-  const send = core.fleetCommand.bind(core);
+  const send = core.fleetRequest.bind(core);
   const lost = new RaftKVError("TIMEOUT", "no answer");
-  vi.spyOn(core, "fleetCommand").mockImplementationOnce(send).mockRejectedValueOnce(lost);
+  vi.spyOn(core, "fleetRequest").mockImplementationOnce(send).mockRejectedValueOnce(lost);
   await expectCode(() => first.fleet.deactivate(), "TIMEOUT");
   await beLost();
   await leftAll();
