@@ -80,7 +80,10 @@ export class Leaving {
       );
     }
     this.isUnderWay = true;
-    await this.announce();
+    await this.announce().catch((error: unknown) => {
+      // Put out of the fleet meanwhile, it has left, or comes back with what is counted on.
+      if (context.isInFleet() || !core.isOpen) throw error;
+    });
   }
 
   /** Does the cluster go on without this node? */

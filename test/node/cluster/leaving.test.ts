@@ -213,6 +213,15 @@ it("so it does where that happens between two attempts", async () => {
   await leftAll();
 });
 
+it("and where it happens while the node says that it leaves", async () => {
+  const { first, beLost, leftAll } = await withKeys();
+  const core = coreOf(first);
+  const send = core.fleetRequest.bind(core);
+  const late = () => beLost().then(() => Promise.reject(core.cluster.absenceOfFleet()));
+  vi.spyOn(core, "fleetRequest").mockImplementationOnce(send).mockImplementationOnce(late);
+  await leftAll();
+});
+
 it("it goes on leaving where it answers again before it is dropped", async () => {
   const { others, node, beginToLeave, leftAll } = await withKeys();
   await beginToLeave();
