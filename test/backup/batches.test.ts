@@ -9,6 +9,7 @@ import { Connection } from "../../ts/cli/connection.ts";
 import { RemoteCluster } from "../../ts/cli/remote.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { BACKUP_BATCH_BYTES, BACKUP_PIECE_BYTES, HASH_END } from "../../ts/limits.ts";
+import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 
@@ -17,7 +18,10 @@ const POLICY = { maxShards: 1 };
 const place = () => join(scratchDirectory(), "backup");
 
 /** Saves a range over a line that says how long so many pieces take. How many each call has brought. */
-async function askedOver(line: (pieces: number, left: number) => number): Promise<number[]> {
+async function askedOver(
+  line: (pieces: number, left: number) => number,
+  signal?: AbortSignal,
+): Promise<number[]> {
   const piece = { count: 1, entries: new Uint8Array(BACKUP_PIECE_BYTES) };
   const keyspaces = [{ name: "kv", policy: POLICY, replicas: 1 }];
   const range = { shard: "kv_0", start: 0, end: HASH_END, index: 1, at: "", node: "" };
@@ -40,7 +44,7 @@ async function askedOver(line: (pieces: number, left: number) => number): Promis
     close: async () => undefined,
   };
   const directory = place();
-  await saveBackup(source, directory);
+  await saveBackup(source, directory, { signal });
   expect(await verifyBackup(directory)).toMatchObject({ keys: PIECES });
   return asked;
 }
@@ -58,6 +62,15 @@ test("a range that breaks off leaves nothing of what was written, or of what was
     return 1;
   });
   expect(asked).toEqual([1, 2, 4, 8, 8, 1, 2, 4, 8, 8, 8, 2]);
+});
+
+test("a signal ends a backup in its last batch too", async () => {
+  const caller = new AbortController();
+  const line = (_pieces: number, left: number) => {
+    if (left === 0) caller.abort();
+    return 1;
+  };
+  await expectCode(() => askedOver(line, caller.signal), "ABORTED");
 });
 
 test("files are written and read in batches", async () => {

@@ -98,8 +98,8 @@ async function* piecesOf(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntriesPiece, void, undefined> {
   let [wanted, allowedMs] = [1, 0];
+  signal?.throwIfAborted();
   for (;;) {
-    signal?.throwIfAborted();
     const begun = performance.now();
     const next = await source.next(reading, wanted);
     if (next === null) return;
@@ -110,6 +110,7 @@ async function* piecesOf(
     for (const piece of pieces) {
       yield piece;
       tell();
+      signal?.throwIfAborted();
     }
     if (next.isLast) return;
   }
