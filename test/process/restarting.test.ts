@@ -30,6 +30,6 @@ it("others lead in place of a node that starts again and again, and its bursts k
   });
   for (const verb of ["command", "query"]) {
     expect(await dying.call("slowBurst", { ...BURST, verb })).toBe(CALLS);
-    await eventually("another leader still", isRelieved);
+    expect(await isRelieved()).toBe(true);
   }
 });
