@@ -3,6 +3,7 @@ import type { Workload } from "./suite.ts";
 import { alarms } from "./workloads/alarms.ts";
 import { backups } from "./workloads/backups.ts";
 import { bursts } from "./workloads/bursts.ts";
+import { cache } from "./workloads/cache.ts";
 import { cluster, failover } from "./workloads/cluster.ts";
 import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
@@ -32,7 +33,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
-  ...[sessions, limits, queue, waiting, cluster, failover, rolling, outage, bursts],
+  ...[sessions, limits, cache, queue, waiting, cluster, failover, rolling, outage, bursts],
   ...[overload, largeAnswers, backups, idle],
 ];
 

@@ -22,8 +22,17 @@ const commands = ["1", "2"].flatMap((id): CacheCommand[] => [
 it("is sound", () => {
   assertValuePerKey(cacheModule, {
     keys: ["lamp", "chair"],
-    commands: [...commands, { type: "remove" }, { type: "clear" }],
-    queries: [null],
+    commands: [
+      ...commands,
+      { type: "set", entry: entry("3"), lifetime: 10, size: 50 },
+      ...[0, 2 ** 50].flatMap((at): CacheCommand[] => [
+        { type: "use", agedBefore: at },
+        { type: "trim", usedBy: at },
+      ]),
+      { type: "remove" },
+      { type: "clear" },
+    ],
+    queries: [null, "use"],
   });
   assertValuePerKey(cacheModule, {
     keys: [["tag", "a"]],

@@ -1,15 +1,13 @@
 /**
  * A cache that all processes share: what one has computed the others get, and while one computes an entry
  * the others wait for it.
- *
- * It is bounded by time alone. To keep a number of entries or bytes, some process would have to know all of
- * them, and what was used when: that would cost each read a write.
  */
 import { randomUUID } from "node:crypto";
-import { type Keyspace, RaftKVError } from "../index.ts";
+import { RaftKVError } from "../index.ts";
+import { type Amount, CacheBound } from "./cache-bound.ts";
 import {
   type CacheCommand,
-  type CacheKey,
+  type CacheKeyspace,
   cacheModule,
   type Entry,
   type Found,
@@ -27,6 +25,13 @@ export interface CacheOptions extends PartOptions {
    * one does it. Default 10,000.
    */
   readonly lease?: number | undefined;
+  /**
+   * Beyond about so many entries those go that were not used for the longest time. Each tag counts as one.
+   * Default: no bound.
+   */
+  readonly maxEntries?: number | undefined;
+  /** The same for the bytes of keys and values together. One entry with more is refused. */
+  readonly maxBytes?: number | undefined;
 }
 
 /** What is said of an entry. */
@@ -36,8 +41,6 @@ export interface CacheEntryOptions {
   /** Names under which it can be made missing together with others. */
   readonly tags?: readonly string[] | undefined;
 }
-
-type CacheKeyspace = Keyspace<CacheKey, CacheCommand, boolean | string, null, Found>;
 
 interface EntrySettings {
   readonly lifetime: number;
@@ -68,6 +71,7 @@ export class Cache {
   private readonly keyspace: CacheKeyspace;
   private readonly lifetime: number;
   private readonly lease: number;
+  private readonly bound: CacheBound | undefined;
   private readonly turns = new Turns();
   /** Queries of tags that are about to be made. */
   private readonly asked = new Map<string, Promise<Found | undefined>>();
@@ -75,8 +79,9 @@ export class Cache {
   private readonly unsent = new Map<string, Promise<CacheCommand>>();
 
   /** @internal made by `openCache` */
-  constructor(keyspace: CacheKeyspace, lifetime: number, lease: number) {
+  constructor(keyspace: CacheKeyspace, lifetime: number, lease: number, most?: Amount) {
     this.keyspace = keyspace;
+    this.bound = most && new CacheBound(keyspace, most);
     this.lifetime = lifetime;
     this.lease = lease;
   }
@@ -89,14 +94,16 @@ export class Cache {
 
   /**
    * Gives a key a value. If that was read before one of its tags was made missing, it may be out of date:
-   * `wrap` notices. @throws `INVALID_OPTION`
+   * `wrap` notices. @throws `INVALID_OPTION`; `INVALID_ARGUMENT` beyond `maxBytes`
    */
   async set(key: string, value: unknown, options?: CacheEntryOptions): Promise<void> {
     checkText("key", key);
     const { lifetime, tags } = this.judge(options);
+    const size = this.bound?.sizeOf(key, value);
     const set = (versions: Entry["tags"]) =>
-      ({ type: "set", entry: entryOf(randomUUID(), value, versions), lifetime }) as const;
+      ({ type: "set", entry: entryOf(randomUUID(), value, versions), lifetime, size }) as const;
     await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
+    await this.wrote(tags, size);
   }
 
   /** Makes a key missing, also for who computes its entry just now. @throws `INVALID_OPTION` */
@@ -118,7 +125,7 @@ export class Cache {
    * What a key has. If that is missing, one caller in the whole cluster computes it, and the others get what
    * it found. If its process dies, or `compute` throws, another one does it: an error is that caller's alone.
    *
-   * @throws `INVALID_OPTION`, and what `compute` throws
+   * @throws `INVALID_OPTION`, `INVALID_ARGUMENT` beyond `maxBytes`, and what `compute` throws
    */
   async wrap<Value>(
     key: string,
@@ -160,6 +167,11 @@ export class Cache {
     return sent;
   }
 
+  /** An entry was written, which may have made its tags. */
+  private wrote(tags: readonly string[], bytes = 0): Promise<void> | undefined {
+    return this.bound?.wrote({ entries: 1 + tags.length, bytes });
+  }
+
   /** The entry of a key, or the id of one that does not count any more. */
   private async look(
     key: string,
@@ -172,16 +184,20 @@ export class Cache {
         return tag?.type === "tag" && tag.version === version;
       }),
     );
-    return versions.every(Boolean) ? { entry: kept, stale: null } : { stale: kept.id };
+    if (!versions.every(Boolean)) return { stale: kept.id };
+    this.bound?.read(key, kept);
+    return { entry: kept, stale: null };
   }
 
   /** What a tag has. Only calls that ask before the query is made share it: later ones could miss an `invalidate`. */
   private tag(name: string): Promise<Found | undefined> {
     let found = this.asked.get(name);
     if (found === undefined) {
-      found = Promise.resolve().then(() => {
+      found = Promise.resolve().then(async () => {
         this.asked.delete(name);
-        return this.keyspace.query(["tag", name], null);
+        const tag = await this.keyspace.query(["tag", name], null);
+        if (tag?.kept.type === "tag") this.bound?.read(["tag", name], tag.kept);
+        return tag;
       });
       this.asked.set(name, found);
     }
@@ -217,8 +233,13 @@ export class Cache {
       const versions = await this.versions(tags, lifetime);
       const value = await compute();
       const entry = entryOf(id, value, versions);
-      await this.keyspace.command(key, { type: "fill", entry, lifetime }).catch(unlessPassing);
+      const size = this.bound?.sizeOf(key, value);
+      await this.keyspace
+        .command(key, { type: "fill", entry, lifetime, size })
+        .catch(unlessPassing);
       done();
+      turn.end();
+      await this.wrote(tags, size);
       return value;
     } catch (error) {
       release();
@@ -268,7 +289,8 @@ export class Cache {
       if (found?.kept.type === "tag" && found.left >= lifetime + TAG_MS / 2) {
         return [name, found.kept.version] as const;
       }
-      const needed = { type: "tag", version: randomUUID(), lifetime: lifetime + TAG_MS } as const;
+      const keeping = { lifetime: lifetime + TAG_MS, size: this.bound && 1 };
+      const needed = { type: "tag", version: randomUUID(), ...keeping } as const;
       return [name, String(await this.keyspace.command(["tag", name], needed))] as const;
     });
     return Promise.all(versions);
@@ -285,11 +307,19 @@ export class Cache {
 
 /** Opens a cache; it is kept in a keyspace of this name. @throws as `openKeyspace` */
 export async function openCache(name: string, options: CacheOptions): Promise<Cache> {
-  const own = ["lifetime", "lease"];
+  const own = ["lifetime", "lease", "maxEntries", "maxBytes"];
   checkOptions(options, ["kv", "policy", ...own]);
   const lifetime = checkTime("lifetime", options.lifetime);
   const lease = checkTime("lease", options.lease ?? LEASE_MS);
-  return new Cache(await openPart(name, cacheModule, options, own), lifetime, lease);
+  const entries = checkMost("maxEntries", options.maxEntries);
+  const bytes = checkMost("maxBytes", options.maxBytes);
+  const most = Number.isFinite(Math.min(entries, bytes)) ? { entries, bytes } : undefined;
+  return new Cache(await openPart(name, cacheModule, options, own), lifetime, lease, most);
+}
+
+function checkMost(name: string, most = Number.POSITIVE_INFINITY): number {
+  if (most === Number.POSITIVE_INFINITY || (Number.isInteger(most) && most >= 1)) return most;
+  throw invalid(`The option ${name}`, most, "a whole number of 1 or more");
 }
 
 function entryOf(id: string, value: unknown, tags: Entry["tags"]): Entry {
