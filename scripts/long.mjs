@@ -2,7 +2,7 @@
  * `npm run test:long [-- --seed N] [--seeds N] [--rounds N] [--minutes N]`: what the tests try with a few
  * seeds, with many: both simulations (`--seeds`), power cuts, lost writes and kills (one for 20 seeds), chaos on real
  * processes (`--rounds` of a minute) and a soak (`--minutes`); and what needs much from elsewhere: other platforms,
- * bundlers, and an install from a git URL. Goes on after a failure, and lists the failures.
+ * bundlers, Next.js, and an install from a git URL. Goes on after a failure, and lists the failures.
  */
 import { parseArgs } from "node:util";
 import { build } from "./build.mjs";
@@ -38,6 +38,7 @@ const RUNS = [
   ["other platforms", () => node("platforms.mjs")],
   ["the journal on Windows", () => node("test-windows.mjs")],
   ["bundlers", () => node("test-bundlers.mjs")],
+  ["the caches of Next.js", () => node("test-nextjs.mjs")],
   ["an install from a git URL", () => node("test-git-url.mjs")],
   ["soak", () => node("soak.mjs", "--seed", seed, "--minutes", minutes)],
 ];

@@ -2,22 +2,14 @@
  * What docs/bundlers.md says, tried with webpack and Next.js, which npm brings: with the page's line a
  * program works, and without it the program is told that line. Part of `npm run test:long`.
  */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
-import { pack } from "./pack.mjs";
+import { inProject, NEXT, NEXT_ENV, NEXT_PACKAGES, startNext } from "./projects.mjs";
 import { attempt, ROOT, run, ScriptError, script, step } from "./steps.mjs";
 
 const PROGRAMS = join(ROOT, "test/bundlers");
 const PAGE = readFileSync(join(ROOT, "docs/bundlers.md"), "utf8");
 const WORKS = "visit 1";
-/** Next.js reports nothing from here, and listens on a port of its own. */
-const env = { ...process.env, NEXT_TELEMETRY_DISABLED: "1", HOSTNAME: "127.0.0.1", PORT: "0" };
-/** How long a server of Next.js may take until it listens. */
-const START_MS_MAX = 60_000;
 
 /**
  * The line that the page's table has for a bundler.
@@ -67,17 +59,20 @@ async function tryWebpack(project) {
 /** @param {string} project */
 async function tryNext(project) {
   const line = lineFor("Next.js");
-  const next = join(project, "node_modules/next/dist/bin/next");
   const trials = /** @type {const} */ ([
-    ["without the line", "module.exports = {};", [next, "start"], line],
-    ["with the line", `module.exports = { ${line} };`, [next, "start"], WORKS],
+    ["without the line", "module.exports = {};", [NEXT, "start"], line],
+    ["with the line", `module.exports = { ${line} };`, [NEXT, "start"], WORKS],
     ["standalone", standaloneSettings(), [".next/standalone/server.js"], WORKS],
   ]);
   for (const bundler of ["--turbopack", "--webpack"]) {
     for (const [name, config, server, wanted] of trials) {
       writeFileSync(join(project, "next.config.js"), config);
       rmSync(join(project, ".next"), { recursive: true, force: true });
-      await run(process.execPath, [next, "build", bundler], { cwd: project, env, quiet: true });
+      await run(process.execPath, [NEXT, "build", bundler], {
+        cwd: project,
+        env: NEXT_ENV,
+        quiet: true,
+      });
       const said = await answerOf(project, server);
       expect(`Next.js ${bundler}, ${name}`, said, wanted);
     }
@@ -90,35 +85,17 @@ async function tryNext(project) {
  * @param {readonly string[]} server
  */
 async function answerOf(project, server) {
-  const child = spawn(process.execPath, server, { cwd: project, env });
-  const ended = once(child, "close");
+  const { url, kill } = await startNext(project, server);
   try {
-    const signal = AbortSignal.timeout(START_MS_MAX);
-    for await (const line of createInterface({ input: child.stdout, signal })) {
-      const [, port] = /http:\/\/(?:127\.0\.0\.1|localhost):(\d+)/.exec(line) ?? [];
-      if (port !== undefined) {
-        return await (await fetch(`http://127.0.0.1:${port}/visits`, { signal })).text();
-      }
-    }
-    return "nothing";
+    return await (await fetch(`${url}/visits`)).text();
   } finally {
-    child.kill("SIGKILL");
-    await ended;
+    await kill();
   }
 }
 
-await script(async () => {
-  const project = mkdtempSync(join(tmpdir(), "raft-kv-bundlers-"));
-  try {
-    const tarballs = await pack(join(project, "tarballs"));
-    cpSync(PROGRAMS, project, { recursive: true });
-    writeFileSync(join(project, "package.json"), '{ "name": "a-service", "private": true }');
-    const further = ["webpack", "next", "react", "react-dom"];
-    const install = ["install", "--prefer-offline", "--no-audit", "--no-fund"];
-    await run("npm", [...install, ...tarballs, ...further], { cwd: project, quiet: true });
+await script(() =>
+  inProject(PROGRAMS, ["webpack", ...NEXT_PACKAGES], async (project) => {
     await step("webpack", () => tryWebpack(project));
     await step("Next.js", () => tryNext(project));
-  } finally {
-    rmSync(project, { recursive: true });
-  }
-});
+  }),
+);

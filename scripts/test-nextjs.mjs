@@ -1,0 +1,111 @@
+/**
+ * The caches of Next.js as docs/frameworks.md sets them up, on three processes, each of which is killed in its turn: all give
+ * what one has made, until any of them revalidates it. Part of `npm run test:long`.
+ */
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { inProject, NEXT, NEXT_ENV, NEXT_PACKAGES, startNext } from "./projects.mjs";
+import { ROOT, run, ScriptError, script } from "./steps.mjs";
+
+/** Each gives something that is another whenever it is made. */
+const PATHS = ["/pages/lamps", "/component", "/data"];
+const MADE = /made [0-9a-f-]{36}/;
+/** Without a leader requests go on as without a cache: for how many seconds at most. */
+const SETTLING_S_MAX = 60;
+
+/** @param {string} project */
+function writeSettings(project) {
+  const page = readFileSync(join(ROOT, "docs/frameworks.md"), "utf8");
+  const [, files = ""] = /```js\n(\/\/ instrumentation\.js.*?)```/s.exec(page) ?? [];
+  for (const text of files.split(/^\/\/ (?=[\w.-]+\.m?js)/m).slice(1)) {
+    const own = `// ${text}`
+      .replace('"./data"', '"./data-" + process.env.ZONE')
+      .replace("module.exports = {", "$& cacheComponents: true,");
+    writeFileSync(join(project, text.split(/[:\n]/, 1)[0] ?? ""), own);
+  }
+}
+
+async function freeAddresses() {
+  const servers = [0, 1, 2].map(() => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(servers.map((server) => once(server, "listening")));
+  const ports = servers.map((server) => Object(server.address()).port);
+  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  return ports.map((port) => `127.0.0.1:${port}`);
+}
+
+/** @param {string} url */
+async function madeAt(url) {
+  const response = await fetch(url);
+  const [made] = MADE.exec(await response.text()) ?? [];
+  if (!response.ok || made === undefined) throw new ScriptError(`${url} says ${response.status}`);
+  return made;
+}
+
+/**
+ * What all give for a path, once they agree.
+ * @param {readonly string[]} urls
+ * @param {string} path
+ */
+async function agreed(urls, path) {
+  for (let left = SETTLING_S_MAX; left > 0; left--) {
+    const all = new Set();
+    for (const url of [...urls, ...urls]) all.add(await madeAt(url + path));
+    if (all.size === 1) return [...all].join();
+    await sleep(1_000);
+  }
+  throw new ScriptError(`the processes do not give the same for ${path}`);
+}
+
+/**
+ * The first one revalidates: none gives what they had then.
+ * @param {string} when
+ * @param {readonly string[]} urls
+ */
+async function check(when, urls) {
+  const before = await Promise.all(PATHS.map((path) => agreed(urls, path)));
+  await fetch(`${urls[0]}/revalidate`, { method: "POST" });
+  // Next.js answers before it has told its caches.
+  await sleep(1_000);
+  for (const [at, path] of PATHS.entries()) {
+    for (const url of urls.toReversed()) {
+      if ((await madeAt(url + path)) === before[at])
+        throw new ScriptError(`${when}: ${url}${path} gives what was revalidated`);
+    }
+    await agreed(urls, path);
+  }
+  console.log(`ok    ${when}`);
+}
+
+/** @param {string} project */
+async function tryCaches(project) {
+  writeSettings(project);
+  await run(process.execPath, [NEXT, "build"], { cwd: project, env: NEXT_ENV, quiet: true });
+  const addresses = await freeAddresses();
+  /** @type {Map<string, Awaited<ReturnType<typeof startNext>>>} */
+  const servers = new Map();
+  /** @param {string} address */
+  const start = async (address) => {
+    const zone = `${addresses.indexOf(address)}`;
+    const env = { ZONE: zone, RAFT_KV_LISTEN: address, RAFT_KV_SEEDS: addresses.join() };
+    servers.set(address, await startNext(project, [NEXT, "start", "--hostname", "127.0.0.1"], env));
+  };
+  const urls = () => Array.from(servers.values(), ({ url }) => url);
+  try {
+    for (const address of addresses) await start(address);
+    await check("three processes", urls());
+    for (const address of addresses) {
+      await servers.get(address)?.kill();
+      servers.delete(address);
+      await check(`without ${address}`, urls());
+      await start(address);
+      await check(`with ${address} again`, urls());
+    }
+  } finally {
+    await Promise.all(Array.from(servers.values(), ({ kill }) => kill()));
+  }
+}
+
+await script(() => inProject(join(ROOT, "test/nextjs"), NEXT_PACKAGES, tryCaches));
