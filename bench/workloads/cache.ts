@@ -11,8 +11,15 @@ const TIMES = 10;
 const ASKERS = 64;
 const COUNT_EVERY_MS = 20;
 
-function fill(cache: Cache, keys: number): Promise<number> {
-  return fillKeys({ set: (key, value) => cache.set(key, value) }, keys, (turn) => turn);
+/** How many seconds that takes, and the longest of its calls. */
+async function fill(cache: Cache, keys: number): Promise<[all: number, longest: number]> {
+  let longest = 0;
+  const set = async (key: string, value: string) => {
+    const begun = performance.now();
+    await cache.set(key, value);
+    longest = Math.max(longest, performance.now() - begun);
+  };
+  return [await fillKeys({ set }, keys, (turn) => turn), longest / 1000];
 }
 
 /** Clients that never rest set new keys. */
@@ -31,7 +38,12 @@ async function flood(kv: RaftKVFunctions, maxEntries: number): Promise<Measure[]
   const bounded = await fill(cache, TIMES * maxEntries).finally(() => clearInterval(timer));
   await count();
   return [
-    { what: "time for new keys, to that without a bound", unit: "", values: [bounded / unbounded] },
+    {
+      what: "time for new keys, to that without a bound",
+      unit: "",
+      values: [bounded[0] / unbounded[0]],
+    },
+    { what: "their longest wait, to that", unit: "", values: [bounded[1] / unbounded[1]] },
     { what: `most entries meanwhile, to ${maxEntries}`, unit: "", values: [most / maxEntries] },
   ];
 }

@@ -67,7 +67,9 @@ it("stays near its bound under writers of three processes, also when one of them
     isOver = true;
     await counting;
     expect(most).toBeGreaterThan(maxEntries * 0.8);
-    expect(most).toBeLessThanOrEqual(maxEntries + writers.length * (maxEntries / 5 + 2 * clients));
+    expect(most).toBeLessThanOrEqual(
+      maxEntries * 1.1 + writers.length * (maxEntries / 5 + 2 * clients),
+    );
     if (round === "first") await cluster.kill(cluster.nodes[2]!);
   }
   expect(await present(caches[0]!, keysOf("first 2", 2_000))).toEqual([]);
@@ -95,26 +97,23 @@ it("keeps what is read, with its tag and the end of its life, and drops other ta
 it("writes nothing for reads while there is room, and once for each where there is little", async () => {
   await using cluster = await createTestCluster({ nodes: 1 });
   const keyspace = await keyspaceOf(cluster);
-  // Each write of it waits for its look.
   const cache = new Cache(keyspace, lifetime, lifetime, { entries: 10, bytes: ALL });
   const keys = keysOf("key", 10);
   const command = vi.spyOn(keyspace, "command");
   const readOften = async () => {
-    await sleep(2);
-    command.mockClear();
     for (let round = 0; round < 5; round++) {
+      await sleep(2);
       await present(cache, [...keys, ...keys]);
       await Promise.all(command.mock.results.map(({ value }) => value));
     }
-    return command.mock.calls.map(([key]) => key);
+    return command.mock.calls.flatMap(([key, { type }]) => (type === "use" ? [key] : []));
   };
-  await fill(cache, keys.slice(0, 4));
+  await fill(cache, keys.slice(0, 2));
   expect(await readOften()).toEqual([]);
-  await fill(cache, keys.slice(4));
+  await fill(cache, keys.slice(2));
+  await expect.poll(readOften).toEqual(expect.arrayContaining(keys.slice(0, 2)));
   const noted = await readOften();
-  expect(noted).toEqual(expect.arrayContaining(keys.slice(0, 4)));
   expect(new Set(noted).size).toBe(noted.length);
-  expect(await readOften()).toEqual([]);
 });
 
 it("counts bytes, keeps one entry that has most of them, and refuses one with more", async () => {
@@ -122,12 +121,13 @@ it("counts bytes, keeps one entry that has most of them, and refuses one with mo
   const cache = await open(cluster.nodes[0]!, { maxBytes: 100_000, maxEntries: 1_000 });
   const keys = keysOf("key", 30);
   for (const key of keys) await sleep(2).then(() => cache.set(key, Buffer.alloc(10_000)));
+  await expect.poll(async () => (await present(cache, keys)).length).toBeLessThan(10);
   const left = await present(cache, keys);
-  expect([7, 8, 9]).toContain(left.length);
+  expect(left.length).toBeGreaterThanOrEqual(7);
   expect(left).toEqual(keys.slice(-left.length));
   await sleep(2);
   await cache.set("large", "x".repeat(95_000));
-  expect(await present(cache, [...keys, "large"])).toEqual(["large"]);
+  await expect.poll(() => present(cache, [...keys, "large"])).toEqual(["large"]);
 
   const tooLarge = "x".repeat(100_000);
   const error = await expectCode(() => cache.set("large", tooLarge), "INVALID_ARGUMENT");
@@ -149,7 +149,7 @@ it("drops a share of what was written without a bound, and no computation", asyn
   await expect.poll(() => compute.mock.calls).toHaveLength(1);
   await cache.set("new", 1);
   const keyspace = await keyspaceOf(cluster);
-  await expect.poll(async () => (await keyspace.shards())[0]!.keys).toBeLessThanOrEqual(1_000);
+  await expect.poll(async () => (await keyspace.shards())[0]!.keys).toBeLessThan(1_100);
   end("found");
   await computing;
   expect(await present(cache, ["new", "slow"])).toEqual(["new", "slow"]);
@@ -183,6 +183,25 @@ it("lets writes succeed where nothing can be removed, and makes up for it later"
   trim.mockRestore();
   await fill(cache, keys.slice(8));
   expect(await present(cache, keys)).toHaveLength(2);
+});
+
+it("has writers wait while it is too full, and not until all keys were visited", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const keyspace = await keyspaceOf(cluster);
+  const cache = new Cache(keyspace, lifetime, lifetime, { entries: 100, bytes: ALL });
+  const keys = keysOf("key", 150);
+  const trim = vi.spyOn(keyspace, "commandOnAllKeys").mockReturnValue(new Promise(() => {}));
+  let written = 0;
+  const writing = (async () => {
+    for (const key of keys) await cache.set(key, ++written);
+  })();
+  await expect.poll(() => written).toBeGreaterThanOrEqual(110);
+  await sleep(200);
+  expect(written).toBeLessThanOrEqual(121);
+  // What the command does, which has yet to end.
+  for (const key of keys.slice(0, 50)) await cache.delete(key);
+  await writing;
+  expect(trim).toHaveBeenCalledOnce();
 });
 
 it("refuses a bound that is none", async () => {

@@ -6,10 +6,12 @@
  * all keys removes these. So a process that dies leaves nothing that the next look does not see.
  *
  * Invariants:
- * - a process writes little beyond what its last look has seen: then its writers wait for the next one;
+ * - a process writes little beyond the room that its last look has seen: then its writers wait for the next one. That ends as soon as there
+ *   is room again, while the command on all keys goes on;
  * - a look that fails, or removes nothing, holds nobody up for longer than it took;
  * - reads write nothing unless the cache is filling, and then once for each quarter of it that was written anew.
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { serialize } from "node:v8";
 import { RaftKVError } from "../index.ts";
 import type { CacheKey, CacheKeyspace, Used } from "./cache-module.ts";
@@ -32,6 +34,9 @@ interface Sampled {
 const LOOK_SHARE = 0.02;
 /** and from so much on its writers wait for that. */
 const WAIT_SHARE = 0.1;
+/** So they do while so much is there, and it looks again after so many milliseconds. */
+const FULL_SHARE = 1.1;
+const LOOK_AGAIN_MS = 20;
 /** From so much on reads count. */
 const FILLING_SHARE = 0.5;
 /** So much stays where it was too much: each time all keys are visited. */
@@ -50,9 +55,12 @@ export class CacheBound {
   private readonly most: Amount;
   /** The share that this process has written since its last look began. Its first write has it look. */
   private unseen = LOOK_SHARE;
+  /** How much that may be. */
+  private room = WAIT_SHARE;
   /** The last look that was asked for; and the same, as long as it has not begun. */
   private last: Promise<void> = Promise.resolve();
   private next: Promise<void> | undefined;
+  private tidying: Promise<void> | undefined;
   /** Reads count of what was not used since this time. */
   private agedBefore = 0;
   private readonly noting = new Set<string>();
@@ -76,14 +84,14 @@ export class CacheBound {
   /** So much was written. What is returned its writer has to wait for; that does not reject. */
   wrote(amount: Amount): Promise<void> | undefined {
     this.unseen += this.shareOf(amount);
-    if (this.unseen < LOOK_SHARE) return undefined;
-    this.next ??= this.last = this.last.then(() => {
+    if (this.unseen < Math.min(LOOK_SHARE, this.room)) return undefined;
+    this.next ??= this.last = this.last.then(async () => {
       this.next = undefined;
       this.unseen = 0;
       // The write has succeeded all the same, and a later look sees what this one did not.
-      return this.look().catch(() => undefined);
+      this.room = await this.look().catch(() => WAIT_SHARE);
     });
-    return this.unseen >= WAIT_SHARE ? this.next : undefined;
+    return this.unseen >= this.room ? this.next : undefined;
   }
 
   /** An entry or a tag was read. */
@@ -101,20 +109,36 @@ export class CacheBound {
     return Math.max(entries / this.most.entries, bytes / this.most.bytes);
   }
 
-  /** A sample may have been unlike the rest: it goes on as long as there is too much, and that gets less. */
-  private async look(): Promise<void> {
+  /** Gives the room that there is, once there is any or none can be made. */
+  private async look(): Promise<number> {
+    // A sample may have been unlike the rest: it tidies again as long as that helps.
     for (let before = Number.POSITIVE_INFINITY; ; ) {
+      const isQuiet = this.tidying === undefined;
       const there = await this.measure();
       const share = this.shareOf(there);
-      if (share < FILLING_SHARE || share >= before) return;
-      const { sample, part } = await this.sample(share > 1 ? SAMPLE_KEYS : AGED_SAMPLE_KEYS);
-      const written = sample.map(({ keptAt }) => keptAt).sort((a, b) => a - b);
-      this.agedBefore = written[Math.floor(written.length * AGED_SHARE)] ?? 0;
-      const usedBy = lastToGo(sample, { ...there, entries: there.entries * part }, this.most);
-      if (usedBy === undefined) return;
-      await this.keyspace.commandOnAllKeys({ type: "trim", usedBy });
-      before = share;
+      if (isQuiet && share >= before) return WAIT_SHARE;
+      if (isQuiet && share >= FILLING_SHARE) {
+        const tidied = () => {
+          this.tidying = undefined;
+        };
+        this.tidying = this.tidy(there).then(tidied, tidied);
+        before = share;
+      }
+      if (share < FULL_SHARE) return Math.min(FULL_SHARE - share, WAIT_SHARE);
+      this.room = 0;
+      await Promise.race([this.tidying, sleep(LOOK_AGAIN_MS)]);
     }
+  }
+
+  /** Finds out what has aged, and removes what is too much. */
+  private async tidy(there: Amount): Promise<void> {
+    const { sample, part } = await this.sample(
+      this.shareOf(there) > 1 ? SAMPLE_KEYS : AGED_SAMPLE_KEYS,
+    );
+    const written = sample.map(({ keptAt }) => keptAt).sort((a, b) => a - b);
+    this.agedBefore = written[Math.floor(written.length * AGED_SHARE)] ?? 0;
+    const usedBy = lastToGo(sample, { ...there, entries: there.entries * part }, this.most);
+    if (usedBy !== undefined) await this.keyspace.commandOnAllKeys({ type: "trim", usedBy });
   }
 
   private async measure(): Promise<Amount> {
