@@ -19,6 +19,7 @@ import {
   type Store,
 } from "./contenders/raft-kv.ts";
 import { byRequest, type Operation, runClients } from "./loop.ts";
+import { onOneValue } from "./one-value.ts";
 import { type Figures, quantile } from "./statistics.ts";
 import type { Context } from "./suite.ts";
 
@@ -80,7 +81,7 @@ export function operationOf(keyspace: Registers, what: CallName, bytes: number):
 
 /** What one round came to, in one case. */
 export interface Comparison {
-  readonly what: CallName | `${CallName} on each of three processes`;
+  readonly what: string;
   readonly clients: number;
   readonly pairs: readonly Pair[];
 }
@@ -100,7 +101,7 @@ export async function compareWith(
   }
 }
 
-/** Runs sets and gets of both builds in turns; odd rounds open the other one first. */
+/** Runs the calls of both builds in turns; odd rounds open the other one first. */
 export async function measureRound(
   round: number,
   other: Build,
@@ -109,18 +110,22 @@ export async function measureRound(
   const isOwnFirst = round % 2 === 0;
   const builds = isOwnFirst ? [undefined, other] : [other, undefined];
   const stores: Store[] = [];
+  const operations: Record<string, Operation>[] = [];
   try {
     for (const [at, build] of builds.entries()) {
       const store = await openStore(join(directory, `${round}-${at}`), 1, build);
       stores.push(store);
       await fill(operationsOf(store.keyspace));
+      const calls = CALLS.map((it) => [it, operationOf(store.keyspace, it, extent.bytes[0] ?? 1)]);
+      operations.push({ ...Object.fromEntries(calls), ...(await onOneValue(store)) });
     }
-    const [own, others] = isOwnFirst ? stores : stores.toReversed();
+    const [own, others] = isOwnFirst ? operations : operations.toReversed();
     if (own === undefined || others === undefined) throw new Error("two stores are compared");
     const comparisons: Comparison[] = [];
-    for (const what of CALLS) {
+    for (const what of Object.keys(own)) {
       for (const clients of extent.clients) {
-        const turnOf = (store: Store) => turnsOf(store, what, clients, extent);
+        const turnOf = (of: typeof own) => () =>
+          runClients(clients, extent.seconds / TURNS_PER_RUN, of[what] as Operation);
         const pairs = await inTurns(turnOf(own), turnOf(others), isOwnFirst);
         comparisons.push({ what, clients, pairs });
       }
@@ -129,16 +134,6 @@ export async function measureRound(
   } finally {
     await Promise.all(stores.map(({ node }) => node.close()));
   }
-}
-
-function turnsOf(
-  { keyspace }: Store,
-  what: CallName,
-  clients: number,
-  { bytes, seconds }: Context["extent"],
-): () => Promise<Figures> {
-  const operation = operationOf(keyspace, what, bytes[0] ?? 1);
-  return () => runClients(clients, seconds / TURNS_PER_RUN, operation);
 }
 
 /** Runs both in turns, each as often first as second. */

@@ -72,9 +72,11 @@ test("a build is compared with another one in turns", async () => {
   const ratio = String.raw`\d+\.\d+ times \(\d+\.\d+ to \d+\.\d+\)`;
   const form = (what: string) =>
     new RegExp(`^${what}, 16 clients: ${ratio} the operations, ${ratio} the CPU of each$`);
-  expect(lines).toEqual(
-    ["set", "get", "set by request"].map((what) => expect.stringMatching(form(what))),
-  );
+  const calls = [
+    ...["set", "get", "set by request", "add to one counter"],
+    ...["change an entry of a Map of 100 KiB", "the same, where half of them throw"],
+  ];
+  expect(lines).toEqual(calls.map((what) => expect.stringMatching(form(what))));
 });
 
 test("workloads have names of their own, and are found by them", () => {
