@@ -7,14 +7,13 @@ import { ClusterTarget } from "../../ts/admin/backup/target.ts";
 import type { AdminPorts } from "../../ts/admin/ports.ts";
 import { restoreBackup } from "../../ts/backup/restore.ts";
 import { saveBackup } from "../../ts/backup/save.ts";
-import { Connection } from "../../ts/cli/connection.ts";
-import { RemoteCluster } from "../../ts/cli/remote.ts";
 import type { RaftKVNode } from "../../ts/index.ts";
 import { Leadership } from "../../ts/leader/leadership.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually, sleep } from "../node/support/waiting.ts";
+import { remoteOf } from "./support/requests.ts";
 
 const POLICY = { maxShards: 2 };
 const KEYS = Array.from({ length: 50 }, (_, at) => `key-${at}`);
@@ -108,9 +107,7 @@ describe.each(["its program", "its admin server"])("asked of a node by %s", (way
     await node.fleet.admin.split("kv_0");
     const directory = join(scratchDirectory(), "backup");
     const { admin } = node.fleet;
-    const [host, port] = (node.fleet.adminAddress as string).split(":") as [string, string];
-    const settings = { host, port: Number(port), token: undefined, tls: undefined };
-    const remote = new RemoteCluster(new Connection(settings));
+    const remote = remoteOf(node.fleet);
     const isHere = way === "its program";
     const backup = () => (isHere ? admin.backup(directory) : saveBackup(remote, directory));
     const restore = () =>

@@ -5,10 +5,9 @@ import { expect, test, vi } from "vitest";
 import type { BackupSource } from "../../ts/backup/ports.ts";
 import { verifyBackup } from "../../ts/backup/reader.ts";
 import { saveBackup } from "../../ts/backup/save.ts";
-import { Connection } from "../../ts/cli/connection.ts";
-import { RemoteCluster } from "../../ts/cli/remote.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { BACKUP_BATCH_BYTES, BACKUP_PIECE_BYTES, HASH_END } from "../../ts/limits.ts";
+import { remoteOf } from "../admin/support/requests.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
@@ -86,9 +85,7 @@ test("a node gives the same pieces in bounded batches as one by one, which earli
   const { fleet, kv } = await openNode({ admin: { port: 0 } });
   const values = await kv.openKeyspace("kv", mapModule, null, POLICY);
   for (let key = 0; key < 200; key++) await values.command(key, { set: "x".repeat(20_000) });
-  const [host, port] = (fleet.adminAddress as string).split(":") as [string, string];
-  const settings = { host, port: Number(port), token: undefined, tls: undefined };
-  const remote = new RemoteCluster(new Connection(settings));
+  const remote = remoteOf(fleet);
   const answers = async (pieces?: number) => {
     const { reading } = await remote.open({ name: "kv" }, 0);
     const all: Buffer[] = [];

@@ -38,12 +38,11 @@ export interface Counted {
   readonly keys: number;
 }
 
-/** A frame as bytes. */
-export function frameOf(number: number, kind: number, content: Uint8Array): Buffer {
-  const frame = Buffer.alloc(FRAME_HEADER_BYTES + content.length);
+/** A frame as bytes, of the parts of its content. */
+export function frameOf(number: number, kind: number, parts: readonly Uint8Array[]): Buffer {
+  const frame = Buffer.concat([new Uint8Array(FRAME_HEADER_BYTES), ...parts]);
   frame.writeUInt32LE(kind, 0);
-  frame.writeUInt32LE(content.length, 4);
-  frame.set(content, FRAME_HEADER_BYTES);
+  frame.writeUInt32LE(frame.length - FRAME_HEADER_BYTES, 4);
   frame.set(digestOf(number, frame), 8);
   return frame;
 }

@@ -160,10 +160,9 @@ export class KeyspaceWriter {
     try {
       await this.value(FRAME.range, about);
       for await (const { count, entries } of pieces) {
-        const counted = Buffer.alloc(4 + entries.length);
+        const counted = Buffer.alloc(4);
         counted.writeUInt32LE(count, 0);
-        counted.set(entries, 4);
-        await this.frame(FRAME.entries, counted);
+        await this.frame(FRAME.entries, counted, entries);
         this.keys += count;
       }
       const keys = this.keys - mark.keys;
@@ -212,7 +211,7 @@ export class KeyspaceWriter {
     return this.frame(kind, encodeValue(content));
   }
 
-  private async frame(kind: number, content: Uint8Array): Promise<void> {
+  private async frame(kind: number, ...content: Uint8Array[]): Promise<void> {
     const frame = frameOf(this.frames++, kind, content);
     this.hash.update(frame);
     this.length += frame.length;

@@ -8,7 +8,7 @@ import type { Refusal } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { CallMetrics } from "../metrics/call-metrics.ts";
 import { COMMAND_REFUSAL } from "../native/frames.ts";
-import { Bursts } from "./bursts.ts";
+import type { Bursts } from "./bursts.ts";
 import { type ClientContext, callError } from "./call.ts";
 import type { CallClock } from "./call-clock.ts";
 import { commandError, rejected, storageFailure, withOutcome } from "./failure.ts";
@@ -37,6 +37,7 @@ interface Shared {
   readonly underWay: UnderWay;
   readonly retries: Retries;
   readonly withdrawals: Withdrawals;
+  readonly bursts: Bursts;
   readonly clock: CallClock;
   readonly metrics: CallMetrics;
 }
@@ -51,7 +52,7 @@ export class Attempts {
   private readonly clock: CallClock;
   private readonly metrics: CallMetrics;
   private readonly context: ClientContext;
-  readonly bursts: Bursts;
+  private readonly bursts: Bursts;
   /** About how many bytes the requests have that wait here, and so are not counted by the engine. */
   waitingBytes = 0;
   /** How often no leader has taken a request, and whether one may wait for that reason. */
@@ -69,7 +70,7 @@ export class Attempts {
     this.clock = shared.clock;
     this.metrics = shared.metrics;
     this.context = context;
-    this.bursts = new Bursts(shared.underWay, shared.clock, context);
+    this.bursts = shared.bursts;
   }
 
   /** The engine did not take a request; `isClosed`: nothing is sent any more. */

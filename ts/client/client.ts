@@ -30,6 +30,7 @@ import { ROUTE_GROUP } from "../native/frames.ts";
 import { Gathering } from "../native/gathering.ts";
 import { untilCalled } from "./abort-signals.ts";
 import { Attempts } from "./attempts.ts";
+import { Bursts } from "./bursts.ts";
 import {
   type CallSettings,
   type ClientContext,
@@ -71,6 +72,7 @@ export class Client {
   private encoding = false;
   private readonly retries: Retries;
   private readonly withdrawals: Withdrawals;
+  private readonly bursts: Bursts;
   private readonly attempts: Attempts;
   private closed: RaftKVError | undefined;
   private readonly gathering = new Gathering(
@@ -91,7 +93,7 @@ export class Client {
       add: (call, settings) => this.addHere(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
-      workedOff: (group) => this.attempts.bursts.workedOffAt.set(group, this.clock.now()),
+      workedOff: (group) => this.bursts.workedOffAt.set(group, this.clock.now()),
     });
     this.retries = new Retries(engine, {
       acknowledged: () => this.requests.acknowledged(),
@@ -107,7 +109,8 @@ export class Client {
       ...{ engine, requests, underWay, clock },
       turnAway: (state) => this.attempts.giveUp(state, "OVERLOADED"),
     });
-    const shared = { requests, lanes, underWay, retries, clock, metrics };
+    this.bursts = new Bursts(underWay, clock, context);
+    const shared = { requests, lanes, underWay, retries, clock, metrics, bursts: this.bursts };
     this.attempts = new Attempts({ ...shared, withdrawals: this.withdrawals }, context);
   }
 
@@ -363,8 +366,7 @@ export class Client {
   private checkTimeLimits(now: number): void {
     this.underWay.slowDown(now);
     for (const state of this.underWay.sentBefore(now - DEFAULT_CALL_MS)) {
-      if (!this.attempts.bursts.prolong(state, now))
-        this.attempts.giveUp(state, "TIMEOUT", "unknown");
+      if (!this.bursts.prolong(state, now)) this.attempts.giveUp(state, "TIMEOUT", "unknown");
     }
     this.outbox.reclaim(this.requests.ringTail);
     this.outbox.dropSettled(this.requests);
@@ -373,7 +375,7 @@ export class Client {
     this.withdrawals.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
-    this.attempts.bursts.workedOffAt.clear();
+    this.bursts.workedOffAt.clear();
     this.attempts.waitingBytes = 0;
   }
 }

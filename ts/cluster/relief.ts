@@ -208,7 +208,7 @@ export class Relief {
 
   private takeOffer({ node, incarnation }: Caller): void {
     const did = this.hasOffered(node);
-    this.offers.set(node, { incarnation, until: this.ports.elapsed() + OFFER_MS });
+    this.note(this.offers, node, { incarnation, until: this.ports.elapsed() + OFFER_MS });
     if (!did) this.ports.changed();
   }
 
@@ -236,9 +236,15 @@ export class Relief {
     const wasSmooth = this.record.totalFrom(now - Number(age)) < STALLS_SMOOTH_MS;
     const answer = did || (wasSmooth && this.spell === undefined);
     const until = now + Math.min(Number(left), STALLS_KNOWN_MS);
-    for (const [other, word] of this.words) if (word.until <= now) this.words.delete(other);
-    this.words.set(node, { incarnation, until, isRelieved: isRelieved === true, answer });
+    this.note(this.words, node, { incarnation, until, isRelieved: isRelieved === true, answer });
     return this.hasPromised(node);
+  }
+
+  /** Notes what a node has said, and forgets what counts no more of others. */
+  private note<What extends Said>(all: Map<number, What>, node: number, said: What): void {
+    const now = this.ports.elapsed();
+    for (const [other, { until }] of all) if (until <= now) all.delete(other);
+    all.set(node, said);
   }
 
   private wordOf(node: number): Word | undefined {

@@ -4,6 +4,8 @@ import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import type { TLSSocket } from "node:tls";
+import { Connection } from "../../../ts/cli/connection.ts";
+import { RemoteCluster } from "../../../ts/cli/remote.ts";
 import type { AdminOptions, RaftKVNode } from "../../../ts/index.ts";
 import { mapModule } from "../../node/support/modules.ts";
 import { newNode } from "../../node/support/nodes.ts";
@@ -21,6 +23,13 @@ export const SERVER_TLS: Required<AdminOptions>["tls"] = {
   cert: pem("cluster-node.pem"),
   key: pem("cluster-node.key"),
 };
+
+/** A node as the command line reaches it, by its admin server. */
+export function remoteOf({ adminAddress }: RaftKVNode["fleet"]): RemoteCluster {
+  const [host, port] = (adminAddress as string).split(":") as [string, string];
+  const settings = { host, port: Number(port), token: undefined, tls: undefined };
+  return new RemoteCluster(new Connection(settings));
+}
 
 /** What a client of such a server says: who it trusts, and who it is, if it says so. */
 export function clientTls(

@@ -23,12 +23,7 @@ export function backupRoutes(source: () => BackupSource, target: () => RestoreTa
     post("/v1/backup/open", async (body) => ({
       ...(await source().open(registration(body), number(body, "from"))),
     })),
-    {
-      method: "POST",
-      path: "/v1/backup/next",
-      access: "operators",
-      answer: ({ body }) => next(source(), body),
-    },
+    route("/v1/backup/next", ({ body }) => next(source(), body)),
     post("/v1/backup/close", async (body) => {
       await source().close(text(body, "reading"));
       return {};
@@ -57,13 +52,12 @@ async function next(source: BackupSource, body: Body): Promise<AdminAnswer> {
   return { json: { piece: { count, entries: Buffer.from(entries).toString("base64") } } };
 }
 
+function route(path: string, answer: Route["answer"]): Route {
+  return { method: "POST", path, access: "operators", answer };
+}
+
 function post(path: string, run: (body: Body) => Promise<unknown>): Route {
-  return {
-    method: "POST",
-    path,
-    access: "operators",
-    answer: async ({ body }) => ({ json: (await run(body)) as Json }),
-  };
+  return route(path, async ({ body }) => ({ json: (await run(body)) as Json }));
 }
 
 function text(body: Body, name: string): string {
