@@ -6,8 +6,8 @@
  * all keys removes these. So a process that dies leaves nothing that the next look does not see.
  *
  * Invariants:
- * - a process writes little beyond the room that its last look has seen: then its writers wait for the next one. That ends as soon as there
- *   is room again, while the command on all keys goes on;
+ * - a process writes little beyond the room that its last look has seen: then its writers wait for the next one. That
+ *   ends as soon as there is room again, while the command on all keys goes on;
  * - a look that fails, or removes nothing, holds nobody up for longer than it took;
  * - reads write nothing unless the cache is filling, and then once for each quarter of it that was written anew.
  */
@@ -152,9 +152,8 @@ export class CacheBound {
     const { keyspace } = this;
     const sample: Sampled[] = [];
     let seen = 0;
-    for await (const [, found] of walk(first(keyspace.keys(), count), (key) =>
-      keyspace.query(key, "use"),
-    )) {
+    const keys = first(keyspace.keys(), count);
+    for await (const [, found] of walk(keys, (key) => keyspace.query(key, "use"))) {
       seen++;
       if (found.kept.type === "lease") continue;
       const { keptAt = 0, usedAt = Math.random() } = found.kept;
