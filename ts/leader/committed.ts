@@ -46,7 +46,7 @@ export function readCommitted(
   group: number,
   key: Uint8Array,
 ): Committed {
-  return committedOf(engine, group, { encoded: key }, engine.findRecord(group, key));
+  return committedOf(engine, group, { encoded: key }, engine.findRecord(group, key, true));
 }
 
 /** What a record that the engine gave says; `null`: the key does not exist. */

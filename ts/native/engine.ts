@@ -191,9 +191,9 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.propose(group, number, entry, byteLength));
   }
 
-  findRecord(group: number, key: Uint8Array): Uint8Array | null {
+  findRecord(group: number, key: Uint8Array, isLent = false): Uint8Array | null {
     // A buffer of its own costs more than all else that is done with a short value.
-    const record = this.findRecordNow(group, key);
+    const record = isLent && this.findRecordNow(group, key);
     return record === false ? typed(() => this.#native.findRecord(group, key)) : record;
   }
 
