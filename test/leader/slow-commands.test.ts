@@ -56,8 +56,10 @@ it("the rest of it fails once the shard commits no more", async () => {
   const ends = Promise.allSettled(calls);
   await eventually("their time to be over", () => seen.slowRuns > 1.5 * HASTY.timeout);
   cutOff(leader, [follower, other]);
-  const reason = { code: expect.stringMatching(/TIMEOUT|NO_LEADER/) };
-  expect((await ends).at(-1)).toMatchObject({ reason });
+  // Keys keep no order among one another: the last call may be among those that ran.
+  const codes = (await ends).flatMap((end) => (end.status === "rejected" ? [end.reason.code] : []));
+  expect(codes.length).toBeGreaterThan(calls.length / 2);
+  expect(codes.filter((code) => code !== "TIMEOUT" && code !== "NO_LEADER")).toEqual([]);
 });
 
 it.each([1_000, 1])(
