@@ -19,7 +19,7 @@ export const NEXT_ENV = {
   PORT: "0",
 };
 /** How long a server of Next.js may take until it listens. */
-const START_MS_MAX = 60_000;
+export const START_MS_MAX = 60_000;
 
 /**
  * Works in a project that has the files of a folder and some packages, and removes it.

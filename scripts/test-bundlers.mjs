@@ -4,7 +4,7 @@
  */
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { inProject, NEXT, NEXT_ENV, NEXT_PACKAGES, startNext } from "./projects.mjs";
+import { inProject, NEXT, NEXT_ENV, NEXT_PACKAGES, START_MS_MAX, startNext } from "./projects.mjs";
 import { attempt, ROOT, run, ScriptError, script, step } from "./steps.mjs";
 
 const PROGRAMS = join(ROOT, "test/bundlers");
@@ -85,9 +85,10 @@ async function tryNext(project) {
  * @param {readonly string[]} server
  */
 async function answerOf(project, server) {
+  const signal = AbortSignal.timeout(START_MS_MAX);
   const { url, kill } = await startNext(project, server);
   try {
-    return await (await fetch(`${url}/visits`)).text();
+    return await (await fetch(`${url}/visits`, { signal })).text();
   } finally {
     await kill();
   }
