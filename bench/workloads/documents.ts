@@ -1,5 +1,5 @@
 /** Calls as services make them, with options and with documents, beside the plainest ones. */
-import type { ValuePerKey } from "raft-kv";
+import type { Key, ValuePerKey } from "raft-kv";
 import { KEYS, keyOf } from "../contenders/contender.ts";
 import type { Operation } from "../loop.ts";
 import { onOneNode } from "../one-node.ts";
@@ -9,7 +9,7 @@ import { type Case, runCase, type Workload } from "../suite.ts";
 const LOOK = null;
 const UNCHANGED = false;
 
-const values: ValuePerKey<unknown, string, unknown, boolean, null, unknown> = {
+const values: ValuePerKey<unknown, Key, unknown, boolean, null, unknown> = {
   command(before, _size, _key, value, context) {
     context.unchanged = value === UNCHANGED;
     return [true, 1, value === LOOK || value === UNCHANGED ? before : value, 1];
@@ -41,6 +41,9 @@ const changing: ValuePerKey<Order, string, number, boolean, null, null> = {
   query: () => [null, 1],
 };
 
+/** A key as an IPv6 network is one: all have the same lowest 64 bits. */
+const networkOf = (turn: number) => BigInt(1 + ((turn * 7919) % KEYS)) << 64n;
+
 export const documents: Workload = {
   name: "documents",
   title:
@@ -65,6 +68,7 @@ export const documents: Workload = {
         "with a time limit": (turn) => keyspace.command(keyOf(turn), turn, { timeout: 2_000 }),
         "with a signal": (turn) => keyspace.command(keyOf(turn), turn, { signal }),
         "with an id": (turn) => keyspace.command(keyOf(turn), turn, { id: `call ${ids++}` }),
+        "under a long bigint": (turn) => keyspace.command(networkOf(turn), turn),
         "a document": (turn) => keyspace.command(orderOf(turn), { turn, ...ORDER }),
         "one that stays": (turn) => keyspace.command(orderOf(turn), LOOK),
         "one that is said to": (turn) => keyspace.command(orderOf(turn), UNCHANGED),
@@ -73,10 +77,12 @@ export const documents: Workload = {
       } satisfies Record<string, Operation>;
       const queries = {
         "a number": (turn) => keyspace.query(keyOf(turn), null),
+        "under a long bigint": (turn) => keyspace.query(networkOf(turn), null),
         "a document": (turn) => keyspace.query(orderOf(turn), null),
       } satisfies Record<string, Operation>;
       const filled = [
         "a number",
+        "under a long bigint",
         "a document",
         "a small change",
         "the same without copies",

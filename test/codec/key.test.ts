@@ -3,6 +3,7 @@ import { runInNewContext } from "node:vm";
 import { fc, test as property } from "@fast-check/vitest";
 import { describe, expect, test } from "vitest";
 import { type Key, keyIdentity, Reader, readKey, Writer, writeKey } from "../../ts/codec/index.ts";
+import { writeIdentity } from "../../ts/codec/key.ts";
 import { RaftKVError } from "../../ts/errors.ts";
 import { KEY_BYTES_MAX, KEY_NESTING_MAX } from "../../ts/limits.ts";
 
@@ -177,6 +178,30 @@ describe("the identity of a key", () => {
       0n,
     ];
     expect(new Set(keys.map(keyIdentity)).size).toBe(keys.length);
+  });
+
+  /** All that V8 looks at to find its place in a `Map`. */
+  const hashed = (identity: unknown) => {
+    if (typeof identity === "string") return identity.length > 16_383 ? identity.length : identity;
+    const number = identity as bigint;
+    return BigInt.asUintN(64, number < 0n ? -number : number);
+  };
+
+  test.each<[string, (at: number) => Key]>([
+    ["IPv6 networks", (at) => BigInt(at + 1) << 64n],
+    ["negative bigints", (at) => -(BigInt(at + 1) << 64n) - 1n],
+    ["long texts", (at) => `${at}`.padStart(16_384, "x")],
+    ["the longest ones", (at) => `${at}`.padEnd(KEY_BYTES_MAX - 4, "x")],
+    ["texts of long bytes", (at) => `\0${at}`.padEnd(6_000, "€")],
+    ["long arrays", (at) => [new Uint8Array(20_000), 1_000 + at]],
+  ])("has a place of its own in a Map, and gives its key back: %s", (_, keyOf) => {
+    const keys = Array.from({ length: 100 }, (_, at) => keyOf(at));
+    expect(new Set(keys.map(keyIdentity).map(hashed)).size).toBeGreaterThan(90);
+    for (const key of keys) {
+      const w = new Writer();
+      writeIdentity(w, keyIdentity(key));
+      expect(Buffer.compare(w.copy(), encoded(key))).toBe(0);
+    }
   });
 });
 

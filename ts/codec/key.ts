@@ -3,6 +3,7 @@
  * bytes are hashed to find a key's shard. Golden vectors in the tests hold the layout.
  */
 
+import { createHash } from "node:crypto";
 import { isUint8Array } from "node:util/types";
 import { RaftKVError } from "../errors.ts";
 import { KEY_BYTES_MAX, KEY_NESTING_MAX } from "../limits.ts";
@@ -80,29 +81,54 @@ export function isShortTextKey(
 
 const scratch = new Writer(256);
 
+/**
+ * V8 finds a text of more than 16,383 characters in a `Map` by its length alone, and a bigint by its lowest 64 bits: keys that
+ * are alike in these would each be compared with all others. Some characters are left for names that have an identity in them.
+ */
+const HASHED_LENGTH_MAX = 16_000;
+const HASHED_BIGINT_END = 2n ** 64n;
+/** So long identities begin with up to so many further zeros, by their content. */
+const PADDING_MAX = 4_096;
+
 /** Writes the key that an identity stands for. */
 export function writeIdentity(w: Writer, identity: KeyIdentity): void {
   if (typeof identity !== "string" || identity.charCodeAt(0) !== 0) {
     writeKey(w, identity);
     return;
   }
-  const length = identity.length - 1;
+  let start = 1;
+  while (identity.charCodeAt(start) === 0) start++;
+  const length = identity.length - start;
   w.reserve(length);
-  w.text.write(identity.slice(1), w.length, length, "latin1");
+  w.text.write(identity.slice(start), w.length, length, "latin1");
   w.length += length;
 }
 
 /**
  * Two keys have the same identity, by `Map` equality, exactly when they are equal in type and
- * value. Numbers, bigints, booleans and nearly all strings are their own identity.
+ * value. Numbers, booleans, and nearly all bigints and strings are their own identity.
  */
 export function keyIdentity(key: Key): KeyIdentity {
-  if (typeof key === "string" ? key.charCodeAt(0) !== 0 : typeof key !== "object") {
-    return key as KeyIdentity;
-  }
+  const isOwn =
+    typeof key === "string"
+      ? key.charCodeAt(0) !== 0 && key.length <= HASHED_LENGTH_MAX
+      : typeof key !== "object" && (typeof key !== "bigint" || isHashed(key));
+  return isOwn ? (key as KeyIdentity) : encodedIdentity(key);
+}
+
+function isHashed(key: bigint): boolean {
+  return key < HASHED_BIGINT_END && key > -HASHED_BIGINT_END;
+}
+
+/** Zeros, and the key's bytes: only those of the number 0 begin with one. */
+function encodedIdentity(key: Key): string {
   scratch.reset();
   writeKey(scratch, key);
-  return `\0${scratch.text.toString("latin1", 0, scratch.length)}`;
+  const { text, length } = scratch;
+  const bytes = text.toString("latin1", 0, length);
+  if (length <= HASHED_LENGTH_MAX) return `\0${bytes}`;
+  const digest = createHash("sha256").update(text.subarray(0, length)).digest();
+  return "\0".repeat(1 + (digest.readUInt16LE() % PADDING_MAX)) + bytes;
 }
 
 function writePart(w: Writer, key: unknown, start: number, depth: number): void {

@@ -16,6 +16,7 @@ const distinct: readonly Key[] = [
   ...[2 ** 53, 2n ** 53n, 2 ** 53 + 2, 2n ** 53n + 1n, 1e300, 5e-324, 2n ** 100n, -(2n ** 100n)],
   ...["a", "A", "\0", "\0\0", "\0a", "é", "e\u0301", "\ud83d\ude00", "\ud83d", "\ufffd"],
   ...["x".repeat(63), "x".repeat(64), "x".repeat(65), "x".repeat(20_000)],
+  ...[`${"x".repeat(19_999)}y`, ["x".repeat(20_000)], 2n ** 64n - 1n, 2n ** 64n, 2n ** 65n],
   ...["null", "undefined", "__proto__", "constructor"],
   ...[bytes(), bytes(0), bytes(1), bytes(1, 0), bytes(49)],
   ...[[], [[]], [1], ["1"], [1n], [true], [[1]], [1, 2], [[1], 2], [1, [2]], [bytes(1)]],
