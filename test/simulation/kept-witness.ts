@@ -89,8 +89,10 @@ export class KeptWitness {
     const version = shard.findRecord(key.encoded)?.readDoubleLE(0) ?? 0;
     if (version === key.version && version !== 0) return;
     key.version = version;
+    const findRecord = (_group: number, encoded: Uint8Array) => shard.findRecord(encoded);
     const engine = {
-      findRecord: (_group: number, encoded: Uint8Array) => shard.findRecord(encoded),
+      findRecord,
+      findRecordNow: findRecord,
       findPieces: (_group: number, encoded: Uint8Array, numbers: number[]) =>
         shard.findPieces(encoded, numbers),
     };

@@ -42,11 +42,14 @@ const GONE = 0xffff_ffff;
 
 /** Reads an encoded key of a shard; one that does not exist has the value `undefined`. */
 export function readCommitted(
-  engine: Pick<NativeEngine, "findRecord" | "findPieces">,
+  engine: Pick<NativeEngine, "findRecord" | "findRecordNow" | "findPieces">,
   group: number,
   key: Uint8Array,
 ): Committed {
-  return committedOf(engine, group, { encoded: key }, engine.findRecord(group, key, true));
+  // A buffer of its own costs more than all else that is done with a short value.
+  const lent = engine.findRecordNow(group, key);
+  const record = lent === false ? engine.findRecord(group, key) : lent;
+  return committedOf(engine, group, { encoded: key }, record);
 }
 
 /** What a record that the engine gave says; `null`: the key does not exist. */

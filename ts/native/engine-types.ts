@@ -256,10 +256,9 @@ export interface NativeShards {
    * What is committed here under an encoded key, or null: its version, its size and the end of its life
    * as 8 bytes each, little-endian doubles; the number of pieces that its value is in, 4 bytes, 0 for one
    * in one piece; of each of them its number, a double, and its length, 4 bytes; and then the encoded value.
-   * One that `isLent` is to be read before the engine is asked for another key.
    */
-  findRecord(group: number, key: Uint8Array, isLent?: boolean): Uint8Array | null;
-  /** The same, lent; `false` where it would have to wait for the disk, or for an entry: a query does for a moment. */
+  findRecord(group: number, key: Uint8Array): Uint8Array | null;
+  /** The same, lent until the engine is asked for another key; `false` where it would have to wait for the disk, or for an entry: a query does for a moment. */
   findRecordNow(group: number, key: Uint8Array, isQuery?: boolean): Uint8Array | null | false;
   /** Resolves once `findRecord` is not likely to wait for the disk, or that is stuck. The key has to stay as it is. */
   fetchRecord(group: number, key: Uint8Array): Promise<"stuck" | undefined>;

@@ -191,10 +191,8 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     typed(() => this.#native.propose(group, number, entry, byteLength));
   }
 
-  findRecord(group: number, key: Uint8Array, isLent = false): Uint8Array | null {
-    // A buffer of its own costs more than all else that is done with a short value.
-    const record = isLent && this.findRecordNow(group, key);
-    return record === false ? typed(() => this.#native.findRecord(group, key)) : record;
+  findRecord(group: number, key: Uint8Array): Uint8Array | null {
+    return typed(() => this.#native.findRecord(group, key));
   }
 
   findRecords(group: number, keys: Uint8Array): Promise<Buffer> {
