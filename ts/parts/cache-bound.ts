@@ -11,7 +11,6 @@
  * - a look that fails, or removes nothing, holds nobody up for longer than it took;
  * - reads write nothing unless the cache is filling, and then once for each quarter of it that was written anew.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { serialize } from "node:v8";
 import { RaftKVError } from "../index.ts";
 import type { CacheKey, CacheKeyspace, Used } from "./cache-module.ts";
@@ -126,7 +125,7 @@ export class CacheBound {
       }
       if (share < FULL_SHARE) return Math.min(FULL_SHARE - share, WAIT_SHARE);
       this.room = 0;
-      await Promise.race([this.tidying, sleep(LOOK_AGAIN_MS)]);
+      await Promise.race([this.tidying, new Promise((done) => setTimeout(done, LOOK_AGAIN_MS))]);
     }
   }
 

@@ -1,4 +1,7 @@
-/** Nobody is given what was computed before its key, or its tag, was made missing (docs/sessions-and-caches.md). */
+/**
+ * Nobody is given what was computed before its key, or its tag, was made missing (docs/sessions-and-caches.md). In half
+ * of the runs the cache has a bound, which it keeps once all is quiet.
+ */
 import { type Cache, openCache } from "../../../ts/parts/index.ts";
 import type { Errand, Site } from "../errands/errands.ts";
 import { LEASE_MS, Part } from "./part.ts";
@@ -7,10 +10,12 @@ const KEYS: readonly string[] = ["a", "b", "c"];
 const TAG = "all";
 const LIFETIME_MS = 1_500;
 const COMPUTE_MS_MAX = 3_000;
+const ENTRIES_MAX = 4;
 
 /** See the head of this file. An entry is the version of the source that it was computed from. */
 export class CacheErrands extends Part<Cache> {
   readonly name = "cache";
+  private readonly bound = this.errands.chance.chance(0.5) ? { maxEntries: ENTRIES_MAX } : null;
   private version = 0;
   /** The version that each key was last made missing for. */
   private readonly fresh = new Map<string, number>();
@@ -23,6 +28,7 @@ export class CacheErrands extends Part<Cache> {
       this.errand("get", 100, (cache) => this.read(some(), (key) => cache.get(key))),
       this.errand("delete", 600, (cache) => this.change([some()], ([key]) => cache.delete(key!))),
       this.errand("invalidate", 1_500, (cache) => this.change(KEYS, () => cache.invalidate(TAG))),
+      this.errand("crowd", 1_500, (cache) => this.crowd(cache)),
       this.errand("clear", 4_000, (cache) => this.change(KEYS, () => cache.clear())),
     ];
   }
@@ -31,11 +37,26 @@ export class CacheErrands extends Part<Cache> {
     const wrap = (cache: Cache, site: Site) =>
       Promise.all(KEYS.map((key) => this.wrap(cache, site, key)));
     await this.errands.succeed(this.errand("last wrap", 0, wrap));
+    if (this.bound === null) return;
+    const count = async (cache: Cache, { kv }: Site) => {
+      await this.crowd(cache);
+      const keys = (await kv.shards(this.name)).reduce((all, { keys }) => all + keys, 0);
+      // Those of KEYS may be leases, which stay.
+      if (keys > ENTRIES_MAX + KEYS.length) throw new Error(`the cache has ${keys} entries`);
+    };
+    await this.errands.succeed(this.errand("last crowd", 0, count));
   }
 
   protected open({ kv }: Site): Promise<Cache> {
     const policy = { maxShards: 3, maxKeysPerShard: 2 };
-    return openCache(this.name, { kv, lease: LEASE_MS, lifetime: LIFETIME_MS, policy });
+    const times = { lease: LEASE_MS, lifetime: LIFETIME_MS };
+    return openCache(this.name, { kv, policy, ...times, ...this.bound });
+  }
+
+  /** Sets more than a cache with a bound has room for. */
+  private async crowd(cache: Cache): Promise<void> {
+    const lifetime = 10 * LIFETIME_MS;
+    for (let at = 0; at < 3 * ENTRIES_MAX; at++) await cache.set(`${at}`, at, { lifetime });
   }
 
   private wrap(cache: Cache, site: Site, key: string): Promise<void> {
