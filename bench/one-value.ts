@@ -4,7 +4,7 @@ import type { Store } from "./contenders/raft-kv.ts";
 import type { Operation } from "./loop.ts";
 
 type Change = { fill: number } | { entry: number; text: string; throws: boolean };
-type Maps = Keyspace<string, Change, number, null, number>;
+export type Maps = Keyspace<string, Change, number, null, number>;
 
 export const TEXT_BYTES = 64;
 /** Entries of a Map of 1 KiB, which are those that change, and of one of 100 KiB. */
@@ -34,6 +34,14 @@ export function changeEntry(
   return keyspace.command(key, { entry: turn % SMALL_MAP, text, throws });
 }
 
+/** Changes entries of a key's Map, and has every other command throw. */
+export function halfThrowing(keyspace: Maps, key: string): Operation {
+  return (turn) =>
+    changeEntry(keyspace, key, turn, turn % 2 === 1).catch((error: unknown) => {
+      if (turn % 2 === 0) throw error;
+    });
+}
+
 /** What is done to one value of a store, by what it is called. */
 export async function onOneValue({ node, keyspace }: Store): Promise<Record<string, Operation>> {
   const large = await node.kv.openKeyspace("maps", maps, null, { maxShards: 1 });
@@ -41,9 +49,6 @@ export async function onOneValue({ node, keyspace }: Store): Promise<Record<stri
   return {
     "add to one counter": () => keyspace.command("counter", "increment"),
     "change an entry of a Map of 100 KiB": (turn) => changeEntry(large, "large", turn),
-    "the same, where half of them throw": (turn) =>
-      changeEntry(large, "large", turn, turn % 2 === 1).catch((error: unknown) => {
-        if (turn % 2 === 0) throw error;
-      }),
+    "the same, where half of them throw": halfThrowing(large, "large"),
   };
 }

@@ -1,7 +1,29 @@
 /** A small change of a Map of 100 KiB beside the same change of a small one. */
+import { monitorEventLoopDelay } from "node:perf_hooks";
+import { type Operation, runClients } from "../loop.ts";
+import { CLIENTS } from "../many.ts";
 import { onOneShard } from "../one-shard.ts";
-import { changeEntry, LARGE_MAP, maps, SMALL_MAP, TEXT_BYTES } from "../one-value.ts";
-import { type Case, runCase, type Workload } from "../suite.ts";
+import { changeEntry, halfThrowing, LARGE_MAP, maps, SMALL_MAP, TEXT_BYTES } from "../one-value.ts";
+import { type Case, type Context, type Measure, runCase, type Workload } from "../suite.ts";
+
+/** The longest turn of the event loop in each round. */
+async function longestTurn(
+  { extent }: Context,
+  name: string,
+  operation: Operation,
+): Promise<Measure> {
+  const clients = Math.min(CLIENTS, Math.max(...extent.clients));
+  const values: number[] = [];
+  await runClients(clients, extent.seconds, operation);
+  while (values.length < extent.rounds) {
+    const turns = monitorEventLoopDelay({ resolution: 1 });
+    turns.enable();
+    await runClients(clients, extent.seconds, operation);
+    turns.disable();
+    values.push(turns.max / 1e6);
+  }
+  return { what: `longest turn, ${clients} clients: ${name}`, unit: "ms", values, goal: 20 };
+}
 
 export const structured: Workload = {
   name: "structured",
@@ -21,6 +43,11 @@ export const structured: Workload = {
         const what = { what: "change of one entry", clients, bytes: TEXT_BYTES };
         cases.push(await runCase(context, what, runners));
       }
-      return { cases, measures: [] };
+      const measures: Measure[] = [];
+      const throwing = { name: "half of them throw", operation: halfThrowing(keyspace, "large") };
+      for (const { name, operation } of [...runners, throwing]) {
+        measures.push(await longestTurn(context, name, operation));
+      }
+      return { cases, measures };
     }),
 };

@@ -8,6 +8,7 @@ import {
   DEFAULT_CALL_MS,
   OWN_CALL,
 } from "../../ts/client/call.ts";
+import { commandError, queryError } from "../../ts/client/failure.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import {
   READS_HELD_MANY,
@@ -16,6 +17,7 @@ import {
   STACKS_PER_SECOND_MAX,
 } from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
+import { Refusal } from "../../ts/machine/machine.ts";
 import { Network, type Node } from "./network.ts";
 
 const [GROUP, OTHER] = [9, 10];
@@ -208,10 +210,16 @@ test("a node that has no call gets half a one, to work on while further reads ar
   }
 });
 
-test("of very many errors in a second only the first have a stack", async () => {
+const refusal = new Refusal("COMMAND_FAILED", "sold out");
+
+test.each([
+  () => callError("OVERLOADED", "not applied", {}),
+  () => commandError(refusal, {}),
+  () => queryError(refusal, {}),
+])("of very many errors in a second only the first have a stack: %#", async (make) => {
   await cluster();
   const { stackTraceLimit } = Error;
-  const hasStack = () => callError("OVERLOADED", "not applied", {}).stack?.includes("\n");
+  const hasStack = () => make().stack?.includes("\n");
   for (const _second of [1, 2]) {
     vi.advanceTimersByTime(60_000);
     expect(Array.from({ length: 2 * STACKS_PER_SECOND_MAX }).filter(hasStack)).toHaveLength(

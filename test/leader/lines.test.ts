@@ -9,13 +9,21 @@ import { type Sender, Senders } from "../../ts/leader/senders.ts";
 import { Shares } from "../../ts/leader/shares.ts";
 import { Call } from "../../ts/leader/tickets.ts";
 import { notYet } from "../../ts/leader/told.ts";
-import { CROWD_ENTRIES_MAX, LOGGING_BYTES_MIN, LOGGING_SPAN_MS } from "../../ts/limits.ts";
+import {
+  CROWD_ENTRIES_MAX,
+  LINE_FAILURES_MAX,
+  LOGGING_BYTES_MIN,
+  LOGGING_SPAN_MS,
+} from "../../ts/limits.ts";
 import { ReplicaContext } from "../../ts/machine/context.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
 import { CommandRunner } from "../../ts/shard/command.ts";
 
 const numbers: ValuePerKey<number, string, number, number, null, number> = {
-  command: (_before, _size, _key, value) => [value, 1, value, 1],
+  command(_before, _size, _key, value) {
+    if (value < 0) throw new Error("below 0");
+    return [value, 1, value, 1];
+  },
   query: (value) => [value, 1],
 };
 
@@ -92,6 +100,25 @@ it("takes the commands of a long queue twice at most, in their order, and says t
   expect(told).toEqual(requests.map((request) => `${request}: ${request}`));
   expect(take.mock.calls.length).toBeLessThan(2 * requests.length);
   expect(workedOff.mock.calls.length).toBeGreaterThanOrEqual(requests.length - 2);
+});
+
+it("has few commands fail in one line, and runs the others in their order behind it", () => {
+  const told: string[] = [];
+  const { lines, key } = linesOf([], told);
+  const sender = new Senders().own(1, 1);
+  const requests = Array.from({ length: 6 * LINE_FAILURES_MAX }, (_, at) => at + 1);
+  const fails = (request: number) => request % 2 === 0;
+  for (const request of requests) {
+    const call = callOf(sender, request);
+    if (fails(request)) call.argument = -1;
+    lines.take(key, call);
+  }
+  for (const entry of [1, 2, 3]) {
+    lines.flush();
+    lines.committed(entry, entry, entry - 1, new Map(), 0);
+    expect(told).toHaveLength(2 * entry * LINE_FAILURES_MAX);
+  }
+  expect(told).toEqual(requests.map((it) => `${it}: ${fails(it) ? "COMMAND_FAILED" : it}`));
 });
 
 it("runs as far ahead as the shard has lately committed, and says that it gets on", () => {

@@ -4,7 +4,7 @@ import { Refusal } from "../machine/machine.ts";
 import { causeOf, thrownText } from "../machine/thrown.ts";
 import { isUnreadable } from "../shard/unreadable.ts";
 import { isWithdrawn } from "../shard/withdrawn.ts";
-import { type CallTarget, type ClientContext, callError } from "./call.ts";
+import { type CallTarget, type ClientContext, callError, oneOfMany } from "./call.ts";
 
 /** The error of a command that was refused for good. `id` is what its program gave it, if anything. */
 export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
@@ -17,10 +17,10 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
     return new RaftKVError("INVALID_ID", `${refusal.message}. ${advice}`, details);
   }
   if (refusal.code === "COMMAND_FAILED") {
-    return new RaftKVError("COMMAND_FAILED", refusal.message, {
-      ...details,
-      cause: thrownBy(refusal),
-    });
+    const cause = thrownBy(refusal);
+    return oneOfMany(
+      () => new RaftKVError("COMMAND_FAILED", refusal.message, { cause, ...details }),
+    );
   }
   return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
 }
@@ -42,7 +42,7 @@ export function refusalOf(error: unknown): Refusal | undefined {
 /** The error of a query that failed. */
 export function queryError(refusal: Refusal, target: CallTarget): RaftKVError {
   const details = { outcome: "not applied", cause: thrownBy(refusal), ...target } as const;
-  return new RaftKVError("QUERY_FAILED", refusal.message, details);
+  return oneOfMany(() => new RaftKVError("QUERY_FAILED", refusal.message, details));
 }
 
 /** A copy of what user code threw, the same whether it ran on this node or another. */

@@ -7,7 +7,7 @@
 import { writeIdentity } from "../codec/key.ts";
 import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
-import { LINE_FULL_BYTES } from "../limits.ts";
+import { LINE_FAILURES_MAX, LINE_FULL_BYTES } from "../limits.ts";
 import { Awaited } from "./awaited.ts";
 import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
@@ -120,7 +120,8 @@ export class LiveKey extends ParticularKey {
 
   /** Is the line to take no further command? */
   get isFull(): boolean {
-    return this.brought > LINE_FULL_BYTES || this.count >= this.countMax;
+    const isLong = this.count >= this.countMax || this.failures >= LINE_FAILURES_MAX;
+    return isLong || this.brought > LINE_FULL_BYTES;
   }
 
   /** Has the life ended by a time of the value that the next command would run on? */
@@ -355,6 +356,7 @@ export class LiveKey extends ParticularKey {
     this.empty();
     this.load = 0;
     this.brought = 0;
+    this.failures = 0;
     this.isChanged = false;
     this.isClosed = false;
     this.isEnding = false;

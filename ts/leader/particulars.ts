@@ -26,6 +26,7 @@ class Particulars {
   index: LineIndex | null = null;
   awaited: Awaited | null = null;
   countMax: number = REQUESTS_IN_FLIGHT_MAX;
+  failures: number = 0;
 }
 
 const USUAL = new Particulars();
@@ -155,6 +156,15 @@ export class ParticularKey extends ShardEntry {
   set countMax(wanted: number) {
     const countMax = Math.min(wanted, REQUESTS_IN_FLIGHT_MAX);
     if (countMax !== this.countMax) this.own.countMax = countMax;
+  }
+
+  /** How often a command of the line has failed. */
+  get failures(): number {
+    return this.particulars.failures;
+  }
+
+  set failures(failures: number) {
+    if (failures !== this.failures) this.own.failures = failures;
   }
 
   /** Commands that were turned away, if any were. */

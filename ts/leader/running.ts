@@ -90,6 +90,7 @@ export class Running {
     call.shown = null;
     if (refusal !== null) {
       call.result = refusal;
+      key.failures++;
       if (!isPrimitive(value)) this.goBack(key);
       return;
     }
