@@ -225,6 +225,10 @@ export const ENTRY_BYTES_MAX: number = 256 * 1024;
 export const RECENT_ENTRIES_MAX = 128 * 1024;
 /** Keys that a walk over a keyspace reads at a time. */
 export const KEYS_PAGE = 1000;
+/** Where a page takes more milliseconds than this the next has more in proportion, up to so many keys or about so many bytes. */
+export const KEYS_PAGE_MS = 3;
+export const KEYS_PAGE_MAX = 8000;
+export const KEYS_PAGE_BYTES: number = 1024 * 1024;
 /** Key hashes are below this: they have 27 bits. */
 export const HASH_END = 2 ** 27;
 /** Milliseconds that a command waits in a shard for its range to arrive. */

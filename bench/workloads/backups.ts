@@ -1,4 +1,4 @@
-/** What a backup of another node's shard loses where the event loop has other work in each turn. */
+/** What a backup of another node's shard, and a list of its keys, lose where the event loop has other work in each turn. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { startCluster } from "../contenders/cluster.ts";
@@ -28,19 +28,22 @@ export const backups: Workload = {
       const keys = Math.ceil(extent.manyKeys / KEYS_DIVISOR);
       await fillKeys(operationsOf(ledElsewhere.keyspace), keys, (turn) => turn, VALUE_BYTES);
       const [{ admin }, backup] = [node.fleet, join(directory, "backup")];
+      const list = async () => {
+        for await (const _ of ledElsewhere.keyspace.keys());
+      };
       const times = async (turnMs: number) => {
         const made = await timeOf(() => admin.backup(backup), turnMs);
         const checked = await timeOf(() => admin.backupStatus(backup), turnMs);
         rmSync(backup, { recursive: true });
-        return { made, checked };
+        return { made, checked, listed: await timeOf(list, turnMs) };
       };
-      const turns: Record<"made" | "checked", number>[] = [];
+      const turns: Record<"idle" | "busy", Awaited<ReturnType<typeof times>>>[] = [];
       while (turns.length < extent.failovers) {
-        const [idle, busy] = [await times(0), await times(TURN_MS)];
-        turns.push({ made: busy.made / idle.made, checked: busy.checked / idle.checked });
+        turns.push({ idle: await times(0), busy: await times(TURN_MS) });
       }
-      const measures = (["made", "checked"] as const).map((step) => {
-        return { what: `until it is ${step}`, unit: "x", values: turns.map((turn) => turn[step]) };
+      const measures = (["made", "checked", "listed"] as const).map((step) => {
+        const values = turns.map(({ idle, busy }) => busy[step] / idle[step]);
+        return { what: `until it is ${step}`, unit: "x", values };
       });
       return { cases: [], measures };
     } finally {

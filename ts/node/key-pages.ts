@@ -8,7 +8,7 @@ import { Writer } from "../codec/writer.ts";
 import type { Core } from "../core/core.ts";
 import { isRuined } from "../core/group-absence.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
-import { KEYS_PAGE } from "../limits.ts";
+import { KEYS_PAGE, KEYS_PAGE_BYTES, KEYS_PAGE_MAX, KEYS_PAGE_MS } from "../limits.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { type KeysReply, shardRead } from "../shard/requests.ts";
 import type { HashRange } from "../shard/status.ts";
@@ -17,6 +17,9 @@ import type { HashRange } from "../shard/status.ts";
 const SHARD_POLL_MS = 2;
 /** How long a page of keys is waited for while its shard moves or has no leader, in milliseconds. */
 const PAGE_WAIT_MS = 10_000;
+
+/** Keys as a shard gave them, and their bytes. */
+type Page = KeysReply & { readonly bytes: number };
 
 /** See the head of this file. `undefined` comes for a keyspace that was removed. */
 export class KeyPages {
@@ -29,34 +32,43 @@ export class KeyPages {
   }
 
   /** All keys whose hashes are in a range. */
-  async within(keyspace: KeyspaceEntry, { start, end }: HashRange): Promise<Key[] | undefined> {
+  async within(keyspace: KeyspaceEntry, range: HashRange): Promise<Key[] | undefined> {
     const keys: Key[] = [];
     const writer = new Writer();
-    for (let from = start; from < end; ) {
-      const page = await this.from(keyspace, from);
+    for await (const page of this.pages(keyspace, range)) {
       if (page === undefined) return undefined;
       for (const key of page.keys as Key[]) {
         // A shard that has taken its neighbour's keys gives these too.
-        if (page.next > end) {
+        if (page.next > range.end) {
           writer.reset();
           writeKey(writer, key);
           const place = this.core.engine.hashKey(keyspace.number, writer.copy());
           if (place === null) return undefined;
-          if (place.hash >= end) continue;
+          if (place.hash >= range.end) continue;
         }
         keys.push(key);
       }
-      from = page.next;
     }
     return keys;
   }
 
+  /** The pages that have a range. Each waits for a turn of two event loops: where these are long, fewer are better. */
+  async *pages(keyspace: KeyspaceEntry, range: HashRange): AsyncGenerator<Page | undefined> {
+    for (let [from, limit] = [range.start, KEYS_PAGE]; from < range.end; ) {
+      const begun = performance.now();
+      const page = await this.from(keyspace, from, limit);
+      const slowness = (performance.now() - begun) / KEYS_PAGE_MS;
+      yield page;
+      if (page === undefined) return;
+      // Shards of earlier releases give as many as they are asked for, however long they are.
+      const fit = (page.keys.length * KEYS_PAGE_BYTES) / page.bytes;
+      limit = Math.max(KEYS_PAGE, Math.floor(Math.min(KEYS_PAGE * slowness, fit, KEYS_PAGE_MAX)));
+      from = page.next;
+    }
+  }
+
   /** About `limit` keys with hashes from `from` on, all of one shard. */
-  async from(
-    keyspace: KeyspaceEntry,
-    from: number,
-    limit: number = KEYS_PAGE,
-  ): Promise<KeysReply | undefined> {
+  async from(keyspace: KeyspaceEntry, from: number, limit: number): Promise<Page | undefined> {
     // Pages of this node's shards come at once.
     await turnDue();
     const late = new ReadAttempts();
@@ -68,7 +80,7 @@ export class KeyPages {
     keyspace: KeyspaceEntry,
     from: number,
     limit: number,
-  ): Promise<KeysReply | undefined> {
+  ): Promise<Page | undefined> {
     const { core } = this;
     const end = core.reads.clock.now() + PAGE_WAIT_MS;
     const request = encodeValue(shardRead.keys(from, limit));
@@ -81,7 +93,9 @@ export class KeyPages {
         const attempt = await core.reads.attempt(group, request, OWN_CALL, end, target, late);
         if (typeof attempt === "string") miss = attempt;
         const reply = typeof attempt === "object" ? attempt.result : undefined;
-        if (reply instanceof EncodedResult) return decodeValue(reply.bytes) as KeysReply;
+        if (reply instanceof EncodedResult) {
+          return { bytes: reply.bytes.length, ...(decodeValue(reply.bytes) as KeysReply) };
+        }
         if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
           group = reply.group;
           continue;

@@ -26,7 +26,7 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { GROUP_WAIT_MS_MAX } from "../limits.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END } from "../limits.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
 import { ownOptions } from "../own-options.ts";
@@ -257,11 +257,9 @@ export class KeyspaceService {
   async *keys(name: string): AsyncGenerator<Key, void, undefined> {
     const entry = this.entry(name);
     if (entry === undefined) throw this.missing(name);
-    for (let from = 0; from < HASHES; ) {
-      const page = await this.pages.from(entry, from);
+    for await (const page of this.pages.pages(entry, { start: 0, end: HASH_END })) {
       if (page === undefined) throw this.missing(name);
       yield* page.keys as Key[];
-      from = page.next;
     }
   }
 
@@ -400,5 +398,3 @@ const DONE: Readonly<Record<TransferEvent["type"], string>> = {
   merge: "merged two shards",
   convert: "moved a shard into a new one",
 };
-
-const HASHES = 2 ** 27;

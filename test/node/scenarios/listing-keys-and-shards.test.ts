@@ -1,5 +1,8 @@
 /** RaftKV's scenario: the names of shards, in the order of their ranges, and the keys in each. */
-import { expect, it } from "vitest";
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, it, vi } from "vitest";
+import { KEYS_PAGE, KEYS_PAGE_MAX, KEYS_PAGE_MS } from "../../../ts/limits.ts";
+import { KeyPages } from "../../../ts/node/key-pages.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { collect, shardNames, shardsServing } from "../support/waiting.ts";
@@ -55,6 +58,27 @@ it("walks every key exactly once while shards split and merge under the walk", a
   }
   expect(moves).toBeGreaterThan(0);
 });
+
+it.each([
+  { length: 10, count: 2 * KEYS_PAGE_MAX, limits: [KEYS_PAGE, KEYS_PAGE_MAX, KEYS_PAGE_MAX] },
+  { length: 1_040, count: KEYS_PAGE + 1, limits: [KEYS_PAGE, 1_005] },
+])(
+  "asks for more keys of $length bytes where pages take long, as far as they fit",
+  async (walk) => {
+    const node = await openNode();
+    const keyspace = await node.kv.registerKeyspace("far", mapModule, null, { maxShards: 1 });
+    const keys = Array.from({ length: walk.count }, (_, at) => `${at}`.padEnd(walk.length));
+    await Promise.all(keys.map((key) => keyspace.command(key, { set: 1 })));
+    const { from } = KeyPages.prototype;
+    using asked = vi.spyOn(KeyPages.prototype, "from");
+    asked.mockImplementation(async function (this: KeyPages, ...page) {
+      await sleep(10 * KEYS_PAGE_MS);
+      return from.apply(this, page);
+    });
+    expect((await collect(keyspace.keys())).sort()).toEqual(keys.sort());
+    expect(asked.mock.calls.map(([, , limit]) => limit)).toEqual(walk.limits);
+  },
+);
 
 it("gives the accumulator back when the reducer says nothing else, and its error when it throws", async () => {
   const node = await openNode();
