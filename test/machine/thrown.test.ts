@@ -1,11 +1,12 @@
 /** What user code threw is told to callers, and is in nothing that is kept or that replicas share. */
-import { expect, test } from "vitest";
+import { inspect } from "node:util";
+import { expect, test, vi } from "vitest";
 import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
 import { settleResults } from "../../ts/host/foreign-results.ts";
 import { Refusal, type Result } from "../../ts/machine/machine.ts";
 import { packAnswer, packResult, unpackAnswer, unpackResult } from "../../ts/machine/result.ts";
 import { Sessions } from "../../ts/machine/sessions.ts";
-import { causeOf } from "../../ts/machine/thrown.ts";
+import { causeOf, lazyCauseOf, thrownText } from "../../ts/machine/thrown.ts";
 
 const error = new RangeError("too many lamps");
 const refusal = new Refusal("COMMAND_FAILED", "it failed", undefined, error);
@@ -38,6 +39,25 @@ test("its copy finds no places of its own, which would only be thrown away", () 
   Error.prepareStackTrace = prepareStackTrace;
   expect(cause.stack).toBe("Error: no\n    at there");
   expect([places, Error.stackTraceLimit]).toEqual([0, stackTraceLimit]);
+});
+
+test.each([error, new Error("x".repeat(10_000)), { message: "no" }, "no", 7, {}, undefined])(
+  "a lazy copy is like any other: %#",
+  (thrown) => {
+    const [lazy, usual] = [() => lazyCauseOf(thrown), causeOf(thrownText(thrown))];
+    expect(inspect(lazy())).toBe(inspect(usual));
+    expect(Object(structuredClone(lazy())).stack).toBe(Object(usual).stack);
+  },
+);
+
+test("a lazy copy asks for the stack once, when it is needed", () => {
+  const get = vi.fn(() => "Error: no\n    at there");
+  const thrown = Object.defineProperty({ message: "no" }, "stack", { get });
+  const [read, changed] = [lazyCauseOf(thrown), lazyCauseOf(thrown)] as [Error, Error];
+  changed.stack = "another";
+  expect([changed.stack, get.mock.calls.length]).toEqual(["another", 0]);
+  expect([read.stack, read.stack]).toEqual(Array(2).fill("Error: no\n    at there"));
+  expect(get).toHaveBeenCalledOnce();
 });
 
 test("older nodes read an answer of today, and theirs are read", () => {

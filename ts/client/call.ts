@@ -104,11 +104,11 @@ const ADVICE = {
 /** How many calls have failed in which second. */
 const failed = { second: 0, calls: 0 };
 
-/** Makes the error of a call. Where so many fail that their stacks would leave no time for others, it has none. */
-export function oneOfMany(make: () => RaftKVError): RaftKVError {
+/** Do so many fail that their stacks would leave no time for those that could succeed? */
+export function isOneOfMany(): boolean {
   const second = Math.floor(performance.now() / 1000);
   if (second !== failed.second) Object.assign(failed, { second, calls: 0 });
-  return ++failed.calls > STACKS_PER_SECOND_MAX ? withoutStack(make) : make();
+  return ++failed.calls > STACKS_PER_SECOND_MAX;
 }
 
 /** The error of a call that ended for the reason `code`. */
@@ -121,6 +121,7 @@ export function callError(
   const where = target.keyspace ?? target.group;
   const place = where === undefined ? "" : ` (${where})`;
   const effect = outcome === "unknown" ? "; the command may have been applied" : "";
-  const message = `${ADVICE[code]}${place}${effect}`;
-  return oneOfMany(() => new RaftKVError(code, message, { outcome, cause, ...target }));
+  const make = () =>
+    new RaftKVError(code, `${ADVICE[code]}${place}${effect}`, { outcome, cause, ...target });
+  return isOneOfMany() ? withoutStack(make) : make();
 }

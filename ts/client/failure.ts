@@ -1,10 +1,10 @@
 /** The errors of calls that user code or a group's state refused. */
-import { RaftKVError } from "../errors.ts";
+import { RaftKVError, withoutStack } from "../errors.ts";
 import { Refusal } from "../machine/machine.ts";
-import { causeOf, thrownText } from "../machine/thrown.ts";
+import { causeOf, lazyCauseOf, thrownText } from "../machine/thrown.ts";
 import { isUnreadable } from "../shard/unreadable.ts";
 import { isWithdrawn } from "../shard/withdrawn.ts";
-import { type CallTarget, type ClientContext, callError, oneOfMany } from "./call.ts";
+import { type CallTarget, type ClientContext, callError, isOneOfMany } from "./call.ts";
 
 /** The error of a command that was refused for good. `id` is what its program gave it, if anything. */
 export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
@@ -16,12 +16,7 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
       "Repeat a command with the argument that it had, and give others ids of their own";
     return new RaftKVError("INVALID_ID", `${refusal.message}. ${advice}`, details);
   }
-  if (refusal.code === "COMMAND_FAILED") {
-    const cause = thrownBy(refusal);
-    return oneOfMany(
-      () => new RaftKVError("COMMAND_FAILED", refusal.message, { cause, ...details }),
-    );
-  }
+  if (refusal.code === "COMMAND_FAILED") return thrownError("COMMAND_FAILED", refusal, target);
   return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
 }
 
@@ -41,13 +36,19 @@ export function refusalOf(error: unknown): Refusal | undefined {
 
 /** The error of a query that failed. */
 export function queryError(refusal: Refusal, target: CallTarget): RaftKVError {
-  const details = { outcome: "not applied", cause: thrownBy(refusal), ...target } as const;
-  return oneOfMany(() => new RaftKVError("QUERY_FAILED", refusal.message, details));
+  return thrownError("QUERY_FAILED", refusal, target);
 }
 
-/** A copy of what user code threw, the same whether it ran on this node or another. */
-function thrownBy({ thrown }: Refusal): Error | string | undefined {
-  return causeOf(thrownText(thrown));
+/** Its cause is a copy of what user code threw, the same whether that ran on this node or another. */
+function thrownError(
+  code: "COMMAND_FAILED" | "QUERY_FAILED",
+  { message, thrown }: Refusal,
+  target: CallTarget,
+): RaftKVError {
+  const make = (cause: unknown) =>
+    new RaftKVError(code, message, { outcome: "not applied", cause, ...target });
+  if (!isOneOfMany()) return make(causeOf(thrownText(thrown)));
+  return withoutStack(() => make(lazyCauseOf(thrown)));
 }
 
 /** A rejected promise to resolve a caller's promise with; nobody else will listen to it. */

@@ -12,6 +12,7 @@ export type ThrownText = readonly [string, string, string] | readonly [string];
 
 const NAME_CHARACTERS_MAX = 200;
 const CUT = "...";
+const HIDDEN = { writable: true, enumerable: false, configurable: true };
 
 const KINDS: ReadonlyMap<string, ErrorConstructor> = new Map(
   [EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError].map((kind) => [
@@ -21,15 +22,17 @@ const KINDS: ReadonlyMap<string, ErrorConstructor> = new Map(
 );
 
 /** The texts of something thrown; `undefined` where it has none. */
-export function thrownText(thrown: unknown): ThrownText | undefined {
+export function thrownText(thrown: unknown, hasStack = true): ThrownText | undefined {
   if (thrown === undefined) return undefined;
   try {
     if (Object(thrown) !== thrown)
       return [shortened(String(thrown), THROWN_MESSAGE_CHARACTERS_MAX)];
-    const { name, message, stack } = thrown as Readonly<Record<string, unknown>>;
+    const parts = thrown as Readonly<Record<string, unknown>>;
+    const { name, message } = parts;
     if (typeof message !== "string") return undefined;
     const shownName = typeof name === "string" ? shortened(name, NAME_CHARACTERS_MAX) : "Error";
     const shown = shortened(message, THROWN_MESSAGE_CHARACTERS_MAX);
+    const stack = hasStack && parts.stack;
     const where = typeof stack === "string" ? stack : `${shownName}: ${shown}`;
     return [shownName, shown, stackWith(where, message, shown)];
   } catch {
@@ -42,9 +45,23 @@ export function causeOf(text: ThrownText | undefined): Error | string | undefine
   if (text === undefined || text.length === 1) return text?.[0];
   const [name, message, stack] = text;
   const error = withoutStack(() => new (KINDS.get(name) ?? Error)(message));
-  const hidden = { writable: true, enumerable: false, configurable: true };
-  if (error.name !== name) Object.defineProperty(error, "name", { ...hidden, value: name });
-  return Object.defineProperty(error, "stack", { ...hidden, value: stack });
+  if (error.name !== name) Object.defineProperty(error, "name", { ...HIDDEN, value: name });
+  return Object.defineProperty(error, "stack", { ...HIDDEN, value: stack });
+}
+
+/**
+ * The cause that stands for something thrown. It holds on to that until its stack is asked for: to put one into
+ * words takes longer than all else of a call that fails.
+ */
+export function lazyCauseOf(thrown: unknown): Error | string | undefined {
+  const cause = causeOf(thrownText(thrown, false));
+  if (typeof cause !== "object") return cause;
+  const set = (value: unknown) => {
+    Reflect.defineProperty(cause, "stack", { ...HIDDEN, value });
+    return value;
+  };
+  const get = () => set(thrownText(thrown)?.[2] ?? `${cause.name}: ${cause.message}`);
+  return Object.defineProperty(cause, "stack", { get, set });
 }
 
 /** What another node gave as the texts of something thrown, if it is that. */
