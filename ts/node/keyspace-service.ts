@@ -7,6 +7,7 @@ import { randomUUID } from "node:crypto";
 import type { ShardInformation } from "../admin/types.ts";
 import { checkGroupsCanHave, checkOneVersion } from "../admin/versions.ts";
 import { type CallSettings, callError, OWN_CALL } from "../client/call.ts";
+import { turnDue } from "../client/event-loop.ts";
 import { afterEffect, asError, withOutcome } from "../client/failure.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
@@ -26,7 +27,7 @@ import {
   wasShardName,
 } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
-import { GROUP_WAIT_MS_MAX, HASH_END } from "../limits.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END, KEYS_PAGE } from "../limits.ts";
 import { shown } from "../option-values.ts";
 import type { GroupOptions, RaftOptions } from "../options/raft-options.ts";
 import { ownOptions } from "../own-options.ts";
@@ -259,7 +260,10 @@ export class KeyspaceService {
     if (entry === undefined) throw this.missing(name);
     for await (const page of this.pages.pages(entry, { start: 0, end: HASH_END })) {
       if (page === undefined) throw this.missing(name);
-      yield* page.keys as Key[];
+      for (let at = 0; at < page.keys.length; at += KEYS_PAGE) {
+        await turnDue();
+        yield* page.keys.slice(at, at + KEYS_PAGE) as Key[];
+      }
     }
   }
 

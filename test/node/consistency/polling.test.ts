@@ -2,9 +2,10 @@
  * A program may ask in a loop until something changes, or try again until something works: whatever it
  * calls, the event loop has its turn in between, without which no change would ever be heard of.
  */
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
 import { ANSWERS_AT_ONCE_MS_MAX, KEYS_PAGE } from "../../../ts/limits.ts";
+import { KeyPages } from "../../../ts/node/key-pages.ts";
 import { openLocks, openPresence } from "../../../ts/parts/index.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { newNode, openNode } from "../support/nodes.ts";
@@ -152,6 +153,12 @@ it("lets the event loop have its turn within a walk over many keys", async () =>
   const keyspace = await kv.registerKeyspace("k", counterModule, null, { maxShards: 1 });
   const count = 10 * KEYS_PAGE;
   await Promise.all(Array.from({ length: count }, (_, key) => keyspace.command(key, "add")));
+  const { from } = KeyPages.prototype;
+  using pages = vi.spyOn(KeyPages.prototype, "from");
+  // Also where they come in one long page.
+  pages.mockImplementation(function (this: KeyPages, entry, hash) {
+    return from.call(this, entry, hash, count);
+  });
   for (const walk of [keyspace.keys(), keyspace.watch({ present: true })]) {
     let [met, metAtTurn] = [0, count];
     for await (const _key of walk) {
