@@ -1,4 +1,5 @@
 /** A process that can start no further thread, as at the limit of its container. */
+import { delimiter } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
 import { freeAddresses } from "../node/support/cluster.ts";
@@ -8,10 +9,16 @@ import { FaultyNode } from "./support/faulty-node.ts";
 const LOAD = { keyspace: "counts", clients: 4, keys: 500, ballast: 60_000 };
 /** Threads without work have ended by then. */
 const IDLE_MS = 12_000;
+/** So much later the node has looked after its directory. */
+const CHECKED_MS = 4_000;
+/** The newest that is at hand: it starts no pool of threads to load modules. */
+const RUNTIME = process.env.RAFT_KV_TEST_NODES?.split(delimiter).at(-1) || process.execPath;
 
 async function alone(): Promise<FaultyNode> {
   const [address] = (await freeAddresses(1)) as [string];
-  return new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB" });
+  const node = new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB" });
+  node.runtime = RUNTIME;
+  return node;
 }
 
 describe.runIf(process.platform === "linux")("a node that can start no thread", () => {
@@ -20,6 +27,7 @@ describe.runIf(process.platform === "linux")("a node that can start no thread", 
     await beginCounting([node], { maxShards: 1 });
     await sleep(IDLE_MS);
     node.suffer("no threads");
+    await sleep(CHECKED_MS);
     await node.call("load", LOAD);
     await goesOn(node, 2 * LOAD.keys);
     const report = await node.call<LoadReport>("stopLoad");

@@ -3,19 +3,22 @@ import { execFileSync } from "node:child_process";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { ProcessNode } from "./cluster.ts";
-import { programPath, type Running, scratchDirectory, start } from "./programs.ts";
+import { programPath, type Running, scratchDirectory, startCommand } from "./programs.ts";
 
 type DiskFault = "stalled" | "slow" | "stuck" | "unreadable";
 type Fault = DiskFault | `${"slow" | "stuck" | "failing"} names` | "no threads";
 
 /** See the head of this file. */
 export class FaultyNode extends ProcessNode {
+  /** The Node.js that runs it. */
+  runtime: string = process.execPath;
   private readonly faults = scratchDirectory();
 
   protected override launch(options: string): Running {
     const library = join(this.faults, "system.so");
     execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-system.c"), "-ldl"]);
-    return start("cluster-node.mjs", [options], { LD_PRELOAD: library, FAULTS: this.faults });
+    const args = [programPath("cluster-node.mjs"), options];
+    return startCommand(this.runtime, args, { LD_PRELOAD: library, FAULTS: this.faults });
   }
 
   suffer(fault: Fault, files = ""): void {
