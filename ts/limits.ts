@@ -161,8 +161,9 @@ export const PARKED_BYTES_MAX = 4 * 1024 * 1024;
 export const LINE_BYTES_MAX: number = 2 * ARGUMENT_BYTES_MAX + 1024 * 1024;
 /** A line whose commands have brought so many bytes beside its value takes no further one. */
 export const LINE_FULL_BYTES: number = 1024 * 1024;
-/** Nor does one in which so many have failed: each takes the time of some ten others. */
+/** Nor does one in which so many have failed, each in the time of ten others: or so many for each millisecond that commits take, if that is more. */
 export const LINE_FAILURES_MAX = 64;
+export const LINE_FAILURES_PER_MS = 16;
 /**
  * Bytes of results and of calls of a hook that go along with a range, and of keys that go together while it is copied.
  * Nodes send 66 MiB at once.

@@ -12,6 +12,7 @@ import { notYet } from "../../ts/leader/told.ts";
 import {
   CROWD_ENTRIES_MAX,
   LINE_FAILURES_MAX,
+  LINE_FAILURES_PER_MS,
   LOGGING_BYTES_MIN,
   LOGGING_SPAN_MS,
 } from "../../ts/limits.ts";
@@ -102,22 +103,33 @@ it("takes the commands of a long queue twice at most, in their order, and says t
   expect(workedOff.mock.calls.length).toBeGreaterThanOrEqual(requests.length - 2);
 });
 
-it("has few commands fail in one line, and runs the others in their order behind it", () => {
+it("has few commands fail in one line, more while commits stay slow, and all in their order", () => {
   const told: string[] = [];
   const { lines, key } = linesOf([], told);
   const sender = new Senders().own(1, 1);
-  const requests = Array.from({ length: 6 * LINE_FAILURES_MAX }, (_, at) => at + 1);
+  const more = [1, 2].map((ms) => LINE_FAILURES_MAX + ms * LINE_FAILURES_PER_MS);
+  const expected = [
+    ...Array(1 + LINE_FAILURES_MAX / LINE_FAILURES_PER_MS).fill(LINE_FAILURES_MAX),
+    ...more,
+  ];
+  const requests = Array.from(
+    { length: 2 * expected.reduce((all, each) => all + each) },
+    (_, at) => at + 1,
+  );
   const fails = (request: number) => request % 2 === 0;
   for (const request of requests) {
     const call = callOf(sender, request);
     if (fails(request)) call.argument = -1;
     lines.take(key, call);
   }
-  for (const entry of [1, 2, 3]) {
+  const failures = expected.map((_, at) => {
+    const { length } = told;
     lines.flush();
-    lines.committed(entry, entry, entry - 1, new Map(), 0);
-    expect(told).toHaveLength(2 * entry * LINE_FAILURES_MAX);
-  }
+    vi.advanceTimersByTime(50);
+    lines.committed(at + 1, at + 1, at, new Map(), performance.now());
+    return (told.length - length) / 2;
+  });
+  expect(failures).toEqual(expected);
   expect(told).toEqual(requests.map((it) => `${it}: ${fails(it) ? "COMMAND_FAILED" : it}`));
 });
 

@@ -458,7 +458,8 @@ export class Lines {
     const { brought } = key;
     this.running.run(this.refresh(key), call);
     this.admission.ran(key, brought);
-    if (key.isFull || this.admission.hasMuchToWrite) key.isClosed = true;
+    const isFull = key.isFull || key.hasFailedMuch(this.written.commitMs);
+    if (isFull || this.admission.hasMuchToWrite) key.isClosed = true;
   }
 
   /** Writes one entry of the parts from a place on, and returns the place behind them. */

@@ -7,7 +7,7 @@
 import { writeIdentity } from "../codec/key.ts";
 import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
-import { LINE_FAILURES_MAX, LINE_FULL_BYTES } from "../limits.ts";
+import { LINE_FAILURES_MAX, LINE_FAILURES_PER_MS, LINE_FULL_BYTES } from "../limits.ts";
 import { Awaited } from "./awaited.ts";
 import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
@@ -120,8 +120,13 @@ export class LiveKey extends ParticularKey {
 
   /** Is the line to take no further command? */
   get isFull(): boolean {
-    const isLong = this.count >= this.countMax || this.failures >= LINE_FAILURES_MAX;
-    return isLong || this.brought > LINE_FULL_BYTES;
+    return this.brought > LINE_FULL_BYTES || this.count >= this.countMax;
+  }
+
+  /** Is it for those that have failed, where the next line would wait for so many milliseconds? */
+  hasFailedMuch(commitMs: number): boolean {
+    const { failures } = this;
+    return failures >= LINE_FAILURES_MAX && failures >= commitMs * LINE_FAILURES_PER_MS;
   }
 
   /** Has the life ended by a time of the value that the next command would run on? */

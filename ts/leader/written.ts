@@ -22,6 +22,7 @@ export class WrittenEntry {
   /** In which round of the node's crowd it was written. */
   readonly round: number;
   readonly bytes: number;
+  readonly since: number = performance.now();
   /** To be called once all that it brought has been told of. */
   onTold: (() => void) | null = null;
 
@@ -52,6 +53,8 @@ export class Written {
   private answered = 0;
   /** Of all that there ever were. */
   bytes = 0;
+  /** How long they have lately been on their way. It grows by a millisecond at most with each: one that is slow says little. */
+  commitMs = 0;
 
   /** How many there are. */
   get size(): number {
@@ -85,7 +88,9 @@ export class Written {
     this.answered++;
     const at = this.placeOf(number);
     if (at < 0) return NOTHING;
-    return (at === 0 ? this.entries.shift() : this.entries.splice(at, 1)[0]) as WrittenEntry;
+    const entry = (at === 0 ? this.entries.shift() : this.entries.splice(at, 1)[0]) as WrittenEntry;
+    this.commitMs = Math.min(performance.now() - entry.since, this.commitMs + 1);
+    return entry;
   }
 
   /** One was not applied, or nobody knows. */
