@@ -4,7 +4,7 @@ import type { Store } from "./contenders/raft-kv.ts";
 import type { Operation } from "./loop.ts";
 
 type Change = { fill: number } | { entry: number; text: string; throws: boolean };
-export type Maps = Keyspace<string, Change, number, null, number>;
+type Maps = Keyspace<string, Change, number, null, number>;
 
 export const TEXT_BYTES = 64;
 /** Entries of a Map of 1 KiB, which are those that change, and of one of 100 KiB. */

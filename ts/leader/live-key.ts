@@ -123,7 +123,7 @@ export class LiveKey extends ParticularKey {
     return this.brought > LINE_FULL_BYTES || this.count >= this.countMax;
   }
 
-  /** Is it for those that have failed, where the next line would wait for so many milliseconds? */
+  /** Have so many of its commands failed that the line is to take no further one, where a commit takes so long? */
   hasFailedMuch(commitMs: number): boolean {
     const { failures } = this;
     return failures >= LINE_FAILURES_MAX && failures >= commitMs * LINE_FAILURES_PER_MS;
