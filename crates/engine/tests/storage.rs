@@ -243,61 +243,65 @@ async fn pieces_wait_within_bounds_and_the_host_is_told_to_go_on() {
 
 #[tokio::test]
 async fn a_storage_that_fails_ends_leases_and_refuses_everything() {
-    let disk = SimulatedDisk::new();
-    let node = Node::open(EngineOptions::new(
-        Location::Simulated(disk.clone()),
-        "test",
-    ));
-    let mut slots = Vec::new();
-    for group in 2..10 {
-        slots.push(node.engine.create_group(group, Bytes::new()).await.unwrap());
-    }
-    node.host.wait("leases", |_| {
-        slots.iter().all(|slot| node.lease(*slot) != 0)
-    });
-    disk.fail_writes_after(20, true);
-    let mut taken = Vec::new();
-    for request in 0.. {
-        let group = 2 + request % 8;
-        match node.engine.submit(&frame(group, request, 1, 100), 0) {
-            Ok(()) => taken.push(u64::from(request)),
-            Err(error) => {
-                assert_eq!(error.code(), "STORAGE_FULL");
-                break;
-            }
+    // The write that fails may be one that no command waits for.
+    for _ in 0..20 {
+        let disk = SimulatedDisk::new();
+        let options = || EngineOptions::new(Location::Simulated(disk.clone()), "test");
+        let node = Node::open(options());
+        let mut slots = Vec::new();
+        for group in 2..10 {
+            slots.push(node.engine.create_group(group, Bytes::new()).await.unwrap());
         }
-        // Without a pause: some are to be under way at every moment.
-        tokio::task::yield_now().await;
+        node.host.wait("leases", |_| {
+            slots.iter().all(|slot| node.lease(*slot) != 0)
+        });
+        disk.fail_writes_after(20, true);
+        let mut taken = Vec::new();
+        for request in 0.. {
+            let group = 2 + request % 8;
+            match node.engine.submit(&frame(group, request, 1, 100), 0) {
+                Ok(()) => taken.push(u64::from(request)),
+                Err(error) => {
+                    assert_eq!(error.code(), "STORAGE_FULL");
+                    break;
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        node.host
+            .wait("the failure", |view| view.storage_failed.len() == 1);
+        assert!(slots.iter().all(|slot| node.lease(*slot) == 0), "no leases");
+        assert_eq!(node.host.view().storage_failed[0].0, 1, "the disk is full");
+        node.host.wait("all settled", |view| {
+            let given: usize = (2..10).map(|group| view.requests(group).len()).sum();
+            given + view.refusals.len() >= taken.len()
+        });
+        let given = Vec::from_iter((2..10).map(|group| node.host.view().requests(group)));
+        let mut settled = given.concat();
+        let refusals = node.host.view().refusals.clone();
+        assert!(
+            refusals.iter().all(|refusal| refusal.reason == 3),
+            "{refusals:?}"
+        );
+        settled.extend(refusals.iter().map(|refusal| refusal.request));
+        settled.sort_unstable();
+        assert_eq!(settled, taken, "each once");
+        let created = node.engine.create_group(20, Bytes::new()).await;
+        assert_eq!(created.unwrap_err().code(), "STORAGE_FULL");
+        assert!(node.engine.close().await.is_err());
+
+        disk.crash(0, 0);
+        let node = Node::open(options());
+        for (group, given) in (2..10).zip(given) {
+            node.engine.open_group(group).await.unwrap();
+            node.host.wait("its log", |view| is_ready(view, group));
+            assert!(node.host.view().requests(group).starts_with(&given));
+        }
+        if !refusals.is_empty() {
+            return;
+        }
     }
-    node.host
-        .wait("the failure", |view| view.storage_failed.len() == 1);
-    assert!(slots.iter().all(|slot| node.lease(*slot) == 0), "no leases");
-    assert_eq!(node.host.view().storage_failed[0].0, 1, "the disk is full");
-    node.host.wait("all settled", |view| {
-        let given: usize = (2..10).map(|group| view.requests(group).len()).sum();
-        given + view.refusals.len() >= taken.len()
-    });
-    let mut settled: Vec<u64> = Vec::new();
-    for group in 2..10 {
-        settled.extend(node.host.view().requests(group));
-    }
-    let refusals = node.host.view().refusals.clone();
-    assert!(
-        !refusals.is_empty() && refusals.iter().all(|refusal| refusal.reason == 3),
-        "{refusals:?}"
-    );
-    settled.extend(refusals.iter().map(|refusal| refusal.request));
-    settled.sort_unstable();
-    assert_eq!(settled, taken, "each once");
-    assert_eq!(
-        node.engine
-            .create_group(20, Bytes::new())
-            .await
-            .unwrap_err()
-            .code(),
-        "STORAGE_FULL"
-    );
-    assert!(node.engine.close().await.is_err());
+    panic!("no command was ever under way");
 }
 
 #[tokio::test]
