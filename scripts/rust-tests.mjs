@@ -50,7 +50,9 @@ export async function testRust(crate) {
       if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
       if (code === 0) continue;
       console.log(`${basename(folder)}: ${name}\n${output}${errors}`);
-      count.failed.push(`${basename(folder)}: ${name}`);
+      // The test's own thread has its name: others may panic because it tells them to.
+      const panic = `${output}${errors}`.split(`thread '${name}'`)[1]?.split("\n", 4) ?? [];
+      count.failed.push([`${basename(folder)}: ${name}`, ...panic].join("\n  "));
     }
   };
   await Promise.all(Array.from({ length: AT_ONCE }, work));
