@@ -1,10 +1,11 @@
 /** A process that can start no further thread, as at the limit of its container. */
-import { delimiter } from "node:path";
+import { delimiter, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { beginCounting, checkCounts, goesOn, type LoadReport } from "./support/cluster.ts";
 import { FaultyNode } from "./support/faulty-node.ts";
+import { scratchDirectory } from "./support/programs.ts";
 
 const LOAD = { keyspace: "counts", clients: 4, keys: 500, ballast: 60_000 };
 /** Threads without work have ended by then. */
@@ -14,9 +15,9 @@ const CHECKED_MS = 4_000;
 /** The newest that is at hand: it starts no pool of threads to load modules. */
 const RUNTIME = process.env.RAFT_KV_TEST_NODES?.split(delimiter).at(-1) || process.execPath;
 
-async function alone(): Promise<FaultyNode> {
+async function alone(options: object = {}): Promise<FaultyNode> {
   const [address] = (await freeAddresses(1)) as [string];
-  const node = new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB" });
+  const node = new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB", ...options });
   node.runtime = RUNTIME;
   return node;
 }
@@ -35,6 +36,14 @@ describe.runIf(process.platform === "linux")("a node that can start no thread", 
     expect(checkCounts(await node.call("counts", "counts", LOAD.keys), report)).toEqual([]);
     await node.call("open", "others", { maxShards: 1 });
     await node.call("close");
+  });
+
+  it("makes a backup of what it has in memory alone", async () => {
+    const node = await alone({ dataDir: ":memory:" });
+    await beginCounting([node], { maxShards: 1 });
+    node.suffer("no threads");
+    const backup = await node.call("admin", "backup", join(scratchDirectory(), "backup"));
+    expect(backup).toMatchObject({ keyspaces: [{ name: "counts" }] });
   });
 
   it("says so where it is to be activated, and can be later", async () => {

@@ -53,8 +53,7 @@ export class DiskChecks {
     const message =
       `the data directory ${dataDir} was deleted, moved or replaced: the next start will not find what this node ` +
       "stores. Unless other nodes have it, make a backup before the process ends";
-    // The first look comes at once: it may start Node.js's pool of threads, which ends a process that can start none by then.
-    do {
+    while (await this.goesOnAfter(replicaCheckInterval)) {
       const isGone = await stat(path).then(
         ({ ino }) => ino !== own,
         ({ code }) => code === "ENOENT",
@@ -62,7 +61,7 @@ export class DiskChecks {
       const isNews = isGone && this.problems.length === 0 && this.core.isOpen;
       this.problems = isGone ? [message] : [];
       if (isNews) this.core.tell(new RaftKVError("DATA_CORRUPTED", message));
-    } while (await this.goesOnAfter(replicaCheckInterval));
+    }
   }
 
   private async goesOnAfter(ms: number): Promise<boolean> {

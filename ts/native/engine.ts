@@ -2,6 +2,7 @@
  * The native engine with its types, as the rest of ts/ uses it. It adds to the addon that errors
  * are `RaftKVError`s, that events leave the event loop its turns, and that closing delivers the last ones.
  */
+import { randomBytes } from "node:crypto";
 import { RaftKVError } from "../errors.ts";
 import { CLOSE_PULL_MS_MAX, DRAIN_BYTES_MAX, EVENT_QUEUE_BYTES_MAX } from "../limits.ts";
 import { type Binding, loadBinding } from "./binding.ts";
@@ -61,7 +62,13 @@ export async function openEngine(
     ),
   );
   delivery.attach(native);
+  startThreadPool();
   return new OpenEngine(native, delivery);
+}
+
+/** Node.js starts its pool of threads with the first work for it, and ends a process that can start none by then. */
+function startThreadPool(): void {
+  randomBytes(1, () => undefined);
 }
 
 class OpenEngine extends KeyCalls implements TestableEngine {
