@@ -26,10 +26,10 @@ function copyOf({ bytes }: EventBytes): EventBytes {
 }
 
 /** Three nodes with a shard of numbers, and the number of its group. */
-async function startNumbers() {
+async function startNumbers(module: ValuePerKey = numbers) {
   const { nodes } = await startCluster(3, {});
   await Promise.all(nodes.map((node) => node.kv.init()));
-  for (const node of nodes) await node.kv.openKeyspace("kv", numbers, null, { maxShards: 1 });
+  for (const node of nodes) await node.kv.openKeyspace("kv", module, null, { maxShards: 1 });
   await inPlace(nodes);
   const group = coreOf(nodes[0] as RaftKVNode).group("kv_0")?.id as number;
   return { nodes, group };
@@ -80,6 +80,27 @@ it("keep their order when another node leads already, whichever way they go", as
   const second = former.kv.command("kv", 1, 4, { timeout: 5_000 });
   expect(leads(former)).toBe(true);
   expect(await Promise.all([first, second])).toEqual([2, 3]);
+});
+
+it("stay on their key where the function has written over its bytes", async () => {
+  const module: ValuePerKey<number, Uint8Array, number, null, null, number> = {
+    command: (_before, _size, key, value) => {
+      if (value === 2) key.reverse();
+      return [null, 1, value, 1];
+    },
+    query: (value) => [value, 1],
+  };
+  const { nodes, group } = await startNumbers(module);
+  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
+  await eventually("one to lead", () => nodes.some(leads));
+  const former = nodes.find(leads) as RaftKVNode;
+  const next = nodes.find((node) => node !== former) as RaftKVNode;
+  await former.kv.command("kv", Uint8Array.of(1, 2), 1);
+  void coreOf(former).engine.transferLeader(group, coreOf(next).nodeId);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+  await former.kv.command("kv", Uint8Array.of(1, 2), 2);
+  expect(await next.kv.query("kv", Uint8Array.of(2, 1), null)).toBeUndefined();
+  expect(await next.kv.query("kv", Uint8Array.of(1, 2), null)).toBe(2);
 });
 
 it("are told to the hook when they came before the node led", async () => {

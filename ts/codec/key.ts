@@ -59,6 +59,22 @@ export function copyKey(key: unknown): Key {
   return readKey(new Reader(writer.bytes));
 }
 
+/** A key as a program's function gets it. Bytes cannot be frozen: with some it is a copy, for the function may write over them. */
+export function keyToHand(key: unknown): unknown {
+  if (typeof key !== "object") return key;
+  if (key instanceof Uint8Array) return new Uint8Array(key);
+  return hasBytes(key) ? Object.freeze((key as readonly Key[]).map(keyToHand)) : key;
+}
+
+function hasBytes(key: unknown): boolean {
+  if (!Array.isArray(key)) return key instanceof Uint8Array;
+  // It is frozen, and V8 has no quick `some` for such.
+  for (let at = 0; at < key.length; at++) {
+    if (typeof key[at] === "object" && hasBytes(key[at])) return true;
+  }
+  return false;
+}
+
 /**
  * Are these the bytes of a key that is a short text of single-byte characters? For others this says
  * no, whatever the bytes are.

@@ -12,6 +12,7 @@ import {
   HAS_METHODS,
   isPrimitive,
 } from "../codec/index.ts";
+import { keyToHand } from "../codec/key.ts";
 import { Malformed } from "../machine/data-machine.ts";
 import type { EntryContext, Result } from "../machine/machine.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -160,7 +161,8 @@ export class CommandRunner {
     let cause: unknown;
     let isCalling = true;
     try {
-      const outcome: unknown = this.module.command(previous, size, key, argument, context);
+      const given = keyToHand(key);
+      const outcome: unknown = this.module.command(previous, size, given, argument, context);
       isCalling = false;
       fault = this.take(outcome, previous) ?? this.takeEnd();
       if (fault === null && context.areAlarmsGiven) fault = this.takeAlarms();

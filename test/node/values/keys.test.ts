@@ -1,11 +1,11 @@
 /** Two keys are equal when they are equal in type and value, and only then. */
 import { deepStrictEqual } from "node:assert";
 import { expect, it } from "vitest";
-import type { Key } from "../../../ts/index.ts";
+import type { Key, LeaderHook, ValuePerKey } from "../../../ts/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
-import { collect, shardsServing } from "../support/waiting.ts";
+import { collect, eventually, shardsServing } from "../support/waiting.ts";
 
 const bytes = (...all: number[]) => new Uint8Array(all);
 
@@ -65,6 +65,43 @@ it("finds a key again by any equal one", async () => {
   }
   expect(await kv.listKeysInShard("k_0")).toEqual([]);
 });
+
+it.each([[bytes(1, 2)], [["user", [bytes(1, 2)]]]])(
+  "gives each function the key %j, whatever others have written over its bytes",
+  async (key) => {
+    const seen: [by: string, key: unknown][] = [];
+    const spoil = (by: string, given: unknown) => {
+      seen.push([by, structuredClone(given)]);
+      ([given].flat(3).at(-1) as Uint8Array).fill(0);
+    };
+    const module: ValuePerKey = {
+      command: (_before, _size, given, ends, context) => {
+        spoil("command", given);
+        if (ends) context.alarms = { soon: context.now + 1 };
+        return [null, 1, "value", 1];
+      },
+      query: (_value, _size, given) => [spoil("query", given), 1],
+      alarm: (value, _size, given, _name, context) => {
+        context.endsAt = context.now + 1;
+        return [spoil("alarm", given), 1, value, 1];
+      },
+    };
+    const hook: LeaderHook = {
+      onCommandCommitted: (_before, _size, given) => spoil("committed", given),
+      onQueryAnswered: (_value, _size, given) => spoil("answered", given),
+      onAlarm: (_before, _size, given) => spoil("rang", given),
+      onValueExpired: (_value, _size, given) => spoil("expired", given),
+    };
+    const { kv } = await openNode();
+    const keyspace = await kv.openKeyspace("k", module, hook, { maxShards: 1 });
+    await keyspace.command(key, false);
+    await keyspace.query(key, null);
+    await keyspace.command(key, true);
+    await eventually("its life to end", () => seen.at(-1)?.[0] === "expired");
+    const order = "command committed query answered command committed alarm rang expired";
+    expect(seen).toEqual(order.split(" ").map((by) => [by, key]));
+  },
+);
 
 it("refuses what is no key, also within arrays", async () => {
   const { kv } = await openNode();
