@@ -16,8 +16,8 @@ const rowsOf = (): Row[] => Array.from({ length: ROWS }, () => ({ count: 0 }));
 
 /** Counts in a row that is chosen of a Map. */
 function inMap(choose: (rows: Map<number, Row>, turn: number) => Row | undefined) {
-  return (rows = new Map(rowsOf().entries()), turn: number): unknown => {
-    (choose(rows, turn % ROWS) as Row).count++;
+  return (rows = new Map(rowsOf().entries()), turn: number, by: number): unknown => {
+    (choose(rows, turn % ROWS) as Row).count += by;
     return rows;
   };
 }
@@ -28,17 +28,21 @@ const CHANGES = {
   "an entry of a Map": inMap((rows, at) => rows.get(at)),
   "its first one": inMap((rows) => rows.values().next().value),
   "a walk over all": inMap((rows, at) => [...rows.values()][at]),
-  "an item of an array": (rows = rowsOf(), turn: number) => {
-    (rows[turn % ROWS] as Row).count++;
+  "an item of an array": (rows = rowsOf(), turn: number, by: number) => {
+    (rows[turn % ROWS] as Row).count += by;
     return rows;
   },
 };
 
 type Form = keyof typeof CHANGES;
 
-const forms: ValuePerKey<unknown, Form, number, null, null, string> = {
-  command: (before, _size, form, turn) => [null, 1, CHANGES[form](before as never, turn), 1],
-  query: (value) => [typeof value, 1],
+const forms: ValuePerKey<unknown, Form, number, null, number | null, string> = {
+  command: (before, _size, form, turn) => [null, 1, CHANGES[form](before as never, turn, 1), 1],
+  query(value, _size, form, failingTurn) {
+    if (failingTurn === null) return [typeof value, 1];
+    CHANGES[form](value as never, failingTurn, 0);
+    throw new Error("on purpose");
+  },
 };
 
 export const largeValues: Workload = {
@@ -58,6 +62,8 @@ export const largeValues: Workload = {
       "stale query": (form) => () => kv.query("forms", form, null, STALE),
       "both in turn": (form) => (turn) =>
         kv.command("forms", form, turn).then(() => kv.query("forms", form, null, STALE)),
+      "stale query that throws": (form) => (turn) =>
+        kv.query("forms", form, turn, STALE).catch(() => undefined),
     };
     const cases: Case[] = [];
     for (const [what, operationOf] of Object.entries(calls)) {

@@ -72,13 +72,17 @@ function play(before: Board | undefined, move: Move, times: Times): [string, Boa
   return [met, board];
 }
 
-const boards: ValuePerKey<Board, number, Move, string, null, Board> = {
+const boards: ValuePerKey<Board, number, Move, string, Move | null, Board> = {
   command(before, _size, _key, move, context) {
     const [met, board] = play(before, move, context);
     context.unchanged = isIdle(move);
     return [met, 1, board, 1];
   },
-  query: (board) => [board, 1],
+  query(board, _size, _key, move) {
+    if (move === null) return [board, 1];
+    play(board, move, { endsAt: undefined, alarms: undefined });
+    return fail();
+  },
   alarm: (board) => ["", 1, board, 1],
 };
 
@@ -108,12 +112,18 @@ const act = fc.oneof(
   fc.constantFrom(...Object.keys(ACTS)),
 );
 const move = fc.array(fc.tuple(act, fc.nat(9)), { minLength: 1, maxLength: 3 });
-const call = fc.record({ move, hasId: fc.constantFrom(false, false, false, true) });
+/** `asked`: what a query before the command does to the value, and fails then. */
+const call = fc.record({
+  move,
+  hasId: fc.constantFrom(false, false, false, true),
+  asked: fc.option(move, { freq: 2 }),
+});
 const bursts = fc.array(fc.array(call, { minLength: 1, maxLength: 8 }), { maxLength: 6 });
 
 const callOf = (...acts: string[]) => ({
   move: acts.map((name): [string, number] => [name, 1]),
   hasId: false,
+  asked: null,
 });
 /** The last one fails only on what the one before it must not leave. */
 const FAILS_BEHIND_SPOILED = [
@@ -167,11 +177,12 @@ it.each([
         states.push(listed(model.board));
         return met;
       });
-      const outcomes = burst.map(({ move, hasId }) =>
-        keyspace
+      const outcomes = burst.map(({ move, hasId, asked }) => {
+        if (asked !== null) keyspace.query(key, asked).catch(() => undefined);
+        return keyspace
           .command(key, move, hasId ? { id: `${id++}` } : undefined)
-          .catch(({ code }) => code),
-      );
+          .catch(({ code }) => code);
+      });
       expect(states).toContainEqual(listed(await keyspace.query(key, null)));
       expect(await Promise.all(outcomes)).toEqual(expected);
       expect(listed(await keyspace.query(key, null))).toEqual(states.at(-1));

@@ -36,6 +36,7 @@ import { Finding } from "./finding.ts";
 import { Interests } from "./interests.ts";
 import { LastingArguments } from "./lasting-arguments.ts";
 import { Leadership } from "./leadership.ts";
+import { lend } from "./lending.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
 import { LiveKeys } from "./live-keys.ts";
@@ -369,6 +370,16 @@ export class LedShard extends KeptMachine implements HostedShard {
     key.isInUse = true;
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
+    if (typeof found.value === "object") return this.answerLent(key, found, argument);
+    return this.answerFrom(key, found, argument);
+  }
+
+  /** By itself: what its callback captures would be allocated for every query otherwise. */
+  private answerLent(key: LiveKey, found: CommittedKey, argument: unknown): unknown {
+    return lend(this.engine, key, () => this.answerFrom(key, found, argument));
+  }
+
+  private answerFrom(key: LiveKey, found: CommittedKey, argument: unknown): unknown {
     const { keyspace, module, observer, context, expiry } = this;
     if (found.ends !== 0 || expiry !== null || isAskedWithin()) {
       return this.answerMortal(key, argument);
@@ -413,11 +424,11 @@ export class LedShard extends KeptMachine implements HostedShard {
     return reading === null ? beingMoved() : new KeptEntries(reading, from);
   }
 
-  /** The value of a consensus group's key as it is committed. */
-  valueOfOnlyKey(): unknown {
-    const key = this.onlyKey as LiveKey;
-    if (this.known !== null) return this.committed(this.keys.known(key)).value;
-    return this.finding.asFollower(key, true)?.value;
+  /** A consensus group's key, and its value as it is committed. */
+  findOnlyKey(): { readonly key: LiveKey; readonly value: unknown } | undefined {
+    const sought = this.onlyKey as LiveKey;
+    const key = this.known ? this.keys.known(sought) : this.finding.asFollower(sought, true);
+    return key ? { key, value: this.committed(key).value } : undefined;
   }
 
   answerMissing(): undefined {

@@ -10,7 +10,7 @@ import { toKeep } from "../codec/text.ts";
 import { decodeValue } from "../codec/value.ts";
 import { hasBytes, Writer } from "../codec/writer.ts";
 import { PARTED_MAP_ENTRIES_MIN, PARTED_MAPS_MAX, PARTED_REST_BYTES_MAX } from "../limits.ts";
-import { isObject, WatchedMap } from "./watched-map.ts";
+import { isObject, type Loan, WatchedMap } from "./watched-map.ts";
 import { decodedWeight } from "./weight.ts";
 
 /** A piece by its number; `null`: there is none any more. */
@@ -287,6 +287,33 @@ export class PartedValue {
     }
     this.readRest();
     return this.root;
+  }
+
+  /** Makes anew what stands around the Maps, behind a query that has failed. `false`: an entry may be another than the engine has. */
+  mend({ entries }: Loan): boolean {
+    try {
+      if (entries === null || !this.areStored(entries)) return false;
+    } catch {
+      // What cannot be encoded was not there before.
+      return false;
+    }
+    this.readRest();
+    return true;
+  }
+
+  private areStored(entries: readonly [WatchedMap, unknown][]): boolean {
+    const numbers: number[] = [];
+    for (const [map, key] of entries) {
+      const [at, entry] = [this.maps.indexOf(map), WatchedMap.notesOf(map).numberOf(key)];
+      if (at < 0 || entry === undefined) return false;
+      numbers.push(numberOfEntry(at, entry));
+    }
+    const stored = numbers.length === 0 ? [] : this.stored(numbers);
+    return entries.every(([map, key], at) => {
+      scratch.reset();
+      new PartsEncoding().writeEntry(scratch, key, Map.prototype.get.call(map, key), 0);
+      return hasBytes(scratch, stored[at] ?? new Uint8Array(0));
+    });
   }
 
   /** The engine has all changes. `follower`: the same value as it was before them. */

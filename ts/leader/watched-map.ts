@@ -4,6 +4,37 @@
  */
 import { toKeep } from "../codec/text.ts";
 
+/** Beyond so many entries that a query was given, none is noted. */
+const LENT_MAX = 16;
+
+/** That of the query that runs. */
+let loan: Loan | null = null;
+
+/** What a query was given of such Maps. */
+export class Loan {
+  /** The entries that have objects; `null`: it may have changed any. */
+  entries: [map: WatchedMap, key: unknown][] | null = [];
+
+  /** Takes notes while a query runs. */
+  during<T>(query: () => T): T {
+    const outer = loan;
+    loan = this;
+    try {
+      return query();
+    } finally {
+      loan = outer;
+    }
+  }
+
+  add(map: WatchedMap, key: unknown): void {
+    if (this.entries !== null && this.entries.push([map, key]) > LENT_MAX) this.addAll();
+  }
+
+  addAll(): void {
+    this.entries = null;
+  }
+}
+
 /** What is known of a Map's entries. */
 export class MapNotes {
   /** Each entry by its key. Numbers rise in the order of the entries. */
@@ -12,7 +43,7 @@ export class MapNotes {
   readonly touched = new Map<unknown, number | undefined>();
   /** Are all with an object among them? Then a further walk has nothing to note. */
   isWalked = false;
-  /** Does a command run? Queries are given objects as well, and change none. */
+  /** Does a command run? Queries are given objects as well: see `Loan`. */
   isWatching = false;
   /** May an entry have an object as its value? */
   hasObjects = false;
@@ -29,6 +60,13 @@ export class MapNotes {
     for (const [key, number] of this.numbers) this.byNumbers.set(number, key);
     this.numbers.clear();
     return this.byNumbers;
+  }
+
+  /** The number of an entry, wherever that stands. */
+  numberOf(key: unknown): number | undefined {
+    if (this.byNumbers === null) return this.numbers.get(key);
+    for (const [number, each] of this.byNumbers) if (each === key) return number;
+    return undefined;
   }
 
   /** A function gets the value of an entry. */
@@ -49,6 +87,7 @@ export class MapNotes {
   }
 
   touch(key: unknown): void {
+    loan?.addAll();
     if (!this.touched.has(key)) this.touched.set(key, this.numbers.get(key));
   }
 }
@@ -98,6 +137,7 @@ export class WatchedMap extends Map<unknown, unknown> {
   override get(key: unknown): unknown {
     const value = super.get(key);
     this.#notes.given(key, value);
+    if (isObject(value)) loan?.add(this, key);
     return value;
   }
 
@@ -128,17 +168,17 @@ export class WatchedMap extends Map<unknown, unknown> {
     callback: (value: unknown, key: unknown, map: Map<unknown, unknown>) => void,
     self?: unknown,
   ): void {
-    if (this.#isWalkNoted) this.#notes.givenAll(super.entries());
+    if (this.#beginWalk()) this.#notes.givenAll(super.entries());
     super.forEach(callback, self);
   }
 
   override entries(): MapIterator<[unknown, unknown]> {
-    if (!this.#isWalkNoted) return super.entries();
+    if (!this.#beginWalk()) return super.entries();
     return walk(this, (entry) => entry);
   }
 
   override values(): MapIterator<unknown> {
-    if (!this.#isWalkNoted) return super.values();
+    if (!this.#beginWalk()) return super.values();
     return walk(this, (entry) => entry[1]);
   }
 
@@ -146,7 +186,9 @@ export class WatchedMap extends Map<unknown, unknown> {
     return this.entries();
   }
 
-  get #isWalkNoted(): boolean {
+  /** Whether it is to note each entry. */
+  #beginWalk(): boolean {
+    loan?.addAll();
     const { isWatching, hasObjects, isWalked } = this.#notes;
     return isWatching && hasObjects && !isWalked;
   }

@@ -7,11 +7,13 @@ import { callGroupHook, type GroupEvent } from "../core/group-news.ts";
 import { watchHook } from "../core/hook-failures.ts";
 import type { ProgramMachine } from "../core/hooked-machine.ts";
 import { LedShard } from "../leader/led-shard.ts";
+import { lend } from "../leader/lending.ts";
 import type { LeaderPlace } from "../leader/place.ts";
 import { checkedOutcome, firstState } from "../machine/data-machine.ts";
 import type { DataHook, DataModule } from "../machine/data-module.ts";
 import { type EventBytes, KeptMachine, type SessionId } from "../machine/kept-machine.ts";
 import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
+import type { NativeEngine } from "../native/engine-types.ts";
 import { answerQuery } from "../shard/answer.ts";
 import { describeThrown } from "../shard/describe.ts";
 import type { ValuePerKey } from "../shard/module.ts";
@@ -36,6 +38,7 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
 {
   private readonly name: string;
   private readonly shard: LedShard;
+  private readonly engine: NativeEngine;
   private readonly hookFailed: (error: unknown) => void;
   private module: DataModule<State, Arg, Ret, QArg, QRet>;
   hook: DataHook<State, Arg, Ret, QArg, QRet> | undefined;
@@ -46,6 +49,7 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
     super();
     const { name, group, module, hook, place, hookFailed } = options;
     this.name = name;
+    this.engine = place.engine;
     this.module = module;
     this.hook = hook;
     this.hookFailed = hookFailed;
@@ -74,15 +78,17 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
   hear(event: GroupEvent, ...node: string[]): void {
     const { hook, hookFailed, shard } = this;
     if (hook === undefined || shard.isClosed) return;
-    callGroupHook(hook, event, () => this.stateOf(shard.valueOfOnlyKey()), node, hookFailed);
+    callGroupHook(hook, event, () => this.stateOf(shard.findOnlyKey()?.value), node, hookFailed);
   }
 
   query(request: Uint8Array): Result {
     const { shard, module, code, name } = this;
+    let found: ReturnType<LedShard["findOnlyKey"]>;
     let value: unknown;
     let argument: unknown;
     try {
-      value = shard.valueOfOnlyKey();
+      found = shard.findOnlyKey();
+      value = found?.value;
       if (value === undefined && shard.isClosed) throw new Error("the group is being closed");
       value ??= [firstState(module)];
       argument = decodeValue(request);
@@ -90,7 +96,8 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
       return new Refusal("QUERY_FAILED", `the query cannot begin: ${describeThrown(thrown)}`);
     }
     const entry = { key: undefined, value, size: 0 };
-    const answer = answerQuery(name, code, shard, entry, argument, shard.observer);
+    const query = () => answerQuery(name, code, shard, entry, argument, shard.observer);
+    const answer = found === undefined ? query() : lend(this.engine, found.key, query);
     if (answer instanceof Refusal || isPrimitive(answer)) return answer as Result;
     return new EncodedResult(encodeValue(answer));
   }
