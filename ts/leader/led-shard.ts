@@ -36,7 +36,7 @@ import { Finding } from "./finding.ts";
 import { Interests } from "./interests.ts";
 import { LastingArguments } from "./lasting-arguments.ts";
 import { Leadership } from "./leadership.ts";
-import { lend } from "./lending.ts";
+import { lend, returned } from "./lending.ts";
 import type { LiveHeap } from "./live-heap.ts";
 import { LiveKey } from "./live-key.ts";
 import { LiveKeys } from "./live-keys.ts";
@@ -370,8 +370,9 @@ export class LedShard extends KeptMachine implements HostedShard {
     key.isInUse = true;
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
-    if (typeof found.value === "object") return this.answerLent(key, found, argument);
-    return this.answerFrom(key, found, argument);
+    if (typeof found.value !== "object") return this.answerFrom(key, found, argument);
+    if ((key.former ?? key).parts !== null) return this.answerLent(key, found, argument);
+    return returned(this.engine, key, this.answerFrom(key, found, argument));
   }
 
   /** By itself: what its callback captures would be allocated for every query otherwise. */

@@ -8,19 +8,29 @@ import { readCommitted } from "./committed.ts";
 import type { LiveKey } from "./live-key.ts";
 import { Loan } from "./watched-map.ts";
 
-/** Runs a query on a key's committed value, which is an object. */
+/** Runs a query on a key's committed value, and notes what it is given. */
 export function lend(engine: NativeEngine, key: LiveKey, query: () => unknown): unknown {
   const loan = new Loan();
-  const answer = loan.during(query);
-  if (answer instanceof Refusal && answer.code === "QUERY_FAILED") takeBack(engine, key, loan);
+  return returned(engine, key, loan.during(query), loan);
+}
+
+/** Gives the answer of a query on a key's committed value. Without notes it may have changed anything. */
+export function returned(
+  engine: NativeEngine,
+  key: LiveKey,
+  answer: unknown,
+  loan?: Loan,
+): unknown {
+  if (answer instanceof Refusal && answer.code === "QUERY_FAILED")
+    takeBack(engine, key, loan?.entries ?? null);
   return answer;
 }
 
-function takeBack(engine: NativeEngine, key: LiveKey, loan: Loan): void {
+function takeBack(engine: NativeEngine, key: LiveKey, lent: Loan["entries"]): void {
   const { former, parts } = key;
   if (key.first !== null) {
-    key.former = former?.parts?.mend(loan) ? { ...former, value: former.parts.root } : null;
-  } else if (parts?.mend(loan)) {
+    key.former = former?.parts?.mend(lent) ? { ...former, value: former.parts.root } : null;
+  } else if (parts?.mend(lent)) {
     key.value = parts.root;
   } else if (key.isIdle) {
     key.unload();

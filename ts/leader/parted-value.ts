@@ -290,7 +290,7 @@ export class PartedValue {
   }
 
   /** Makes anew what stands around the Maps, behind a query that has failed. `false`: an entry may be another than the engine has. */
-  mend({ entries }: Loan): boolean {
+  mend(entries: Loan["entries"]): boolean {
     try {
       if (entries === null || !this.areStored(entries)) return false;
     } catch {
