@@ -59,20 +59,18 @@ export function copyKey(key: unknown): Key {
   return readKey(new Reader(writer.bytes));
 }
 
-/** A key as a program's function gets it. Bytes cannot be frozen: with some it is a copy, for the function may write over them. */
-export function keyToHand(key: unknown): unknown {
-  if (typeof key !== "object") return key;
-  if (key instanceof Uint8Array) return new Uint8Array(key);
-  return hasBytes(key) ? Object.freeze((key as readonly Key[]).map(keyToHand)) : key;
+/** Is a key a byte array, or has it one? Such cannot be frozen. */
+export function hasByteArray(key: unknown): boolean {
+  if (typeof key !== "object") return false;
+  return !Array.isArray(key) || key.some(hasByteArray);
 }
 
-function hasBytes(key: unknown): boolean {
-  if (!Array.isArray(key)) return key instanceof Uint8Array;
-  // It is frozen, and V8 has no quick `some` for such.
-  for (let at = 0; at < key.length; at++) {
-    if (typeof key[at] === "object" && hasBytes(key[at])) return true;
-  }
-  return false;
+/** The same key with byte arrays of its own: quicker than `copyKey`, for one that is known to be sound. */
+export function withOwnBytes(key: unknown): unknown {
+  if (typeof key !== "object") return key;
+  return Array.isArray(key)
+    ? Object.freeze(key.map(withOwnBytes))
+    : new Uint8Array(key as Uint8Array);
 }
 
 /**

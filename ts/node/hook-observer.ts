@@ -1,6 +1,5 @@
 /** Calls a keyspace's leader hook; attached to a shard only while this node leads it. */
 
-import { keyToHand } from "../codec/key.ts";
 import type { Core } from "../core/core.ts";
 import { callGroupHook, type GroupEvent, type GroupHearer } from "../core/group-news.ts";
 import { tellHookFailure, watchHook } from "../core/hook-failures.ts";
@@ -35,9 +34,8 @@ export class HookObserver implements ShardObserver, GroupHearer {
     sizeAfter: number,
   ): void {
     const { hook } = this;
-    const given = keyToHand(key);
     watchHook(
-      hook.onCommandCommitted?.(before, sizeBefore, given, argument, ret, after, sizeAfter),
+      hook.onCommandCommitted?.(before, sizeBefore, key, argument, ret, after, sizeAfter),
       this.hookFailed,
     );
   }
@@ -47,15 +45,14 @@ export class HookObserver implements ShardObserver, GroupHearer {
     const { hook } = this;
     if (hook.onValueExpired === undefined) return undefined;
     return (value, size, key) =>
-      watchHook(hook.onValueExpired?.(value, size, keyToHand(key)), this.hookFailed);
+      watchHook(hook.onValueExpired?.(value, size, key), this.hookFailed);
   }
 
   /** The same. */
   get rang(): ShardObserver["rang"] {
     const { hook } = this;
     if (hook.onAlarm === undefined) return undefined;
-    return (before, size, key, ...change) =>
-      watchHook(hook.onAlarm?.(before, size, keyToHand(key), ...change), this.hookFailed);
+    return (...change) => watchHook(hook.onAlarm?.(...change), this.hookFailed);
   }
 
   /** Only there where the program wants to be called until that succeeds. */
@@ -72,10 +69,7 @@ export class HookObserver implements ShardObserver, GroupHearer {
   /** A query was answered on this node. */
   answered(value: unknown, size: number, key: unknown, argument: unknown, ret: unknown): void {
     try {
-      watchHook(
-        this.hook.onQueryAnswered?.(value, size, keyToHand(key), argument, ret),
-        this.hookFailed,
-      );
+      watchHook(this.hook.onQueryAnswered?.(value, size, key, argument, ret), this.hookFailed);
     } catch (error) {
       this.hookFailed(error);
     }

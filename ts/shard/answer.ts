@@ -1,6 +1,5 @@
 /** Calls the user's `query` and checks what it returns. */
 import { copyValue, isPrimitive } from "../codec/index.ts";
-import { keyToHand } from "../codec/key.ts";
 import { Refusal } from "../machine/machine.ts";
 import { faultyAmount, isAmount } from "./command.ts";
 import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
@@ -56,7 +55,7 @@ export function answerQuery(
   let isCalling = true;
   try {
     const { value, size, key } = entry;
-    const outcome: unknown = module.query(value, size, keyToHand(key), argument, context);
+    const outcome: unknown = module.query(value, size, key, argument, context);
     isCalling = false;
     if (Array.isArray(outcome) && outcome.length === 2) {
       const ret: unknown = outcome[0];
@@ -64,7 +63,7 @@ export function answerQuery(
       if (isAmount(load)) {
         const copy = isPrimitive(ret) ? ret : copied(ret);
         counter.load += load;
-        observer?.answered?.(value, size, key, argument, ret);
+        observer?.answered?.(value, size, entry.key, argument, ret);
         return copy;
       }
       fault = faultyAmount("load", load);

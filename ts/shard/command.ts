@@ -12,7 +12,6 @@ import {
   HAS_METHODS,
   isPrimitive,
 } from "../codec/index.ts";
-import { keyToHand } from "../codec/key.ts";
 import { Malformed } from "../machine/data-machine.ts";
 import type { EntryContext, Result } from "../machine/machine.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
@@ -161,8 +160,7 @@ export class CommandRunner {
     let cause: unknown;
     let isCalling = true;
     try {
-      const given = keyToHand(key);
-      const outcome: unknown = this.module.command(previous, size, given, argument, context);
+      const outcome: unknown = this.module.command(previous, size, key, argument, context);
       isCalling = false;
       fault = this.take(outcome, previous) ?? this.takeEnd();
       if (fault === null && context.areAlarmsGiven) fault = this.takeAlarms();

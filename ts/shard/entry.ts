@@ -9,7 +9,7 @@
  * Invariant: the index holds exactly the entries of tables that have a value, frozen and buffered
  * ones too, and those dropped a moment ago; `findEntry` gives only what its shard owns.
  */
-import type { KeyIdentity } from "../codec/index.ts";
+import { hasByteArray, type KeyIdentity, withOwnBytes } from "../codec/key.ts";
 import type { ReadGate } from "../machine/machine.ts";
 
 export type { KeyIdentity };
@@ -29,8 +29,9 @@ export interface Shard {
 
 /** A key with its value. An entry without a value is a tombstone; only transfers know such. */
 export class ShardEntry {
-  /** The key as the user gave it. */
-  readonly key: unknown;
+  private readonly ownKey: unknown;
+  /** Noted here: the key itself is mostly not in the processor's cache. */
+  private readonly hasByteArray: boolean;
   readonly identity: KeyIdentity;
   /** 27 bits that decide which shard owns the key. */
   readonly hash: number;
@@ -56,7 +57,8 @@ export class ShardEntry {
     fingerprint: number,
     epoch: number,
   ) {
-    this.key = key;
+    this.ownKey = key;
+    this.hasByteArray = hasByteArray(key);
     this.identity = identity;
     this.hash = hash;
     this.fingerprint = fingerprint;
@@ -65,6 +67,11 @@ export class ShardEntry {
     this.size = 0;
     this.version = 0;
     this.epoch = epoch;
+  }
+
+  /** The key as the user gave it. Programs' functions may write over its bytes: each gets its own. */
+  get key(): unknown {
+    return this.hasByteArray ? withOwnBytes(this.ownKey) : this.ownKey;
   }
 }
 
