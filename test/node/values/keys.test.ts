@@ -103,6 +103,23 @@ it.each([[bytes(1, 2)], [["user", [bytes(1, 2)]]]])(
   },
 );
 
+it("gives each watch a change, whatever another one has written over its bytes", async () => {
+  const { kv } = await openNode();
+  const keyspace = await kv.openKeyspace("k", mapModule, null, { maxShards: 1 });
+  await keyspace.command(bytes(1, 2), { set: bytes(3) });
+  const watches = [1, 2].map(() => keyspace.watch<Uint8Array>({ present: true }));
+  const changes = watches.map((watch) => watch[Symbol.asyncIterator]());
+  for (const each of changes) await each.next();
+  const coming = changes.map((each) => each.next());
+  await keyspace.command(bytes(1, 2), { set: bytes(4) });
+  for (const next of coming) {
+    const { key, before, after } = (await next).value;
+    expect([key, before, after]).toEqual([bytes(1, 2), bytes(3), bytes(4)]);
+    for (const given of [key, before, after]) given.fill(0);
+  }
+  for (const each of changes) await each.return?.();
+});
+
 it("refuses what is no key, also within arrays", async () => {
   const { kv } = await openNode();
   await kv.registerKeyspace("k", mapModule, null, { maxShards: 1 });
