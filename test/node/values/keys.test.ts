@@ -1,7 +1,7 @@
 /** Two keys are equal when they are equal in type and value, and only then. */
 import { deepStrictEqual } from "node:assert";
 import { expect, it } from "vitest";
-import type { Key, LeaderHook, ValuePerKey } from "../../../ts/index.ts";
+import type { Change, Key, LeaderHook, ValuePerKey } from "../../../ts/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
@@ -113,9 +113,9 @@ it("gives each watch a change, whatever another one has written over its bytes",
   const coming = changes.map((each) => each.next());
   await keyspace.command(bytes(1, 2), { set: bytes(4) });
   for (const next of coming) {
-    const { key, before, after } = (await next).value;
+    const { key, before, after } = (await next).value as Change<Uint8Array, Uint8Array>;
     expect([key, before, after]).toEqual([bytes(1, 2), bytes(3), bytes(4)]);
-    for (const given of [key, before, after]) given.fill(0);
+    for (const given of [key, before, after]) given?.fill(0);
   }
   for (const each of changes) await each.return?.();
 });
