@@ -11,7 +11,7 @@ import type { GroupReference } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import type { FleetReplies } from "../fleet/commands.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { eligibleNodes, groupById, isReachable, votersOf } from "../fleet/state.ts";
+import { canLead, eligibleNodes, groupById, isReachable, votersOf } from "../fleet/state.ts";
 import { majority } from "../fleet/targets.ts";
 import { resultValue } from "../host/replica.ts";
 import { isStep } from "../leader/steps.ts";
@@ -21,6 +21,7 @@ import { ownOptions } from "../own-options.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
 import type { Cancel, CreateGroup, WorkflowEvent, WorkflowPorts } from "../workflow/ports.ts";
 import type { Footing } from "../workflow/starts.ts";
+import { CannotGoOn } from "../workflow/transfer.ts";
 import { commandDirectory } from "./directory-commands.ts";
 import {
   keyspaceModule,
@@ -148,8 +149,23 @@ export class NodePorts implements WorkflowPorts {
       token,
     })) as FleetReplies["addGroup"];
     const group = reply.ok ? this.core.group(name) : undefined;
-    if (group !== undefined) await this.core.groups.ready(group);
+    if (group === undefined) return reply;
+    await this.core.groups.ready(group).catch((error: unknown) => {
+      // One in memory is begun anew by itself (`forgotten-groups.ts`).
+      if (role !== "first" || inMemory || !this.lacksCreator(group.id)) throw error;
+      throw new CannotGoOn(
+        `no node that was to have ${name} can begin it: open the keyspace again`,
+      );
+    });
     return reply;
+  }
+
+  /** Could only nodes begin a new group that are not its voters? Those stay the same until it has begun. */
+  private lacksCreator(id: number): boolean {
+    const { fleet } = this.core;
+    const group = groupById(fleet, id);
+    if (group?.created !== false || eligibleNodes(fleet, group.module).length === 0) return false;
+    return !group.members.some((node) => canLead(fleet, group, node));
   }
 
   /**
