@@ -227,8 +227,7 @@ export abstract class EngineCore {
   /** Other nodes may know from now on that the entry is committed. */
   telling(group: SimulatedGroup, index: number): void {
     const open = this.open.get(group.id);
-    if (open === undefined || group.members.length < 2) return;
-    Atomics.store(this.slots, SLOTS + open.slot, index | 0);
+    if (open !== undefined) Atomics.store(this.slots, SLOTS + open.slot, index | 0);
   }
 
   endLease(group: number): void {
@@ -312,6 +311,9 @@ export abstract class EngineCore {
     const { chaos, time } = this.world;
     // Entries of a term come from its leader.
     if ((log.at(-1)?.term ?? 0) > open.term) this.tellLeader(group);
+    // It may be no member any more, and the leader the only one.
+    if (!group.isKept && group.leader !== this.node)
+      this.world.engine(group.leader)?.telling(group, log.length);
     const behind = snapshot !== null && open.given < snapshot.index - chaos.logKept;
     if (snapshot !== null && behind && group.leader !== this.node && time.chance(0.5)) {
       this.install(id, open, snapshot);

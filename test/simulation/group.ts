@@ -232,7 +232,8 @@ export class SimulatedGroup {
   private push(entry: Entry): number {
     const index = this.log.push(entry);
     // Of a kept shard the leader's host is the first that tells anybody.
-    if (!this.isKept) this.world.engine(this.leader)?.telling(this, index);
+    if (!this.isKept && this.members.length > 1)
+      this.world.engine(this.leader)?.telling(this, index);
     this.world.committed(this, index, entry);
     for (const member of this.members) this.world.engine(member)?.pump(this);
     return index;
