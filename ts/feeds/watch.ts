@@ -12,7 +12,7 @@ import { turnDue } from "../client/event-loop.ts";
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Key, KeyIdentity } from "../codec/key.ts";
-import { keyIdentity, withOwnBytes } from "../codec/key.ts";
+import { hasByteArray, keyIdentity, withOwnBytes } from "../codec/key.ts";
 import { RaftKVError } from "../errors.ts";
 import { FEED_BATCH_BYTES, FEED_SETTLE_MS } from "../limits.ts";
 import { valueBytes, valueIn } from "../shard/alarms.ts";
@@ -66,7 +66,7 @@ export class Change<K = unknown, Value = unknown> {
   /** @internal made by `watch` */
   constructor(change: ChangedKey, isPresent: boolean) {
     // Other watches get the same change.
-    this.key = withOwnBytes(change.key) as K;
+    this.key = (hasByteArray(change.key) ? withOwnBytes(change.key) : change.key) as K;
     this.isPresent = isPresent;
     this.#change = change;
   }
