@@ -35,6 +35,21 @@ async function startNumbers(module: ValuePerKey = numbers) {
   return { nodes, group };
 }
 
+/** The same once one of them leads, with another that is to. */
+async function startLed(module?: ValuePerKey) {
+  const { nodes, group } = await startNumbers(module);
+  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
+  await eventually("one to lead", () => nodes.some(leads));
+  const former = nodes.find(leads) as RaftKVNode;
+  const next = nodes.find((node) => node !== former) as RaftKVNode;
+  const handOverUnheard = () => {
+    void coreOf(former).engine.transferLeader(group, coreOf(next).nodeId);
+    // The engines have another leader before this node's program hears of it.
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+  };
+  return { former, next, leads, handOverUnheard };
+}
+
 it("are given back, and run where the node that leads now is", async () => {
   const { nodes, group } = await startNumbers();
   const replicaOf = (node: RaftKVNode) => coreOf(node).host.replica(group);
@@ -66,16 +81,10 @@ it("are given back, and run where the node that leads now is", async () => {
 });
 
 it("keep their order when another node leads already, whichever way they go", async () => {
-  const { nodes, group } = await startNumbers();
-  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
-  await eventually("one to lead", () => nodes.some(leads));
-  const former = nodes.find(leads) as RaftKVNode;
-  const next = nodes.find((node) => node !== former) as RaftKVNode;
+  const { former, leads, handOverUnheard } = await startLed();
   for (const value of [1, 2]) await former.kv.command("kv", 1, value);
   sendSome(coreOf(former), (value) => value === 4);
-  void coreOf(former).engine.transferLeader(group, coreOf(next).nodeId);
-  // The engines have another leader before this node's program hears of it.
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+  handOverUnheard();
   const first = former.kv.command("kv", 1, 3);
   const second = former.kv.command("kv", 1, 4, { timeout: 5_000 });
   expect(leads(former)).toBe(true);
@@ -90,14 +99,9 @@ it("stay on their key where the function has written over its bytes", async () =
     },
     query: (value) => [value, 1],
   };
-  const { nodes, group } = await startNumbers(module);
-  const leads = (node: RaftKVNode) => coreOf(node).host.replica(group)?.leading === true;
-  await eventually("one to lead", () => nodes.some(leads));
-  const former = nodes.find(leads) as RaftKVNode;
-  const next = nodes.find((node) => node !== former) as RaftKVNode;
+  const { former, next, handOverUnheard } = await startLed(module);
   await former.kv.command("kv", Uint8Array.of(1, 2), 1);
-  void coreOf(former).engine.transferLeader(group, coreOf(next).nodeId);
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+  handOverUnheard();
   await former.kv.command("kv", Uint8Array.of(1, 2), 2);
   expect(await next.kv.query("kv", Uint8Array.of(2, 1), null)).toBeUndefined();
   expect(await next.kv.query("kv", Uint8Array.of(1, 2), null)).toBe(2);

@@ -160,7 +160,7 @@ export class NodePorts implements WorkflowPorts {
     return reply;
   }
 
-  /** Could only nodes begin a new group that are not its voters? Those stay the same until it has begun. */
+  /** Can no voter begin a new group, while other nodes could? Its voters stay the same until it has begun. */
   private lacksCreator(id: number): boolean {
     const { fleet } = this.core;
     const group = groupById(fleet, id);
