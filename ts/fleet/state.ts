@@ -175,6 +175,12 @@ export function isBoundAnywhere({ nodes }: FleetState, module: string): boolean 
   return [...nodes.values()].some((node) => hasModule(node, module));
 }
 
+/** Is a node drained, and has none of those this code that take groups in its place? */
+export function isDrainedWithCode(state: FleetState, id: number, module: string): boolean {
+  if (state.nodes.get(id)?.drained !== true) return false;
+  return !eligibleNodes(state, null).some((node) => hasModule(node, module));
+}
+
 /** May this node lead a group now, as far as the fleet knows? */
 export function canLead(state: FleetState, group: FleetGroup, id: number): boolean {
   const node = state.nodes.get(id);

@@ -10,9 +10,10 @@ import { isRuined } from "../core/group-absence.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
 import { isLost } from "../fleet/lost.ts";
-import { groupById } from "../fleet/state.ts";
+import { groupById, isDrainedWithCode } from "../fleet/state.ts";
 import { GROUP_WAIT_MS_MAX } from "../limits.ts";
 import { shardRead } from "../shard/requests.ts";
+import { keyspaceModule } from "./keyspaces.ts";
 
 /** Milliseconds between two looks at a shard. */
 const POLL_MS = 2;
@@ -57,11 +58,18 @@ export async function served(core: Core, known: () => KeyspaceEntry): Promise<vo
       silent.length > 0 && silent.every(({ group }) => isLost(groupById(core.fleet, group)));
     if (areLost || patience.isOver()) {
       if (silent.length < entry.shards.length) return core.tell(warningOfShards(entry, silent));
-      throw callError("NO_LEADER", "not applied", target);
+      throw unled(core, entry.name);
     }
     // To ask many takes time that their opening needs.
     await pauseLonger(POLL_MS * silent.length, since);
   }
+}
+
+function unled({ fleet, nodeId }: Core, keyspace: string): RaftKVError {
+  if (!isDrainedWithCode(fleet, nodeId, keyspaceModule(keyspace)))
+    return callError("NO_LEADER", "not applied", { keyspace });
+  const message = `this node is drained, and no other has the code of keyspace ${keyspace}: open it there, or undo the drain`;
+  return new RaftKVError("NO_LEADER", message, { keyspace, outcome: "not applied" });
 }
 
 function warningOfShards({ name, shards }: KeyspaceEntry, silent: ShardEntry[]): RaftKVError {

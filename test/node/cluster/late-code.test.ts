@@ -128,6 +128,19 @@ it("operators are told what hangs on the only node with the code", async () => {
   expect(await admin.drain(only)).toMatchObject({ done: true, waitsForCode: [] });
 });
 
+it("a drained node that alone opens a keyspace is told why nobody leads it", async () => {
+  const nodes = await cluster(3);
+  const [first, second] = nodes;
+  await (await open(first)).command("key", { set: 1 });
+  await inPlace(nodes);
+  const name = await second.fleet.nodeName();
+  await second.fleet.admin.drain(name);
+  await restart(first, "a");
+  expect((await expectCode(() => open(second), "NO_LEADER")).message).toContain("is drained");
+  await second.fleet.admin.drain(name, { undo: true });
+  expect(await (await open(second)).query("key", "get")).toBe(1);
+});
+
 it("a keyspace that no program opens any more keeps a node from stopping only for its majority", async () => {
   const nodes = await cluster(3);
   const [first, second] = nodes;

@@ -79,10 +79,10 @@ export class Errands {
     }
   }
 
-  /** Has it done at some node that is up; whether it succeeded. */
-  async once(errand: Errand): Promise<boolean> {
+  /** Has it done at one of these nodes that is up; whether it succeeded. */
+  async once(errand: Errand, nodes: readonly AnyNode[] = this.nodes): Promise<boolean> {
     const { time } = this.world;
-    const node = this.chance.pick(this.nodes.filter(({ keyspace }) => keyspace !== undefined));
+    const node = this.chance.pick(nodes.filter(({ keyspace }) => keyspace !== undefined));
     if (node?.lifecycle === undefined || node.fleet === undefined) return false;
     const { name, owner, lifecycle, fleet } = node;
     const site = {
@@ -111,7 +111,9 @@ export class Errands {
     const { time } = this.world;
     let isDone = false;
     const again = async () => {
-      while (!(await this.once(errand))) await time.pause(undefined, LOOK_MS);
+      // A node that was left drained does not lead what it alone has opened.
+      while (!(await this.once(errand, this.nodes.filter(takesGroups))))
+        await time.pause(undefined, LOOK_MS);
       isDone = true;
     };
     void again();
@@ -163,4 +165,11 @@ export class Errands {
 /** Has it this code? */
 export function hasCode(error: unknown, ...codes: readonly string[]): error is RaftKVError {
   return error instanceof RaftKVError && codes.includes(error.code);
+}
+
+/** Is it neither drained nor leaving? */
+export function takesGroups({ lifecycle }: Pick<AnyNode, "lifecycle">): boolean {
+  const core = lifecycle?.activeCore();
+  const node = core?.fleet.nodes.get(core.nodeId);
+  return node?.state === "active" && node.drained !== true;
 }

@@ -4,7 +4,14 @@
  */
 import { isBoundAnywhere } from "../../../ts/fleet/state.ts";
 import type { Owner } from "../virtual-time.ts";
-import { type AnyNode, type Errand, type Errands, hasCode, type Site } from "./errands.ts";
+import {
+  type AnyNode,
+  type Errand,
+  type Errands,
+  hasCode,
+  type Site,
+  takesGroups,
+} from "./errands.ts";
 
 /** How many processes begin with the code. */
 const WORKERS = 0.3;
@@ -42,14 +49,13 @@ export class Workers {
 
   /** Gives a process the code, if no other has it that may begin groups: one has to do. */
   async needOne(site: Site): Promise<void> {
-    const isAble = ({ owner, lifecycle }: AnyNode) =>
-      this.known.get(owner) && takesGroups(lifecycle);
+    const isAble = (node: AnyNode) => this.known.get(node.owner) && takesGroups(node);
     if (!this.errands.nodes.some(isAble)) await this.employ(site);
   }
 
   /** Is a site told that it lacks code, although it knows of a node that would serve? */
   isWronglyRefused({ lifecycle }: Site, module: string, error: unknown): boolean {
-    if (!hasCode(error, "MODULE_NOT_BOUND") || !takesGroups(lifecycle)) return false;
+    if (!hasCode(error, "MODULE_NOT_BOUND") || !takesGroups({ lifecycle })) return false;
     return !this.areFew || isBoundAnywhere(lifecycle.core().fleet, module);
   }
 
@@ -57,11 +63,4 @@ export class Workers {
     this.known.set(program.owner, true);
     return this.give(program);
   }
-}
-
-/** Is it neither drained nor leaving? */
-function takesGroups(lifecycle: AnyNode["lifecycle"]): boolean {
-  const core = lifecycle?.activeCore();
-  const node = core?.fleet.nodes.get(core.nodeId);
-  return node?.state === "active" && node.drained !== true;
 }
