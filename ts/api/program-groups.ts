@@ -1,12 +1,17 @@
 /** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
 
 import { type CallSettings, callError } from "../client/call.ts";
-import { withinPatience } from "../client/patience.ts";
+import { withOutcome } from "../client/failure.ts";
+import { Patience, withinPatience } from "../client/patience.ts";
+import { pause } from "../client/pause.ts";
 import { ENDED } from "../client/within.ts";
+import { notTakenInAgain } from "../core/announcing.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
+import type { AddGroup } from "../fleet/commands.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import { eligibleNodes, hasModule, isRemoved } from "../fleet/state.ts";
+import { isDrainedWithCode, isRemoved } from "../fleet/state.ts";
+import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { checkGroupName } from "../options/checks.ts";
 
@@ -46,14 +51,31 @@ export async function firstNodesThere(core: Core, name: string, isKept: boolean)
   const module = groupModule(name);
   await core.duties.gathered(isKept ? null : module);
   const lacksCode = () =>
-    isKept &&
-    core.group(name) === undefined &&
-    core.fleet.nodes.get(core.nodeId)?.drained === true &&
-    !eligibleNodes(core.fleet, null).some((node) => hasModule(node, module));
+    isKept && core.group(name) === undefined && isDrainedWithCode(core.fleet, core.nodeId, module);
   if (lacksCode()) await core.duties.gathered(module);
   if (!lacksCode()) return;
   const message = `this node is drained, and no other has the code of ${name}: bind it there first`;
   throw new RaftKVError("MODULE_NOT_BOUND", message, { group: name, outcome: "not applied" });
+}
+
+/**
+ * Has the fleet add a group whose code this node has. That does not count while the fleet misses the node, as for a moment
+ * after its process has stood still. @throws what the fleet refuses with; `TIMEOUT`
+ */
+export async function addToFleet(core: Core, command: AddGroup): Promise<void> {
+  for (const patience = new Patience(REJOIN_WAIT_MS); !patience.isOver(); ) {
+    const reply = await core.fleetRequest(command);
+    if (reply.ok) return;
+    if (reply.code !== "MODULE_NOT_BOUND" || takesNoGroups(core))
+      throw new RaftKVError(reply.code, reply.message, { outcome: "not applied" });
+    await pause(JOIN_RETRY_MS);
+  }
+  throw withOutcome(notTakenInAgain(), "not applied");
+}
+
+function takesNoGroups({ fleet, nodeId, cluster }: Core): boolean {
+  const node = fleet.nodes.get(nodeId);
+  return node?.state === "active" ? node.drained === true : cluster.isLeaving;
 }
 
 /** Resolves once this node's replica of a group is open. */

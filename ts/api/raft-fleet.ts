@@ -45,6 +45,7 @@ import type { NodeOptions } from "../options/node-options.ts";
 import { checkGroupOptions, type GroupConfig, type GroupOptions } from "../options/raft-options.ts";
 import { checkOwnOptions, OWN_OPTION_NAMES, ownOptions } from "../own-options.ts";
 import {
+  addToFleet,
   commandGroup,
   findGroup,
   firstNodesThere,
@@ -196,7 +197,7 @@ export class RaftFleetFunctions {
     const isKept = core.keepsShards;
     const passes = isInMemory(own) ? { passes: true } : {};
     await firstNodesThere(core, name, isKept);
-    await core.fleetCommand({
+    await addToFleet(core, {
       type: "addGroup",
       name,
       replicas,
