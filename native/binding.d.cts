@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c2fe19f9e3a89776) by `npm run build`. Private.
+// Generated from crates/addon/src (03110b0c31bd1c11) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -85,9 +85,9 @@ export declare class NativeEngine {
   createGroup(group: number, descriptor: Uint8Array): Promise<number>
   /**
    * Creates a group with these members, of which this node is one, or opens the one that is
-   * stored; resolves to its lease slot.
+   * stored; resolves to its lease slot. `bound`: the host has its code.
    */
-  createGroupWith(group: number, descriptor: Uint8Array, members: Array<NativeMember>): Promise<number>
+  createGroupWith(group: number, descriptor: Uint8Array, members: Array<NativeMember>, bound: boolean): Promise<number>
   /** Opens a stored group, whose log is then replayed, and resolves to its lease slot. */
   openGroup(group: number): Promise<number>
   /** Opens a stored group whose code is not there: it follows and stores, and does not apply. */

@@ -18,7 +18,7 @@ import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
 import { loneShard } from "../../ts/native/lone-shard.ts";
 import { events } from "../host/support.ts";
 import type { Open } from "./engine-core.ts";
-import { recordsOf, type SubmittedRecord, setHash } from "./frames.ts";
+import { made, recordsOf, type SubmittedRecord, setHash } from "./frames.ts";
 import { SimulatedGroup } from "./group.ts";
 import { KeptEngine } from "./kept-engine.ts";
 import { KeptLine } from "./kept-lines.ts";
@@ -155,6 +155,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     id: number,
     descriptor: Uint8Array,
     members: readonly MemberAddress[],
+    bound = true,
   ): Promise<number> {
     await this.takes(0.5, 4);
     let group = this.world.groups.get(id);
@@ -166,7 +167,10 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
       this.world.groups.set(id, group);
       this.world.contact(group);
     }
-    return this.bindGroup(id);
+    if (bound) return this.bindGroup(id);
+    const slot = this.open.get(id)?.slot ?? (await this.openUnbound(id));
+    if (this.open.get(id)?.bound === false) this.push(made.memberWanted(id, descriptor));
+    return slot;
   }
 
   async openUnbound(group: number): Promise<number> {

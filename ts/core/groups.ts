@@ -274,9 +274,10 @@ export class LocalGroups {
   private reconcileOne(group: FleetGroup): void {
     if (group.id === FLEET_GROUP) return;
     if (group.created) this.awaitingLeader.resolve(group.id);
-    if (this.stored.has(group.id) || !this.isBound(group.module)) this.standIns.forget(group.id);
-    else this.standIns.follow(group);
+    const isBound = this.isBound(group.module);
+    this.standIns.follow(group, isBound, this.stored.has(group.id));
     if (group.state === "removing") this.takeDown(group);
+    else if (!isBound && this.standIns.has(group.id)) this.beginUnbound(group);
     else if (this.waitsForLostCreator(group)) this.beginAgain(group);
     else if (this.stored.has(group.id) || this.creates(group)) this.openSoon(group);
     else this.lookElsewhere(group);
@@ -334,6 +335,12 @@ export class LocalGroups {
     );
   }
 
+  private beginUnbound(group: FleetGroup): void {
+    if (!this.context.hasPeers || this.removing.has(group.id)) return;
+    const begun = this.openUnbound(group.id, this.found(group, false));
+    begun.catch((error: unknown) => this.failed(`begin ${group.name}`, error));
+  }
+
   private openSoon(group: HostedGroup): void {
     const { id, name, module } = group;
     if (this.opened.has(id) || this.opening.has(id) || this.removing.has(id)) return;
@@ -351,10 +358,10 @@ export class LocalGroups {
     this.failed(`open ${name}`, error);
   }
 
-  private async openUnbound(id: number): Promise<void> {
+  private async openUnbound(id: number, opening?: Promise<number>): Promise<void> {
     this.following.add(id);
     try {
-      await this.engine.openUnbound(id);
+      await (opening ?? this.engine.openUnbound(id));
     } catch (error) {
       this.following.delete(id);
       throw error;
@@ -402,13 +409,16 @@ export class LocalGroups {
   }
 
   private async create(group: FleetGroup): Promise<number> {
-    const { id, name, module, settings, members } = group;
-    const descriptor = groupDescriptor(group);
+    const { id, name, module, settings } = group;
     this.begun.add(id);
-    const addresses = addressesOf(this.context.fleet(), members);
-    const slot = await this.engine.createGroupWith(id, descriptor, addresses);
+    const slot = await this.found(group, true);
     this.store({ id, name, module, settings });
     return slot;
+  }
+
+  private found(group: FleetGroup, isBound: boolean): Promise<number> {
+    const addresses = addressesOf(this.context.fleet(), group.members);
+    return this.engine.createGroupWith(group.id, groupDescriptor(group), addresses, isBound);
   }
 
   /** Commands for a group without a replica here are sent to its members. */

@@ -1,11 +1,13 @@
 /**
  * Which new groups this node begins in the place of their first member. That one's event loop may stand still
- * while its engine answers: the fleet does not miss it then, and names no other.
+ * while its engine answers: the fleet does not miss it then, and names no other. Or it was the only voter with the
+ * code, and is gone: the group gets to another node that has it only once it has begun.
  *
  * The other voters have their turns one after the other. Too early costs an election at most, for those who
  * begin a group with the same voters begin the same group.
  */
-import type { FleetGroup } from "../fleet/group.ts";
+import { isInMemory } from "../durability.ts";
+import { type FleetGroup, needsNoCode } from "../fleet/group.ts";
 import { CREATOR_WAIT_MS } from "../limits.ts";
 import { schedule } from "./schedule.ts";
 
@@ -27,10 +29,14 @@ export class StandIns {
     return this.waits.get(group) === null;
   }
 
-  /** Goes by what the fleet says of a group of which this node has no replica. */
-  follow({ id, created, members }: FleetGroup): void {
-    const before = members.indexOf(this.node);
-    if (created || before < 1) this.forget(id);
+  /** Goes by what the fleet says of a group, and by whether its code and a replica are here. */
+  follow(group: FleetGroup, isBound: boolean, isStored: boolean): void {
+    const { id, created, members } = group;
+    // One in memory is begun anew where its code is (`forgotten-groups.ts`).
+    const isAble = isBound ? !isStored : needsNoCode(group) && !isInMemory(group);
+    // The program of this node has a turn in which to bind the code.
+    const before = members.indexOf(this.node) + Number(!isBound);
+    if (created || !isAble || before < 1) this.forget(id);
     else if (!this.waits.has(id)) {
       const turn = () => {
         this.waits.set(id, null);

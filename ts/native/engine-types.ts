@@ -152,12 +152,14 @@ export interface NativeGroups {
   openGroup(group: number): Promise<number>;
   /**
    * Creates a group with these members, of which this node is one, or opens the one that is stored;
-   * resolves to its lease slot. The leader creates the others: event "member wanted".
+   * resolves to its lease slot. The leader creates the others: event "member wanted". A host that has not
+   * `bound` the code gets that event itself.
    */
   createGroupWith(
     group: number,
     descriptor: Uint8Array,
     members: readonly MemberAddress[],
+    bound?: boolean,
   ): Promise<number>;
   /** Opens a stored group without its code: it follows and stores, neither applies nor leads. */
   openUnbound(group: number): Promise<number>;

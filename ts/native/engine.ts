@@ -129,8 +129,9 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     group: number,
     descriptor: Uint8Array,
     members: readonly MemberAddress[],
+    bound = true,
   ): Promise<number> {
-    return typedAsync(() => this.#native.createGroupWith(group, descriptor, [...members]));
+    return typedAsync(() => this.#native.createGroupWith(group, descriptor, [...members], bound));
   }
 
   openUnbound(group: number): Promise<number> {

@@ -49,7 +49,7 @@ impl NativeEngine {
     }
 
     /// Creates a group with these members, of which this node is one, or opens the one that is
-    /// stored; resolves to its lease slot.
+    /// stored; resolves to its lease slot. `bound`: the host has its code.
     #[napi(catch_unwind, ts_return_type = "Promise<number>")]
     pub fn create_group_with<'env>(
         &self,
@@ -57,13 +57,18 @@ impl NativeEngine {
         group: f64,
         descriptor: &[u8],
         members: Vec<NativeMember>,
+        bound: bool,
     ) -> Result<Object<'env>> {
         let (engine, group) = (self.delivery.engine()?, id("group", group)?);
         let descriptor = Bytes::copy_from_slice(descriptor);
         let members = self::members(members)?;
         let creating = engine.clone();
         promise(env, &engine, async move {
-            creating.create_group_with(group, descriptor, members).await
+            if bound {
+                creating.create_group_with(group, descriptor, members).await
+            } else {
+                creating.create_unbound(group, descriptor, members).await
+            }
         })
     }
 

@@ -305,6 +305,30 @@ async fn another_creator_begins_where_members_wait_for_one_that_is_lost() {
     assert_eq!(engine.group_status(GROUP).await.unwrap().members.len(), 3);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn members_without_the_code_begin_where_they_wait_for_a_creator_that_is_lost() {
+    let mut cluster = Cluster::start(3, 49, |_| {});
+    let lost = cluster.member(0);
+    cluster.stop_node(0).await;
+    let members = vec![lost, cluster.member(1), cluster.member(2)];
+    let engines = [1, 2].map(|place| cluster.node(place).engine.clone());
+    for engine in &engines {
+        engine.answer_call(77, 1, wanted()).await.unwrap();
+    }
+    let descriptor = Bytes::from_static(b"machine");
+    let begin = |at: usize| engines[at].create_unbound(GROUP, descriptor.clone(), members.clone());
+    // It does not take the code away from one that has got it meanwhile.
+    engines[1].bind_group(GROUP).await.unwrap();
+    begin(1).await.unwrap();
+    assert!(engines[1].group_status(GROUP).await.unwrap().bound);
+
+    begin(0).await.unwrap();
+    assert!(!engines[0].group_status(GROUP).await.unwrap().bound);
+    cluster.leader(&[2]).await;
+    engines[1].submit(&frame(GROUP, 0, 10, 100), 0).unwrap();
+    has(&cluster, 2, 10).await;
+}
+
 /// Members that a lost creator had made, and that voted for it before it could tell them anything.
 async fn voters_without_a_creator(seed: u64) -> Cluster {
     let mut cluster = Cluster::start(3, seed, |_| {});

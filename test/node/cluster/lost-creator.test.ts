@@ -1,26 +1,36 @@
-/** The only program with a new keyspace's code ends before it has begun the first shard. */
+/** The only program with a new group's code ends before it has begun that, or is missed by the fleet when it adds it. */
 import { expect, it, vi } from "vitest";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
 import { coreOf } from "../support/checksums.ts";
-import { startCluster } from "../support/cluster.ts";
+import { QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
-import { inPlace } from "../support/placement.ts";
+import { newNode, scratchDirectory } from "../support/nodes.ts";
+import { groupsOf, inPlace, sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
+async function cluster(count: number, dataDir?: () => string) {
+  const { nodes } = await startCluster(count, {}, dataDir);
+  await Promise.all(nodes.map((node) => node.kv.init()));
+  await inPlace(nodes);
+  return nodes as [RaftKVNode, RaftKVNode, ...RaftKVNode[]];
+}
+
+/** Resolves once a node has tried in vain to begin what it adds. */
+async function failToBegin(node: RaftKVNode, add: () => Promise<unknown>): Promise<void> {
+  const creating = vi.spyOn(coreOf(node).engine, "createGroupWith");
+  creating.mockRejectedValue(new Error("not before the end"));
+  add().catch(() => undefined);
+  await eventually("the group to be begun", () => creating.mock.calls.length > 0);
+}
+
 it(
-  "lets a program open it that has no replica of that shard",
+  "lets a program open a keyspace whose only replica was to be there",
   async () => {
-    const { nodes } = await startCluster(3, {});
-    await Promise.all(nodes.map((node) => node.kv.init()));
-    await inPlace(nodes);
-    const [worker, next] = nodes as [RaftKVNode, RaftKVNode];
+    const [worker, next] = await cluster(3);
     const open = ({ kv }: RaftKVNode) =>
       kv.openKeyspace("counts", counterModule, null, { maxShards: 1 }, { replicas: 1 });
-    const creating = vi.spyOn(coreOf(worker).engine, "createGroupWith");
-    creating.mockRejectedValue(new Error("not before the end"));
-    open(worker).catch(() => undefined);
-    await eventually("the shard to be begun", () => creating.mock.calls.length > 0);
+    await failToBegin(worker, () => open(worker));
     await worker.close();
 
     const opened = () => open(next).catch(() => undefined);
@@ -29,3 +39,35 @@ it(
   },
   5 * GROUP_WAIT_MS_MAX,
 );
+
+it.each([
+  ["is gone", 3],
+  ["is back without the code", 1],
+])("a group gets to a node with its code where that program %s", async (what, replicas) => {
+  const nodes = await cluster(4, scratchDirectory);
+  const [worker] = nodes;
+  const { fleet } = worker;
+  await failToBegin(worker, () => fleet.addConsensusGroup("sum", replicas, { module: sumModule }));
+  const { members } = groupsOf(worker)[0]!;
+  const heir = nodes.find((node) => !members.includes(coreOf(node).nodeId))!;
+  const { dataDir, listen, seeds } = coreOf(worker).settings;
+  await worker.close();
+  if (what !== "is gone")
+    await newNode({ ...QUICK_CLUSTER, dataDir, listen, seeds }).fleet.activate("a");
+
+  await heir.fleet.bindGroupModule("sum", sumModule);
+  await eventually("the group to begin", () => groupsOf(heir)[0]?.created === true);
+  expect(await heir.fleet.command("sum", "add", { retry: 60 })).toBe(1);
+});
+
+it("adds a group although the fleet has yet to hear that the node is back", async () => {
+  const [worker] = await cluster(3);
+  const core = coreOf(worker);
+  const placeable = vi.spyOn(core.duties, "placeable").mockImplementationOnce(async () => {
+    // In one entry with the command that adds it.
+    void core.fleetCommand({ type: "markUnreachable", node: core.nodeId, since: Date.now() });
+  });
+  await worker.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  expect(placeable).toHaveBeenCalled();
+  expect(await worker.fleet.command("sum", "add")).toBe(1);
+});

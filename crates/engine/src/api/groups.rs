@@ -73,15 +73,18 @@ impl Engine {
         members: Vec<Member>,
     ) -> Work<u32> {
         let shared = self.0.clone();
-        self.0.run(async move {
-            let node = shared.identity.node;
-            if !members.iter().any(|member| member.node == node) {
-                let what = "a group is created by one of its members";
-                return Err(EngineError::InvalidArgument(what.into()));
-            }
-            let opening = Opening::Members(members);
-            lifecycle::create(shared, group, descriptor, opening).await
-        })
+        self.0.run(lifecycle::create_with(
+            shared, group, descriptor, members, true,
+        ))
+    }
+
+    /// The same for a host without the group's code, which hears of it as of a member that a
+    /// leader has made. A group that has members keeps them.
+    pub fn create_unbound(&self, group: u32, descriptor: Bytes, members: Vec<Member>) -> Work<u32> {
+        let shared = self.0.clone();
+        self.0.run(lifecycle::create_with(
+            shared, group, descriptor, members, false,
+        ))
     }
 
     /// Opens a stored group whose code the host does not have: it follows and stores, and neither

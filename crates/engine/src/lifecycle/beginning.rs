@@ -32,7 +32,7 @@ pub(crate) enum Opening {
     /// With this node as its only member, if it has none yet.
     Alone,
     /// With these members, if it has none yet.
-    Members(Vec<Member>),
+    Members { members: Vec<Member>, bound: bool },
     /// As a member that a leader has here, and that has nothing yet.
     Wanted,
     /// As it was stored.
@@ -43,15 +43,15 @@ impl Opening {
     /// Whether the host has its code.
     pub(crate) fn bound(&self) -> bool {
         match self {
-            Opening::Alone | Opening::Members(_) => true,
+            Opening::Alone => true,
             Opening::Wanted => false,
-            Opening::Stored { bound } => *bound,
+            Opening::Members { bound, .. } | Opening::Stored { bound } => *bound,
         }
     }
 
     /// Whether it gives the group its first members.
     pub(crate) fn founds(&self) -> bool {
-        matches!(self, Opening::Alone | Opening::Members(_))
+        matches!(self, Opening::Alone | Opening::Members { .. })
     }
 }
 
@@ -172,7 +172,7 @@ fn first_members(shared: &Shared, opening: &Opening) -> Option<BTreeMap<u64, Bas
             BasicNode::default(),
         )])),
         // The host may not know yet that a node was given up, and with it a majority would be gone.
-        Opening::Members(members) => {
+        Opening::Members { members, .. } => {
             let mut members = nodes(members);
             members.retain(|node, _| !shared.lost.contains(*node));
             Some(members)

@@ -26,7 +26,7 @@ pub(crate) use leaving::{leave_groups, tell_if_left_out, watch_silence};
 pub(crate) use link_watch::watch_links;
 pub use membership::{GroupStatus, MemberStatus, Role};
 pub(crate) use membership::{add_learner, change_members, status, wait_for_member};
-pub(crate) use opening::{answer_unknown, bind, create, create_wanted, open};
+pub(crate) use opening::{answer_unknown, bind, create, create_wanted, create_with, open};
 pub(crate) use reads::read_index;
 pub(crate) use recovery::{log_end, recover};
 pub(crate) use transfer::{Heir, Readiness, readiness, transfer_leader};

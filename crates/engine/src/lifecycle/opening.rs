@@ -18,7 +18,7 @@ use crate::lifecycle::doubting;
 use crate::lifecycle::leaving::leave_unless_wanted;
 use crate::lifecycle::listener::GroupListener;
 use crate::limits::LEASE_SLOTS_MAX;
-use crate::network::{LogId, Response};
+use crate::network::{LogId, Member, Response};
 use crate::node::Shared;
 use crate::raft::{
     LogStore, MemberRecord, Raft, Removal, Replica, ReplicaParts, StateMachine, Vote, Ways, durable,
@@ -75,7 +75,12 @@ pub(crate) async fn create(
     }
     if let Some(group) = shared.find(id) {
         let waits = opening.founds() && is_empty(&log)?;
-        if !waits && (group.replica.is_bound() || !opening.bound()) {
+        let stays = match (group.replica.is_bound(), opening.bound()) {
+            (true, false) => true,
+            (false, true) => false,
+            _ => !waits,
+        };
+        if stays {
             return Ok(group.replica.lease.slot());
         }
         // It was opened without its code, or as a member that waits for a leader which will not
@@ -83,6 +88,29 @@ pub(crate) async fn create(
         close_to_reopen(&shared, id).await;
     }
     open_held(&shared, id, log, opening).await
+}
+
+/// Creates a group with these members, of which this node is one. `bound`: the host has its code.
+pub(crate) async fn create_with(
+    shared: Arc<Shared>,
+    group: u32,
+    descriptor: Bytes,
+    members: Vec<Member>,
+    bound: bool,
+) -> Result<u32, EngineError> {
+    let node = shared.identity.node;
+    if !members.iter().any(|member| member.node == node) {
+        let what = "a group is created by one of its members";
+        return Err(EngineError::InvalidArgument(what.into()));
+    }
+    let opening = Opening::Members { members, bound };
+    let slot = create(shared.clone(), group, descriptor.clone(), opening).await?;
+    if shared.find(group).is_some_and(|it| !it.replica.is_bound()) {
+        shared
+            .events
+            .push(Event::MemberWanted { group, descriptor });
+    }
+    Ok(slot)
 }
 
 /// A leader has a member here that this node does not know.
