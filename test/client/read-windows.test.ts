@@ -8,6 +8,7 @@ import {
   DEFAULT_CALL_MS,
   OWN_CALL,
 } from "../../ts/client/call.ts";
+import { CallClock } from "../../ts/client/call-clock.ts";
 import { commandError, queryError } from "../../ts/client/failure.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import {
@@ -90,7 +91,21 @@ test("large answers are asked for as earlier ones arrive, each once, in their or
   expect(two.called).toBe(0);
 });
 
-test("so are slow ones", async () => {
+test("the time for which the caller's own event loop is held makes no leader a silent one", async () => {
+  const { two, read, pass } = await cluster(() => "");
+  const ends = read(10);
+  await pass(DEFAULT_CALL.timeout / 2);
+  // The attempt's timer comes, and the callers' clock has not ticked meanwhile.
+  const clock = vi.spyOn(CallClock.prototype as unknown as { tick(): void }, "tick");
+  clock.mockImplementation(() => undefined);
+  await pass(DEFAULT_CALL.timeout / 2 + 1);
+  clock.mockRestore();
+  expect([ends, two.called]).toEqual([{}, 0]);
+  await pass(DEFAULT_CALL.timeout);
+  expect(two.called).toBeGreaterThan(0);
+});
+
+test("slow ones are asked for as earlier ones arrive", async () => {
   const { ran, read, pass } = await cluster(() => vi.advanceTimersByTime(10) && "");
   read(100, PATIENT);
   await pass();

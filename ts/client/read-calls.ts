@@ -251,7 +251,8 @@ export class ReadCalls {
     let from = 0;
     for (const [at, { timeoutMs }] of waiting.entries()) {
       if (waiting[at + 1]?.timeoutMs === timeoutMs) continue;
-      tell(waiting.slice(from, at + 1), answers, from, limitMs > timeoutMs ? timeoutMs : undefined);
+      const time = limitMs > timeoutMs ? timeoutMs : undefined;
+      tell(waiting.slice(from, at + 1), answers, from, time, this.clock);
       from = at + 1;
     }
   }
@@ -288,8 +289,9 @@ function tell(
   answers: Promise<ReadAnswer[]>,
   from: number,
   timeoutMs: number | undefined,
+  clock: CallClock,
 ): void {
-  within(answers, timeoutMs, undefined).then(
+  within(answers, timeoutMs, undefined, clock).then(
     (come) => {
       for (const [at, { resolve }] of waiting.entries()) {
         resolve(come === ENDED ? overdue(answers, from + at) : (come[from + at] as ReadAnswer));

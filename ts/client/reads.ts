@@ -385,7 +385,7 @@ export class Reads {
       () => true,
       () => false,
     );
-    const outcome = await within(confirmed, Math.max(1, milliseconds), signal);
+    const outcome = await within(confirmed, Math.max(1, milliseconds), signal, this.clock);
     const isHere = this.host.replica(replica.group) === replica;
     return outcome === true && isHere && replica.leading && replica.whole;
   }

@@ -110,7 +110,7 @@ export class RemoteReads {
           new Promise<Asked>((resolve, reject) =>
             this.calls.ask(node, question, now, resolve, reject),
           ))
-        : within(coming, Math.min(call.timeout, until - now), undefined).then((come) =>
+        : within(coming, Math.min(call.timeout, until - now), undefined, this.clock).then((come) =>
             come === ENDED ? { coming } : come,
           );
     return asking.then(

@@ -2,17 +2,22 @@
 import { OPTION_TIME_MAX_MS } from "../limits.ts";
 import { forgetAborted, onceAborted } from "./abort-signals.ts";
 
+/** By so many milliseconds a timer may come early. */
+const TIMER_ERROR_MS = 2;
+
 /** Stands for "the time was over, or the signal was aborted, first". */
 export const ENDED: unique symbol = Symbol("ended");
 
 /**
  * The promise's value, or `ENDED`. Without a time limit only the signal ends the wait; the promise
- * itself goes on and what becomes of it is nobody's concern.
+ * itself goes on and what becomes of it is nobody's concern. The time for which a `clock` has stood is added, once:
+ * beside an event loop that is held all the time it hardly moves.
  */
 export function within<T>(
   promise: Promise<T>,
   milliseconds: number | undefined,
   signal: AbortSignal | undefined,
+  clock?: { now(): number },
 ): Promise<T | typeof ENDED> {
   if (signal?.aborted) {
     promise.catch(() => undefined);
@@ -28,10 +33,14 @@ export function within<T>(
       release();
       resolve(ENDED);
     };
-    const timer =
-      milliseconds === undefined
-        ? undefined
-        : setTimeout(ended, Math.min(milliseconds, OPTION_TIME_MAX_MS));
+    const time = Math.min(milliseconds ?? 0, OPTION_TIME_MAX_MS);
+    const since = clock?.now() ?? 0;
+    const due = () => {
+      const left = clock === undefined ? 0 : since + time - clock.now();
+      if (left > TIMER_ERROR_MS) timer = setTimeout(ended, left);
+      else ended();
+    };
+    let timer = milliseconds === undefined ? undefined : setTimeout(due, time);
     if (signal !== undefined) onceAborted(signal, ended);
     promise.then(
       (value) => {
