@@ -49,6 +49,24 @@ export function causeOf(text: ThrownText | undefined): Error | string | undefine
   return Object.defineProperty(error, "stack", { ...HIDDEN, value: stack });
 }
 
+const MAKE_STACK = Symbol("make stack");
+type LazyCause = Error & { readonly [MAKE_STACK]?: () => string };
+
+/** The same for all: V8 keeps accessors among the old objects, and would move there whatever they hold. */
+const LAZY_STACK: PropertyDescriptor = {
+  get(this: LazyCause): string | undefined {
+    const stack = this[MAKE_STACK]?.();
+    setStack.call(this, stack);
+    return stack;
+  },
+  set: setStack,
+};
+
+function setStack(this: LazyCause, value: unknown): void {
+  if (Reflect.defineProperty(this, "stack", { ...HIDDEN, value }))
+    Reflect.deleteProperty(this, MAKE_STACK);
+}
+
 /**
  * The cause that stands for something thrown. It holds on to that until its stack is asked for: to put one into
  * words takes longer than all else of a call that fails.
@@ -56,12 +74,9 @@ export function causeOf(text: ThrownText | undefined): Error | string | undefine
 export function lazyCauseOf(thrown: unknown): Error | string | undefined {
   const cause = causeOf(thrownText(thrown, false));
   if (typeof cause !== "object") return cause;
-  const set = (value: unknown) => {
-    Reflect.defineProperty(cause, "stack", { ...HIDDEN, value });
-    return value;
-  };
-  const get = () => set(thrownText(thrown)?.[2] ?? `${cause.name}: ${cause.message}`);
-  return Object.defineProperty(cause, "stack", { get, set });
+  const value = () => thrownText(thrown)?.[2] ?? `${cause.name}: ${cause.message}`;
+  Object.defineProperty(cause, MAKE_STACK, { value, configurable: true });
+  return Object.defineProperty(cause, "stack", LAZY_STACK);
 }
 
 /** What another node gave as the texts of something thrown, if it is that. */
