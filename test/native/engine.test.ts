@@ -169,42 +169,48 @@ test("no event is lost or doubled between pushing, pulling and holding", async (
   expect(seen).toEqual(Array.from({ length: count }, (_, at) => at + 1));
 });
 
-test("the event loop has its turns although events wait each time that the last ones were taken", async () => {
-  const count = 200;
-  let engine: NativeEngine | undefined;
-  let [taken, sinceTurn, most] = [0, 0, 0];
-  const turns = setInterval(() => {
-    sinceTurn = 0;
-  }, 1);
-  cleanups.push(() => clearInterval(turns));
-  const submit = (to: NativeEngine) => {
-    const command = record(2, taken + 1, bytes("next"));
-    to.submit(command, command.length, 0);
-  };
-  const take = (buffer: Buffer | null) => {
-    if (engine === undefined || !buffer?.includes("next") || ++taken === count) return;
-    most = Math.max(most, ++sinceTurn);
-    // As callers do, once the buffer is handled.
-    queueMicrotask(() => {
-      if (engine === undefined) return;
-      const end = performance.now() + 1;
-      submit(engine);
-      while (engine.statistics().eventBytes === 0 || performance.now() < end);
+test.each([
+  [1, DRAIN_SLICE_MS_MAX + 3, 1],
+  // The first wake-up may come within the slice of the group's own events.
+  [DRAIN_SLICE_MS_MAX, 1, 3],
+])(
+  "the event loop has its turns although events always wait, and callers take %i ms",
+  async (milliseconds, inTurnMax, countedFrom) => {
+    const count = 200;
+    let engine: NativeEngine | undefined;
+    let [taken, sinceTurn, most] = [0, 0, 0];
+    const turns = setInterval(() => {
+      sinceTurn = 0;
+    }, 1);
+    cleanups.push(() => clearInterval(turns));
+    const submit = (to: NativeEngine) => {
+      const command = record(2, taken + 1, bytes("next"));
+      to.submit(command, command.length, 0);
+    };
+    const take = (buffer: Buffer | null) => {
+      if (engine === undefined || !buffer?.includes("next") || ++taken === count) return;
+      if (taken >= countedFrom) most = Math.max(most, ++sinceTurn);
+      // As callers do, once the buffer is handled.
+      queueMicrotask(() => {
+        if (engine === undefined) return;
+        const end = performance.now() + milliseconds;
+        submit(engine);
+        while (engine.statistics().eventBytes === 0 || performance.now() < end);
+      });
+    };
+    engine = await openEngine(OPTIONS, (buffer, more) => {
+      for (let next: Buffer | null = buffer; next !== null; ) {
+        take(next);
+        next = (more && engine?.drain(512)) || null;
+      }
     });
-  };
-  engine = await openEngine(OPTIONS, (buffer, more) => {
-    for (let next: Buffer | null = buffer; next !== null; ) {
-      take(next);
-      next = (more && engine?.drain(512)) || null;
-    }
-  });
-  cleanups.push(() => engine?.close());
-  await engine.createGroup(2, bytes("d"));
-  submit(engine);
-  await eventually("all commands", () => taken === count);
-  // Each takes a millisecond at least.
-  expect(most).toBeLessThanOrEqual(DRAIN_SLICE_MS_MAX + 3);
-});
+    cleanups.push(() => engine?.close());
+    await engine.createGroup(2, bytes("d"));
+    submit(engine);
+    await eventually("all commands", () => taken === count);
+    expect(most).toBeLessThanOrEqual(inTurnMax);
+  },
+);
 
 test("close is idempotent, and a closed engine says so", async () => {
   const { engine } = await opened();

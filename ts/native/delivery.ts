@@ -8,9 +8,11 @@ import { DRAIN_BYTES_MAX, DRAIN_SLICE_MS_MAX } from "../limits.ts";
 import type { Binding } from "./binding.ts";
 import type { OnEvents } from "./engine-types.ts";
 import { typed } from "./failures.ts";
+import { atTickEnd } from "./gathering.ts";
 
 /** Taken now: a test may fake timers. */
 const { setImmediate } = globalThis;
+const { nextTick } = process;
 
 /** See the head of this file. */
 export class Delivery {
@@ -35,11 +37,18 @@ export class Delivery {
   readonly woken = (events: Buffer | null, more: boolean): void => {
     this.isPulling ||= more;
     if (events === null) return;
+    const begun = performance.now();
     this.onEvents(events, more);
     if (this.isPulling || performance.now() < this.turnDue) return;
     this.native?.hold();
-    setImmediate(this.goOn);
+    // Behind all that those do at once who were answered.
+    atTickEnd(() => nextTick(() => this.goOnAfter(performance.now() - begun)));
   };
+
+  /** The first immediate comes before timers and sockets: a wake-up that took a whole slice would have another right away. */
+  private goOnAfter(taken: number): void {
+    setImmediate(taken < DRAIN_SLICE_MS_MAX ? this.goOn : () => setImmediate(this.goOn));
+  }
 
   /** See `NativeEngine.drain`. */
   drain(maxBytes: number): Buffer | null {
