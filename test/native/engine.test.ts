@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { ERROR_CODES, RaftKVError } from "../../ts/errors.ts";
 import { DRAIN_SLICE_MS_MAX } from "../../ts/limits.ts";
 import { type NativeEngine, openEngine } from "../../ts/native/engine.ts";
@@ -177,6 +177,10 @@ test.each([
   "the event loop has its turns although events always wait, and callers take %i ms",
   async (milliseconds, inTurnMax, countedFrom) => {
     const count = 200;
+    // Only callers take time: a stall of the machine would count as a long turn of the program.
+    const realNow = performance.now.bind(performance);
+    const now = vi.spyOn(performance, "now").mockReturnValue(0);
+    cleanups.push(() => now.mockRestore());
     let engine: NativeEngine | undefined;
     let [taken, sinceTurn, most] = [0, 0, 0];
     const turns = setInterval(() => {
@@ -193,9 +197,10 @@ test.each([
       // As callers do, once the buffer is handled.
       queueMicrotask(() => {
         if (engine === undefined) return;
-        const end = performance.now() + milliseconds;
+        const end = realNow() + milliseconds;
+        now.mockReturnValue(taken * milliseconds);
         submit(engine);
-        while (engine.statistics().eventBytes === 0 || performance.now() < end);
+        while (engine.statistics().eventBytes === 0 || realNow() < end);
       });
     };
     engine = await openEngine(OPTIONS, (buffer, more) => {

@@ -41,13 +41,21 @@ export class Delivery {
     this.onEvents(events, more);
     if (this.isPulling || performance.now() < this.turnDue) return;
     this.native?.hold();
-    // Behind all that those do at once who were answered.
-    atTickEnd(() => nextTick(() => this.goOnAfter(performance.now() - begun)));
+    this.goOnLater(begun);
   };
 
-  /** The first immediate comes before timers and sockets: a wake-up that took a whole slice would have another right away. */
-  private goOnAfter(taken: number): void {
-    setImmediate(taken < DRAIN_SLICE_MS_MAX ? this.goOn : () => setImmediate(this.goOn));
+  /**
+   * The first immediate comes before timers and sockets. That is too soon behind a wake-up that has had a slice by itself, or half
+   * of the program's long turn, with all that those do at once who were answered.
+   */
+  private goOnLater(begun: number): void {
+    const sinceTurn = begun - (this.turnDue - DRAIN_SLICE_MS_MAX);
+    let wasLong = false;
+    const look = () => {
+      wasLong = performance.now() - begun >= Math.max(DRAIN_SLICE_MS_MAX, sinceTurn / 2);
+    };
+    atTickEnd(() => nextTick(look));
+    setImmediate(() => (wasLong ? setImmediate(this.goOn) : this.goOn()));
   }
 
   /** See `NativeEngine.drain`. */
