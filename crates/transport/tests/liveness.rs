@@ -15,8 +15,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use raft_kv_transport::{CallError, Note, PeerState, Transport, TransportError, TransportOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
-use tokio::sync::Semaphore;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, Semaphore, watch};
 
 /// How long a dialler waits for a hello.
 const PATIENT_DIALLER: Duration = Duration::from_secs(5);
@@ -183,6 +182,8 @@ struct Relay {
     address: String,
     /// 0: passes on; 1: swallows; 2: cut.
     state: watch::Sender<u8>,
+    /// Held by each connection while it passes on.
+    passing: Arc<RwLock<()>>,
 }
 
 impl Relay {
@@ -196,23 +197,37 @@ impl Relay {
         listener.set_nonblocking(true).unwrap();
         let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         let state = watch::Sender::new(0);
-        let (to, watched) = (to.to_owned(), state.subscribe());
+        let passing = Arc::new(RwLock::new(()));
+        let (to, watched, shared) = (to.to_owned(), state.subscribe(), passing.clone());
         tokio::spawn(async move {
             while let Ok((mut inner, _)) = listener.accept().await {
                 let (to, mut state) = (to.clone(), watched.clone());
+                let passes = shared.clone().read_owned().await;
                 tokio::spawn(async move {
                     let mut outer = tokio::net::TcpStream::connect(to).await?;
                     tokio::select! {
-                        _ = copy_bidirectional(&mut inner, &mut outer) => {}
+                        biased;
                         _ = state.wait_for(|state| *state > 0) => {}
+                        _ = copy_bidirectional(&mut inner, &mut outer) => {}
                     }
+                    drop(passes);
                     // Swallows: both connections stay, and nothing is read any more.
                     let _ = state.wait_for(|state| *state > 1).await;
                     std::io::Result::Ok(())
                 });
             }
         });
-        Self { address, state }
+        Self {
+            address,
+            state,
+            passing,
+        }
+    }
+
+    /// Returns once nothing is passed on: a thread may be in the middle of that.
+    async fn swallow(&self) {
+        self.state.send_replace(1);
+        drop(self.passing.write().await);
     }
 }
 
@@ -227,7 +242,7 @@ async fn a_silent_peer_is_found_by_pings_and_what_was_under_way_is_lost() {
     let relay = Relay::start(&b.address());
     let peer = a.transport.peer(2, &relay.address);
     works(&peer).await;
-    relay.state.send_replace(1);
+    relay.swallow().await;
     let calls = (0..10).map(|number| peer.request(1, numbered(number, 1), soon()));
     let answers = within(join_all(calls)).await;
     for answer in answers {
