@@ -78,7 +78,7 @@ impl Engine {
         ))
     }
 
-    /// The same for a host without the group's code, which hears of it as of a member that a
+    /// The same for a kept shard whose code the host lacks, which hears of it as of a member that a
     /// leader has made. A group that has members keeps them.
     pub fn create_unbound(&self, group: u32, descriptor: Bytes, members: Vec<Member>) -> Work<u32> {
         let shared = self.0.clone();
