@@ -2,16 +2,14 @@
 
 import { type CallSettings, callError } from "../client/call.ts";
 import { withOutcome } from "../client/failure.ts";
-import { Patience, withinPatience } from "../client/patience.ts";
-import { pause } from "../client/pause.ts";
+import { withinPatience } from "../client/patience.ts";
 import { ENDED } from "../client/within.ts";
-import { notTakenInAgain } from "../core/announcing.ts";
+import { notTakenInAgain, untilTakenIn } from "../core/announcing.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
 import type { AddGroup } from "../fleet/commands.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { isDrainedWithCode, isRemoved } from "../fleet/state.ts";
-import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../limits.ts";
 import type { Result } from "../machine/machine.ts";
 import { checkGroupName } from "../options/checks.ts";
 
@@ -63,14 +61,13 @@ export async function firstNodesThere(core: Core, name: string, isKept: boolean)
  * after its process has stood still. @throws what the fleet refuses with; `TIMEOUT`
  */
 export async function addToFleet(core: Core, command: AddGroup): Promise<void> {
-  for (const patience = new Patience(REJOIN_WAIT_MS); !patience.isOver(); ) {
+  const isAdded = await untilTakenIn(async () => {
     const reply = await core.fleetRequest(command);
-    if (reply.ok) return;
-    if (reply.code !== "MODULE_NOT_BOUND" || takesNoGroups(core))
-      throw new RaftKVError(reply.code, reply.message, { outcome: "not applied" });
-    await pause(JOIN_RETRY_MS);
-  }
-  throw withOutcome(notTakenInAgain(), "not applied");
+    if (reply.ok) return true;
+    if (reply.code === "MODULE_NOT_BOUND" && !takesNoGroups(core)) return false;
+    throw new RaftKVError(reply.code, reply.message, { outcome: "not applied" });
+  });
+  if (!isAdded) throw withOutcome(notTakenInAgain(), "not applied");
 }
 
 function takesNoGroups({ fleet, nodeId, cluster }: Core): boolean {

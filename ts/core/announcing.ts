@@ -11,12 +11,20 @@ export async function announceModules(
   modules: readonly string[],
   isLeaving: () => boolean,
 ): Promise<void> {
-  for (const patience = new Patience(REJOIN_WAIT_MS); !patience.isOver(); ) {
+  const isDone = await untilTakenIn(async () => {
     const { ok } = await core.fleetRequest({ type: "bindModules", node: core.nodeId, modules });
-    if (ok || isLeaving()) return;
+    return ok || isLeaving();
+  });
+  if (!isDone) throw notTakenInAgain();
+}
+
+/** Repeats what the fleet refuses while it misses this node. Whether it has succeeded in time. */
+export async function untilTakenIn(succeeds: () => Promise<boolean>): Promise<boolean> {
+  for (const patience = new Patience(REJOIN_WAIT_MS); !patience.isOver(); ) {
+    if (await succeeds()) return true;
     await pause(JOIN_RETRY_MS);
   }
-  throw notTakenInAgain();
+  return false;
 }
 
 /** The error of a call that has waited for that in vain. */
