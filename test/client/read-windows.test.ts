@@ -215,6 +215,16 @@ test("where another node leads in place of this one, they keep their time while 
   expect(burst).toEqual({ ok: 30 * ROOM, TIMEOUT: 2 * ROOM });
 });
 
+test("those that come from a line of their own node keep their time too, and their place behind any other", async () => {
+  const { read, pass, rounds } = await cluster();
+  const first = read(32 * ROOM, { hasWaited: true });
+  await rounds(6, 400);
+  const later = read(ROOM, { hasWaited: true });
+  await pass();
+  await rounds(27, 400);
+  expect([first, later]).toEqual([{ ok: 32 * ROOM }, { ok: ROOM }]);
+});
+
 test("a node that has no call gets half a one, to work on while further reads are made", async () => {
   const { three, read, pass } = await cluster(() => "");
   for (const calls of [2, 1]) {

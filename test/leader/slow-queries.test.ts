@@ -98,6 +98,40 @@ it.each(["leader", "shard"])("those that wait follow their keys to another %s", 
   expect(seen.mostInTurn).toBeLessThan(IN_A_TURN_MAX);
 });
 
+it.each([{ isInUse: true }, { isInUse: false }])(
+  "one that has had its place is not turned away when it has to begin anew: %j",
+  async ({ isInUse }) => {
+    const { leader, group, seen } = await filled();
+    const replica = coreOf(leader).host.replica(group)!;
+    const canRead = vi.spyOn(replica, "canRead");
+    const readable = vi.spyOn(replica, "readable").mockImplementation(() => turn());
+    // Without a lease queries do not look at the keys in use.
+    if (!isInUse) canRead.mockReturnValue(false);
+    const ends = burst(leader, 4_500, HASTY);
+    await eventually("the line to show its pace", () => seen.slowRuns > 2_000);
+    canRead.mockReturnValue(false);
+    readable.mockRejectedValueOnce(new Error("not confirmed"));
+    expect([await ends, seen.slowRuns]).toEqual([[1], 4_500]);
+  },
+);
+
+it("without a lease one is turned away at once or never, however long its confirmation takes", async () => {
+  const { leader, group, seen } = await filled();
+  const replica = coreOf(leader).host.replica(group)!;
+  vi.spyOn(replica, "canRead").mockReturnValue(false);
+  const readable = vi.spyOn(replica, "readable").mockImplementation(() => turn());
+  const caller = new AbortController();
+  const once = { timeout: 30_000, retry: 0 };
+  const ahead = burst(leader, 50_000, { ...PATIENT, signal: caller.signal });
+  const paced = eventually("the line to show its pace", () => seen.slowRuns > 2_000);
+  readable.mockImplementationOnce(async () => void (await paced));
+  const late = burst(leader, 1, once);
+  await paced;
+  expect(await burst(leader, 1, once)).toEqual(["OVERLOADED"]);
+  caller.abort();
+  expect([await ahead, await late]).toEqual([[1, "ABORTED"], [1]]);
+});
+
 it.each([
   ["CLOSED", (node: RaftKVNode) => node.close()],
   ["NO_SUCH_KEYSPACE", (node: RaftKVNode) => node.kv.deregisterKeyspace("kv")],

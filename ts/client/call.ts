@@ -26,6 +26,8 @@ export interface CallSettings {
   readonly place?: CallPlace;
   /** A step of raft-kv's own work, such as a split or a walk over keys: a shard with too many calls does not turn it away. */
   readonly isOwn?: true;
+  /** A query that has had its place among slow ones: wherever it has to go on, it is no newcomer, and keeps its time. */
+  readonly hasWaited?: true;
 }
 
 /** Where a command without a key begins in a keyspace's hash space: at the shard that owns a hash. */

@@ -28,12 +28,13 @@ import {
   leaderLimit,
   OWN_CALL,
 } from "./call.ts";
-import { afterTurn, turnDue } from "./event-loop.ts";
+import { afterTurn, refuse, turnDue } from "./event-loop.ts";
 import { commandError, queryError } from "./failure.ts";
 import { isServing } from "./read-answers.ts";
 import { type FirstAsked, type Miss, ReadAttempts } from "./read-attempts.ts";
 import { Place } from "./read-lines.ts";
 import type { Reads } from "./reads.ts";
+import { waited } from "./slow-queries.ts";
 import type { WaitRound } from "./wait-for.ts";
 
 /** How long a query waits before it looks again whether a transfer ended, in milliseconds. */
@@ -188,11 +189,13 @@ export class Queries {
     const replica = this.host.replica(entry.shard.group);
     if (replica !== undefined && slow.holds(replica, call)) {
       this.suspects = TIMED_EVERY;
+      if (slow.isInVain(replica, call))
+        return refuse(callError("OVERLOADED", "not applied", this.target));
       const own = copyValue(argument);
       return slow.take(replica, call, this.target, (isReadable) =>
         isReadable && findEntry(this.keyspace.index, entry.identity) === entry
-          ? this.answer(entry, own, call)
-          : this.ask(entry.key, own, call),
+          ? this.answer(entry, own, waited(call))
+          : this.ask(entry.key, own, waited(call)),
       );
     }
     const answer = this.answer(entry, argument, call);
@@ -286,6 +289,8 @@ export class Queries {
   ): Promise<unknown> {
     const { reads, target } = this;
     const goOn = (asked?: FirstAsked) => {
+      if (asked === undefined && reads.isInVain(first, call))
+        return refuse(callError("OVERLOADED", "not applied", target));
       const attempts = new ReadAttempts();
       attempts.first = asked;
       return reads.counted(this.follow(attempts, hash, request, call, first), attempts);

@@ -29,6 +29,8 @@ export class ReadAttempts extends Place {
   first: FirstAsked | undefined;
   /** The milliseconds for which it has stood among slow queries: they are added to its time. */
   stood = 0;
+  /** Has it been in a line of this node's, for however short a time? */
+  hasWaited = false;
 
   /** A late answer has come. That is no news for those who wait for theirs: thousands would ask around for each. */
   came(name: string): void {

@@ -136,21 +136,22 @@ export class ReadCalls {
   }
 
   /**
-   * A read keeps its place for as long as those before it are answered. Where another node leads in place of this one, it
-   * keeps its time too, as in `slow-queries.ts`.
+   * A read keeps its place for as long as those before it are answered. Where another node leads in place of this one, or
+   * it comes from `slow-queries.ts`, it keeps its time too, as there.
    */
   private hold(question: Question, waiter: Waiter, since: number): void {
     const { call, until, isPutOff, persists } = question;
     const { window, resolve } = waiter;
     const { allowance } = window.group;
     const goesFirst = isPutOff || !persists;
-    const keepsTime = persists && !call.isOwn && this.isLedInPlace(question.group);
+    const keepsTime =
+      persists && !call.isOwn && (call.hasWaited || this.isLedInPlace(question.group));
     const left = until - since;
     const allowed = Math.min(
       allowance.at(since, call),
       keepsTime ? left : Number.POSITIVE_INFINITY,
     );
-    if (!goesFirst && this.windows.isInVain(window, allowed, left)) {
+    if (!goesFirst && !call.hasWaited && this.windows.isInVain(window, allowed, left)) {
       resolve("turned away");
       return;
     }

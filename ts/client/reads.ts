@@ -22,6 +22,7 @@ import {
 } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { fromDisk, isLedElsewhere, queried } from "./disk-waits.ts";
+import { refuse } from "./event-loop.ts";
 import { withOutcome } from "./failure.ts";
 import { type HintsContext, LeaderHints } from "./leader-hints.ts";
 import { answerReads, isServing } from "./read-answers.ts";
@@ -43,7 +44,7 @@ import {
 import { type Place, ReadLines } from "./read-lines.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RemoteReads } from "./remote-reads.ts";
-import { SlowQueries } from "./slow-queries.ts";
+import { SlowQueries, waited } from "./slow-queries.ts";
 import { Waits } from "./waits.ts";
 import { within } from "./within.ts";
 
@@ -138,6 +139,13 @@ export class Reads {
     return this.context.members(group).some((node) => node !== this.context.node);
   }
 
+  /** Would a new read wait here for longer than its time? It is turned away at once, or never. */
+  isInVain(group: number | null, call: CallSettings): boolean {
+    const replica = group === null ? undefined : this.host.replica(group);
+    if (replica === undefined || !(replica.leading || call.consistency === "stale")) return false;
+    return this.slow.isInVain(replica, call);
+  }
+
   /** @throws `CLOSED` once the node is being closed */
   checkOpen(): void {
     this.context.checkOpen();
@@ -211,6 +219,7 @@ export class Reads {
     target: CallTarget,
     check?: () => void,
   ): Promise<Result> {
+    if (this.isInVain(group, call)) return refuse(callError("OVERLOADED", "not applied", target));
     const attempts = new ReadAttempts();
     return this.counted(this.persist(attempts, group, request, call, target, check), attempts);
   }
@@ -248,12 +257,13 @@ export class Reads {
   async attempt(
     group: number,
     request: Uint8Array,
-    call: CallSettings,
+    given: CallSettings,
     until: number,
     target: CallTarget,
     late?: ReadAttempts,
     isFetched = false,
   ): Promise<Attempt> {
+    const call = late?.hasWaited ? waited(given) : given;
     const { signal, consistency } = call;
     const isStale = consistency === "stale";
     if (signal?.aborted) throw callError("ABORTED", "not applied", target);
@@ -272,6 +282,7 @@ export class Reads {
       return this.slow.take(replica, call, target, (isReadable) => {
         const stood = this.clock.now() - since;
         late.stood += stood;
+        late.hasWaited = true;
         return isReadable
           ? this.here(replica, request, call, until + stood, target, late, false)
           : this.attempt(group, request, call, until + stood, target, late);

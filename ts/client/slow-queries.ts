@@ -2,14 +2,14 @@
  * Bounds how long slow queries of this node's own callers hold its event loop: other nodes would get no answers meanwhile, and
  * take its groups over. Further ones wait in a line for each group, and run in slices.
  *
- * Promises: that wait is not counted as a call's time, so a burst of any length is served. Quick queries wait only behind slow ones.
+ * Promises: that wait is not counted as a call's time, so a burst of any length is served, also where its keys or the lead
+ * move meanwhile. Quick queries wait only behind slow ones.
  */
 import type { Replica } from "../host/replica.ts";
 import { BURST_MS_MAX, SHARE_MS, SLOW_QUERIES_MAX, SLOW_QUERY_MS } from "../limits.ts";
 import { Slice } from "../machine/slice.ts";
 import { forgetAborted, onceAborted } from "./abort-signals.ts";
 import { type CallSettings, type CallTarget, callError, leaderLimit } from "./call.ts";
-import { refuse } from "./event-loop.ts";
 import { LinePace } from "./line-pace.ts";
 
 /** Taken now: a test may fake timers. */
@@ -28,6 +28,11 @@ export interface SlowQueriesContext {
 interface Line {
   readonly queries: Set<(isReadable: boolean) => void>;
   readonly pace: LinePace;
+}
+
+/** The settings with which a query goes on that has waited here. */
+export function waited(call: CallSettings): CallSettings {
+  return { hasWaited: true, ...call };
 }
 
 /** See the head of this file. */
@@ -61,9 +66,16 @@ export class SlowQueries {
     return this.context.isElsewhere(replica.group);
   }
 
+  /** Would a query that is made now wait for longer than its time? */
+  isInVain(replica: Replica, call: CallSettings): boolean {
+    const line = this.lines.get(replica);
+    if (line === undefined || call.hasWaited || !this.holds(replica, call)) return false;
+    return line.pace.waitBehind(line.queries.size) > leaderLimit(call);
+  }
+
   /**
    * Has it wait. `goOn` hears whether the replica may still answer; if not, the query begins anew.
-   * @throws `OVERLOADED` behind a line that is longer than its time; `ABORTED`; `CLOSED`
+   * @throws `ABORTED`, `CLOSED`
    */
   take<T>(
     replica: Replica,
@@ -73,9 +85,7 @@ export class SlowQueries {
   ): Promise<T> {
     const { signal } = call;
     if (signal?.aborted) return Promise.reject(callError("ABORTED", "not applied", target));
-    const { queries, pace } = this.lines.get(replica) ?? this.begin(replica);
-    if (pace.waitBehind(queries.size) > leaderLimit(call))
-      return refuse(callError("OVERLOADED", "not applied", target));
+    const { queries } = this.lines.get(replica) ?? this.begin(replica);
     return new Promise((resolve, reject) => {
       const leave = () => {
         queries.delete(run);
