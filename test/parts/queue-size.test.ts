@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from "vitest";
 import { encodeValue } from "../../ts/codec/value.ts";
 import { piecesOf } from "../../ts/leader/parted-value.ts";
 import { openQueue, UnrecoverableError } from "../../ts/parts/index.ts";
+import { BYTES_MAX } from "../../ts/parts/queue-entries.ts";
 import { newJob } from "../../ts/parts/queue-job.ts";
 import type { AddAnswer } from "../../ts/parts/queue-module.ts";
 import type { NewPage, Page } from "../../ts/parts/queue-pages.ts";
@@ -228,4 +229,13 @@ it("brings no removed job back with a page that a slow process wrote as well", (
   queue.send({ type: "bring", name: "quick", jobs: page.jobs });
   if (release("slow")) queue.send({ type: "bring", name: "slow", jobs: page.jobs });
   expect(queue.take(20).map((had) => had.job)).not.toContain(job);
+});
+
+it("has the ids of jobs count for the room that they need", () => {
+  const queue = new Kept();
+  while (queue.left[0] < BYTES_MAX - 3 * MIB) queue.add(LARGE, { delay: 1 });
+  const jobs = Array.from({ length: 10_000 }, (_, at) =>
+    newJob(at, { id: `${at}`.padEnd(99, "x") }),
+  );
+  expect(queue.send({ type: "add", jobs, isAgain: true })).toMatchObject({ numbers: null });
 });

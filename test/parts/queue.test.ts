@@ -1,5 +1,6 @@
 /** What queues do with jobs. */
 import { expect, it } from "vitest";
+import { VALUE_NESTING_MAX } from "../../ts/limits.ts";
 import { openQueue, type QueueWorker, UnrecoverableError } from "../../ts/parts/index.ts";
 import { createTestCluster } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -247,4 +248,38 @@ it("bring data as it was, and refuse what cannot be meant", async () => {
   }
   await idle(queue);
   expect(await queue.counts()).toEqual(NOTHING);
+});
+
+it("take data that refer to themselves, and give out all that they take, however deep", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue("jobs", { kv });
+  const nested = (depth: number, inner: unknown) =>
+    Array.from({ length: depth }).reduce((within) => ({ within }), inner);
+  const order = { items: [] as object[] };
+  order.items.push({ order });
+  const taken: unknown[] = [order];
+  await queue.add(order);
+  for (let depth = VALUE_NESTING_MAX - 8; depth < VALUE_NESTING_MAX; depth++) {
+    const data = nested(depth, new Date(0));
+    await queue.add(data).then(
+      () => taken.push(data),
+      ({ code }) => expect(code).toBe("DATA_CLONE"),
+    );
+  }
+  await expectCode(() => queue.add(nested(9_000, 1)), "DATA_CLONE");
+  const failing = Object.defineProperty({}, "name", { enumerable: true, get: expect.unreachable });
+  await expectCode(() => queue.add(failing), "DATA_CLONE");
+  const got: unknown[] = [];
+  await using _ = queue.work(({ data }) => got.push(data));
+  await idle(queue);
+  expect(taken.length).toBeGreaterThan(1);
+  expect(got).toEqual(taken);
+});
+
+it("count the bytes of many jobs, not their characters", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue("jobs", { kv });
+  const jobs = Array(20).fill({ data: "語".repeat(100_000) });
+  await expectCode(() => queue.addMany(jobs), "INVALID_OPTION");
+  expect(await queue.addMany(jobs.slice(7))).toHaveLength(13);
 });

@@ -10,7 +10,7 @@ import {
   type QueueState,
   weightOf,
 } from "./queue-entries.ts";
-import { type JobRecord, type NewJob, PRIORITY_MAX, readRecord } from "./queue-job.ts";
+import { type JobRecord, type NewJob, PRIORITY_MAX, partsOf, readRecord } from "./queue-job.ts";
 import { enter, first, jobOf, leave, rankOf, standing } from "./queue-line.ts";
 import { pageOf } from "./queue-pages.ts";
 import { activeRoom, countGiven, countReleased, endedLeases } from "./queue-tally.ts";
@@ -43,7 +43,7 @@ export function add(
   now: number,
 ): number[] | null {
   if (state.isFull && !isAgain) return null;
-  const bytes = jobs.reduce((sum, job) => sum + weightOf(partsOf(job)[0]), 0);
+  const bytes = jobs.reduce((sum, job) => sum + roomFor(job), 0);
   state.isFull = state.bytes + bytes > BYTES_MAX;
   if (state.isFull) return null;
   state.addedAt = now;
@@ -74,8 +74,9 @@ function addOne(state: QueueState, added: NewJob, now: number): number {
   return job;
 }
 
-function partsOf(job: NewJob): Exclude<NewJob, JobRecord> {
-  return typeof job === "string" || "settings" in job ? [job, null, 0, 0] : job;
+function roomFor(job: NewJob): number {
+  const [record, id] = partsOf(job);
+  return weightOf(record) + (id === null ? 0 : weightOfId(id));
 }
 
 /** Gives a process so many jobs at most, all by one token. */

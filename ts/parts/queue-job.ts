@@ -52,7 +52,10 @@ interface RichRecord {
   readonly bytes: number;
 }
 
-/** A job that is to be added; the record alone, if nothing about it is special. */
+/**
+ * A job that is to be added; the record alone, if that is a text and nothing about it is special. Other data stand as
+ * deep here as they will on their way to a worker: what is nested too deep for that is not added.
+ */
 export type NewJob =
   | JobRecord
   | readonly [record: JobRecord, id: string | null, delay: number, priority: number];
@@ -73,7 +76,7 @@ const OPTIONS = ["id", "delay", "priority", "attempts", "backoff"];
 
 /** Judges a job, and makes what is sent of it. @throws `INVALID_OPTION` */
 export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
-  if (options === undefined) return checkBytes(recordOf(data, NO_SETTINGS));
+  if (options === undefined) return usualJob(checkBytes(recordOf(data, NO_SETTINGS)));
   checkOptions(options, OPTIONS);
   const { id, priority = 0, attempts, backoff } = options;
   const delay = checkTime("delay", options.delay ?? 0, 0);
@@ -88,8 +91,17 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
   };
   const isUsual = Object.keys(settings).length === 0;
   const record = checkBytes(recordOf(data, isUsual ? NO_SETTINGS : settings));
-  if (id === undefined && delay === 0 && priority === 0) return record;
+  if (id === undefined && delay === 0 && priority === 0) return usualJob(record);
   return [record, id ?? null, delay, priority];
+}
+
+/** Its record, id, delay and priority. */
+export function partsOf(job: NewJob): Exclude<NewJob, JobRecord> {
+  return typeof job === "string" || "settings" in job ? [job, null, 0, 0] : job;
+}
+
+function usualJob(record: JobRecord): NewJob {
+  return typeof record === "string" ? record : partsOf(record);
 }
 
 const NO_SETTINGS: Settings = {};
@@ -102,9 +114,15 @@ function checkBytes(record: JobRecord): JobRecord {
 }
 
 function recordOf(data: unknown, settings: Settings): JobRecord {
-  if (data !== undefined && !isJson(data, { left: JSON_PARTS_MAX })) {
-    return { data, settings, bytes: estimateOf(data) };
+  try {
+    if (data === undefined || isJson(data, { left: JSON_PARTS_MAX })) return jsonOf(data, settings);
+  } catch {
+    // They refer to themselves; or they cannot be read, and the command that is to bring them says so.
   }
+  return { data, settings, bytes: estimateOf(data) };
+}
+
+function jsonOf(data: unknown, settings: Settings): string {
   const list = data === undefined ? [] : [data];
   if (settings === NO_SETTINGS) return JSON.stringify(list);
   return JSON.stringify(data === undefined ? { settings } : { data, settings });

@@ -7,10 +7,11 @@ import type { DeadRecord } from "./queue-dead.ts";
 import type { Job } from "./queue-held.ts";
 import {
   type Backoff,
+  bytesOf,
   type JobOptions,
-  type JobRecord,
   type NewJob,
   newJob,
+  partsOf,
   readRecord,
   UnrecoverableError,
 } from "./queue-job.ts";
@@ -103,8 +104,9 @@ export class Queue<Data = unknown> {
    */
   async add(data: Data, options?: JobOptions): Promise<AddedJob> {
     const job = newJob(data, options);
+    const [record] = partsOf(job);
     const number = await new Promise<number>((resolve, reject) => {
-      if (typeof recordOf(job) !== "string") {
+      if (typeof record !== "string") {
         // If it cannot be copied, others are not to fail with it. Nor does it overtake them.
         this.flush();
         void this.send([{ job, resolve, reject }]);
@@ -112,7 +114,7 @@ export class Queue<Data = unknown> {
       }
       if (this.adding.length === 0) setImmediate(() => this.flush());
       this.adding.push({ job, resolve, reject });
-      this.addingBytes += lengthOf(job);
+      this.addingBytes += bytesOf(record);
       if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) this.flush();
     });
     return added(number, options?.id);
@@ -135,7 +137,7 @@ export class Queue<Data = unknown> {
         throw refused(`${what}: ${error.message}`);
       }
     });
-    const bytes = news.reduce((sum: number, job) => sum + lengthOf(job), 0);
+    const bytes = news.reduce((sum: number, job) => sum + bytesOf(partsOf(job)[0]), 0);
     if (news.length > MANY_JOBS_MAX || bytes > MANY_BYTES_MAX) {
       const most = `${MANY_JOBS_MAX} jobs of ${MANY_BYTES_MAX} bytes`;
       throw refused(
@@ -264,13 +266,4 @@ export async function openQueue<Data = unknown>(
 
 function added(number: number, id: string | undefined): AddedJob {
   return { id: id ?? String(number), added: number !== DUPLICATE };
-}
-
-function recordOf(job: NewJob): JobRecord {
-  return typeof job === "string" || "settings" in job ? job : job[0];
-}
-
-function lengthOf(job: NewJob): number {
-  const record = recordOf(job);
-  return typeof record === "string" ? record.length : record.bytes;
 }
