@@ -1,8 +1,9 @@
 /** Workers whose way to their queue fails for a while. */
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { RaftKVError } from "../../ts/index.ts";
-import { openPart } from "../../ts/parts/part.ts";
+import { HELD, openPart } from "../../ts/parts/part.ts";
 import { Queue } from "../../ts/parts/queue.ts";
+import { Holdings } from "../../ts/parts/queue-held.ts";
 import { type QueueCommand, queueModule } from "../../ts/parts/queue-module.ts";
 import { QueueStore } from "../../ts/parts/queue-store.ts";
 import { openNode } from "../node/support/nodes.ts";
@@ -109,4 +110,16 @@ it("close while they have nothing to do, and their node waits for them no longer
   const closing = worker.close();
   expect(done).toHaveBeenCalled();
   await closing;
+});
+
+it.each([0, 1, 60, 124])("lose jobs in time that they got after %i ms", async (after) => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const holdings = new Holdings(LEASE, async () => undefined);
+  await vi.advanceTimersByTimeAsync(after);
+  const held = holdings.add(1, 1, performance.now());
+  await vi.advanceTimersByTimeAsync(HELD * LEASE - 1);
+  expect(held.isLost).toBe(false);
+  await vi.advanceTimersByTimeAsync(2);
+  expect(held.isLost).toBe(true);
 });

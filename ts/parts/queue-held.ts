@@ -71,6 +71,7 @@ export class Holdings {
   private readonly lease: number;
   private readonly renew: (tokens: readonly number[]) => Promise<readonly number[] | undefined>;
   private readonly looking: NodeJS.Timeout;
+  private ending: NodeJS.Timeout | undefined;
   private all: Held[] = [];
 
   /** `renew` gives the tokens that are no longer the worker's; `undefined`: nobody knows. */
@@ -91,6 +92,7 @@ export class Holdings {
   /** There will be no others. */
   close(): void {
     clearInterval(this.looking);
+    clearTimeout(this.ending);
   }
 
   /** All of them may be others' now. */
@@ -98,10 +100,19 @@ export class Holdings {
     for (const held of this.all) if (!held.isOver) held.lose();
   }
 
-  private async look(): Promise<void> {
-    const now = performance.now();
+  /** Loses those whose time is over, and comes again for the next ones if no look does before. */
+  private loseEnded(now: number): void {
     for (const held of this.all) if (now >= held.until && !held.isOver) held.lose();
     this.all = this.all.filter((held) => !held.isOver);
+    const left = this.all.reduce((least, { until }) => Math.min(least, until - now), this.lease);
+    clearTimeout(this.ending);
+    if (left >= this.lease / LOOKS) return;
+    this.ending = setTimeout(() => this.loseEnded(performance.now()), Math.ceil(left)).unref();
+  }
+
+  private async look(): Promise<void> {
+    const now = performance.now();
+    this.loseEnded(now);
     const old = this.all.filter(({ until }) => until - now < this.lease / 2);
     if (old.length === 0) return;
     const lost = await this.renew(old.map(({ token }) => token));
