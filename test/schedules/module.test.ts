@@ -87,3 +87,17 @@ it("forgets a removed schedule whose run is given back", () => {
   kept.send({ type: "renew", token, lease: 0 });
   expect(kept.schedule).toBeUndefined();
 });
+
+it.each([
+  { timing: { every: 60_000 }, late: 300, isRun: true },
+  { timing: { every: 60_000 }, late: 5_000, isRun: true },
+  { timing: { every: 60_000 }, late: 5_001, isRun: false },
+  { timing: { cron: "* * * * *" }, late: 5_000, isRun: true },
+  { timing: { cron: "* * * * *" }, late: 5_001, isRun: false },
+])("skips what was missed, and no later run with it: %j", ({ timing, late, isRun }) => {
+  const kept = new Kept();
+  kept.send({ type: "set", timing: { ...timing, missed: "skip" } });
+  kept.now += DAY + late;
+  expect(kept.begin("one").run?.due).toBe(isRun ? START + DAY : undefined);
+  expect(kept.schedule?.next).toBe(START + DAY + 60_000);
+});

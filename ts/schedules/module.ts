@@ -150,10 +150,12 @@ function begun(
   { node, lease }: { readonly node: string; readonly lease: number },
   now: number,
 ): Schedule {
-  const { timing, next: due, running, former } = schedule;
-  if (running !== null || former !== undefined || due === null || due > now) return schedule;
+  const { timing, next: first, running, former } = schedule;
+  if (running !== null || former !== undefined || first === null || first > now) return schedule;
+  const isSkipped = timing.missed === "skip" && now - first > LATE_MS;
+  const due = isSkipped ? nextTime(timing, first, now - LATE_MS - 1) : first;
+  if (due === null || due > now) return { ...schedule, next: due };
   const next = nextTime(timing, due, now);
-  if (timing.missed === "skip" && now - due > LATE_MS) return { ...schedule, next };
   const token = schedule.token + 1;
   const run = { token, node, due, begunAt: now, until: now + lease };
   return { ...schedule, next, token, running: run };
