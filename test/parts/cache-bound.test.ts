@@ -216,3 +216,18 @@ it("refuses a bound that is none", async () => {
     }
   }
 });
+
+it.each(["wrap", "set"])("counts the tags of a %s that fails", async (how) => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const cache = await open(cluster.nodes[0]!, { maxEntries: 10 });
+  for (const key of keysOf("key", 60)) {
+    const options = { tags: [key] };
+    const failing =
+      how === "set"
+        ? cache.set(key, () => 1, options)
+        : cache.wrap(key, () => Promise.reject(new Error("no such user")), options);
+    await expect(failing).rejects.toThrow();
+  }
+  const [shard] = await (await keyspaceOf(cluster)).shards();
+  expect(shard?.keys).toBeLessThan(15);
+});

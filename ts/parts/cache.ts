@@ -102,7 +102,12 @@ export class Cache {
     const size = this.bound?.sizeOf(key, value);
     const set = (versions: Entry["tags"]) =>
       ({ type: "set", entry: entryOf(randomUUID(), value, versions), lifetime, size }) as const;
-    await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
+    try {
+      await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
+    } catch (error) {
+      await this.failed(tags, error);
+      throw error;
+    }
     await this.wrote(tags, size);
   }
 
@@ -170,6 +175,12 @@ export class Cache {
   /** An entry was written, which may have made its tags. */
   private wrote(tags: readonly string[], bytes = 0): Promise<void> | undefined {
     return this.bound?.wrote({ entries: 1 + tags.length, bytes });
+  }
+
+  /** One was not, and its tags may be there all the same. Amid an outage its caller waits for no look. */
+  private async failed(tags: readonly string[], error: unknown): Promise<void> {
+    const looking = this.bound?.wrote({ entries: tags.length, bytes: tags.length });
+    if (!(error instanceof RaftKVError && error.action === "retry")) await looking;
   }
 
   /** The entry of a key, or the id of one that does not count any more. */
@@ -244,6 +255,7 @@ export class Cache {
     } catch (error) {
       release();
       turn.pass();
+      await this.failed(tags, error);
       throw error;
     } finally {
       stop();
