@@ -4,6 +4,7 @@ import { objectsDecoded } from "../../ts/codec/decoder.ts";
 import type { ValuePerKey } from "../../ts/index.ts";
 import { WatchedMap } from "../../ts/leader/watched-map.ts";
 import { openNode } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
 
 const ENTRIES = 1_000;
 
@@ -152,4 +153,42 @@ it("makes Maps for which there is no room once for all who ask, and each in a tu
   expect(objectsDecoded() - decoded).toBeLessThan(2 * rows);
   expect(await Promise.all(answers)).toEqual(sought);
   expect(objectsDecoded() - decoded).toBeLessThan((keys + 1) * rows);
+});
+
+it("is gone at the end of its life, also behind a command that failed", async () => {
+  const { kv } = await openNode();
+  const ending: typeof boards = {
+    ...boards,
+    command(before, size, key, move, context) {
+      if (move[0] === 1) context.endsAt = context.now + 1_000;
+      return boards.command(before, size, key, move, context);
+    },
+  };
+  let answer: Promise<unknown> | undefined;
+  const onValueExpired = () => {
+    answer = keyspace.query(0, "moves").catch((error) => error);
+  };
+  const keyspace = await kv.openKeyspace("boards", ending, { onValueExpired }, { maxShards: 1 });
+  for (const field of [0, 1]) await keyspace.command(0, [field]);
+  await expect(keyspace.command(0, [2, "throw"])).rejects.toThrow("on purpose");
+  await eventually("its end", () => answer !== undefined);
+  expect(await answer).toBeUndefined();
+});
+
+it("gives its place to a copy of what a command returns, never to that itself", async () => {
+  const { kv } = await openNode();
+  const empty: Board = { moves: 0, fields: new Map() };
+  const resetting: typeof boards = {
+    ...boards,
+    command: (before, size, key, move, context) =>
+      move[0] === ENTRIES ? [0, 1, empty, 1] : boards.command(before, size, key, move, context),
+  };
+  const keyspace = await kv.openKeyspace("boards", resetting, null, { maxShards: 1 });
+  for (const field of [0, 1]) await keyspace.command(0, [field]);
+  await Promise.all([ENTRIES, 7].map((field) => keyspace.command(0, [field])));
+  expect(await keyspace.query(0, "all")).toEqual({
+    moves: 1,
+    fields: new Map([[7, { moves: 1 }]]),
+  });
+  expect(empty.fields.size).toBe(0);
 });

@@ -108,7 +108,8 @@ export class Lines {
     }
     // The shard may own the key since a moment: a command that it did not, and was sent, comes first.
     if (this.sent.length > 0) this.flush();
-    if (key.first !== null && isLate(key, call)) key.isClosed = true;
+    if (key.first !== null && (isLate(key, call) || this.running.isHeardOtherwise(key)))
+      key.isClosed = true;
     this.prepare(key);
     if (key.isClosed) key.wait(call);
     else this.run(key, call);

@@ -22,6 +22,7 @@ class Particulars {
   former: Committed | null = null;
   sections: number = 1;
   isShown: boolean = false;
+  isHeard: boolean = false;
   hasIds: boolean = false;
   index: LineIndex | null = null;
   awaited: Awaited | null = null;
@@ -119,6 +120,15 @@ export class ParticularKey extends ShardEntry {
 
   set sections(sections: number) {
     if (sections !== this.sections) this.own.sections = sections;
+  }
+
+  /** Did the leader hook want to hear of the last command that ran, whatever came of that? */
+  get isHeard(): boolean {
+    return this.particulars.isHeard;
+  }
+
+  set isHeard(isHeard: boolean) {
+    if (isHeard !== this.isHeard) this.own.isHeard = isHeard;
   }
 
   /** Is the leader hook to hear of a command of the line? */

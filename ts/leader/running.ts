@@ -65,15 +65,19 @@ export class Running {
     }
   }
 
+  /** Has a hook come or gone since the key's last command? A line is written for one, or without. */
+  isHeardOtherwise(key: LiveKey): boolean {
+    return key.isHeard !== hears(this.context.observer(), key);
+  }
+
   /** Runs a command on what the one before it left. */
   run(key: LiveKey, call: Call): void {
     const { runner } = this;
     const { time } = this.context;
     const { value, size, parts, endsAfter: endsBefore, alarmsAfter: alarmsBefore } = key;
     const observer = this.context.observer();
-    const isShown =
-      observer !== null &&
-      (key.rung === null ? observer.hearsCommands !== false : observer.rang !== undefined);
+    const isShown = hears(observer, key);
+    key.isHeard = isShown;
     const before = isShown ? this.before(key) : null;
     if (call.id !== null && this.isRepeated(key, call, call.id)) return;
     if (call.sender.withdrawn?.has(call.request) && !call.isSwept) {
@@ -98,7 +102,7 @@ export class Running {
     // What a hook is shown, and the pieces of a value, are made by looking at it.
     const isKnown = isPrimitive(next) || (runner.saysUnchanged && parts === null && !isShown);
     const isSame = isKnown && Object.is(next, value) && nextSize === size;
-    const isCaptured = !isPrimitive(next) && (parts?.isCapturedAtOnce ?? !this.stays(key, next));
+    const isCaptured = !isPrimitive(next) && !this.stays(key, next);
     call.result = result;
     key.brought += bytesOf(result) + (runner.copies ? 0 : call.bytes);
     key.load += runner.load;
@@ -134,7 +138,8 @@ export class Running {
   }
 
   /** May an object be the key's value until its line is written? Many new ones that are heavy would have no room. */
-  private stays({ value, bytes }: LiveKey, next: unknown): boolean {
+  private stays({ value, bytes, parts }: LiveKey, next: unknown): boolean {
+    if (parts !== null) return !parts.isCapturedAtOnce && (next === value || !this.runner.copies);
     if (next === value) return true;
     return !this.runner.copies && !isPrimitive(value) && bytes <= LIGHT_VALUE_BYTES_MAX;
   }
@@ -202,7 +207,15 @@ export class Running {
     if (!check(key) || key.waiting.length > 0 || performance.now() - begun > REVERT_MS_MAX) {
       key.isClosed = true;
     }
+    // That takes pieces of the engine's, which go with the end of the value's life.
+    if (key.parts !== null) refresh(key);
   }
+}
+
+/** Is a hook to hear of what runs on a key now? */
+function hears(observer: ShardObserver | null, { rung }: LiveKey): boolean {
+  if (observer === null) return false;
+  return rung === null ? observer.hearsCommands !== false : observer.rang !== undefined;
 }
 
 /** A command has its outcome without running. */

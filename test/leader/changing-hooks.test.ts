@@ -1,0 +1,38 @@
+/** A hook that comes or goes between two commands on a key takes nothing from either. */
+import { setImmediate as turn } from "node:timers/promises";
+import { expect, it } from "vitest";
+import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+
+const counters: ValuePerKey<number, string, number, number, null, number> = {
+  command: (count = 0, _size, _key, by) => [count + by, 1, count + by, 1],
+  query: (count) => [count, 1],
+};
+
+it.each([
+  { comes: true, by: 0, told: [0] },
+  { comes: true, by: 10, told: [10] },
+  { comes: false, by: 10, told: [1] },
+])("all that was acknowledged is there after a restart: %j", async ({ comes, by, told }) => {
+  const dataDir = scratchDirectory();
+  const heard: unknown[] = [];
+  const onCommandCommitted = (...[, , , argument]: unknown[]) => void heard.push(argument);
+  const hook = { onElected: () => undefined, ...(!comes && { onCommandCommitted }) };
+  const open = async (given: LeaderHook | null) => {
+    const node = await openNode({ dataDir });
+    return {
+      node,
+      counts: await node.kv.openKeyspace("counts", counters, given, { maxShards: 1 }),
+    };
+  };
+  const { node, counts } = await open(hook);
+  await counts.command("visits", 1);
+  await turn();
+  const first = counts.command("visits", 100);
+  if (comes) hook.onCommandCommitted = onCommandCommitted;
+  else delete hook.onCommandCommitted;
+  expect(await Promise.all([first, counts.command("visits", by)])).toEqual([101, 101 + by]);
+  expect(heard).toEqual(told);
+  await node.close();
+  expect(await (await open(null)).counts.query("visits", null)).toBe(101 + by);
+});
