@@ -243,3 +243,37 @@ test("small values, and those with objects that stand in two places, are kept in
   expect(piecesOf({ players, first: players.get(0) })).toBeNull();
   expect(piecesOf(new Map([...players].map(([id, player]) => [player, id])))).toBeNull();
 });
+
+/** What newer versions of Node.js give a Map. */
+type NewerMap<K, V> = Map<K, V> & {
+  getOrInsert(key: K, value: V): V;
+  getOrInsertComputed(key: K, compute: (key: K) => V): V;
+};
+
+const player = (id: number) => ({ name: `new ${id}`, tags: [] as string[] });
+
+test("what getOrInsert gives and puts in is stored", () => {
+  const store = new Store(board());
+  const parts = store.read();
+  const players = (parts.root as Board).players as NewerMap<number, ReturnType<typeof player>>;
+  parts.watch(true);
+  for (const id of [1, 101]) players.getOrInsert(id, player(id)).tags.push("given");
+  for (const id of [2, 102]) players.getOrInsertComputed(id, player).tags.push("given");
+  expect(parts.capture(parts.root, 1)).toBe(true);
+  store.take(parts.takeChanges());
+  const expected = board();
+  for (const id of [101, 102]) expected.players.set(id, player(id));
+  for (const id of [1, 2, 101, 102]) expected.players.get(id)!.tags.push("given");
+  expect(store.value).toEqual(expected);
+});
+
+test.each<(scores: Board["scores"]) => unknown>([
+  (scores) => Map.prototype.set.call(scores, "new", 1),
+  (scores) => Map.prototype.delete.call(scores, "player 3"),
+])("entries that come or go unnoted are written whole, or taken back: %#", (act) => {
+  const parts = new Store(board()).read();
+  act((parts.root as Board).scores);
+  expect(parts.capture(parts.root, 1)).toBe(false);
+  expect([...(parts.revert() as Board).scores]).toEqual([...board().scores]);
+  expect(parts.capture(parts.root, 1)).toBe(true);
+});

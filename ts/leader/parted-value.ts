@@ -79,7 +79,7 @@ function touchedIn(
   former: Former,
 ): Touched[] | null {
   const { touched, numbers, next, hasObjectKeys } = WatchedMap.notesOf(map as WatchedMap);
-  if (hasObjectKeys || next >= NUMBERS) return null;
+  if (hasObjectKeys || next >= NUMBERS || WatchedMap.hasUnnoted(map as WatchedMap)) return null;
   const entries: Touched[] = [];
   for (const [key, before] of touched) {
     const number = numbers.get(key);
@@ -267,6 +267,7 @@ export class PartedValue {
 
   /** Makes the value again what it was when it was last captured, or read. */
   revert(): unknown {
+    for (const map of this.maps) WatchedMap.touchUnnoted(map);
     const former = this.former(() => true);
     for (const [at, map] of this.maps.entries()) {
       const { touched, numbers } = WatchedMap.notesOf(map);

@@ -124,6 +124,23 @@ export class WatchedMap extends Map<unknown, unknown> {
     }
   }
 
+  /** Have entries come or gone by functions of `Map.prototype` itself, as polyfills call them? */
+  static hasUnnoted(map: WatchedMap): boolean {
+    return map.size !== map.#notes.numbers.size;
+  }
+
+  /** Has these count as touched. */
+  static touchUnnoted(map: WatchedMap): void {
+    if (!WatchedMap.hasUnnoted(map)) return;
+    const notes = map.#notes;
+    for (const key of map.keys()) if (!notes.numbers.has(key)) notes.touch(key);
+    for (const key of notes.numbers.keys()) {
+      if (map.has(key)) continue;
+      notes.touch(key);
+      notes.numbers.delete(key);
+    }
+  }
+
   /** Puts the entries in the order of their numbers. */
   static sort(map: WatchedMap): void {
     const { numbers } = map.#notes;
@@ -149,6 +166,17 @@ export class WatchedMap extends Map<unknown, unknown> {
     if (isNew) notes.numbers.set(key, notes.next++);
     this.#note(key, value);
     return super.set(key, value);
+  }
+
+  /** The one of newer versions of Node.js would pass `get` and `set` by. */
+  getOrInsert(key: unknown, value: unknown): unknown {
+    return this.getOrInsertComputed(key, () => value);
+  }
+
+  /** Likewise. */
+  getOrInsertComputed(key: unknown, compute: (key: unknown) => unknown): unknown {
+    if (!this.has(key)) this.set(key, compute(key));
+    return this.get(key);
   }
 
   override delete(key: unknown): boolean {
