@@ -72,6 +72,10 @@ class Program {
       session.cookie.maxAge = 30 * DAY_MS;
       response.json(session);
     });
+    app.get("/forget", ({ session }, response) => {
+      Object.assign(session.cookie, { expires: false });
+      response.json(session);
+    });
     app.get("/twice", ({ session }, response) => {
       Object.assign(session, { first: 1 });
       session.save();
@@ -285,4 +289,30 @@ it("calls back with an error where a session has what JSON cannot write", async 
   const [{ store }] = await start({});
   await store.sessions.create("id", { visits: 1n });
   await expect(promisify(store.get.bind(store))("id")).rejects.toThrow("BigInt");
+});
+
+it("keeps a session whose cookie is to end with the browser", async () => {
+  const [a, b] = await start({}, { cookie: { maxAge: DAY_MS } });
+  const browser = new Browser();
+  await browser.open(a, "/set/user/ada");
+  await browser.open(a, "/forget");
+  await browser.open(a, "/twice");
+  expect(await browser.open(b, "/")).toMatchObject({ user: "ada" });
+});
+
+it("ends a session that was taken over with its cookie, and renews it for all of its maxAge", async () => {
+  const [{ store }] = await start();
+  const [get, set] = [promisify(store.get.bind(store)), promisify(store.set.bind(store))];
+  const cookie = { originalMaxAge: DAY_MS, expires: new Date(Date.now() + 600_000) };
+  for (const id of ["left", "used"]) await set(id, { cookie, user: "ada" } as unknown as Data);
+  await promisify(store.touch.bind(store))("used", (await get("used")) as Data);
+  cluster.advanceTime(DAY_MS / 2);
+  expect([await get("left"), await get("used")]).toMatchObject([null, { user: "ada" }]);
+});
+
+it("keeps a session whose cookie is never to end", async () => {
+  const [a, b] = await start({}, { cookie: { maxAge: Date.UTC(9999, 11, 31) - Date.now() } });
+  const browser = new Browser();
+  await browser.open(a, "/set/user/ada");
+  expect(await browser.open(b, "/")).toEqual({ user: "ada" });
 });

@@ -148,3 +148,17 @@ it("are not written again by what changes nothing in them", async () => {
   await sessions.update("id", { visits: 2 });
   expect(written()).toBeGreaterThan(text.length);
 });
+
+it("live once for as long as is left of them, and then for their lifetime", async () => {
+  const { cluster, all } = await start(1);
+  await using _ = cluster;
+  const [sessions] = all as [Sessions<Fields>];
+  const [day, left] = [86_400_000, 10 * LIFETIME];
+  for (const id of ["ended", "touched"]) await sessions.create(id, {}, { lifetime: day, left });
+  await sessions.create("shortened", {}, { lifetime: day });
+  await sessions.touch("shortened", { left });
+  await sessions.touch("touched");
+  cluster.advanceTime(left);
+  expect(await collect(sessions.all())).toEqual([["touched", {}]]);
+  await expectCode(() => sessions.touch("touched", { left: 0 }), "INVALID_OPTION");
+});

@@ -11,7 +11,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { type Session, type SessionData, Store } from "express-session";
 import { RaftKVError } from "../index.ts";
-import { checkOptions, checkSeconds, isPlain, rejecting } from "../parts/given.ts";
+import { checkOptions, checkSeconds, isPlain, rejecting, TIME_MS_MAX } from "../parts/given.ts";
 import { openSessions, type PartOptions, type Sessions } from "../parts/index.ts";
 import { newNotes } from "../parts/notes.ts";
 
@@ -35,6 +35,12 @@ interface Known {
 
 /** A field as JSON, unless that would give it back as it is. */
 type Field = string | number | boolean | { readonly json: string };
+
+/** For how many milliseconds a session lives from now on, and after each later request. */
+interface Life {
+  readonly left: number;
+  readonly lifetime: number;
+}
 
 /** What is called once a store has done what it was asked for. */
 export type Callback<Found = unknown> = (error: unknown, found?: Found) => void;
@@ -125,10 +131,10 @@ export class SessionStore extends Store {
 
   private save(sid: string, session: SessionData): Promise<unknown> {
     const now = knownOf(session);
-    const lifetime = this.lifetimeOf(session);
+    const life = this.lifeOf(session);
     // A request may save several times without waiting: each time what has changed since.
     const before = this.known.get(session);
-    const saved = onceKnown(before, (known) => this.write(sid, known, now, lifetime));
+    const saved = onceKnown(before, (known) => this.write(sid, known, now, life));
     this.known.set(
       session,
       saved.then(
@@ -139,43 +145,38 @@ export class SessionStore extends Store {
     return saved;
   }
 
-  private write(
-    sid: string,
-    known: Known | undefined,
-    now: Known,
-    lifetime: number,
-  ): Promise<unknown> {
-    if (lifetime <= 0) return this.sessions.destroy(sid);
-    if (known === undefined) return this.replace(sid, now, lifetime);
+  private write(sid: string, known: Known | undefined, now: Known, life: Life): Promise<unknown> {
+    if (life.left <= 0) return this.sessions.destroy(sid);
+    if (known === undefined) return this.replace(sid, now, life);
     const changes: Fields = {};
     for (const [name, field] of now.fields) {
       if (!isSameField(known.fields.get(name), field)) changes[name] = contentOf(field);
     }
     for (const name of known.fields.keys()) if (!now.fields.has(name)) changes[name] = undefined;
-    return this.update(sid, changes, known.cookie, now.cookie, lifetime);
+    return this.update(sid, changes, known.cookie, now.cookie, life);
   }
 
   /** Data that no request has loaded takes the place of what is there. */
-  private async replace(sid: string, now: Known, lifetime: number): Promise<void> {
-    if (await this.create(sid, now, lifetime)) return;
+  private async replace(sid: string, now: Known, life: Life): Promise<void> {
+    if (await this.create(sid, now, life)) return;
     const there = await this.sessions.get(sid);
-    if (there !== undefined) await this.write(sid, knownOf(sessionOf(there)), now, lifetime);
+    if (there !== undefined) await this.write(sid, knownOf(sessionOf(there)), now, life);
   }
 
   private keep(sid: string, session: SessionData): Promise<unknown> {
     const cookie = cookieOf(session);
     return onceKnown(this.known.get(session), (known) => {
-      const lifetime = this.lifetimeOf(session);
-      if (lifetime <= 0) return this.sessions.destroy(sid);
-      return this.update(sid, undefined, known?.cookie, cookie, lifetime);
+      const life = this.lifeOf(session);
+      if (life.left <= 0) return this.sessions.destroy(sid);
+      return this.update(sid, undefined, known?.cookie, cookie, life);
     });
   }
 
-  private async create(sid: string, now: Known, lifetime: number): Promise<boolean> {
+  private async create(sid: string, now: Known, life: Life): Promise<boolean> {
     const fields: Fields = { cookie: now.cookie };
     for (const [name, field] of now.fields) fields[name] = contentOf(field);
     try {
-      await this.sessions.create(sid, fields, { lifetime });
+      await this.sessions.create(sid, fields, life);
       return true;
     } catch (error) {
       if (error instanceof RaftKVError && error.code === "INVALID_OPTION") return false;
@@ -189,18 +190,20 @@ export class SessionStore extends Store {
     changes: Fields | undefined,
     before: StoredCookie | undefined,
     cookie: StoredCookie,
-    lifetime: number,
+    life: Life,
   ): Promise<unknown> {
     if (before === undefined || !isSame(before, cookie)) {
-      return this.sessions.update(sid, { cookie, ...changes }, { lifetime });
+      return this.sessions.update(sid, { cookie, ...changes }, life);
     }
     return changes === undefined ? this.sessions.touch(sid) : this.sessions.update(sid, changes);
   }
 
-  private lifetimeOf({ cookie }: SessionData): number {
-    const { expires } = cookie ?? {};
+  private lifeOf({ cookie }: SessionData): Life {
+    const { expires, originalMaxAge } = cookie ?? {};
     const left = expires ? timeOf(expires) - Date.now() : Number.NaN;
-    return Number.isNaN(left) ? this.ttl : left;
+    if (Number.isNaN(left)) return { left: this.ttl, lifetime: this.ttl };
+    const lifetime = Math.max(1, ageOf(originalMaxAge) ?? this.ttl);
+    return { left: Math.min(left, TIME_MS_MAX), lifetime: Math.min(lifetime, TIME_MS_MAX) };
   }
 }
 
@@ -226,6 +229,11 @@ function onceKnown(
 
 function timeOf(date: Date | string): number {
   return (date instanceof Date ? date : new Date(date)).getTime();
+}
+
+/** That of a cookie which ends with the browser is `null` or `false`. */
+function ageOf(originalMaxAge: unknown): number | null {
+  return Number.isFinite(originalMaxAge) ? (originalMaxAge as number) : null;
 }
 
 function nothing(): void {}
@@ -270,13 +278,14 @@ function cookieOf({ cookie }: { readonly cookie?: object }): StoredCookie {
     const field = name === "expires" || name === "__proto__" ? undefined : fieldOf(data[name]);
     if (field !== undefined) stored[name] = contentOf(field);
   }
+  stored.originalMaxAge = ageOf(stored.originalMaxAge);
   return stored as StoredCookie;
 }
 
 /** Makes fields that nobody else has a session. */
 function sessionOf(fields: Fields): SessionData {
   const cookie = (isPlain(fields.cookie) ? fields.cookie : {}) as Fields;
-  const age = (cookie.originalMaxAge ?? null) as number | null;
+  const age = ageOf(cookie.originalMaxAge);
   cookie.originalMaxAge = age;
   cookie.expires = age === null ? null : new Date(Date.now() + age);
   fields.cookie = cookie;

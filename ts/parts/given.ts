@@ -2,7 +2,7 @@
 import { RaftKVError } from "../index.ts";
 
 /** Three hundred years: what is longer is a mistake, or no time at all. */
-const TIME_MS_MAX = 1e13;
+export const TIME_MS_MAX = 1e13;
 /** A day, which a timer can wait. */
 export const LEASE_MS_MAX = 86_400_000;
 const SHOWN_LENGTH_MAX = 80;

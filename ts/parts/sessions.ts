@@ -26,6 +26,8 @@ export interface SessionsOptions extends PartOptions {
 export interface SessionOptions {
   /** As that of all sessions; it stays the session's until another one is given. */
   readonly lifetime?: number | undefined;
+  /** Milliseconds that it lives this time, in place of its lifetime: what is left of one that comes from another store. */
+  readonly left?: number | undefined;
 }
 
 /** Changes of a session's fields; `undefined` removes one. */
@@ -40,8 +42,7 @@ interface Session {
 }
 
 type Change =
-  | { readonly type: "create"; readonly fields: object; readonly lifetime: number }
-  | { readonly type: "update"; readonly fields: object; readonly lifetime: number | undefined }
+  | ({ readonly type: "create" | "update"; readonly fields: object } & SessionOptions)
   | { readonly type: "destroy"; readonly mark: number };
 
 type SessionsKeyspace = Keyspace<string, Change, boolean, null, object | undefined>;
@@ -85,7 +86,7 @@ const module: ValuePerKey<
       else fields.set(name, value);
     }
     const lifetime = change.lifetime ?? before?.lifetime ?? 0;
-    context.endsAt = context.now + lifetime;
+    context.endsAt = context.now + (change.left ?? lifetime);
     return [true, 1, lifetime === before?.lifetime ? before : { lifetime, fields }, 1];
   },
   query: (session) => [session === DESTROYED ? undefined : objectOf(session.fields), 1],
@@ -133,8 +134,7 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
       typeof first === "string"
         ? [checkText("id", first), second, third]
         : [randomBytes(ID_BYTES).toString("base64url"), first, second as SessionOptions];
-    const lifetime = lifetimeOf(options) ?? this.lifetime;
-    const change = { type: "create", fields: checkFields(fields), lifetime } as const;
+    const change = changeOf("create", fields, options, this.lifetime);
     if (await this.keyspace.command(id, change)) return id;
     // Without the id: whoever reads it in a log could use it.
     const message =
@@ -155,8 +155,7 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
    */
   update(id: string, changes: SessionChanges<Fields>, options?: SessionOptions): Promise<boolean> {
     return rejecting(() => {
-      const lifetime = lifetimeOf(options);
-      const change = { type: "update", fields: checkFields(changes), lifetime } as const;
+      const change = changeOf("update", changes, options);
       return this.keyspace.command(checkText("id", id), change);
     });
   }
@@ -195,10 +194,19 @@ export async function openSessions<Fields extends object = Record<string, unknow
   return new Sessions(await openPart(name, module, options, own), lifetime, mark);
 }
 
-function lifetimeOf(options: SessionOptions | undefined): number | undefined {
-  if (options === undefined) return undefined;
-  checkOptions(options, ["lifetime"]);
-  return options.lifetime === undefined ? undefined : checkTime("lifetime", options.lifetime);
+function changeOf(
+  type: "create" | "update",
+  fields: unknown,
+  options: SessionOptions | undefined,
+  usual?: number,
+): Change {
+  if (options !== undefined) checkOptions(options, ["lifetime", "left"]);
+  const lifetime =
+    options?.lifetime === undefined ? usual : checkTime("lifetime", options.lifetime);
+  const change = { type, fields: checkFields(fields), lifetime };
+  return options?.left === undefined
+    ? change
+    : { left: checkTime("time left", options.left), ...change };
 }
 
 function checkFields(fields: unknown): object {
