@@ -108,3 +108,22 @@ it("serves cache-manager", async () => {
   await cache.clear();
   expect(await cache.get("lamps")).toBeUndefined();
 });
+
+it.each([
+  [Number.POSITIVE_INFINITY, "new"],
+  [Number.MAX_SAFE_INTEGER, "new"],
+  [-1, undefined],
+])("does not leave the old value behind a ttl of %d", async (ttl, found) => {
+  const keyv = new Keyv({ store: store(), namespace: "far" });
+  await keyv.set("lamp", "old");
+  await keyv.set("lamp", "new", ttl);
+  expect(await keyv.get("lamp")).toBe(found);
+});
+
+it("clears keys without a prefix where there is no namespace either", async () => {
+  const own = await openKeyvStore("plain", { kv });
+  const keyv = new Keyv({ store: own, useKeyPrefix: false, namespace: "" });
+  await keyv.set("lamp", "red");
+  await keyv.clear();
+  expect(await keyv.get("lamp")).toBeUndefined();
+});

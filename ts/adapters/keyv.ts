@@ -7,7 +7,7 @@
  * each whether it worked.
  */
 import { EventEmitter } from "node:events";
-import { checkTime } from "../parts/given.ts";
+import { checkTime, TIME_MS_MAX } from "../parts/given.ts";
 import type { PartOptions } from "../parts/index.ts";
 import { openValues, type Values } from "../parts/values.ts";
 import { ofEach } from "../parts/walk.ts";
@@ -38,7 +38,10 @@ export class KeyvStore extends EventEmitter {
 
   /** Gives a key a value, for so many milliseconds or for good. @throws `INVALID_OPTION` */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
-    return this.values.set(key, value, ttl === undefined ? undefined : checkTime("ttl", ttl, 0));
+    if (ttl === undefined) return this.values.set(key, value, undefined);
+    // keyv takes any number, and only tells listeners of an error: the key would keep its old value.
+    const time = typeof ttl === "number" ? Math.max(0, Math.min(ttl, TIME_MS_MAX)) : ttl;
+    return this.values.set(key, value, checkTime("ttl", time, 0));
   }
 
   /** Removes a key; whether it was there. */
