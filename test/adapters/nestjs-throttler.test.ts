@@ -130,3 +130,20 @@ it("refuses what cannot be meant", async () => {
     await expect(counted).rejects.toMatchObject({ code: "INVALID_OPTION" });
   }
 });
+
+it.each([
+  [[2, 2, 2, 5], 3],
+  [[5, 5, 5, 2], 4],
+])(
+  "blocks for all of blockDuration where the limits of requests are %j",
+  async (limits, totalHits) => {
+    const { kv } = await openNode();
+    const store = await openThrottlerStore("requests", { kv });
+    const all = limits.map((limit) =>
+      store.increment("ada", 600_000, limit, 86_400_000, "default"),
+    );
+    const last = (await Promise.all(all)).at(-1);
+    expect(last).toMatchObject({ totalHits, isBlocked: true });
+    expect(last?.timeToBlockExpire).toBeGreaterThan(80_000);
+  },
+);

@@ -26,21 +26,28 @@ interface Request {
 
 type RequestsKeyspace = Keyspace<string, Request, Standing, null, number>;
 
+/** Added to the number of requests during a block with a time of its own, which no other limit ends. */
+const BLOCKED = 0.5;
+
 /** The value is the number of requests; above the limit it stands still, and ends with the block. */
 const requests: ValuePerKey<number, string, Request, Standing, null, number> = {
   kind: "limits of @nestjs/throttler",
   command: (before, _size, _key, { ttl, limit, blockDuration }, context) => {
     const { now } = context;
     if (before === undefined) context.endsAt = now + ttl;
-    const wasBlocked = before !== undefined && before > limit;
-    const totalHits = wasBlocked ? before : (before ?? 0) + 1;
-    const isBlocked = totalHits > limit;
-    if (isBlocked && !wasBlocked && blockDuration > 0) context.endsAt = now + blockDuration;
+    const hits = Math.floor(before ?? 0);
+    const wasTimed = before === hits + BLOCKED;
+    const wasBlocked = wasTimed || (blockDuration === 0 && hits > limit);
+    const totalHits = wasBlocked ? hits : hits + 1;
+    const isBlocked = wasBlocked || totalHits > limit;
+    const isTimed = wasTimed || (isBlocked && blockDuration > 0);
+    if (isTimed && !wasTimed) context.endsAt = now + blockDuration;
     const timeToExpire = Math.ceil(((context.endsAt ?? now) - now) / 1000);
     const timeToBlockExpire = isBlocked ? timeToExpire : 0;
-    return [{ totalHits, timeToExpire, isBlocked, timeToBlockExpire }, 1, totalHits, 1];
+    const standing = { totalHits, timeToExpire, isBlocked, timeToBlockExpire };
+    return [standing, 1, isTimed ? totalHits + BLOCKED : totalHits, 1];
   },
-  query: (totalHits) => [totalHits, 1],
+  query: (value) => [Math.floor(value), 1],
 };
 
 /** See the head of this file. Made by `openThrottlerStore`. */
