@@ -92,6 +92,8 @@ it("begins anew once a window is over, and refuses what cannot be meant", async 
     expect(() => store.init({ windowMs })).toThrow(
       expect.objectContaining({ code: "INVALID_OPTION" }),
     );
+    // express-rate-limit only logs that, and goes on.
+    await expect(store.increment("ada")).rejects.toMatchObject({ code: "INVALID_OPTION" });
   }
   for (const options of [{ kv, prefix: 1 }, { kv, preffix: "a" }, null]) {
     const opened = openRateLimitStore("limits", options as RateLimitStoreOptions);

@@ -72,7 +72,13 @@ export class RateLimitStore implements Store {
 
   /** Called by express-rate-limit, with the options of its middleware. @throws `INVALID_OPTION` */
   init({ windowMs }: Pick<Options, "windowMs">): void {
-    this.windowMs = checkTime("option windowMs", windowMs);
+    this.windowMs = windowMs;
+    this.window();
+  }
+
+  /** Judged with each request as well: express-rate-limit only logs what `init` throws. */
+  private window(): number {
+    return checkTime("option windowMs", this.windowMs);
   }
 
   /** How often a client came in its present window, if it did. */
@@ -82,7 +88,7 @@ export class RateLimitStore implements Store {
 
   /** Counts a request of a client. */
   async increment(key: string): Promise<ClientRateLimitInfo> {
-    const change = { window: this.windowMs };
+    const change = { window: this.window() };
     return (await this.keyspace.command(this.prefix + key, change)) as ClientRateLimitInfo;
   }
 
