@@ -8,6 +8,7 @@ import { afterEach, beforeEach, expect, it, onTestFinished, vi } from "vitest";
 import {
   openSocketAdapter,
   type SocketAdapterOptions,
+  type SocketAdapters,
 } from "../../ts/adapters/socket.io-adapter.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -182,4 +183,14 @@ it("warns once of messages for which there is no room, and sends later ones", as
   a.server.emit("news", "later");
   await heardBy([b], 1);
   expect(warned.mock.calls).toEqual([[expect.stringContaining("More messages wait"), "RaftKV"]]);
+});
+
+it("knows the others where socket.io does not call init, as up to 4.8.1", async () => {
+  const adapters = programs.map(({ server }) => {
+    const adapterOf = server.adapter() as unknown as SocketAdapters;
+    return adapterOf(Object.create(server.of("/"), { name: { value: "/early" } }));
+  });
+  for (const adapter of adapters)
+    await eventually("all are known", async () => (await adapter.serverCount()) === 3);
+  await Promise.all(adapters.map((adapter) => adapter.close()));
 });

@@ -48,6 +48,8 @@ export class SocketAdapter extends ClusterAdapterWithHeartbeat {
       messages.listen(namespace.name, (content) => this.onMessage(decoded(content))),
       messages.listen(this.uid, (content) => this.onResponse(decoded(content))),
     ];
+    // Up to 4.8.1 socket.io does not. A second call only asks the others once more.
+    this.init();
   }
 
   /** Called by socket.io when its server closes; resolves once the others know. */
