@@ -19,7 +19,8 @@ beforeEach(async () => {
 afterEach(() => cluster.close());
 
 function entry(text: string, ...tags: string[]): ComponentEntry {
-  const times = { stale: 30, timestamp: Date.now(), expire: 3600, revalidate: 60 };
+  const timestamp = performance.timeOrigin + performance.now();
+  const times = { stale: 30, timestamp, expire: 3600, revalidate: 60 };
   return { value: new Blob([text]).stream(), tags, ...times };
 }
 
@@ -83,6 +84,27 @@ it("waits for what is being made, and keeps nothing that is broken, dynamic or o
   await a.set("old", Promise.resolve(entry("10", "lamps")));
   for (const key of ["broken", "dynamic", "old"]) expect(await b.get(key, [])).toBeUndefined();
 });
+
+it.each([1, 20])(
+  "keeps nothing of old data that was asked for %i times while it was made",
+  async (times) => {
+    const [a, b] = caches;
+    await a.set("price", Promise.resolve(entry("10", "lamps")));
+    await found(a, "price");
+    const old = entry("20", "lamps");
+    for (let left = times; left > 0; left--) {
+      await b.updateTags(["lamps"]);
+      expect(await a.get("price", [])).toBeUndefined();
+    }
+    await a.set("price", Promise.resolve(old));
+    expect(await b.get("price", [])).toBeUndefined();
+    await eventually("a new one is kept", async () => {
+      await a.get("price", []);
+      await a.set("price", Promise.resolve(entry("30", "lamps")));
+      return b.get("price", []);
+    });
+  },
+);
 
 it("goes on when a node is killed", async () => {
   await caches[0].set("price", Promise.resolve(entry("10", "lamps")));

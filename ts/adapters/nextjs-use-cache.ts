@@ -35,16 +35,28 @@ export interface ComponentCache {
 
 /** Of so many keys it is known what was revalidated before they were looked for. */
 const KEYS_MAX = 10_000;
+/** Of each so many versions: the first one, and the latest. */
+const VERSIONS_MAX = 8;
+
+/** What was revalidated when a key was looked for, from a time on by the clock of `timestamp`. */
+interface Seen {
+  readonly version: number;
+  readonly since: number;
+}
 
 /** See the head of this file; it is kept in a keyspace of this name. @throws `INVALID_OPTION` */
 export function componentCache(name: string, options: PartOptions = {}): ComponentCache {
   const cache = new NextCache(name, options);
-  const versions = new Map<string, number | undefined>();
+  const versions = new Map<string, Seen[]>();
   const underWay = new Map<string, Promise<unknown>>();
 
-  function remember(key: string, version: number | undefined): void {
+  function remember(key: string, version: number): void {
+    const seen = versions.get(key) ?? [];
+    if (seen.at(-1)?.version !== version)
+      seen.push({ version, since: performance.timeOrigin + performance.now() });
+    if (seen.length > VERSIONS_MAX) seen.splice(1, 1);
     versions.delete(key);
-    versions.set(key, version);
+    versions.set(key, seen);
     const [oldest = key] = versions.keys();
     if (versions.size > KEYS_MAX) versions.delete(oldest);
   }
@@ -54,8 +66,10 @@ export function componentCache(name: string, options: PartOptions = {}): Compone
     key: string,
     pending: Promise<ComponentEntry>,
   ): Promise<{ readonly storing?: Promise<void> }> {
-    const version = versions.get(key);
+    const seen = [...(versions.get(key) ?? [])];
     const { value, ...entry } = await pending;
+    // Next.js may call when all is made: other requests have looked for the key meanwhile.
+    const version = (seen.findLast(({ since }) => since <= entry.timestamp) ?? seen[0])?.version;
     // What broke off is made anew for the next request; Next.js tells of the reason.
     const bytes = await new Response(value).arrayBuffer().catch(() => null);
     const { tags, expire } = entry;
