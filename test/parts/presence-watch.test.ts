@@ -43,7 +43,9 @@ async function usesOfMaps(work: () => Promise<void>): Promise<number> {
 
 it("neither copies nor compares the members for each who watches", async () => {
   const { watch, say } = watched();
-  const readers = Array.from({ length: PEOPLE }, () => watch.changes(undefined));
+  const readers = Array.from({ length: PEOPLE }, () =>
+    watch.changes({ signal: undefined, isGone: false }),
+  );
   const next = () => Promise.all(readers.map(async (reader) => (await reader.next()).value));
   const cursors = readers.map(() => 0);
   let heard: unknown[] = [];
@@ -62,7 +64,10 @@ it("neither copies nor compares the members for each who watches", async () => {
 
 it("tells each what has changed since it read last", async () => {
   const { watch, say } = watched();
-  const [slow, quick] = [watch.changes(undefined), watch.changes(undefined)];
+  const [slow, quick] = [
+    watch.changes({ signal: undefined, isGone: false }),
+    watch.changes({ signal: undefined, isGone: false }),
+  ];
   const read = async (reader: typeof slow, count: number) => {
     const texts: string[] = [];
     while (texts.length < count) {

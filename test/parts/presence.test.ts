@@ -228,6 +228,39 @@ it("refuses what cannot be meant, and lets nobody else suffer from it", async ()
   expect(await presence.members("doc")).toEqual([{ id: "ada", data: { name: "Eve" } }]);
 });
 
+it("has data that it took once take no more room with each change", async () => {
+  const presence = await openPresence("rooms", { kv: (await openNode()).kv });
+  const selected = JSON.parse(JSON.stringify(Array.from({ length: 450 }, (_, at) => at)));
+  const visit = await presence.join("doc", "ada", { cursor: 1, selected });
+  await visit.update({ cursor: 2 });
+  expect(await presence.members("doc")).toEqual([{ id: "ada", data: { cursor: 2, selected } }]);
+});
+
+it("keeps nothing of data that are too deep, or cannot be read", async () => {
+  const presence = await openPresence("rooms", { kv: (await openNode()).kv });
+  const visit = await presence.join("doc", "ada", {});
+  const deep = Array.from({ length: 520 }).reduce((inner) => new Set([inner]), 1);
+  const failing = Object.defineProperty({}, "name", { enumerable: true, get: expect.unreachable });
+  for (const wrong of [{ deep }, failing])
+    await expectCode(() => visit.update(wrong), "DATA_CLONE");
+  await presence.join("doc", "bob", {});
+  expect(await presence.members("doc")).toHaveLength(2);
+});
+
+it("ends a watch with return, also while it waits for a change", async () => {
+  const presence = await openPresence("rooms", { kv: (await openNode()).kv });
+  await presence.join("doc", "ada", {});
+  const changes = presence.watch("doc");
+  await changes.next();
+  const next = changes.next();
+  await sleep(20);
+  const ended = Promise.all([next, changes.return()]);
+  expect(await Promise.race([ended, sleep(20_000)])).toMatchObject([
+    { done: true },
+    { done: true },
+  ]);
+});
+
 it("is a sound module", () => {
   assertValuePerKey(presenceModule, {
     commands: (random): Message => {

@@ -160,7 +160,22 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   }
 
   /** Gives the changes; leaving the loop ends the watch. @throws `HISTORY_GONE`, `ABORTED`, `NO_LEADER` */
-  async *[Symbol.asyncIterator](): AsyncGenerator<Change<K, Value>, void> {
+  [Symbol.asyncIterator](): AsyncGenerator<Change<K, Value>, void> {
+    let isLeft = false;
+    const changes = this.changes(() => isLeft);
+    // A generator has these wait behind a `next`, and so for a change that may never come.
+    for (const name of ["return", "throw"] as const) {
+      const end = changes[name].bind(changes);
+      changes[name] = (given: undefined) => {
+        isLeft = true;
+        this.wake();
+        return end(given);
+      };
+    }
+    return changes;
+  }
+
+  private async *changes(isLeft: () => boolean): AsyncGenerator<Change<K, Value>, void> {
     const { signal, from } = this.plan;
     if (this.isRead) {
       throw new RaftKVError(
@@ -184,6 +199,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
           yield* this.give(arrival);
           continue;
         }
+        if (isLeft()) return;
         await new Promise<void>((resolve) => {
           this.wake = resolve;
           if (this.arrived.length > 0 || this.failure !== undefined) resolve();

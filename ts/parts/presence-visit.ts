@@ -1,8 +1,6 @@
 /** The visits that one process has to a room: their data, and that they go on, are told again and again. */
 import { randomUUID } from "node:crypto";
-import { deserialize, serialize } from "node:v8";
-import { RaftKVError } from "../index.ts";
-import { invalid, isPlain, refused } from "./given.ts";
+import { copyOfData } from "./presence-data.ts";
 import type { Message, Statement } from "./presence-module.ts";
 
 /** Changes of a member's data, by name; `undefined` removes one. */
@@ -12,8 +10,6 @@ export type PresenceChanges<Data extends object> = {
 
 /** A room is told of its visits so many times within a lease. */
 const RENEWALS = 3;
-/** What a member can have, with its id. More would also let objects be nested deeper than values can have them. */
-const BYTES_MAX = 2_048;
 
 /** All visits of this process to one room, until there is none. Made by `Presence`. */
 export class Attendance {
@@ -101,7 +97,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
    * @throws `INVALID_OPTION`, `DATA_CLONE`; and as `command` does: then it is told later, if the visit goes on
    */
   async update(changes: PresenceChanges<Data>): Promise<void> {
-    const data = copyOfData(this.id, { ...this.said, ...checkData(changes) });
+    const data = copyOfData(this.id, changes as Data, this.said);
     if (this.number === null) return;
     this.said = data;
     this.number = this.attendance.state(this.id, data, this.number);
@@ -120,27 +116,4 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
   async [Symbol.asyncDispose](): Promise<void> {
     await this.leave();
   }
-}
-
-/**
- * A copy of a member's data, without names that have no value: nobody else changes it, and no message fails with
- * it. @throws `INVALID_OPTION`, `DATA_CLONE`
- */
-export function copyOfData<Data extends object>(id: string, data: Data): Data {
-  const named = Object.entries(checkData(data)).filter(([, value]) => value !== undefined);
-  let bytes: Buffer;
-  try {
-    bytes = serialize([id, Object.fromEntries(named)]);
-  } catch (cause) {
-    const message = "The data of a member have something that cannot be copied, as a function.";
-    throw new RaftKVError("DATA_CLONE", message, { cause, outcome: "not applied" });
-  }
-  if (bytes.length <= BYTES_MAX) return deserialize(bytes)[1] as Data;
-  const most = `${BYTES_MAX} at most: keep the rest under a key`;
-  throw refused(`What a member has takes ${bytes.length} bytes with the id, of ${most}.`);
-}
-
-function checkData<Data extends object>(data: Data): Data {
-  if (isPlain(data)) return data;
-  throw invalid("What stands for the data of a member", data, "a plain object");
 }

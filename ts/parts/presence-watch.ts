@@ -21,6 +21,14 @@ export interface PresenceChange<Data extends object> extends Member<Data> {
   readonly type: "present" | "came" | "changed" | "left";
 }
 
+/** One who watches. */
+export interface Reader {
+  readonly signal: AbortSignal | undefined;
+  /** Has it ended the watch while that waits? */
+  isGone: boolean;
+  wake?: () => void;
+}
+
 /** Who waits with each signal. It would look through its listeners whenever one comes or goes: so it gets one for all. */
 const bySignal = new WeakMap<AbortSignal, Set<() => void>>();
 
@@ -50,19 +58,20 @@ export class RoomWatch {
 
   /** Gives who is there, and then what changes. */
   async *changes<Data extends object>(
-    signal: AbortSignal | undefined,
+    reader: Reader,
   ): AsyncGenerator<PresenceChange<Data>, void, undefined> {
     const isLate = this.members !== null;
     let last: Members | null = null;
     this.readers++;
     try {
       for (;;) {
-        if (signal?.aborted)
+        if (reader.signal?.aborted)
           throw new RaftKVError("ABORTED", "the caller's signal ended the watch");
         if (this.failure !== undefined) throw this.failure;
         const { members } = this;
         if (members === null || members === last) {
-          await this.news(signal);
+          if (reader.isGone) return;
+          await this.news(reader);
           continue;
         }
         if (last === null) {
@@ -81,8 +90,9 @@ export class RoomWatch {
     }
   }
 
-  /** Resolves when there is something new, or the signal is aborted. */
-  private news(signal: AbortSignal | undefined): Promise<void> {
+  /** Resolves when there is something new, or the watch is ended. */
+  private news(reader: Reader): Promise<void> {
+    const { signal } = reader;
     return new Promise((resolve) => {
       const others = (signal && bySignal.get(signal)) ?? new Set<() => void>();
       const wake = () => {
@@ -92,6 +102,7 @@ export class RoomWatch {
         resolve();
       };
       this.waiting.add(wake);
+      reader.wake = wake;
       if (signal === undefined) return;
       if (others.size === 0) signal.addEventListener("abort", wakeAborted);
       bySignal.set(signal, others.add(wake));

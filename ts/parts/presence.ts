@@ -2,9 +2,10 @@
 import type { Keyspace } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
 import { nextTurn, openPart, type PartOptions } from "./part.ts";
+import { copyOfData } from "./presence-data.ts";
 import { type Members, type Message, presenceModule, type Room } from "./presence-module.ts";
-import { Attendance, copyOfData, type PresenceChanges, Visit } from "./presence-visit.ts";
-import { type Member, type PresenceChange, RoomWatch } from "./presence-watch.ts";
+import { Attendance, type PresenceChanges, Visit } from "./presence-visit.ts";
+import { type Member, type PresenceChange, type Reader, RoomWatch } from "./presence-watch.ts";
 
 export type { Member, PresenceChange, PresenceChanges, Visit };
 
@@ -80,16 +81,28 @@ export class Presence<Data extends object = Record<string, unknown>> {
     checkText("name of a room", room);
     checkOptions(options, ["signal"]);
     const { signal } = options;
-    if (signal === undefined || signal instanceof AbortSignal) return this.changes(room, signal);
-    throw invalid("The option signal", signal, "an AbortSignal");
+    if (signal !== undefined && !(signal instanceof AbortSignal))
+      throw invalid("The option signal", signal, "an AbortSignal");
+    const reader: Reader = { signal, isGone: false };
+    const changes = this.changes(room, reader);
+    // A generator has these wait behind a `next`, and so for a change that may never come.
+    for (const name of ["return", "throw"] as const) {
+      const end = changes[name].bind(changes);
+      changes[name] = (given: undefined) => {
+        reader.isGone = true;
+        reader.wake?.();
+        return end(given);
+      };
+    }
+    return changes;
   }
 
   private async *changes(
     room: string,
-    signal: AbortSignal | undefined,
+    reader: Reader,
   ): AsyncGenerator<PresenceChange<Data>, void, undefined> {
     try {
-      yield* (this.watched.get(room) ?? this.look(room)).changes<Data>(signal);
+      yield* (this.watched.get(room) ?? this.look(room)).changes<Data>(reader);
     } finally {
       await nextTurn();
     }

@@ -5,7 +5,7 @@ import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { eventually, shardsServing } from "../support/waiting.ts";
+import { eventually, shardsServing, sleep } from "../support/waiting.ts";
 
 const counter: ValuePerKey<number, string, "add" | "remove", number, null, number> = {
   command: (before = 0, _size, _key, arg) =>
@@ -362,3 +362,21 @@ it("get changes that are more than their shard's part of what a node keeps", asy
   }
   expect(lengths).toEqual([0, ...sent]);
 });
+
+it.each(["return", "throw"] as const)(
+  "ends with %s, also while it waits for a change",
+  async (how) => {
+    const { kv } = await openNode();
+    const keyspace = await kv.openKeyspace("counts", counter, null, { maxShards: 1 });
+    await keyspace.command("first", "add");
+    const changes = keyspace.watch({ present: true })[Symbol.asyncIterator]();
+    await changes.next();
+    const next = changes.next();
+    await sleep(20);
+    const ended = Promise.all([next, changes[how](undefined).catch(() => ({ done: true }))]);
+    expect(await Promise.race([ended, sleep(20_000)])).toMatchObject([
+      { done: true },
+      { done: true },
+    ]);
+  },
+);
