@@ -144,3 +144,15 @@ it("has a point of the window before count until its last millisecond", () => {
   key.now += 2 * per - 1;
   expect(key.look(points)).toMatchObject({ allowed: false, remaining: points - 1, retryAfter: 1 });
 });
+
+it.each([100, 10])("says truly when a bucket has points that got smaller behind %i", (taken) => {
+  const counts: Counts = {};
+  const look = (points: number, now: number, takes = 0) => {
+    const limits = [{ points, per: 60_000, algorithm: "token bucket" } as const];
+    return judge(counts, { points: takes || points, limits }, now, takes > 0);
+  };
+  look(100, START, taken);
+  const { retryAfter, resetAt } = look(10, START);
+  expect([retryAfter, resetAt]).toEqual([600 * taken, START + 600 * taken]);
+  expect([look(10, resetAt - 1).remaining, look(10, resetAt).remaining]).toEqual([9, 10]);
+});

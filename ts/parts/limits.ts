@@ -83,9 +83,10 @@ const slidingWindow: Algorithm = ({ points: all, per }, points, now, count) => {
 const TINY = 1e-3;
 
 const tokenBucket: Algorithm = ({ points: all, per }, points, now, count) => {
-  const [, at = now, before = 0] = count ?? [now];
+  const [endsAt, at = now, before = 0] = count ?? [now];
   const each = per / all;
-  const used = Math.max(0, before - (now - at) / each);
+  // A count of more points than the limit has now ends when it would have.
+  const used = Math.max(0, Math.min(before - (now - at) / each, (endsAt - now) / each));
   const left = all - used + Math.min(TINY, TINY / each);
   return {
     left: Math.floor(left),
