@@ -109,3 +109,15 @@ it("refuses what cannot be meant", async () => {
   const nowhere = newServer().register(raftKvPlugin, { options: QUIET } as never);
   await expect(nowhere.ready()).rejects.toMatchObject({ code: "INVALID_ZONE" });
 });
+
+it("leaves the options of every register to Fastify", async () => {
+  const server = newServer();
+  await server.register(raftKvPlugin, {
+    zone: "a",
+    options: QUIET,
+    logLevel: "warn",
+    prefix: "/kv",
+  });
+  await server.register(visits);
+  expect((await server.inject("/")).body).toBe("1");
+});

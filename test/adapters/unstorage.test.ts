@@ -87,6 +87,8 @@ it("ends items after their ttl, in seconds", async () => {
   await storage.setItemRaw("raw", 1, { ttl: 60 });
   const { ttl } = await storage.getMeta("long");
   expect(ttl).toBeGreaterThan(60);
+  // The server of unstorage puts it into a header.
+  expect(ttl).toSatisfy(Number.isInteger);
   expect(ttl).toBeLessThanOrEqual(120);
   expect(await storage.getMeta("ever")).toEqual({});
   cluster.advanceTime(60_000);

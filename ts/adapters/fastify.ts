@@ -4,7 +4,7 @@
  *     await server.register(raftKvPlugin, { zone: "a", options: { dataDir: "./data" } });
  *     const visits = await server.raftKv.kv.openKeyspace("visits", counter, null, policy);
  */
-import type { FastifyPluginAsync } from "fastify";
+import type { FastifyPluginAsync, RegisterOptions } from "fastify";
 import {
   type ServiceNode,
   type ServiceNodeOptions,
@@ -21,7 +21,14 @@ declare module "fastify" {
   }
 }
 
-const plugin: FastifyPluginAsync<ServiceNodeOptions> = async (server, options) => {
+const plugin: FastifyPluginAsync<ServiceNodeOptions> = async (server, given) => {
+  // These are Fastify's own, beside those of any plugin.
+  const {
+    prefix: _,
+    logLevel: _level,
+    logSerializers: _serializers,
+    ...options
+  } = given as ServiceNodeOptions & RegisterOptions;
   const node = serviceNode(options);
   server.decorate("raftKv", node);
   // Before it starts, so that a server which is given up meanwhile does not leave it behind. Fastify

@@ -69,7 +69,7 @@ export class UnstorageDriver implements Driver {
   readonly getMeta = async (key: string): Promise<StorageMeta | null> => {
     const left = await this.values.left(key);
     if (left === undefined) return null;
-    return Number.isFinite(left) ? { ttl: left / 1000 } : {};
+    return Number.isFinite(left) ? { ttl: Math.ceil(left / 1000) } : {};
   };
 
   /** All keys that begin so. */
