@@ -412,7 +412,8 @@ export class LedShard extends KeptMachine implements HostedShard {
     const found = this.committed(key);
     if (found.value === undefined) return undefined;
     if (found.ends === 0 || found.ends > this.now) return found;
-    if (this.known === null) return undefined;
+    // An alarm comes first, and may have it live on: only the leader knows.
+    if (this.known === null) return key.isRinging(this.now) ? beingEnded() : undefined;
     const isOver = this.leadership.end(key);
     this.watchTurn();
     return isOver ? undefined : beingEnded();

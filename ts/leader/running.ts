@@ -85,7 +85,9 @@ export class Running {
       return;
     }
     parts?.watch(true);
-    const refusal = (observer?.effect && this.context.overfull()) ?? this.called(key, call);
+    // An alarm that was refused would count as one that failed, and be overtaken.
+    const mayBeRefused = observer?.effect !== undefined && key.rung === null;
+    const refusal = (mayBeRefused ? this.context.overfull() : null) ?? this.called(key, call);
     const { next, result } = runner;
     runner.forget();
     parts?.watch(false);
