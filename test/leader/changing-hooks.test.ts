@@ -1,8 +1,10 @@
-/** A hook that comes or goes between two commands on a key takes nothing from either. */
+/** A hook that comes or goes takes nothing from commands, and is told what it has missed. */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, it } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
+import { HOOK_RETRY_MS_MIN } from "../../ts/limits.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 
 const counters: ValuePerKey<number, string, number, number, null, number> = {
   command: (count = 0, _size, _key, by) => [count + by, 1, count + by, 1],
@@ -35,4 +37,19 @@ it.each([
   expect(heard).toEqual(told);
   await node.close();
   expect(await (await open(null)).counts.query("visits", null)).toBe(101 + by);
+});
+
+it("a call that has failed is not done for there being no hook", async () => {
+  const { kv } = await openNode();
+  const open = (hook: LeaderHook | null) =>
+    kv.openKeyspace("counts", { ...counters }, hook, { maxShards: 1 });
+  let [failures, successes] = [0, 0];
+  const failing = () => Promise.reject(new Error(`failure ${++failures}`));
+  const counts = await open({ untilDone: true, onCommandCommitted: failing });
+  await counts.command("visits", 1);
+  await eventually("a failure", () => failures > 0);
+  await open(null);
+  await sleep(HOOK_RETRY_MS_MIN * 2 ** failures);
+  await open({ untilDone: true, onCommandCommitted: () => void successes++ });
+  await eventually("the call", () => successes > 0, 20_000);
 });

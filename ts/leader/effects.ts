@@ -267,12 +267,14 @@ export class Effects {
     await this.calls.get(identity)?.catch(() => undefined);
     if (epoch !== this.epoch) return;
     const observer = this.context.observer();
-    const calling = (async () => observer?.effect?.(call))();
+    // The log keeps them for the next such hook.
+    if (observer?.effect === undefined) return this.stop();
+    const calling = (async () => observer.effect?.(call))();
     this.calls.set(identity, calling);
     try {
       await calling;
     } catch (error) {
-      observer?.hookFailed(error);
+      observer.hookFailed(error);
       if (epoch === this.epoch) this.repeat(effect, others);
       return;
     } finally {
