@@ -106,3 +106,22 @@ it("goes on where a node leads again that had commands under way when it lost th
   await Promise.all(calls);
   expect(await first.fleet.query("sum", null, patient)).toBe(calls.length);
 });
+
+it("has a first state of its own, which a command that fails leaves as it is", async () => {
+  const first = { left: 10 };
+  const stocks: DataModule<typeof first, number, null, null, number> = {
+    init: () => first,
+    command(stock, taken) {
+      stock.left -= taken;
+      if (stock.left < 0) throw new RangeError("sold out");
+      return [null, stock];
+    },
+    query: ({ left }) => left,
+  };
+  await using node = await open(":memory:", sums(1));
+  const { fleet } = node;
+  for (const name of ["a", "b"]) await fleet.addConsensusGroup(name, 1, { module: stocks });
+  await expectCode(() => fleet.command("a", 11), "COMMAND_FAILED");
+  await fleet.command("b", 3);
+  expect([await fleet.query("a", null), await fleet.query("b", null)]).toEqual([10, 7]);
+});

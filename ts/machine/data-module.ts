@@ -7,7 +7,7 @@
  * States, arguments and results may be whatever the structured clone algorithm takes.
  */
 export interface DataModule<State, Arg, Ret, QArg = Arg, QRet = Ret> {
-  /** The value that a new group starts with. */
+  /** The value that a new group starts with: the same each time, for it is asked until a command has counted. */
   init(): State;
   /** Carries out a command: what its caller gets, and the next value. */
   command(state: State, arg: Arg): [Ret, State];

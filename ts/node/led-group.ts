@@ -2,7 +2,7 @@
  * A consensus group whose state the engine keeps: a shard with one key. The state is that key's value,
  * in an array, for it may be `undefined`.
  */
-import { decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
+import { copyValue, decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
 import { callGroupHook, type GroupEvent } from "../core/group-news.ts";
 import { watchHook } from "../core/hook-failures.ts";
 import type { ProgramMachine } from "../core/hooked-machine.ts";
@@ -90,7 +90,7 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
       found = shard.findOnlyKey();
       value = found?.value;
       if (value === undefined && shard.isClosed) throw new Error("the group is being closed");
-      value ??= [firstState(module)];
+      value ??= [ownFirstState(module)];
       argument = decodeValue(request);
     } catch (thrown) {
       return new Refusal("QUERY_FAILED", `the query cannot begin: ${describeThrown(thrown)}`);
@@ -156,7 +156,7 @@ export class LedGroup<State, Arg, Ret, QArg, QRet>
   }
 
   private stateOf(held: unknown): State {
-    return held === undefined ? firstState(this.module) : (held as Held<State>)[0];
+    return held === undefined ? ownFirstState(this.module) : (held as Held<State>)[0];
   }
 
   private observer(hook: DataHook<State, Arg, Ret, QArg, QRet>): ShardObserver {
@@ -192,10 +192,15 @@ function valuePerKey<State, Arg, Ret, QArg, QRet>(
 ): ValuePerKey {
   return {
     command: (held, _size, _key, arg) => {
-      const before = held === undefined ? firstState(module) : (held as Held<State>)[0];
+      const before = held === undefined ? ownFirstState(module) : (held as Held<State>)[0];
       const [ret, next] = checkedOutcome<Ret, State>(module.command(before, arg as Arg));
       return [ret, 1, [next], 0];
     },
     query: (held, _size, _key, arg) => [module.query((held as Held<State>)[0], arg as QArg), 1],
   };
+}
+
+/** Commands change it in place, and `init` may give the same object each time. */
+function ownFirstState<State>(module: Pick<DataModule<State, never, unknown>, "init">): State {
+  return copyValue(firstState(module));
 }
