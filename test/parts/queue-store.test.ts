@@ -1,5 +1,5 @@
 /** Pages that nobody needs are removed, and no others: whoever stands still, and whatever clocks do. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { newJob } from "../../ts/parts/queue-job.ts";
 import { type QueueCommand, type QueueQuery, queueModule } from "../../ts/parts/queue-module.ts";
 import { type QueueKeyspace, QueueStore } from "../../ts/parts/queue-store.ts";
@@ -53,7 +53,7 @@ class Keys {
     return answer;
   }
 
-  private query(key: string, query: QueueQuery): unknown {
+  query(key: string, query: QueueQuery): unknown {
     const value = this.values.get(key);
     return value && queueModule.query(value, 1, key, query, this.context(key))[0];
   }
@@ -128,4 +128,16 @@ it("keeps pages that a process of an earlier release takes for unknown", async (
   keys.now += HOURS;
   for (const key of keys.pages[1]) keys.command(key, { type: "remove page", isUnknown: true });
   await expectNeededAlone(keys);
+});
+
+it("warns of a page that the queue needs and nobody has, and not of one that was brought back", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const keys = new Keys();
+  await keys.open().makeRoom();
+  const [first, second] = keys.query("queue", "pages") as [string, string];
+  for (const _process of [1, 2]) await keys.open().bring(first);
+  expect(warn).not.toHaveBeenCalled();
+  keys.values.delete(`page ${second}`);
+  await keys.open().bring(second);
+  expect(warn.mock.calls).toEqual([[expect.stringContaining("restore"), "RaftKV"]]);
 });

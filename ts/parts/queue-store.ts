@@ -91,11 +91,16 @@ export class QueueStore {
 
   /** Says that jobs stay in their pages for lack of room. */
   warn(): void {
+    this.holdsBack(
+      "it is full of jobs that are dead, or wait for another attempt. Mend what makes them fail, then retry " +
+        "or remove dead ones: see dead().",
+    );
+  }
+
+  private holdsBack(why: string): void {
     if (performance.now() < this.silentUntil) return;
     this.silentUntil = performance.now() + WARNS_MS;
-    const message =
-      `The queue ${this.keyspace.name} holds back jobs that wait: it is full of jobs that are dead, or ` +
-      "wait for another attempt. Mend what makes them fail, then retry or remove dead ones: see dead().";
+    const message = `The queue ${this.keyspace.name} holds back jobs that wait: ${why}`;
     process.emitWarning(message, "RaftKV");
   }
 
@@ -145,9 +150,15 @@ export class QueueStore {
   /** Brings a page back. */
   async bring(name: string): Promise<void> {
     const jobs = (await this.keyspace.query(keyOf(name), "page")) as Page | undefined;
-    // Another process was faster.
-    if (jobs === undefined) return;
-    if (await this.command<boolean>({ type: "bring", name, jobs })) await this.removePage(name);
+    if (jobs !== undefined) {
+      if (await this.command<boolean>({ type: "bring", name, jobs })) await this.removePage(name);
+    } else if ((await this.query<string[]>("pages"))?.includes(name)) {
+      // No other process was faster. A restore may be about to bring it: so it is not given up.
+      this.holdsBack(
+        "a key with some of them is missing. Unless a restore is under way, restore the queue with overwrite " +
+          "while none of its workers runs.",
+      );
+    }
   }
 
   /** Removes a job on which nobody works; whether there was one. */
