@@ -345,3 +345,13 @@ test("a node that leads by the time that the former leader is overdue answers it
   expect(await asking).toMatchObject({ value: { kept: "second" } });
   await expect(called.mock.results[0]?.value).rejects.toMatchObject({ code: "TIMEOUT" });
 });
+
+test("an answer that cannot be read ends its query, whether the leader was known or not", async () => {
+  const { one, two, queriesOf } = cluster();
+  const queries = queriesOf(one);
+  const { machine } = two.host.replica(LOWER)!;
+  vi.spyOn(machine, "query").mockReturnValue(new EncodedResult(new Uint8Array(0)));
+  for (const key of ["a", 7]) {
+    await expect(queries.query(key, 0)).rejects.toMatchObject({ code: "DATA_CORRUPTED" });
+  }
+});

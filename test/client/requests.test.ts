@@ -1,5 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { Requests } from "../../ts/client/requests.ts";
+import { EncodedResult } from "../../ts/machine/machine.ts";
+import { client, GROUP, KEYSPACE, settled, tick, withClients } from "./seam.ts";
 
 describe("requests", () => {
   test("every request is taken once, however many are in flight", () => {
@@ -53,5 +55,27 @@ describe("requests", () => {
     requests.drain((request) => left.push(request));
     expect(left.filter((request) => request % 3 !== 0)).toEqual([1]);
     expect(left.length + seen.length).toBe(30_000);
+  });
+});
+
+describe("a result that cannot be read", () => {
+  withClients();
+
+  test.each([
+    ["at once", () => undefined],
+    ["sent twice", () => client.replicaRemoved(GROUP)],
+  ])("ends its call, which was applied, and no other: %s", async (_, meanwhile) => {
+    const calls = ["a", "b"].map((key) => settled(client.command(KEYSPACE, key, 1)));
+    await tick();
+    meanwhile();
+    client.settled(1, new EncodedResult(new Uint8Array(0)));
+    client.settled(2, "two");
+    await tick();
+    const message = expect.stringContaining("was applied");
+    expect(calls).toMatchObject([
+      [{ code: "DATA_CORRUPTED", outcome: "unknown", message }],
+      ["two"],
+    ]);
+    expect(client.inFlight).toBe(0);
   });
 });

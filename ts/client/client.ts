@@ -40,7 +40,7 @@ import {
 } from "./call.ts";
 import { CallClock } from "./call-clock.ts";
 import { refuse } from "./event-loop.ts";
-import { asError, withOutcome } from "./failure.ts";
+import { asError, unreadableResult, withOutcome } from "./failure.ts";
 import { HereCalls } from "./here-calls.ts";
 import { Lanes } from "./lanes.ts";
 import { type Chunk, laneName, Outbox } from "./outbox.ts";
@@ -208,7 +208,13 @@ export class Client {
       if (state !== undefined) this.attempts.refused(state, result);
       return;
     }
-    this.take(request)?.(resultValue(result));
+    const resolve = this.take(request);
+    if (resolve === undefined) return;
+    try {
+      resolve(resultValue(result));
+    } catch (error) {
+      this.attempts.reject(resolve, unreadableResult(error));
+    }
   }
 
   /** The engine did not take a request. What was called before this is handed over as such. */
