@@ -204,6 +204,23 @@ describe("a value that was written and read", () => {
     expect(Object.getPrototypeOf(copy)).toBe(Uint8Array.prototype);
   });
 
+  test.each<[string, () => object, Record<string, unknown>]>([
+    ["a number", () => Object(250), { valueOf: () => null }],
+    ["a text", () => Object("a"), { valueOf: () => ({}) }],
+    ["a boolean", () => Object(true), { valueOf: () => false }],
+    ["a bigint", () => Object(1n), { valueOf: () => undefined }],
+    ["a pattern", () => /a/g, { source: "(", flags: "?" }],
+    ["a flag", () => /{/, { unicode: true }],
+    ["bytes", () => Uint8Array.of(1, 2), { length: 1 }],
+    ["a typed array", () => Int16Array.of(1, 2), { byteLength: 3, byteOffset: 1 }],
+    ["a view", () => new DataView(Uint8Array.of(1).buffer), { buffer: new ArrayBuffer(1) }],
+  ])("is what it holds, whatever its class overrides: %s", (_, make, overrides) => {
+    const value = make();
+    const parts = Object.getOwnPropertyDescriptors(overrides);
+    Object.setPrototypeOf(value, Object.create(Object.getPrototypeOf(value), parts));
+    assert.deepStrictEqual(copyValue(value), make());
+  });
+
   test("of an invalid date is one", () => {
     expect(Number.isNaN((copyValue(new Date(Number.NaN)) as Date).getTime())).toBe(true);
   });

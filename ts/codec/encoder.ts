@@ -3,13 +3,14 @@
  * is written no longer shares anything with the value.
  */
 
+import { types } from "node:util";
 import { PARTED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
 import { kindOf, type ObjectKind, objectKind, SPECIAL_OBJECTS } from "./kind.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
 import { TAG } from "./tags.ts";
 import { writeText } from "./text.ts";
-import { errorKind, viewKind } from "./views.ts";
+import { bytesIn, errorKind, getter, viewKind } from "./views.ts";
 import { type Writer, writeByte, writeBytes, writeVarint } from "./writer.ts";
 
 /** Thrown, without the cost of a stack, where a part cannot be cloned; never leaves the codec. */
@@ -231,12 +232,6 @@ function encodeLooseArray(
 const mapSize = getter(Map.prototype, "size");
 const setSize = getter(Set.prototype, "size");
 
-function getter(prototype: object, name: string): (this: unknown) => unknown {
-  const get = Object.getOwnPropertyDescriptor(prototype, name)?.get;
-  if (get === undefined) throw new Error(`${name} is not a getter of this engine`);
-  return get;
-}
-
 /**
  * Writes an object that is neither plain nor an array. Methods of the built-in classes are used, not
  * overrides.
@@ -251,7 +246,7 @@ function writeSpecialObject(
   switch (kind) {
     case "bytes":
       writeByte(w, TAG.bytes);
-      writeRaw(w, value as Uint8Array);
+      writeRaw(w, bytesIn(value as Uint8Array));
       return;
     case "view":
       writeView(w, value as ArrayBufferView, e);
@@ -274,14 +269,27 @@ function writeSpecialObject(
       writeError(w, value as Error, e, depth);
       return;
     case "regexp":
-      writeByte(w, TAG.regexp);
-      writeText(w, (value as RegExp).source);
-      writeText(w, (value as RegExp).flags);
+      writeRegExp(w, value as RegExp);
       return;
     default:
       writeByte(w, TAG.boxed);
-      encode(w, value.valueOf(), e, depth + 1);
+      encode(w, unboxed(value), e, depth + 1);
   }
+}
+
+// Of a copy: even the built-in `flags` asks getters that a class may override.
+function writeRegExp(w: Writer, pattern: RegExp): void {
+  const { source, flags } = new RegExp(pattern);
+  writeByte(w, TAG.regexp);
+  writeText(w, source);
+  writeText(w, flags);
+}
+
+function unboxed(box: object): unknown {
+  if (types.isNumberObject(box)) return Number.prototype.valueOf.call(box);
+  if (types.isStringObject(box)) return String.prototype.valueOf.call(box);
+  if (types.isBooleanObject(box)) return Boolean.prototype.valueOf.call(box);
+  return BigInt.prototype.valueOf.call(box);
 }
 
 function writeRaw(w: Writer, bytes: Uint8Array): void {
@@ -297,7 +305,7 @@ function writeView(w: Writer, view: ArrayBufferView, e: Encoding): void {
   }
   writeByte(w, TAG.view);
   writeByte(w, kind);
-  writeRaw(w, new Uint8Array(view.buffer, view.byteOffset, view.byteLength));
+  writeRaw(w, bytesIn(view));
 }
 
 let largeMaps = 0;

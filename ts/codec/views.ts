@@ -17,14 +17,38 @@ export const VIEWS: readonly { name: string; make: ViewMaker; unit: number }[] =
   { name: "BigUint64Array", make: BigUint64Array, unit: 8 },
 ];
 
-const typedArrayTag = Object.getOwnPropertyDescriptor(
-  Object.getPrototypeOf(Uint8Array.prototype),
-  Symbol.toStringTag,
-)?.get;
+/** A getter of a built-in class, which tells the truth whatever a subclass overrides. */
+export function getter(prototype: object, name: string | symbol): (this: unknown) => unknown {
+  const get = Object.getOwnPropertyDescriptor(prototype, name)?.get;
+  if (get === undefined) throw new Error(`${String(name)} is not a getter of this engine`);
+  return get;
+}
+
+function viewGetters(prototype: object) {
+  return {
+    buffer: getter(prototype, "buffer"),
+    byteOffset: getter(prototype, "byteOffset"),
+    byteLength: getter(prototype, "byteLength"),
+  };
+}
+
+const typedArrayPrototype: object = Object.getPrototypeOf(Uint8Array.prototype);
+const typedArrayTag = getter(typedArrayPrototype, Symbol.toStringTag);
+const ofTypedArray = viewGetters(typedArrayPrototype);
+const ofDataView = viewGetters(DataView.prototype);
+
+/** The bytes that a view shows, not copied. */
+export function bytesIn(view: ArrayBufferView): Uint8Array {
+  const name = typedArrayTag.call(view);
+  const { buffer, byteOffset, byteLength } = name === undefined ? ofDataView : ofTypedArray;
+  const length = byteLength.call(view) as number;
+  if (name === "Uint8Array" && (view as Uint8Array).length === length) return view as Uint8Array;
+  return new Uint8Array(buffer.call(view) as ArrayBuffer, byteOffset.call(view) as number, length);
+}
 
 /** The number of a view's kind, or -1 for one that is not known. */
 export function viewKind(view: ArrayBufferView): number {
-  const name: unknown = typedArrayTag?.call(view) ?? "DataView";
+  const name: unknown = typedArrayTag.call(view) ?? "DataView";
   return VIEWS.findIndex((kind) => kind.name === name);
 }
 
