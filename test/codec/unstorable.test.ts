@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { runInNewContext } from "node:vm";
 import { test as property } from "@fast-check/vitest";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import {
   checkStorable,
   decodeValue,
@@ -23,6 +23,30 @@ function lenient(value: unknown): { value: unknown; dropped: [string, string][] 
   writeValueLenient(w, value, (path, kind) => dropped.push([path, kind]));
   return { value: readValue(new Reader(w.copy())), dropped };
 }
+
+/** What is made of some memory, which is then given away. */
+function detached(make: (memory: ArrayBuffer) => object): object {
+  const memory = new ArrayBuffer(8);
+  const made = make(memory);
+  structuredClone(memory, { transfer: [memory] });
+  return made;
+}
+
+/** The same where the memory then shrinks. */
+function outOfBounds(make: (memory: ArrayBuffer) => object): object {
+  const memory = Reflect.construct(ArrayBuffer, [8, { maxByteLength: 8 }]);
+  const made = make(memory);
+  memory.resize(4);
+  return made;
+}
+
+class Upload extends File {}
+class Link extends URL {}
+class Task extends Promise<void> {}
+class NamedLink extends Link {
+  readonly [Symbol.toStringTag] = "NamedLink";
+}
+
 const unclonable: [string, unknown, string, RegExp][] = [
   ["a function", () => 1, "the value", /function/],
   ["a named function", { f: function named() {} }, "the value.f", /function named/],
@@ -36,6 +60,21 @@ const unclonable: [string, unknown, string, RegExp][] = [
   ["a formatter", [new Intl.NumberFormat()], "the value[0]", /NumberFormat/],
   ["a Blob", [new Blob([])], "the value[0]", /Blob/],
   ["a URL", [new URL("http://a")], "the value[0]", /URL/],
+  ["a subclass of File", [new Upload(["data"], "a")], "the value[0]", /File/],
+  ["a subclass of Blob", [new (class extends Blob {})([])], "the value[0]", /Blob/],
+  ["a subclass of URL", [new Link("http://a")], "the value[0]", /URL/],
+  ["one with a tag of its own", [new NamedLink("http://a")], "the value[0]", /NamedLink/],
+  ["a subclass of Promise", [new Task(() => {})], "the value[0]", /Promise/],
+  ["detached memory", [detached((it) => it)], "the value[0]", /detached ArrayBuffer/],
+  ["detached bytes", [detached((it) => new Uint8Array(it))], "the value[0]", /detached/],
+  ["a detached view", [detached((it) => new DataView(it))], "the value[0]", /detached/],
+  [
+    "bytes out of bounds",
+    [outOfBounds((it) => new Uint8Array(it, 2, 4))],
+    "the value[0]",
+    /bounds/,
+  ],
+  ["a view out of bounds", [outOfBounds((it) => new DataView(it, 2, 4))], "the value[0]", /bounds/],
   ["an AbortSignal", [new AbortController().signal], "the value[0]", /AbortSignal/],
   ["shared memory", [new SharedArrayBuffer(1)], "the value[0]", /SharedArrayBuffer/],
   ["a view of shared memory", [new Uint8Array(new SharedArrayBuffer(1))], "the value[0]", /Uint8/],
@@ -56,6 +95,25 @@ describe("what cannot be cloned", () => {
     expect(error.message).toContain(path);
     expect(error.message).toMatch(kind);
     expect(w.length).toBe(length);
+  });
+
+  test("is not what is empty, nor an instance of a program's own class", () => {
+    class Money {
+      cents = 1;
+    }
+    Object.defineProperty(Money.prototype, Symbol.toStringTag, { value: "Money" });
+    class Euro extends Money {}
+    class Till extends EventTarget {
+      cents = 1;
+    }
+    const empty = [new Uint8Array(0), new ArrayBuffer(0), new DataView(new ArrayBuffer(0))];
+    expect(decodeValue(encodeValue(empty))).toEqual(empty);
+    for (const own of [new Money(), new Euro(), new Till()]) {
+      expect(decodeValue(encodeValue(own))).toStrictEqual({ cents: 1 });
+    }
+    Reflect.set(globalThis, "Money", Money);
+    onTestFinished(() => void Reflect.deleteProperty(globalThis, "Money"));
+    expect(decodeValue(encodeValue(new Euro()))).toStrictEqual({ cents: 1 });
   });
 
   test("the next value is written as if nothing had happened", () => {

@@ -249,7 +249,7 @@ function writeSpecialObject(
       writeRaw(w, bytesIn(value as Uint8Array));
       return;
     case "view":
-      writeView(w, value as ArrayBufferView, e);
+      writeView(w, value as ArrayBufferView);
       return;
     case "arrayBuffer":
       writeByte(w, TAG.arrayBuffer);
@@ -297,14 +297,9 @@ function writeRaw(w: Writer, bytes: Uint8Array): void {
   writeBytes(w, bytes);
 }
 
-function writeView(w: Writer, view: ArrayBufferView, e: Encoding): void {
-  const kind = viewKind(view);
-  if (kind < 0) {
-    e.drop(w, kindOf(view));
-    return;
-  }
+function writeView(w: Writer, view: ArrayBufferView): void {
   writeByte(w, TAG.view);
-  writeByte(w, kind);
+  writeByte(w, viewKind(view));
   writeRaw(w, bytesIn(view));
 }
 

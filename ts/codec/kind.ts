@@ -1,6 +1,7 @@
 /** Names kinds of values for people, and tells which objects can be cloned. */
 
 import { types } from "node:util";
+import { isGone, viewKind } from "./views.ts";
 
 /** Whether a value needs no copy to be safe from change. Functions and symbols do not count. */
 export function isPrimitive(value: unknown): boolean {
@@ -31,6 +32,8 @@ function kindOfObject(value: object): string {
     if (Array.isArray(value)) return "an array";
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === null || prototype === Object.prototype) return "a plain object";
+    if (types.isArrayBuffer(value) && isGone(value)) return "a detached ArrayBuffer";
+    if (ArrayBuffer.isView(value) && isGone(value)) return "a detached or out-of-bounds view";
     const tag: unknown = Reflect.get(value, Symbol.toStringTag);
     if (typeof tag === "string" && tag !== "") return withArticle(clip(tag));
     const name: unknown = value.constructor?.name;
@@ -77,15 +80,16 @@ export function objectKind(value: object): ObjectKind {
   // Each question leaves JavaScript: the prototype says which to ask first.
   if (prototype === Date.prototype && types.isDate(value)) return "date";
   if (ArrayBuffer.isView(value)) {
-    if (types.isSharedArrayBuffer(value.buffer)) return "unclonable";
-    return types.isUint8Array(value) ? "bytes" : "view";
+    if (types.isSharedArrayBuffer(value.buffer) || isGone(value)) return "unclonable";
+    if (types.isUint8Array(value)) return "bytes";
+    return viewKind(value) < 0 ? "unclonable" : "view";
   }
   if (types.isMap(value)) return "map";
   if (types.isSet(value)) return "set";
   if (types.isDate(value)) return "date";
   if (types.isRegExp(value)) return "regexp";
   if (types.isNativeError(value)) return "error";
-  if (types.isArrayBuffer(value)) return "arrayBuffer";
+  if (types.isArrayBuffer(value)) return isGone(value) ? "unclonable" : "arrayBuffer";
   if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? "unclonable" : "boxed";
   if (types.isKeyObject(value) || types.isExternal(value)) return "unclonable";
   return isPlatformObject(value) ? "unclonable" : "plain";
@@ -116,11 +120,30 @@ export function hasMethods(plain: object): boolean {
  * native or global, if it can be reached at all.
  */
 function isPlatformObject(value: object): boolean {
-  if (!(Symbol.toStringTag in value) || Object.hasOwn(value, Symbol.toStringTag)) return false;
+  if (!(Symbol.toStringTag in value)) return false;
+  if (extendsPlatformClass(value)) return true;
+  if (Object.hasOwn(value, Symbol.toStringTag)) return false;
   const made: unknown = value.constructor;
   if (typeof made !== "function") return true;
-  return (
-    Reflect.get(globalThis, made.name) === made ||
-    Function.prototype.toString.call(made).endsWith("{ [native code] }")
-  );
+  return Reflect.get(globalThis, made.name) === made || isNative(made);
+}
+
+/** Classes that are there to be extended, and hold no data that a copy would lose. */
+const BASES_WITHOUT_DATA = new Set(["EventTarget", "Iterator"]);
+
+function extendsPlatformClass(value: object): boolean {
+  for (let part = Object.getPrototypeOf(value); part !== null; part = Object.getPrototypeOf(part)) {
+    if (!Object.hasOwn(part, Symbol.toStringTag) || !Object.hasOwn(part, "constructor")) continue;
+    const made: unknown = part.constructor;
+    if (typeof made !== "function" || BASES_WITHOUT_DATA.has(made.name)) continue;
+    if (isNative(made)) return true;
+    // A class that a program has made global is enumerable there.
+    const isGlobal = Reflect.get(globalThis, made.name) === made;
+    if (isGlobal && !Object.prototype.propertyIsEnumerable.call(globalThis, made.name)) return true;
+  }
+  return false;
+}
+
+function isNative(made: object): boolean {
+  return Function.prototype.toString.call(made).endsWith("{ [native code] }");
 }

@@ -46,6 +46,19 @@ export function bytesIn(view: ArrayBufferView): Uint8Array {
   return new Uint8Array(buffer.call(view) as ArrayBuffer, byteOffset.call(view) as number, length);
 }
 
+/** Is memory detached, or a view on such, or beyond the end of memory that has shrunk? */
+export function isGone(bytes: ArrayBuffer | ArrayBufferView): boolean {
+  // All of them pass for empty ones, and only an attempt to use them tells.
+  try {
+    if (!ArrayBuffer.isView(bytes)) new Uint8Array(bytes, 0, 0);
+    else if (typedArrayTag.call(bytes) === undefined) ofDataView.byteLength.call(bytes);
+    else if (ofTypedArray.byteLength.call(bytes) === 0) Uint8Array.prototype.at.call(bytes, 0);
+    return false;
+  } catch {
+    return true;
+  }
+}
+
 /** The number of a view's kind, or -1 for one that is not known. */
 export function viewKind(view: ArrayBufferView): number {
   const name: unknown = typedArrayTag.call(view) ?? "DataView";
