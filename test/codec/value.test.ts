@@ -221,6 +221,15 @@ describe("a value that was written and read", () => {
     assert.deepStrictEqual(copyValue(value), make());
   });
 
+  test("of a DOMException is an error with its message and stack", () => {
+    class Late extends DOMException {}
+    for (const error of [new DOMException("slow", "TimeoutError"), new Late("slow")]) {
+      const copy = copyValue(error);
+      expect(copy).toBeInstanceOf(Error);
+      expect([copy.message, copy.stack]).toEqual(["slow", error.stack]);
+    }
+  });
+
   test("of an invalid date is one", () => {
     expect(Number.isNaN((copyValue(new Date(Number.NaN)) as Date).getTime())).toBe(true);
   });

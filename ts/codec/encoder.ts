@@ -348,7 +348,8 @@ function writeSet(w: Writer, set: Set<unknown>, e: Encoding, depth: number): voi
 
 function writeError(w: Writer, error: Error, e: Encoding, depth: number): void {
   const kind = errorKind(error.name);
-  const message: unknown = Object.getOwnPropertyDescriptor(error, "message")?.value;
+  const own: unknown = Object.getOwnPropertyDescriptor(error, "message")?.value;
+  const message = own === undefined && error instanceof DOMException ? error.message : own;
   const stack: unknown = e.stacks ? error.stack : undefined;
   const cause = Object.getOwnPropertyDescriptor(error, "cause");
   writeByte(w, TAG.error);

@@ -92,7 +92,9 @@ export function objectKind(value: object): ObjectKind {
   if (types.isArrayBuffer(value)) return isGone(value) ? "unclonable" : "arrayBuffer";
   if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? "unclonable" : "boxed";
   if (types.isKeyObject(value) || types.isExternal(value)) return "unclonable";
-  return isPlatformObject(value) ? "unclonable" : "plain";
+  if (!isPlatformObject(value)) return "plain";
+  // It is a native error only in later versions of Node.js.
+  return value instanceof DOMException ? "error" : "unclonable";
 }
 
 /**
