@@ -15,6 +15,7 @@ import {
   type NodeOptions,
   resolveNodeOptions,
 } from "../../ts/options/node-options.ts";
+import { checkWatchOptions } from "../../ts/options/watch-options.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "raft-kv-options-"));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -284,6 +285,25 @@ describe("options of a call", () => {
     const options = { commandName: "order-1" } as CommandOptions;
     expect(() => resolveCommandOptions(options)).toThrow(
       refused(/"commandName".* are: id, timeout/),
+    );
+  });
+});
+
+describe("options of a watch", () => {
+  const get = () => {
+    throw new Error("no");
+  };
+
+  test.each(["keys", "present", "from", "signal"])("are refused where %s throws", (name) => {
+    const options = Object.defineProperty({}, name, { get, enumerable: true });
+    expect(() => checkWatchOptions(options, "kv")).toThrow(refused(/cannot be read/));
+  });
+
+  test("are refused where a key throws, or is a hole", () => {
+    const keys = Object.defineProperty([1], 0, { get });
+    expect(() => checkWatchOptions({ keys }, "kv")).toThrow(refused(/cannot be read/));
+    expect(() => checkWatchOptions({ keys: Object.assign([], { 1: 1 }) }, "kv")).toThrow(
+      expect.objectContaining({ code: "INVALID_KEY" }),
     );
   });
 });

@@ -3,7 +3,7 @@ import { type Key, type KeyIdentity, keyIdentity, writeKey } from "../codec/key.
 import { Writer } from "../codec/writer.ts";
 import { placeIn } from "../feeds/token.ts";
 import type { WatchPlan } from "../feeds/watch.ts";
-import { checkOptions, invalidOption } from "../option-values.ts";
+import { checkOptions, invalidOption, judged } from "../option-values.ts";
 
 /** What changes are wanted, and from when on. */
 export interface WatchOptions<K = unknown> {
@@ -19,6 +19,10 @@ export interface WatchOptions<K = unknown> {
 
 /** The options, judged. @throws `INVALID_OPTION`, `INVALID_KEY` */
 export function checkWatchOptions(options: unknown, keyspace: string): WatchPlan {
+  return judged("INVALID_OPTION", "The options of a watch", () => planOf(options, keyspace));
+}
+
+function planOf(options: unknown, keyspace: string): WatchPlan {
   checkOptions("option of a watch", options, ["keys", "present", "from", "signal"]);
   const { keys, present = false, from, signal } = options as WatchOptions;
   if (keys !== undefined && !Array.isArray(keys)) throw invalidOption("keys", keys, "an array");
@@ -33,7 +37,8 @@ export function checkWatchOptions(options: unknown, keyspace: string): WatchPlan
 function encodedKeys(keys: readonly unknown[]): ReadonlyMap<KeyIdentity, Uint8Array> {
   const writer = new Writer(256);
   return new Map(
-    keys.map((key) => {
+    // Not `map`, which passes over holes.
+    Array.from(keys, (key) => {
       writer.reset();
       writeKey(writer, key);
       return [keyIdentity(key as Key), writer.copy()];
