@@ -1,4 +1,5 @@
 /** The check of modules: what it finds, that it names it, and that it says nothing of pure code. */
+import { randomUUID } from "node:crypto";
 import { describe, expect, it } from "vitest";
 import { RaftKVError, type ValuePerKey } from "../../ts/index.ts";
 import {
@@ -59,6 +60,11 @@ describe("time and chance", () => {
   ];
   it.each(asks)("are no problem: %s", (_name, command) => {
     expect(problemsOf(moduleOf(command, () => [Math.random(), Math.random()]))).toEqual([]);
+  });
+
+  it("are named as far as they are seen, where a module asks others", () => {
+    const problems = problemsOf(moduleOf(() => [randomUUID(), 1, 1, 1]));
+    expectProblem(problems, "impure", "Math.random", "global crypto", "node:crypto");
   });
 
   it("leaves clock and chance as they were", () => {

@@ -18,6 +18,7 @@ import { type JudgedExamples, judgeExamples, type ModuleExamples } from "./examp
 import { ObservedModule } from "./observed.ts";
 import { unfaithfulParts } from "./parts.ts";
 import { Findings, type ModuleProblem, type ModuleReport } from "./report.ts";
+import { WATCHED } from "./surroundings.ts";
 
 /** How messages name the keyspace of a module that is checked. */
 const KEYSPACE = "checked";
@@ -297,7 +298,8 @@ class ModuleCheck {
   private impure(called: Called, step: Step, parts: string): void {
     const message =
       `the ${called} on key ${describeKey(step.key)} came out differently when it ran twice on equal ` +
-      `input: ${parts}. It may run more often than it counts, and can keep nothing but its value.`;
+      `input: ${parts}. It asked no clock or chance that the check sees (${WATCHED}). ` +
+      "It may run more often than it counts, and can keep nothing but its value.";
     this.findings.add({ kind: "impure", where: whereOf(called), ...step, message });
   }
 

@@ -3,6 +3,11 @@
  * may come out differently each time.
  */
 
+/** What is watched, for a message. What a module has imported cannot be replaced for it alone. */
+export const WATCHED =
+  "its context, Date, Math.random, performance.now, process.hrtime, and randomUUID and " +
+  "getRandomValues of the global crypto; not those of node:crypto";
+
 /** See the head of this file. */
 export class Surroundings {
   /** Has one been asked since `forget`? */
