@@ -71,6 +71,30 @@ describe("keys and values as JSON", () => {
     expect(await admin.get("kv", "no such key")).toMatchObject({ found: false, value: null });
   });
 
+  test("what is met again is written again, up to a bound, and so are holes", async () => {
+    const { fleet, kv } = await openNode();
+    await kv.registerKeyspace("kv", mapModule, null, { maxShards: 1 });
+    const shown = async (set: unknown) => {
+      await kv.command("kv", "k", { set });
+      return JSON.stringify((await fleet.admin.get("kv", "k")).value);
+    };
+    const role = { name: "reader", may: ["get", "list"] };
+    const rows = Array.from({ length: 20_000 }, (_, id) => ({ id, role }));
+    expect(await shown(rows)).toBe(JSON.stringify(rows));
+    expect(await shown(Object.assign([], { 2: 1 }))).toBe("[null,null,1]");
+
+    const users = Array.from({ length: 9 }, (_, id) => ({ id, friends: [] as unknown[] }));
+    for (const user of users) user.friends = users.filter((other) => other !== user);
+    const long = Array(500).fill({ text: "x".repeat(100_000) });
+    const sparse = Object.assign([], { 10000000: 1 });
+    for (const value of [users, long, sparse]) {
+      const text = await shown({ value, last: { is: "there" } });
+      expect(text.length).toBeLessThan(20_000_000);
+      expect(text.includes('{"$shown":')).toBe(true);
+      expect(text.slice(-22)).toBe('"last":{"is":"there"}}');
+    }
+  });
+
   test("keys of every kind come page by page, each once", async () => {
     const { fleet, kv } = await openNode();
     await kv.registerKeyspace("kv", mapModule, null, { maxShards: 2 });

@@ -3,15 +3,33 @@
  * name that begins with `$`: `{"$bigint":"12"}`, `{"$bytes":"AQID"}` (base64), `{"$date":"2026-..."}`,
  * `{"$map":[[key,value],...]}`, `{"$set":[...]}`, `{"$number":"NaN"}`, `{"$undefined":true}`; an object
  * that would be taken for one of these is `{"$object":[[name,value],...]}`. What has a class of its
- * own, and what contains itself, is shown and cannot be read back: `{"$shown":"..."}`.
+ * own, and what contains itself, is shown and cannot be read back: `{"$shown":"..."}`. So it is with
+ * objects that are met again, and with arrays that have holes, once there is too much of them.
  */
 import { kindOf } from "../codec/kind.ts";
 import { RaftKVError } from "../errors.ts";
+import { VALUE_NESTING_MAX } from "../limits.ts";
 import type { Json } from "./types.ts";
+
+/** Characters, about, that are written of one value for what it does not store: repeats and holes. */
+const UNSTORED_CHARACTERS_MAX = 16 * 1024 * 1024;
+/** What a part is taken to need beside its texts and its indentation. */
+const PART_CHARACTERS = 8;
+/** Objects within objects. Repeats lead deeper than any value is stored, and the stack has an end. */
+const NESTING_MAX = 2 * VALUE_NESTING_MAX;
+const WITHIN_ITSELF = "a part that contains itself";
+
+/** How far the writing of one value has come. */
+interface Writing {
+  readonly above: Set<object>;
+  readonly met: Set<object>;
+  /** What is left of `UNSTORED_CHARACTERS_MAX`. */
+  room: number;
+}
 
 /** A value as JSON. */
 export function toJson(value: unknown): Json {
-  return written(value, []);
+  return written(value, { above: new Set(), met: new Set(), room: UNSTORED_CHARACTERS_MAX });
 }
 
 /** The value that JSON stands for. @throws `INVALID_ARGUMENT` */
@@ -25,7 +43,7 @@ export function fromJson(json: Json | undefined): unknown {
   return Object.fromEntries(entries.map(([name, part]) => [name, fromJson(part)]));
 }
 
-function written(value: unknown, above: readonly object[]): Json {
+function written(value: unknown, writing: Writing): Json {
   switch (typeof value) {
     case "string":
     case "boolean":
@@ -38,30 +56,59 @@ function written(value: unknown, above: readonly object[]): Json {
     case "undefined":
       return { $undefined: true };
     case "object":
-      return value === null ? null : writtenObject(value, above);
+      return value === null ? null : writtenObject(value, writing);
     default:
       return { $shown: kindOf(value) };
   }
 }
 
-function writtenObject(value: object, above: readonly object[]): Json {
-  if (above.includes(value)) return { $shown: "a part that contains itself" };
-  const inner = [...above, value];
-  if (Array.isArray(value)) return value.map((part) => written(part, inner));
-  if (value instanceof Uint8Array) return { $bytes: Buffer.from(value).toString("base64") };
+function writtenObject(value: object, writing: Writing): Json {
+  const { above, met } = writing;
+  if (above.has(value)) return { $shown: WITHIN_ITSELF };
+  const isRepeat = met.has(value);
+  if (isRepeat && (writing.room <= 0 || above.size >= NESTING_MAX)) {
+    return { $shown: "a part that is written above" };
+  }
+  const partCharacters = PART_CHARACTERS + above.size;
+  if (Array.isArray(value) && value.includes(undefined)) {
+    const needed = Math.max(0, value.length - Object.keys(value).length) * partCharacters;
+    if (needed > Math.max(0, writing.room)) {
+      return { $shown: `an array of length ${value.length} with holes` };
+    }
+    writing.room -= needed;
+  }
+  met.add(value);
+  above.add(value);
+  const json = writtenParts(value, (part) => {
+    if (isRepeat) writing.room -= partCharacters + charactersOf(part, above);
+    return written(part, writing);
+  });
+  above.delete(value);
+  return json;
+}
+
+/** What grows with a part itself. An object counts for its own parts, unless only a mark stands for it. */
+function charactersOf(part: unknown, above: ReadonlySet<unknown>): number {
+  if (typeof part === "string") return part.length;
+  if (typeof part === "bigint") return String(part).length;
+  return above.has(part) ? WITHIN_ITSELF.length : 0;
+}
+
+/** All that is in the JSON of an object goes through `write`, also names and texts made here. */
+function writtenParts(value: object, write: (part: unknown) => Json): Json {
+  if (Array.isArray(value)) return value.map((part) => write(part));
+  if (value instanceof Uint8Array) return { $bytes: write(Buffer.from(value).toString("base64")) };
   if (value instanceof Date) {
-    return { $date: Number.isNaN(value.getTime()) ? "invalid" : value.toISOString() };
+    return { $date: write(Number.isNaN(value.getTime()) ? "invalid" : value.toISOString()) };
   }
-  if (value instanceof Map) {
-    return { $map: [...value].map(([k, v]) => [written(k, inner), written(v, inner)]) };
-  }
-  if (value instanceof Set) return { $set: [...value].map((part) => written(part, inner)) };
+  if (value instanceof Map) return { $map: [...value].map(([k, v]) => [write(k), write(v)]) };
+  if (value instanceof Set) return { $set: [...value].map((part) => write(part)) };
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype !== Object.prototype && prototype !== null) {
-    return { $shown: value instanceof Error ? String(value) : kindOf(value) };
+    return { $shown: write(value instanceof Error ? String(value) : kindOf(value)) };
   }
   const entries = Object.entries(value).map(
-    ([name, part]) => [name, written(part, inner)] as const,
+    ([name, part]) => [write(name) as string, write(part)] as const,
   );
   const [only] = entries;
   if (entries.length === 1 && only?.[0].startsWith("$")) return { $object: entries };
