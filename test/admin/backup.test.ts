@@ -81,6 +81,34 @@ describe("one node", () => {
     expect(await keysOf(to, "kinds")).toEqual(await keysOf(from, "kinds"));
   });
 
+  test("keyspaces come back with their own options, as far as the nodes allow", async () => {
+    const from = await openNode({ dataDir: scratchDirectory() });
+    const own = {
+      accounts: { durability: "fsync", electionTimeout: 9_000 },
+      plain: {},
+      sessions: { durability: "memory", electionTimeout: 5_000 },
+    } as const;
+    for (const [name, options] of Object.entries(own)) {
+      await from.kv.registerKeyspace(name, mapModule, null, POLICY, options);
+      await from.kv.command(name, "k", { set: name });
+    }
+    const directory = place();
+    const { keyspaces } = await from.fleet.admin.backup(directory);
+    // So it is in the backups of earlier releases.
+    expect(keyspaces[1]).not.toHaveProperty("durability");
+    for (const dataDir of [scratchDirectory(), ":memory:"]) {
+      const to = await openNode({ dataDir, electionTimeout: 6_000 });
+      for (const name of Object.keys(own)) await to.kv.bindKeyspace(name, mapModule);
+      await to.fleet.admin.restore(directory);
+      expect(await to.fleet.admin.keyspaces()).toMatchObject([
+        own.accounts,
+        { durability: null, electionTimeout: null },
+        { durability: "memory", electionTimeout: null },
+      ]);
+      expect(await to.kv.query("sessions", "k", "get")).toBe("sessions");
+    }
+  });
+
   test("while writers run and shards split and merge, each shard is caught at one moment", async () => {
     const from = await openNode(QUICK);
     const { kv, fleet } = from;

@@ -222,9 +222,9 @@ export class AdminFunctions {
 
   /**
    * Restores a backup into this cluster, whatever its nodes and shards are. All of it is checked
-   * before anything is placed. Keyspaces that do not exist are registered with the policy they had;
-   * values are placed as they are, and no module or hook is called. Keys that exist with the same
-   * value count as restored, so that a restore that was interrupted may be run again.
+   * before anything is placed. Keyspaces that do not exist are registered with the policy and
+   * options they had; values are placed as they are, and no module or hook is called. Keys that exist
+   * with the same value count as restored, so that an interrupted restore may be run again.
    *
    * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`; `RESTORE_CONFLICT` for a key that exists with
    * another value, unless `overwrite`: what was placed before stays; `MODULE_NOT_BOUND` when no

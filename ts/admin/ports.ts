@@ -1,4 +1,5 @@
 /** What administration needs of an active node; `node/` implements it. */
+import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Relief } from "../cluster/relief.ts";
 import type { Key } from "../codec/key.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
@@ -84,7 +85,7 @@ export interface AdminPorts {
   /** Has the program of some node the code of a keyspace? */
   isBound(keyspace: string): boolean;
   /** Registers a keyspace unless it is; resolves when it serves. @throws `NO_LEADER` ... */
-  register(name: string, policy: Readonly<Record<string, number>>, replicas: number): Promise<void>;
+  register(keyspace: KeyspaceDescription): Promise<void>;
   /** Reads what a shard stores under a key, wherever the key is. */
   value(keyspace: string, key: Key): Promise<{ value: unknown; size: number; shard: string }>;
   shards(keyspace: string): Promise<readonly ShardInformation[]>;

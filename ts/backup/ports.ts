@@ -1,9 +1,10 @@
 /** Where backups come from and go to: a cluster, from one of its nodes or over its admin server. */
+import type { OwnOptions } from "../own-options.ts";
 import type { HashRange } from "../shard/status.ts";
 import type { BackupKeyspace } from "./types.ts";
 
 /** A keyspace, as it has to be to take what is restored. */
-export type KeyspaceDescription = Pick<BackupKeyspace, "name" | "policy" | "replicas">;
+export type KeyspaceDescription = Pick<BackupKeyspace, "name" | "policy" | "replicas"> & OwnOptions;
 
 /**
  * One registration of a keyspace's name. Work on it fails with `NO_SUCH_KEYSPACE` once it was removed, whatever has

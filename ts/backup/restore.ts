@@ -5,6 +5,7 @@
  */
 import { RaftKVError } from "../errors.ts";
 import { RESTORE_PIECES_AT_ONCE } from "../limits.ts";
+import { ownOptions } from "../own-options.ts";
 import { chosen, endedBy } from "./choice.ts";
 import type { EntriesPiece, PlacedEntries, RestoreTarget } from "./ports.ts";
 import { piecesOf, verifyBackup } from "./reader.ts";
@@ -21,7 +22,12 @@ export async function restoreBackup(
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = chosen(backup.keyspaces, keyspaces, "the backup");
     const registered = await target.begin(
-      wanted.map(({ name, policy, replicas }) => ({ name, policy, replicas })),
+      wanted.map(({ name, policy, replicas, ...rest }) => ({
+        name,
+        policy,
+        replicas,
+        ...ownOptions(rest),
+      })),
     );
     isBegun = true;
     const total = wanted.reduce((sum, { keys }) => sum + keys, 0);

@@ -1,4 +1,5 @@
 /** What a backup is told to be, and how far making or restoring one has come. Plain data. */
+import type { OwnOptions } from "../own-options.ts";
 
 /** A range of hashes of a keyspace, as its shard was at one index of its log. */
 export interface BackupRange {
@@ -19,8 +20,8 @@ export interface BackupRange {
   readonly lost?: true;
 }
 
-/** A keyspace of a backup. */
-export interface BackupKeyspace {
+/** A keyspace of a backup, with the options that it had of its own. Earlier releases do not save those. */
+export interface BackupKeyspace extends OwnOptions {
   readonly name: string;
   /** Its `SplitMergePolicy`. */
   readonly policy: { readonly [field: string]: number };

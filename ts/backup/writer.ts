@@ -11,6 +11,7 @@ import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { BACKUP_BATCH_BYTES, BACKUP_SYNC_BYTES } from "../limits.ts";
+import { ownOptions } from "../own-options.ts";
 import { VERSION } from "../version.ts";
 import {
   DESCRIPTION_FILE,
@@ -182,7 +183,8 @@ export class KeyspaceWriter {
     await trying(`${this.path} cannot be written`, () => sync(this.handle));
     await this.close();
     return {
-      ...{ name, policy, replicas, keys: this.keys, file: this.file, bytes: this.length },
+      ...{ name, policy, replicas, ...ownOptions(this.keyspace) },
+      ...{ keys: this.keys, file: this.file, bytes: this.length },
       sha256: this.hash.digest("hex"),
       ranges: this.ranges,
     };

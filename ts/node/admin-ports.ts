@@ -1,6 +1,7 @@
 /** What administration is given of this node. */
 import type { AdminPorts } from "../admin/ports.ts";
 import type { ShardInformation } from "../admin/types.ts";
+import type { KeyspaceDescription } from "../backup/ports.ts";
 import { type CallSettings, OWN_CALL } from "../client/call.ts";
 import { FOR_HOSTS, groupRoute } from "../client/outbox.ts";
 import type { Key } from "../codec/key.ts";
@@ -14,6 +15,7 @@ import type { FleetCommand } from "../fleet/commands.ts";
 import type { FleetState } from "../fleet/state.ts";
 import { EncodedResult, Refusal } from "../machine/machine.ts";
 import { checkKeyspaceName, checkPolicy, checkReplicas } from "../options/checks.ts";
+import { checkOwnOptions, ownOptions } from "../own-options.ts";
 import type {
   ShardCommand,
   ShardRead,
@@ -167,11 +169,19 @@ export class NodeAdminPorts implements AdminPorts {
     return [...this.core.fleet.nodes.values()].some(({ modules }) => modules.includes(module));
   }
 
-  async register(name: string, policy: Readonly<Record<string, number>>, replicas: number) {
+  async register(keyspace: KeyspaceDescription) {
+    const { name, policy, replicas, durability, electionTimeout = 0 } = keyspace;
     checkKeyspaceName(name);
     checkReplicas(replicas, "INVALID_ARGUMENT");
     const fields = checkPolicy(policy);
-    await (await this.service()).registerIfMissing(name, fields, { replicas });
+    checkOwnOptions(keyspace);
+    // No keyspace can have a shorter one than its nodes, so it gets theirs.
+    const isAllowed = electionTimeout >= this.core.settings.electionTimeout;
+    const own = ownOptions({
+      durability,
+      electionTimeout: isAllowed ? electionTimeout : undefined,
+    });
+    await (await this.service()).registerIfMissing(name, fields, { replicas, ...own });
   }
 
   async value(keyspace: string, key: Key) {

@@ -15,6 +15,7 @@ import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost.ts";
 import { groupById, holdersOf } from "../../fleet/state.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
+import { ownOptions } from "../../own-options.ts";
 import { findKeyspace, findRegistered } from "../finding.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";
@@ -33,9 +34,9 @@ export class ClusterSource implements BackupSource {
     ports.checkInitialized();
     await ports.directoryCommand(emptyReport(Date.now()));
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
-      const { number, shards: entries } = findKeyspace(ports, name);
+      const { number, settings, shards: entries } = findKeyspace(ports, name);
       const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
-      return { name, policy, replicas, number, shards };
+      return { name, policy, replicas, ...ownOptions(settings), number, shards };
     });
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };

@@ -47,10 +47,11 @@ export class ClusterTarget implements RestoreTarget {
     checkOneVersion(ports.fleet());
     // As with a backup: what is known here of the keyspaces has to be up to date.
     await ports.directoryCommand(emptyReport(Date.now()));
-    for (const { name, policy, replicas } of keyspaces) {
+    for (const keyspace of keyspaces) {
+      const { name } = keyspace;
       if (ports.directory().keyspaces.has(name)) continue;
       if (!ports.isBound(name)) throw notBound(name);
-      await ports.register(name, policy, replicas);
+      await ports.register(keyspace);
     }
     return keyspaces.map(({ name }) => ({ name, number: findKeyspace(ports, name).number }));
   }
