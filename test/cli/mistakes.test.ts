@@ -125,3 +125,25 @@ test("a conflict names the option against it, and a missing number the way to wr
   expect((await run("get", "counts", "42")).errors).toContain(`a text is written '"42"'`);
   expect((await run("get", "counts", "home")).errors).not.toContain("a text");
 });
+
+test("a verb whose output nobody reads does its work and ends with its own code", async () => {
+  const { node, environment, run } = await openNode();
+  const unread = async (...args: string[]) => {
+    const { process: child, ended } = startRaftKv(args, environment);
+    child.stdout?.destroy();
+    child.stderr?.destroy();
+    return (await ended).code;
+  };
+  const [earlier, rest] = [scratchDirectory(), scratchDirectory()];
+  await node.kv.command("counts", "k", "add");
+  await node.fleet.admin.backup(earlier);
+  // Of a lost shard a restore tells before it begins.
+  await node.fleet.admin.backup(rest, { lost: ["counts_0"], lostFrom: earlier });
+  await node.kv.command("counts", "k", "remove");
+  expect(await unread("restore", rest, "--yes")).toBe(0);
+  expect((await run("get", "counts", "k")).output).toBe("1\n");
+  expect(await unread("safe-to-stop", await node.fleet.nodeName())).toBe(3);
+  expect(await unread("statsu")).toBe(2);
+  expect(await unread("keys", "counts")).toBe(0);
+  expect(await unread("dashboard")).toBe(0);
+});

@@ -5,6 +5,7 @@ import { VERSION } from "../version.ts";
 import { connectionOf, readArguments, securedBySecret } from "./arguments.ts";
 import { confirm, NotConfirmed } from "./ask.ts";
 import { CallFailed, Connection } from "./connection.ts";
+import { outliveReaders } from "./ending.ts";
 import { Screen } from "./screen.ts";
 import { overview, usageOf } from "./usage.ts";
 import { EXIT, type ExitCode, UsageError, type Verb } from "./verb.ts";
@@ -66,10 +67,6 @@ function isTyped(error: unknown): error is CallFailed | RaftKVError {
   return error instanceof CallFailed || error instanceof RaftKVError;
 }
 
-// Whoever reads the output may stop early, as `head` does.
-process.stdout.on("error", (error: NodeJS.ErrnoException) => {
-  if (error.code === "EPIPE") process.exit(EXIT.good);
-  throw error;
-});
+outliveReaders();
 const words = process.argv.slice(2);
 process.exitCode = await main(words).catch((error) => report(error, words.includes("--json")));

@@ -1,6 +1,7 @@
 /** `raft-kv keys`, `get`, `query` and `command`: keys and values as JSON. */
 import type { Json, KeysView, StoredValue } from "../../admin/types.ts";
 import { visible, visibleJson } from "../../admin/visible.ts";
+import { unread } from "../ending.ts";
 import { EXIT, UsageError, type Verb } from "../verb.ts";
 
 const AS_JSON =
@@ -79,7 +80,7 @@ export const keys: Verb = {
     const limit = options.limit === undefined ? Number.POSITIVE_INFINITY : Number(options.limit);
     if (!(limit >= 1)) throw new UsageError("--limit takes a number");
     let left = limit;
-    for (let from: number | null = 0; from !== null && left > 0; ) {
+    for (let from: number | null = 0; from !== null && left > 0 && !unread.aborted; ) {
       const page: KeysView = await server.call<KeysView>("keys", {
         ...{ keyspace, from, limit: Math.min(left, 1000) },
       });
