@@ -7,6 +7,7 @@ import {
   readFileSync,
   rmSync,
   statSync,
+  symlinkSync,
   truncateSync,
   writeFileSync,
 } from "node:fs";
@@ -285,6 +286,18 @@ describe("while it is made", () => {
     expect(readdirSync(directory)).toEqual(before);
     const file = join(directory, "backup.json");
     await expectCode(() => saveBackup(new Shards(), join(file, "below")), "BACKUP_FAILED");
+  });
+
+  test("a link is followed, and one that leads nowhere is refused at once", async () => {
+    const around = scratchDirectory();
+    const [real, link] = [join(around, "real"), join(around, "link")];
+    symlinkSync(real, link);
+    const unread = new Shards(() => expect.unreachable());
+    await expectCode(() => saveBackup(unread, link), "INVALID_ARGUMENT");
+    mkdirSync(real);
+    await saveBackup(new Shards(), link);
+    expect([await contents(link), await contents(real)]).toEqual([entries, entries]);
+    expect(readdirSync(around).sort()).toEqual(["link", "real"]);
   });
 
   test("progress goes up to its end, and only the named keyspaces are taken", async () => {

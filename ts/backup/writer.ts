@@ -5,7 +5,7 @@
 import { createHash, type Hash, randomBytes } from "node:crypto";
 import { fsync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
-import { open, readdir, rename, rm, rmdir } from "node:fs/promises";
+import { lstat, open, readdir, realpath, rename, rm, rmdir } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
@@ -41,7 +41,7 @@ export class BackupWriter {
 
   /** Begins a backup in a directory that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
   static async create(directory: string): Promise<BackupWriter> {
-    const writer = new BackupWriter(resolve(directory));
+    const writer = new BackupWriter(await behindLink(resolve(directory)));
     await refuseUsed(writer.directory);
     await trying(`${writer.partial} cannot be made`, () => makePrivateFolder(writer.partial));
     return writer;
@@ -241,6 +241,18 @@ async function trying<T>(what: string, work: () => Promise<T>): Promise<T> {
     return await work();
   } catch (error) {
     throw failed(what, error);
+  }
+}
+
+/** Where a link leads, else the path itself: no directory can be renamed to the name of a link. */
+async function behindLink(path: string): Promise<string> {
+  const found = await lstat(path).catch(() => undefined);
+  if (found?.isSymbolicLink() !== true) return path;
+  try {
+    return await realpath(path);
+  } catch (cause) {
+    const message = `${path} is a link that leads nowhere; make its directory, or name another one`;
+    throw new RaftKVError("INVALID_ARGUMENT", message, { cause, outcome: "not applied" });
   }
 }
 
