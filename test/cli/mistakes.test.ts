@@ -4,8 +4,10 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { connectionOf } from "../../ts/cli/arguments.ts";
+import { connectionOf, readArguments } from "../../ts/cli/arguments.ts";
 import { UsageError } from "../../ts/cli/verb.ts";
+import { backup, restore } from "../../ts/cli/verbs/backup.ts";
+import { command } from "../../ts/cli/verbs/data.ts";
 import type { NodeOptions } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { counterModule } from "../node/support/modules.ts";
@@ -69,7 +71,7 @@ test("lists of an option add up, and an empty one makes no backup of nothing", a
   const { node, run } = await openNode();
   await node.kv.openKeyspace("more", counterModule, null, { maxShards: 4 });
   const directory = join(scratchDirectory(), "backup");
-  const empty = await run("backup", directory, "--keyspaces", "");
+  const empty = await run("backup", directory, "--keyspaces", ",");
   expect([empty.code, empty.errors]).toEqual([2, expect.stringContaining("names no keyspace")]);
   const both = run("backup", directory, "--json", "--keyspaces", "counts", "--keyspaces", "more");
   expect(await json(both)).toMatchObject({ keyspaces: [{ name: "counts" }, { name: "more" }] });
@@ -146,4 +148,19 @@ test("a verb whose output nobody reads does its work and ends with its own code"
   expect(await unread("statsu")).toBe(2);
   expect(await unread("keys", "counts")).toBe(0);
   expect(await unread("dashboard")).toBe(0);
+});
+
+test("an empty word, as of a variable that is not set, is only a key or an argument", () => {
+  const cases = [
+    [backup, [""], /^DIR is empty/],
+    [restore, [""], /^DIR is empty/],
+    [backup, ["there", "--connect", ""], /^--connect is empty/],
+    [backup, ["there", "--tls-ca="], /^--tls-ca is empty/],
+    [backup, ["there", "--keyspaces", "a", "--keyspaces", ""], /^--keyspaces is empty/],
+  ] as const;
+  for (const [verb, words, message] of cases) {
+    expect(() => readArguments(verb, words)).toThrow(UsageError);
+    expect(() => readArguments(verb, words)).toThrow(message);
+  }
+  expect(readArguments(command, ["counts", "", ""]).given).toEqual(["counts", "", ""]);
 });

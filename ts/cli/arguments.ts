@@ -56,7 +56,10 @@ export function readArguments(verb: Verb, words: readonly string[]): Read {
       Array.isArray(value) ? value.map(unmarked).join() : unmarked(value),
     ]),
   ) as Read["options"];
-  if (values.help !== true) checkCount(verb, given);
+  if (values.help !== true) {
+    checkCount(verb, given);
+    checkFilled(verb, given, read.values);
+  }
   return { given, options: values };
 }
 
@@ -156,6 +159,20 @@ function checkCount({ name, parameters }: Verb, given: readonly string[]): void 
   const problem =
     given.length < needed ? `${missing} is missing` : `${given[names.length]} is too much`;
   throw new UsageError(`${problem}: raft-kv ${name} ${parameters}`.trimEnd());
+}
+
+/** An empty word is mostly a variable that is not set, and no default may take its place. */
+function checkFilled({ parameters }: Verb, given: readonly string[], options: object): void {
+  for (const [name, value] of Object.entries(options)) {
+    if (![value].flat().includes("")) continue;
+    throw new UsageError(`--${name} is empty: give it a value, or leave it out`);
+  }
+  const names = parameters.match(/[A-Z]+/g) ?? [];
+  for (const [at, word] of given.entries()) {
+    const name = names[at] ?? names.at(-1);
+    if (word !== "" || name === "KEY" || name === "ARGUMENT") continue;
+    throw new UsageError(`${name} is empty: give it a value`);
+  }
 }
 
 function explain(error: unknown, known: readonly string[]): string {
