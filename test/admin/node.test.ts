@@ -115,6 +115,40 @@ describe("keys and values as JSON", () => {
     expect(sorted(found)).toEqual(sorted(keys));
   });
 
+  test("marks with rubbish, and what is no JSON, are refused with what to write", async () => {
+    const { fleet, kv } = await openNode();
+    await kv.registerKeyspace("kv", mapModule, null, { maxShards: 1 });
+    const put = (set: unknown) => fleet.admin.command("kv", "k", { set } as Json);
+    const cyclic: unknown[] = [];
+    cyclic.push(cyclic);
+    const refused = [
+      ...["25.11.2026", "01.02.2026", "2026-02-30", "5"].map(($date) => [{ $date }, "ISO 8601"]),
+      ...["!!", "A", "AQ==AQ=="].map(($bytes) => [{ $bytes }, "base64"]),
+      [{ $object: [[{}, 1]] }, "[name,value]"],
+      [new Date(), '{"$date":'],
+      [new Map(), '{"$map":'],
+      [new Uint8Array(1), '{"$bytes":'],
+      [cyclic, "contains itself"],
+      [JSON.parse("[".repeat(10_000) + "]".repeat(10_000)), "nested"],
+    ];
+    for (const [set, advice] of refused) {
+      expect((await expectCode(() => put(set), "INVALID_ARGUMENT")).message).toContain(advice);
+    }
+    await expectCode(() => fleet.admin.get("kv", cyclic as Json), "INVALID_ARGUMENT");
+    const dates = ["2026-11-25", "2026-11-25 00:30+01:00", "Wed, 25 Nov 2026 00:00:00 GMT"];
+    const read = [
+      ...[...dates, "+275760-09-13T00:00:00.000Z", "invalid"].map(($date) => [
+        { $date },
+        new Date($date),
+      ]),
+      ...["+/8=", "-_8", "+/\n8=\n"].map(($bytes) => [{ $bytes }, new Uint8Array([251, 255])]),
+    ];
+    for (const [json, value] of read) {
+      await put([json, json]);
+      expect(await kv.query("kv", "k", "get")).toEqual([value, value]);
+    }
+  });
+
   test("what cannot be read is refused before anything is sent", async () => {
     const { fleet, kv } = await openNode();
     await kv.registerKeyspace("kv", mapModule, null, { maxShards: 1 });

@@ -164,3 +164,17 @@ test("an empty word, as of a variable that is not set, is only a key or an argum
   }
   expect(readArguments(command, ["counts", "", ""]).given).toEqual(["counts", "", ""]);
 });
+
+test("JSON that would not arrive as it was written is refused", async () => {
+  const { node, run } = await openNode();
+  const cases = [
+    [["command", "counts", "k", '{"by":[-1e999]}', "--yes"], '{"$number":"Infinity"}'],
+    [["get", "counts", "12e45678"], "a text in quotes"],
+    [["query", "counts", "k", "[".repeat(10_000) + "]".repeat(10_000)], "nested"],
+  ] as const;
+  for (const [args, advice] of cases) {
+    const { code, errors } = await run(...args);
+    expect([code, errors]).toEqual([2, expect.stringContaining(advice)]);
+  }
+  expect((await node.fleet.admin.keys("counts")).keys).toEqual([]);
+});

@@ -6,7 +6,7 @@
  * own, and what contains itself, is shown and cannot be read back: `{"$shown":"..."}`. So it is with
  * objects that are met again, and with arrays that have holes, once there is too much of them.
  */
-import { kindOf } from "../codec/kind.ts";
+import { kindOf, objectKind } from "../codec/kind.ts";
 import { RaftKVError } from "../errors.ts";
 import { VALUE_NESTING_MAX } from "../limits.ts";
 import type { Json } from "./types.ts";
@@ -18,6 +18,18 @@ const PART_CHARACTERS = 8;
 /** Objects within objects. Repeats lead deeper than any value is stored, and the stack has an end. */
 const NESTING_MAX = 2 * VALUE_NESTING_MAX;
 const WITHIN_ITSELF = "a part that contains itself";
+
+/** What the marks take, for who wrote something else. */
+const FORMS = new Map([
+  ["$bigint", '{"$bigint":"12"}'],
+  ["$bytes", '{"$bytes":"AQID"} in base64'],
+  ["$date", '{"$date":"2026-11-25T00:00:00Z"} in ISO 8601'],
+  ["$number", '{"$number":"NaN"}, or with "Infinity", "-Infinity" or "-0"'],
+  ["$set", '{"$set":[value,...]}'],
+  ["$map", '{"$map":[[key,value],...]}'],
+  ["$object", '{"$object":[[name,value],...]}'],
+]);
+const ISO_DATE = /^((?:\d{4}|[+-]\d{6})(?:-\d\d){0,2})(?:[T ]\d\d:|$)/i;
 
 /** How far the writing of one value has come. */
 interface Writing {
@@ -34,13 +46,33 @@ export function toJson(value: unknown): Json {
 
 /** The value that JSON stands for. @throws `INVALID_ARGUMENT` */
 export function fromJson(json: Json | undefined): unknown {
-  if (json === undefined) return undefined;
+  return read(json, new Set());
+}
+
+function read(json: Json | undefined, above: Set<object>): unknown {
   if (typeof json !== "object" || json === null) return json;
-  if (Array.isArray(json)) return json.map(fromJson);
+  if (above.has(json))
+    throw wrong("what contains itself is no JSON: give a copy without the cycle");
+  if (above.size >= NESTING_MAX) {
+    throw wrong(`the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`);
+  }
+  above.add(json);
+  const value = readParts(json, (part) => read(part, above));
+  above.delete(json);
+  return value;
+}
+
+function readParts(json: object, readPart: (part: Json) => unknown): unknown {
+  if (Array.isArray(json)) return json.map(readPart);
+  const kind = objectKind(json);
+  if (kind !== "plain") {
+    const form = FORMS.get(`$${kind}`) ?? "plain objects, arrays and texts";
+    throw wrong(`${kindOf(json)} is no JSON: write ${form}`);
+  }
   const entries = Object.entries(json) as [string, Json][];
   const [only] = entries;
-  if (entries.length === 1 && only?.[0].startsWith("$")) return marked(only[0], only[1]);
-  return Object.fromEntries(entries.map(([name, part]) => [name, fromJson(part)]));
+  if (entries.length === 1 && only?.[0].startsWith("$")) return marked(only[0], only[1], readPart);
+  return Object.fromEntries(entries.map(([name, part]) => [name, readPart(part)]));
 }
 
 function written(value: unknown, writing: Writing): Json {
@@ -115,16 +147,17 @@ function writtenParts(value: object, write: (part: unknown) => Json): Json {
   return Object.fromEntries(entries);
 }
 
-function marked(mark: string, json: Json): unknown {
+function marked(mark: string, json: Json, readPart: (part: Json) => unknown): unknown {
   switch (mark) {
     case "$bigint":
       if (typeof json === "string" && /^-?\d{1,1000}$/.test(json)) return BigInt(json);
       break;
     case "$bytes":
-      if (typeof json === "string") return new Uint8Array(Buffer.from(json, "base64"));
+      if (typeof json === "string" && isBase64(json))
+        return new Uint8Array(Buffer.from(json, "base64"));
       break;
     case "$date":
-      if (typeof json === "string") return new Date(json);
+      if (typeof json === "string" && isDate(json)) return new Date(json);
       break;
     case "$number":
       if (json === "NaN" || json === "Infinity" || json === "-Infinity" || json === "-0") {
@@ -134,19 +167,39 @@ function marked(mark: string, json: Json): unknown {
     case "$undefined":
       return undefined;
     case "$set":
-      if (Array.isArray(json)) return new Set(json.map(fromJson));
+      if (Array.isArray(json)) return new Set(json.map(readPart));
       break;
     case "$map":
-      if (isPairs(json)) return new Map(json.map(([k, v]) => [fromJson(k), fromJson(v)]));
+      if (isPairs(json)) return new Map(json.map(([k, v]) => [readPart(k), readPart(v)]));
       break;
     case "$object":
-      if (isPairs(json)) {
-        return Object.fromEntries(json.map(([name, part]) => [String(name), fromJson(part)]));
+      if (isPairs(json) && json.every(([name]) => typeof name !== "object")) {
+        return Object.fromEntries(json.map(([name, part]) => [String(name), readPart(part)]));
       }
       break;
   }
-  const message = `the JSON {${JSON.stringify(mark)}: ...} cannot be read; see the marks that stand for values`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  const form = FORMS.get(mark) ?? `an object with such a name as ${FORMS.get("$object")}`;
+  throw wrong(`the JSON {${JSON.stringify(mark)}: ...} cannot be read: write ${form}`);
+}
+
+/** Of either alphabet, in lines or not. `Buffer` passes over whatever else there is. */
+function isBase64(text: string): boolean {
+  const digits = text.replace(/\s/g, "").replace(/==?$/, "");
+  return !/[^\w+/-]/.test(digits) && digits.length % 4 !== 1;
+}
+
+/** `Date` guesses at other forms, and takes 30 February for a day of March. */
+function isDate(text: string): boolean {
+  if (text === "invalid") return true;
+  const date = new Date(text);
+  if (Number.isNaN(date.getTime())) return false;
+  const day = ISO_DATE.exec(text)?.[1];
+  if (day === undefined) return text === date.toUTCString() || text === date.toString();
+  return new Date(day).toJSON()?.startsWith(day) === true;
+}
+
+function wrong(message: string): RaftKVError {
+  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }
 
 function isPairs(json: Json): json is readonly (readonly [Json, Json])[] {

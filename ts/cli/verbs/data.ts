@@ -1,6 +1,7 @@
 /** `raft-kv keys`, `get`, `query` and `command`: keys and values as JSON. */
 import type { Json, KeysView, StoredValue } from "../../admin/types.ts";
 import { visible, visibleJson } from "../../admin/visible.ts";
+import { VALUE_NESTING_MAX } from "../../limits.ts";
 import { unread } from "../ending.ts";
 import { EXIT, UsageError, type Verb } from "../verb.ts";
 
@@ -9,13 +10,35 @@ const AS_JSON =
   'with a mark: {"$bigint":"12"}, {"$bytes":"AQID"}, {"$date":"2026-11-25T00:00:00Z"},\n' +
   '{"$map":[["key","value"]]}, {"$set":[1,2]}. The text 5 is \'"5"\'.';
 
-/** JSON, or the word itself. */
+/** Beyond any value, since a `$map` takes three levels of JSON, and within what can be sent. */
+const JSON_NESTING_MAX = 4 * VALUE_NESTING_MAX;
+
+/** JSON, or the word itself. @throws UsageError */
 function wordAsJson(word: string): Json {
+  let json: Json;
   try {
-    return JSON.parse(word) as Json;
+    json = JSON.parse(word) as Json;
   } catch {
     return word;
   }
+  checkSendable(json, 0);
+  return json;
+}
+
+/** `JSON.stringify` makes `null` of a number that is too large, and has the stack for its limit. */
+function checkSendable(json: Json, depth: number): void {
+  if (typeof json === "number" && !Number.isFinite(json)) {
+    throw new UsageError(
+      `a number is too large: write {"$number":"Infinity"}, or a text in quotes, as '"1e999"'`,
+    );
+  }
+  if (typeof json !== "object" || json === null) return;
+  if (depth >= JSON_NESTING_MAX) {
+    throw new UsageError(
+      `the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`,
+    );
+  }
+  for (const part of Object.values(json)) checkSendable(part, depth + 1);
 }
 
 /** A call of the keyspace's code; without an argument it gets `undefined`. */
@@ -62,8 +85,9 @@ export const command: Verb = {
   details: AS_JSON,
   async run({ server, screen, given, confirm }) {
     const [keyspace, key] = given;
+    const call = callOf(given);
     await confirm(`Run the command on ${key} of ${keyspace}?`);
-    screen.json(await server.call<Json>("command", callOf(given)));
+    screen.json(await server.call<Json>("command", call));
     return EXIT.good;
   },
 };
