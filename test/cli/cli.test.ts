@@ -7,6 +7,7 @@ import { VERBS_BY_AREA } from "../../ts/cli/verbs.ts";
 import type { RaftKVNode, StatusView } from "../../ts/index.ts";
 import { look, openStream } from "../dashboard/support/stream.ts";
 import { allKnow, freeAddresses, startCluster } from "../node/support/cluster.ts";
+import { expectCode } from "../node/support/errors.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
 import { inPlace } from "../node/support/placement.ts";
@@ -276,4 +277,25 @@ test("drain says which node out of reach it waits for", async () => {
   await eventually("a line that names the node", () => said.includes(`out of reach: ${away}`));
   draining.process.kill();
   await draining.ended;
+});
+
+test("a drain that waits ends when it is undone, and leaves it so", async () => {
+  const { nodes } = await startCluster(2, { admin: { port: 0 } });
+  const [first] = nodes as [RaftKVNode];
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  // No other node has the code, so the shard stays.
+  await first.kv.openKeyspace("counts", counterModule, null, { maxShards: 1 });
+  const { admin, adminAddress } = first.fleet;
+  const name = await first.fleet.nodeName();
+  const state = async () => (await admin.nodes()).find((node) => node.name === name)?.state;
+  const undo = async () => {
+    await eventually("the drain", async () => (await state()) !== "active");
+    await admin.drain(name, { undo: true });
+  };
+  const draining = raftKv(["drain", name, "--yes", "--connect", adminAddress as string]);
+  await undo();
+  const { code, errors } = await draining;
+  expect([code, errors]).toEqual([1, expect.stringMatching(/was undone.*\(ABORTED\)/)]);
+  expect(await state()).toBe("active");
+  await Promise.all([expectCode(() => admin.drain(name), "ABORTED"), undo()]);
 });

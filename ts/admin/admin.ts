@@ -116,10 +116,11 @@ export class AdminFunctions {
    * has the code of moves once another one has bound that.
    *
    * @param node - a node's name or address
-   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when no other node could take over; `TIMEOUT`
+   * @throws `NOT_FOUND`; `INVALID_ARGUMENT` when no other node could take over; `TIMEOUT`;
+   * `ABORTED` when the drain that is waited for or followed is undone
    */
   async drain(node: string, options: DrainOptions = {}): Promise<DrainView> {
-    checkOptions("option of drain", options, ["wait", "undo"]);
+    checkOptions("option of drain", options, ["wait", "undo", "follow"]);
     return drain(await this.ports(), text("node", node), options);
   }
 

@@ -67,27 +67,48 @@ export interface DrainOptions {
   readonly wait?: boolean | undefined;
   /** Lets the node hold voters again instead. Default false. */
   readonly undo?: boolean | undefined;
+  /** Changes nothing, and tells of a drain that was begun before. Default false. */
+  readonly follow?: boolean | undefined;
 }
 
 /** Has other nodes take over what a node holds; the node goes on serving its callers. */
 export async function drain(
   ports: AdminPorts,
   nodeName: string,
-  { wait = true, undo = false }: DrainOptions = {},
+  { wait = true, undo = false, follow = false }: DrainOptions = {},
 ): Promise<DrainView> {
+  if (follow && undo) {
+    const message = "follow changes nothing, and undo does: give one of them";
+    throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  }
   const { id, name } = findNode(ports, nodeName);
-  await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
+  if (!follow) await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
   const left = () => countingOn(ports, id).length;
   if (undo) return { node: name, left: left(), waitsFor: [], waitsForCode: [], done: true };
+  const isDone = () => {
+    checkDrained(ports, id);
+    return left() === 0;
+  };
   if (wait) {
     const code = missingCode(ports, id).join(", ");
     const first = code === "" ? "" : `another node binds the code of ${code} and `;
-    await until(ports, `${first}${name} is drained`, () => left() === 0, ADMIN_DRAIN_MS);
+    await until(ports, `${first}${name} is drained`, isDone, ADMIN_DRAIN_MS);
   }
-  const done = left() === 0;
+  const done = wait || follow ? isDone() : left() === 0;
   const away = done ? [] : inTheWayOf(ports.fleet(), id, ports.unreachable().keys());
   const waitsFor = away.map((other) => ports.nameOf(other));
   return { node: name, left: left(), waitsFor, waitsForCode: missingCode(ports, id), done };
+}
+
+/** Who waits for a drain that is no more would wait in vain. @throws `ABORTED` */
+function checkDrained(ports: AdminPorts, id: number): void {
+  const { nodes } = ports.fleet();
+  const node = nodes.get(id);
+  // A node that leaves may hear late of its own commands.
+  if (nodes.get(ports.node)?.state !== "active") return;
+  if (node?.state !== "active" || node.drained) return;
+  const message = `the drain of ${node.name} was undone, or the node was started again: it may hold replicas`;
+  throw new RaftKVError("ABORTED", message, { node: node.name, action: "fix" });
 }
 
 /** What a drained node holds, and no node could lead that may take it. */

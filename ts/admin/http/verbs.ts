@@ -67,9 +67,13 @@ const VERBS: readonly Verb[] = [
   {
     name: "drain",
     looks: false,
-    takes: ["node", "wait", "undo"],
-    run: (admin, { node, wait, undo }) =>
-      admin.drain(node as string, { wait: flagOf("wait", wait), undo: flagOf("undo", undo) }),
+    takes: ["node", "wait", "undo", "follow"],
+    run: (admin, { node, wait, undo, follow }) =>
+      admin.drain(node as string, {
+        wait: flagOf("wait", wait),
+        undo: flagOf("undo", undo),
+        follow: flagOf("follow", follow),
+      }),
   },
   {
     name: "split",

@@ -1,6 +1,7 @@
 /** `raft-kv drain NODE` */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { DrainView } from "../../admin/types.ts";
+import { CallFailed, type Connection } from "../connection.ts";
 import { ProgressBar } from "../progress.ts";
 import { of } from "../units.ts";
 import { EXIT, type Verb } from "../verb.ts";
@@ -20,6 +21,17 @@ function waiting({ left, waitsFor, waitsForCode = [] }: DrainView): string {
   return `${groups}; out of reach: ${names}. Start what is missing, or wait until it is replaced`;
 }
 
+/** How far it has come. Older nodes tell that only to who drains again, which reverts an undo. */
+async function follow(server: Connection, node: string): Promise<DrainView> {
+  try {
+    return await server.call<DrainView>("drain", { node, wait: false, follow: true });
+  } catch (error) {
+    const isOlder = error instanceof CallFailed && error.message.includes('no argument "follow"');
+    if (!isOlder) throw error;
+    return server.call<DrainView>("drain", { node, wait: false });
+  }
+}
+
 export const drain: Verb = {
   name: "drain",
   parameters: "NODE",
@@ -31,8 +43,7 @@ export const drain: Verb = {
   async run({ server, screen, errors, json, given: [node], options, confirm }) {
     const undo = options.undo === true;
     await confirm(undo ? `Let ${node} hold replicas again?` : `Move everything off ${node}?`);
-    const ask = () => server.call<DrainView>("drain", { node, undo, wait: false });
-    let view = await ask();
+    let view = await server.call<DrainView>("drain", { node, undo, wait: false });
     const { left: total } = view;
     const bar = new ProgressBar(screen, json);
     let saidAt = performance.now();
@@ -46,7 +57,7 @@ export const drain: Verb = {
     while (!view.done) {
       show();
       await sleep(LOOK_MS);
-      view = await ask();
+      view = await follow(server, view.node);
       if (view.done) show();
     }
     if (json) screen.json(view);
