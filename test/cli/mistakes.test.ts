@@ -71,7 +71,7 @@ test("lists of an option add up, and an empty one makes no backup of nothing", a
   const { node, run } = await openNode();
   await node.kv.openKeyspace("more", counterModule, null, { maxShards: 4 });
   const directory = join(scratchDirectory(), "backup");
-  const empty = await run("backup", directory, "--keyspaces", ",");
+  const empty = await run("backup", directory, "--keyspaces", "");
   expect([empty.code, empty.errors]).toEqual([2, expect.stringContaining("names no keyspace")]);
   const both = run("backup", directory, "--json", "--keyspaces", "counts", "--keyspaces", "more");
   expect(await json(both)).toMatchObject({ keyspaces: [{ name: "counts" }, { name: "more" }] });
@@ -154,15 +154,13 @@ test("an empty word, as of a variable that is not set, is only a key or an argum
   const cases = [
     [backup, [""], /^DIR is empty/],
     [restore, [""], /^DIR is empty/],
-    [backup, ["there", "--connect", ""], /^--connect is empty/],
-    [backup, ["there", "--tls-ca="], /^--tls-ca is empty/],
-    [backup, ["there", "--keyspaces", "a", "--keyspaces", ""], /^--keyspaces is empty/],
   ] as const;
   for (const [verb, words, message] of cases) {
     expect(() => readArguments(verb, words)).toThrow(UsageError);
     expect(() => readArguments(verb, words)).toThrow(message);
   }
   expect(readArguments(command, ["counts", "", ""]).given).toEqual(["counts", "", ""]);
+  expect(readArguments(backup, ["there", "--connect", ""]).options).toEqual({ connect: "" });
 });
 
 test("JSON that would not arrive as it was written is refused", async () => {

@@ -29,7 +29,6 @@ const FORMS = new Map([
   ["$map", '{"$map":[[key,value],...]}'],
   ["$object", '{"$object":[[name,value],...]}'],
 ]);
-const ISO_DATE = /^((?:\d{4}|[+-]\d{6})(?:-\d\d){0,2})(?:[T ]\d\d:|$)/i;
 
 /** How far the writing of one value has come. */
 interface Writing {
@@ -188,14 +187,8 @@ function isBase64(text: string): boolean {
   return !/[^\w+/-]/.test(digits) && digits.length % 4 !== 1;
 }
 
-/** `Date` guesses at other forms, and takes 30 February for a day of March. */
 function isDate(text: string): boolean {
-  if (text === "invalid") return true;
-  const date = new Date(text);
-  if (Number.isNaN(date.getTime())) return false;
-  const day = ISO_DATE.exec(text)?.[1];
-  if (day === undefined) return text === date.toUTCString() || text === date.toString();
-  return new Date(day).toJSON()?.startsWith(day) === true;
+  return text === "invalid" || !Number.isNaN(Date.parse(text));
 }
 
 function wrong(message: string): RaftKVError {

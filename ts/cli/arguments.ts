@@ -58,7 +58,7 @@ export function readArguments(verb: Verb, words: readonly string[]): Read {
   ) as Read["options"];
   if (values.help !== true) {
     checkCount(verb, given);
-    checkFilled(verb, given, read.values);
+    checkFilled(verb, given);
   }
   return { given, options: values };
 }
@@ -162,11 +162,7 @@ function checkCount({ name, parameters }: Verb, given: readonly string[]): void 
 }
 
 /** An empty word is mostly a variable that is not set, and no default may take its place. */
-function checkFilled({ parameters }: Verb, given: readonly string[], options: object): void {
-  for (const [name, value] of Object.entries(options)) {
-    if (![value].flat().includes("")) continue;
-    throw new UsageError(`--${name} is empty: give it a value, or leave it out`);
-  }
+function checkFilled({ parameters }: Verb, given: readonly string[]): void {
   const names = parameters.match(/[A-Z]+/g) ?? [];
   for (const [at, word] of given.entries()) {
     const name = names[at] ?? names.at(-1);

@@ -59,6 +59,7 @@ export const backup: Verb = {
     const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
     const lost = namesOf(options.lost, "--lost names no shard");
     const lostFrom = options["lost-from"] as string | undefined;
+    if (lostFrom === "") throw new UsageError("--lost-from names no directory");
     if (lostFrom !== undefined && lost === undefined)
       throw new UsageError("--lost-from needs --lost: the shards that are taken from there");
     const how = { keyspaces, lost, lostFrom, onProgress };
