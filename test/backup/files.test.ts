@@ -300,6 +300,12 @@ describe("while it is made", () => {
     expect(readdirSync(around).sort()).toEqual(["link", "real"]);
   });
 
+  test.runIf(process.platform === "linux")("a volume itself is refused at once", async () => {
+    const unread = new Shards(() => expect.unreachable());
+    const { message } = await expectCode(() => saveBackup(unread, "/proc"), "INVALID_ARGUMENT");
+    expect(message).toContain("name a directory within");
+  });
+
   test("progress goes up to its end, and only the named keyspaces are taken", async () => {
     const seen: number[] = [];
     const directory = join(scratchDirectory(), "one");

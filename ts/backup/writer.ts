@@ -5,7 +5,7 @@
 import { createHash, type Hash, randomBytes } from "node:crypto";
 import { fsync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
-import { lstat, open, readdir, realpath, rename, rm, rmdir } from "node:fs/promises";
+import { lstat, open, readdir, realpath, rename, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
@@ -42,6 +42,7 @@ export class BackupWriter {
   /** Begins a backup in a directory that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
   static async create(directory: string): Promise<BackupWriter> {
     const writer = new BackupWriter(await behindLink(resolve(directory)));
+    await refuseVolume(writer.directory);
     await refuseUsed(writer.directory);
     await trying(`${writer.partial} cannot be made`, () => makePrivateFolder(writer.partial));
     return writer;
@@ -254,6 +255,15 @@ async function behindLink(path: string): Promise<string> {
     const message = `${path} is a link that leads nowhere; make its directory, or name another one`;
     throw new RaftKVError("INVALID_ARGUMENT", message, { cause, outcome: "not applied" });
   }
+}
+
+/** The backup is written beside its directory, and takes that one's place in the end. */
+async function refuseVolume(directory: string): Promise<void> {
+  const deviceOf = async (path: string) => (await stat(path).catch(() => undefined))?.dev;
+  const [own, around] = await Promise.all([directory, dirname(directory)].map(deviceOf));
+  if (own === undefined || around === undefined || own === around) return;
+  const message = `a volume is mounted at ${directory}; name a directory within it`;
+  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }
 
 async function refuseUsed(directory: string): Promise<void> {
