@@ -154,5 +154,15 @@ it.each([100, 10])("says truly when a bucket has points that got smaller behind 
   look(100, START, taken);
   const { retryAfter, resetAt } = look(10, START);
   expect([retryAfter, resetAt]).toEqual([600 * taken, START + 600 * taken]);
-  expect([look(10, resetAt - 1).remaining, look(10, resetAt).remaining]).toEqual([9, 10]);
+  expect([look(10, resetAt - 1).retryAfter, look(10, resetAt).retryAfter]).toEqual([1, 0]);
+});
+
+it("lets no more through a bucket than its larger limit, where callers have two", () => {
+  const counts: Counts = {};
+  const taken = Array.from({ length: 1_000 }).filter((_, at) => {
+    const points = at % 10 === 9 ? 10 : 100;
+    const limits = [{ points, per: 60_000, algorithm: "token bucket" } as const];
+    return judge(counts, { points: 1, limits }, START, true).retryAfter === 0;
+  });
+  expect(taken).toHaveLength(100);
 });

@@ -85,13 +85,13 @@ const TINY = 1e-3;
 const tokenBucket: Algorithm = ({ points: all, per }, points, now, count) => {
   const [endsAt, at = now, before = 0] = count ?? [now];
   const each = per / all;
-  // A count of more points than the limit has now ends when it would have.
-  const used = Math.max(0, Math.min(before - (now - at) / each, (endsAt - now) / each));
+  const used = Math.max(0, before - (now - at) / each);
   const left = all - used + Math.min(TINY, TINY / each);
+  // A count that a larger limit has made ends by that one's pace.
   return {
     left: Math.floor(left),
-    wait: Math.ceil((points - left) * each),
-    endsAt: now + Math.ceil(used * each),
+    wait: Math.min(Math.ceil((points - left) * each), endsAt - now),
+    endsAt: Math.min(now + Math.ceil(used * each), endsAt),
     next: [now + Math.ceil((used + points) * each), now, used + points],
   };
 };
