@@ -6,7 +6,7 @@
  * the same value and size already is left as it is.
  */
 import { Reader, Writer, writeComparableValue } from "../codec/index.ts";
-import { alarmTimes, dueOf } from "./alarms.ts";
+import { alarmTimes } from "./alarms.ts";
 import { isAmount } from "./command.ts";
 import type { ShardEntry } from "./entry.ts";
 import { type EntryImage, readEntry } from "./entry-bytes.ts";
@@ -40,7 +40,7 @@ type Present = Pick<ShardEntry, "value" | "size"> & Partial<Pick<EntryImage, "en
 
 /**
  * Which entries a shard takes that owns a range, and what it says; `null` if they are none. Those whose
- * life has ended by the time `now` are left out, unless an alarm comes before that.
+ * life has ended by the time `now` are left out.
  */
 export function judge(
   { entries, overwrite }: PlaceCommand,
@@ -57,8 +57,7 @@ export function judge(
     const image = readEntry(reader);
     if (!isEntry(image)) return null;
     if (image.hash < start || image.hash >= end) continue;
-    const due = dueOf(image.ends, image.alarms);
-    if (due !== 0 && due === image.ends && due <= now) continue;
+    if (image.ends !== 0 && image.ends <= now) continue;
     const present = find(image);
     if (present !== undefined && isSame(present, image)) {
       equal++;

@@ -49,7 +49,7 @@ it("so a follower does not say that the value is gone", async () => {
   expect(await stale()).toBe("kept");
 });
 
-it("also behind a restore", async () => {
+it("but not behind a restore, which cannot know that it has not rung", async () => {
   const backup = join(scratchDirectory(), "backup");
   {
     await using cluster = await start(1);
@@ -61,5 +61,5 @@ it("also behind a restore", async () => {
   const [{ kv, fleet }] = cluster.nodes as [TestNode];
   cluster.advanceTime(3 * HOUR);
   await fleet.admin.restore(backup);
-  expect(await kv.query("orders", "lamp", null)).toBe("kept");
+  expect(await kv.query("orders", "lamp", null)).toBeUndefined();
 });
