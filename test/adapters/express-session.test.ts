@@ -310,6 +310,16 @@ it("ends a session that was taken over with its cookie, and renews it for all of
   expect([await get("left"), await get("used")]).toMatchObject([null, { user: "ada" }]);
 });
 
+it("renews a session whose cookie has an end and no maxAge for as long as that was away", async () => {
+  const [{ store }] = await start();
+  const [get, set] = [promisify(store.get.bind(store)), promisify(store.set.bind(store))];
+  const cookie = { originalMaxAge: null, expires: new Date(Date.now() + 30 * DAY_MS) };
+  await set("id", { cookie, user: "ada" } as unknown as Data);
+  await promisify(store.touch.bind(store))("id", (await get("id")) as Data);
+  cluster.advanceTime(2 * DAY_MS);
+  expect(await get("id")).toMatchObject({ user: "ada" });
+});
+
 it("keeps a session whose cookie is never to end", async () => {
   const [a, b] = await start({}, { cookie: { maxAge: Date.UTC(9999, 11, 31) - Date.now() } });
   const browser = new Browser();

@@ -202,7 +202,7 @@ export class SessionStore extends Store {
     const { expires, originalMaxAge } = cookie ?? {};
     const left = expires ? timeOf(expires) - Date.now() : Number.NaN;
     if (Number.isNaN(left)) return { left: this.ttl, lifetime: this.ttl };
-    const lifetime = Math.max(1, ageOf(originalMaxAge) ?? this.ttl);
+    const lifetime = Math.max(1, ageOf(originalMaxAge) ?? left);
     return { left: Math.min(left, TIME_MS_MAX), lifetime: Math.min(lifetime, TIME_MS_MAX) };
   }
 }
