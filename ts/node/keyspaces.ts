@@ -140,8 +140,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const keyspace = this.get(name);
     this.byName.set(name, keyspace);
     const isFirst = keyspace.module === undefined;
-    if (!isFirst && !keyspace.isOutdated) checkKind(name, keyspace.module?.kind, code.module.kind);
-    const isFree = isFirst || keyspace.isOutdated || former === "replaced";
+    const { isOutdated, isOfRemoved, number } = keyspace;
+    if (!isFirst && !isOutdated && !isOfRemoved)
+      checkKind(name, keyspace.module?.kind, code.module.kind);
+    const isFree = isFirst || isOutdated || (isOfRemoved && number < 0) || former === "replaced";
     const isNew = isFree && keyspace.take(code);
     if (isFirst) {
       this.core.groups.bind(keyspaceModule(name), (group, sessions) =>
@@ -343,7 +345,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private renewShards({ name, module, expiry }: LocalKeyspace): void {
     if (module === undefined) return;
     for (const { keyspace, shard, replica } of this.shards()) {
-      if (keyspace.name !== name) continue;
+      if (keyspace.name !== name || keyspace.isRemoved(shard.group)) continue;
       shard.replaceModule(module);
       shard.expiry = expiry;
       this.observe(replica, shard);
@@ -354,7 +356,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private observe(replica: Replica, shard: HostedShard): void {
     const keyspace = this.byName.get(shard.keyspace);
     const { news } = this.core;
-    const hook = news.areCommandsTold(replica) ? keyspace?.hook : undefined;
+    const hook = news.areCommandsTold(replica) ? keyspace?.hookOf(shard.group) : undefined;
     const observer =
       hook === undefined ? null : new HookObserver(hook, shard.keyspace, replica.name, this.core);
     shard.observer = observer;

@@ -50,11 +50,15 @@ export class LocalKeyspace implements KeyspaceReplica {
    * takes its place.
    */
   isOutdated = false;
+  /** Was the code bound before the keyspace was last removed, by whichever node? The next one may be of another kind. */
+  isOfRemoved = false;
   /** Why it cannot be called here, if so. */
   readonly absence: () => RaftKVError | undefined;
   private entry: KeyspaceEntry | undefined;
   /** The groups of its shards. */
   private listed: ReadonlySet<number> = new Set();
+  /** Those of the one that was last removed, which are here for a moment longer, and the hook that they had. */
+  private removed: { groups: ReadonlySet<number>; hook: LeaderHook | undefined } | undefined;
   private readonly engine: NativeEngine;
   private readonly tidying: Tidying;
   private readonly writer = new Writer();
@@ -75,13 +79,27 @@ export class LocalKeyspace implements KeyspaceReplica {
   follow(entry: KeyspaceEntry | undefined): void {
     if (entry === this.entry) return;
     const { number = -1, shards = [] } = entry ?? {};
+    if (this.number >= 0 && number !== this.number) {
+      this.formerNumber = this.number;
+      this.removed = { groups: this.listed, hook: this.hook };
+      this.isOfRemoved = true;
+    }
     this.entry = entry;
     this.listed = new Set(shards.map(({ group }) => group));
     for (const shard of this.shards.values()) shard.isListed = this.listed.has(shard.group);
     if (number === this.number) return;
-    if (this.number >= 0) this.formerNumber = this.number;
     if (number >= 0) this.isOutdated = false;
     this.number = number;
+  }
+
+  /** Is a group a shard of a removed keyspace of this name? Later code gets nothing of it. */
+  isRemoved(group: number): boolean {
+    return this.removed?.groups.has(group) === true && !this.listed.has(group);
+  }
+
+  /** The hook that hears of a shard. */
+  hookOf(group: number): LeaderHook | undefined {
+    return this.isRemoved(group) ? this.removed?.hook : this.hook;
   }
 
   /** Ends the machine that this node had of a shard, if any: calls find none of its keys any more. */
@@ -136,6 +154,7 @@ export class LocalKeyspace implements KeyspaceReplica {
    * else is what parts of a program bind that only want to call the keyspace: it changes nothing.
    */
   take({ module, hook, isChecked, expiry }: BoundCode): boolean {
+    this.isOfRemoved = false;
     const isSame = module === this.module && !this.isOutdated;
     const nextHook = hook ?? (isSame ? this.hook : undefined);
     const nextChecked = isChecked || (isSame && this.isChecked);

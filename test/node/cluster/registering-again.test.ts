@@ -1,8 +1,11 @@
 /** A name that is registered again, by whichever node, serves on all of them. */
-import { expect, it } from "vitest";
-import type { RaftKVNode } from "../../../ts/index.ts";
+import { expect, it, vi } from "vitest";
+import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import type { LocalKeyspaces } from "../../../ts/node/keyspaces.ts";
+import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
+import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
@@ -28,4 +31,43 @@ it("keyspaces that one node removed and another registered again serve", async (
     for (const [at, { kv }] of nodes.entries())
       expect(await kv.command(name, "a", "add")).toBe(at + 1);
   }
+});
+
+/** A module that answers with its kind. */
+function moduleOf(kind: string): ValuePerKey<string, string, null, string, null, string> {
+  return { kind, command: () => [kind, 1, kind, 1], query: (value) => [value, 1] };
+}
+
+it("the hook of a new keyspace hears nothing of the removed one", async () => {
+  const { kv } = await openNode();
+  const failing = { untilDone: true, onCommandCommitted: () => Promise.reject(new Error("down")) };
+  const old = await kv.openKeyspace("mails", moduleOf("old"), failing, POLICY);
+  await old.command("old", null);
+  await kv.deregisterKeyspace("mails");
+  const heard: unknown[] = [];
+  const onCommandCommitted = (_before: unknown, _size: number, key: string) => void heard.push(key);
+  const hook = { untilDone: true, onCommandCommitted };
+  await (await kv.openKeyspace("mails", moduleOf("new"), hook, POLICY)).command("new", null);
+  await eventually("its call", () => heard.includes("new"));
+  expect(new Set(heard)).toEqual(new Set(["new"]));
+});
+
+it("a node that has only heard of the removal registers with the code that it gives, of any kind", async () => {
+  const { nodes } = await startCluster(2);
+  const [one, other] = nodes as [RaftKVNode, RaftKVNode];
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  for (const { kv } of nodes) await kv.openKeyspace("mails", moduleOf("old"), null, POLICY);
+  await one.kv.deregisterKeyspace("mails");
+  await eventually("the news", async () => (await other.kv.listKeyspaces()).length === 0);
+  const module = moduleOf("new");
+  const core = coreOf(other);
+  const { announce } = core;
+  const bound: unknown[] = [];
+  // The directory hears of a keyspace behind that.
+  vi.spyOn(core, "announce").mockImplementation((modules) => {
+    bound.push((core.keyspaces as LocalKeyspaces).get("mails").module?.kind);
+    return announce.call(core, modules);
+  });
+  await other.kv.registerKeyspace("mails", module, null, POLICY);
+  expect(bound[0]).toBe("new");
 });
