@@ -236,7 +236,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 92,
+    seed: 6,
   },
   {
     name: "shards keep the options that they were made with",
