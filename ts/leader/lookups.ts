@@ -4,6 +4,7 @@
  */
 import { writeIdentity } from "../codec/key.ts";
 import { Writer } from "../codec/writer.ts";
+import { serving } from "../machine/slice.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import { type Committed, committedOf, itemsIn } from "./committed.ts";
 import type { LiveKey } from "./live-key.ts";
@@ -86,11 +87,13 @@ export class Lookups {
     try {
       const found = await engine.findRecords(group, writer.copy());
       if (epoch !== this.epoch) return;
+      const begun = performance.now();
       this.underWay.splice(this.underWay.indexOf(keys), 1);
       const committed = itemsIn(found).map((record, at) =>
         committedOf(engine, group, keys[at] as LiveKey, record),
       );
       context.found(keys, committed);
+      serving.milliseconds += performance.now() - begun;
     } catch (error) {
       if (epoch === this.epoch) context.failed(error);
     }

@@ -9,7 +9,7 @@ export function lengthAfter(waited: number, usual: number): number {
 /** The milliseconds that work which was left over has had in this process. */
 let resumed = 0;
 
-/** The milliseconds of this process's event loop that the engine's events and left-over work have taken. They go where groups are led. */
+/** The milliseconds of this process's event loop that the engine's events, keys that it has read, and left-over work have taken. They go where groups are led. */
 export const serving = { milliseconds: 0 };
 
 /** A stretch of the event loop's time in which commands may run. It begins with the first look at it. */

@@ -1,8 +1,9 @@
 /** What real nodes notice of restarts and stalls; test/process/standing-still.test.ts has a node that stalls alone. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
 import { serving } from "../../../ts/machine/slice.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { counterModule } from "../support/modules.ts";
 
 const POLICY = { maxShards: 1 };
@@ -31,25 +32,30 @@ it("warns of a node that starts again and again, and has it lead when it is told
   }
 });
 
-it("counts the commands of other nodes as work for groups, at once or in a later turn", async () => {
-  const slow: ValuePerKey<null, number, number, null, null, null> = {
-    command(_value, _size, _key, milliseconds) {
-      for (const end = performance.now() + milliseconds; performance.now() < end; );
-      return [null, 1, null, 1];
-    },
-    query: () => [null, 1],
-  };
-  const cluster = await createTestCluster({
-    start: ({ kv }) => kv.openKeyspace("k", slow, null, POLICY),
-  });
-  try {
-    await cluster.settled();
-    const [{ fleet, kv }, leader] = cluster.nodes as [TestNode, TestNode];
-    await fleet.admin.transferLeader("k_0", leader.name);
-    const before = serving.milliseconds;
-    await Promise.all([1, 2, 3].map((key) => kv.command("k", key, 200, { retry: 30 })));
-    expect(serving.milliseconds - before).toBeGreaterThanOrEqual(600);
-  } finally {
-    await cluster.close();
-  }
-});
+it.each(["at once or in a later turn", "behind a wait for their keys"])(
+  "counts the commands of other nodes as work for groups, %s",
+  async (when) => {
+    const slow: ValuePerKey<null, number, number, null, null, null> = {
+      command(_value, _size, _key, milliseconds) {
+        for (const end = performance.now() + milliseconds; performance.now() < end; );
+        return [null, 1, null, 1];
+      },
+      query: () => [null, 1],
+    };
+    const cluster = await createTestCluster({
+      start: ({ kv }) => kv.openKeyspace("k", slow, null, POLICY),
+    });
+    try {
+      await cluster.settled();
+      const [{ fleet, kv }, leader] = cluster.nodes as [TestNode, TestNode];
+      await fleet.admin.transferLeader("k_0", leader.name);
+      if (when.includes("wait"))
+        vi.spyOn(coreOf(leader).engine, "findRecordNow").mockReturnValue(false);
+      const before = serving.milliseconds;
+      await Promise.all([1, 2, 3].map((key) => kv.command("k", key, 200, { retry: 30 })));
+      expect(serving.milliseconds - before).toBeGreaterThanOrEqual(600);
+    } finally {
+      await cluster.close();
+    }
+  },
+);
