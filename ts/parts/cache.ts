@@ -179,6 +179,7 @@ export class Cache {
 
   /** One was not, and its tags may be there all the same. Amid an outage its caller waits for no look. */
   private async failed(tags: readonly string[], error: unknown): Promise<void> {
+    if (tags.length === 0) return;
     const looking = this.bound?.wrote({ entries: tags.length, bytes: tags.length });
     if (!(error instanceof RaftKVError && error.action === "retry")) await looking;
   }
