@@ -129,7 +129,7 @@ export const TRANSFER_CHUNK_BYTES = 64 * 1024;
 /** Bytes of the first chunk; each further one is twice as large, up to the limit. */
 export const TRANSFER_FIRST_CHUNK_BYTES = 1024;
 /** A transfer that has lasted for so many milliseconds does without such small ones. */
-export const TRANSFER_SHORT_MS = 250;
+export const TRANSFER_SHORT_MS = 50;
 /** Bytes that a transfer has on their way for each millisecond that its fastest chunk took, */
 export const TRANSFER_BYTES_PER_MS: number = 32 * 1024;
 /** or keys for each change that callers make meanwhile, */
@@ -139,7 +139,7 @@ export const TRANSFER_CHUNK_KEYS_MAX = 4_096;
 /** as far as those of all transfers arrive within so many, */
 export const TRANSFER_ARRIVAL_MS = 300;
 /** at the best rate of the last so many. */
-export const TRANSFER_RATE_MS = 3_000;
+export const TRANSFER_RATE_MS = 10_000;
 /** Whatever these say, a chunk has so many times what callers write from one to the next, */
 export const TRANSFER_AHEAD_TIMES = 2;
 /** as far as those of all transfers arrive within so many milliseconds. */
@@ -366,6 +366,8 @@ export const LAST_TRANSFER_AFTER_MS = 5_000;
 export const CONVERT_PAUSE_MS: number = 10 * 60_000;
 /** Changed entries that are few enough to be brought across while keys wait. */
 export const CHANGES_LEFT_FEW = 64;
+/** For so many milliseconds behind a copy its receiver is taken to be there. */
+export const RECEIVER_HEARD_MS = 500;
 /** Times that what changed during a copy is brought across before the hand-over. */
 export const CATCH_UP_PASSES = 8;
 /** Failed attempts after which a split or merge in which no key has moved is given up. */

@@ -282,3 +282,14 @@ it.each([
   taken(1);
   expect([entries.length, seen.length]).toEqual([2, 1]);
 });
+
+it.each([true, false])("keeps a step that came before it led until that is %s", async (leads) => {
+  const { shard, entries } = ledShard(timesModule([]));
+  shard.lead(false, true);
+  const ended = shard.step({ type: "finish", transfer: 1 }).catch(({ code }) => code);
+  shard.lead(leads, leads);
+  await new Promise(setImmediate);
+  expect(entries).toHaveLength(Number(leads));
+  shard.close();
+  expect(await ended).toBe("NO_LEADER");
+});

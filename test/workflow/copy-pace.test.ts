@@ -21,6 +21,7 @@ async function copy({
   transfers = 1,
   wayMs = 50,
   installMs = 0,
+  stepMs = 0,
   keyBytes = 128,
   changeBytes = 30,
   changesPerMs = (): number => 0,
@@ -33,6 +34,7 @@ async function copy({
     let changes = 0;
     const pace = new CopyPace(Date.now, capacity);
     const installs: Promise<void>[] = [];
+    if (stepMs > 0) await pass(stepMs).then(pace.timeStep());
     while (Date.now() < ms) {
       const { bytes: weight, given, end } = pace.next();
       const bytes = (weight * keyBytes) / weightOf(keyBytes, 1);
@@ -74,6 +76,9 @@ it.each([
     64,
   ],
   ["has only its receiver far away", { ms: 2_000, wayMs: 1, installMs: 50 }, 64],
+  ["has busy nodes, one of which reads at once", { wayMs: 1, installMs: 300, stepMs: 150 }, 512],
+  ["has busy nodes beside others", { transfers: 2, wayMs: 200, stepMs: 200 }, 512],
+  ["was slow to begin", { ms: 1_000, wayMs: 1, stepMs: 200 }, 64],
   ["has a thin link", { rate: (): number => 0.3 }, 64],
   ["gets one", { ms: 30_000, rate: () => (Date.now() < 5_000 ? 1_000 : 0.3) }, 64],
 ])("sizes the chunks of a copy that %s", async (_what, how, kib) => {
@@ -104,4 +109,18 @@ it.each([1, 2, 4])("keeps the queue of a link short that %i copies fill", async 
 it("bounds the bytes of all copies together, however fast the link is", async () => {
   const { most } = await copy({ transfers: 8, keyBytes: 10 * KIB });
   expect(most("underWay")).toBeLessThan(1.2 * TRANSFER_INSTALLS_BYTES);
+});
+
+it("gives chunks more time where steps are slow, but not where other chunks may have slowed them", () => {
+  const capacity = new Capacity(Date.now);
+  const arrivalBehind = (ms: number) => {
+    const answered = capacity.timeStep();
+    vi.advanceTimersByTime(ms);
+    answered();
+    return capacity.arrivalMs;
+  };
+  expect(arrivalBehind(5_000)).toBe(TRANSFER_BUSY_ARRIVAL_MS);
+  capacity.take(KIB);
+  expect(arrivalBehind(10)).toBe(TRANSFER_ARRIVAL_MS + 20);
+  expect(arrivalBehind(200)).toBe(TRANSFER_ARRIVAL_MS + 20);
 });

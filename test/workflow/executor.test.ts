@@ -215,9 +215,10 @@ describe("an executor", () => {
   });
 
   test("that has yet to hear of the next one does not say that this one's split was given up", async () => {
-    await start(9);
-    const step = () => [...simulation.directoryState().workflows.values()][0]?.step;
-    await simulation.run(() => step() === "copy");
+    // It is at the step `copy` once it tries that a second time.
+    await start(9, (_call, name) => (name === "chunk" ? "request lost" : null));
+    await simulation.run(() => simulation.calls.filter((name) => name === "chunk").length === 2);
+    simulation.fault = () => null;
     // Its process stands still before its next call.
     const { pause, executor: former } = simulation;
     const held: (() => void)[] = [];

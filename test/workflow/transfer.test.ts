@@ -4,7 +4,7 @@ import { expect, it, vi } from "vitest";
 import { DIRECTORY_NAME } from "../../ts/directory/state.ts";
 import type { TransferWorkflow } from "../../ts/directory/workflow.ts";
 import { RaftKVError } from "../../ts/errors.ts";
-import { TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
+import { RECEIVER_HEARD_MS, TRANSFER_INSTALLS_AT_ONCE } from "../../ts/limits.ts";
 import type { ShardReadReply, ShardReply } from "../../ts/shard/requests.ts";
 import { extended, type Trail, trailAfter, watermarkOf } from "../../ts/shard/trail.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
@@ -26,17 +26,20 @@ interface Around {
   readonly asked?: (type: string) => unknown;
   readonly capacity?: Capacity;
   readonly trail?: Trail | undefined;
+  readonly elapsed?: () => number;
+  /** How many keys each pass finds. */
+  readonly changed?: number;
 }
 
 /** A transfer of chunks of so many bytes. Each read and each command is first shown to a function, which may fail. */
 function transferOf(
   bytes: number,
   command: (type: string) => Promise<unknown>,
-  { asked, capacity = new Capacity(() => 0), trail }: Around = {},
+  { asked, capacity = new Capacity(() => 0), trail, elapsed = () => 0, changed = 0 }: Around = {},
 ): RangeTransfer {
   const entries = new Uint8Array(bytes);
   const ports = {
-    elapsed: () => 0,
+    elapsed,
     shardCommand: (_group: number, { type }: { type: string }) =>
       command(type).then(() => ({ type: "installed" }) as ShardReply),
     async shardRead(_group: number, read: { type: string; cursor?: number }) {
@@ -45,7 +48,7 @@ function transferOf(
       const { type, cursor = 0 } = read;
       const status = { type: "copying", transfer: 1, since: 0 };
       const next = cursor + 1 < CHUNKS ? cursor + 1 : null;
-      const count = type === "chunk" ? 1 : 0;
+      const count = type === "chunk" ? 1 : changed;
       const reply = { type, status, entries, count, cursor: next, watermark: 0, left: 0, trail };
       return reply as unknown as ShardReadReply;
     },
@@ -105,6 +108,22 @@ it("brings the changes across before keys wait, also where another node has copi
     "can't be handed over",
   );
   expect(steps).toEqual(["status", "changes", "handOver"]);
+});
+
+it.each([
+  ["few changes for the last pass", 1, 0, ["handOver"]],
+  ["not many", 500, 0, ["install", "handOver"]],
+  ["none if the receiver may have gone", 1, RECEIVER_HEARD_MS + 1, ["install", "handOver"]],
+])("leaves %s", async (_what, changed, delay, expected) => {
+  const steps: string[] = [];
+  let now = 0;
+  const around = { changed, elapsed: () => now, trail: trailAfter(0) };
+  const transfer = transferOf(1, async (type) => steps.push(type), around);
+  await transfer.copy();
+  steps.length = 0;
+  now += delay;
+  await expect(transfer.handOver()).rejects.toThrow("can't be handed over");
+  expect(steps).toEqual(expected);
 });
 
 it("goes round the range once in each pass, however often keys change meanwhile", async () => {

@@ -1,7 +1,7 @@
 /**
  * Workflows as data: what kinds there are, their steps, and which step follows which.
  *
- * A step is committed as finished before the next one begins, and any step may be carried out more
+ * Each step is committed as finished, and any step may be carried out more
  * than once, by one node after another. docs/internals/range-transfer.md has the steps of a range
  * transfer. Up to `copy` a transfer can be given up; from `handOver` on it only goes forward.
  */

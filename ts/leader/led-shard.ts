@@ -257,6 +257,7 @@ export class LedShard extends KeptMachine implements HostedShard {
 
   /** Has the shard take a step of a transfer. @throws `NO_LEADER`, also when it may have been taken */
   async step(step: StepCommand): Promise<ShardReply | Refusal> {
+    if (this.known === null && this.isElected) await new Promise<void>((go) => this.early.push(go));
     if (this.known === null) throw noLeader();
     this.watchTurn();
     const { engine, group } = this;

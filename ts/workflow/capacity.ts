@@ -1,7 +1,7 @@
 /**
  * How many bytes of all transfers together may be on their way: what has lately been seen to arrive within
- * `TRANSFER_ARRIVAL_MS`. Callers and heartbeats share that way. The best rate counts: a chunk is also late when
- * cores are busy, and a smaller one would not have come sooner.
+ * `TRANSFER_ARRIVAL_MS`, beside what steps take anyhow. Callers and heartbeats share that way. The best rate counts: a
+ * chunk is also late when cores are busy, and a smaller one would not have come sooner.
  */
 import {
   TRANSFER_ARRIVAL_MS,
@@ -21,7 +21,7 @@ export interface Passage {
 
 /** What has lately been seen to arrive within some time. */
 class Fitting {
-  private readonly withinMs: number;
+  withinMs: number;
   /** Each is later and less than the one before it. */
   private seen: { readonly bytes: number; readonly at: number }[] = [];
 
@@ -61,6 +61,24 @@ export class Capacity {
   /** The same for chunks that have to get ahead of callers, and wait behind them. */
   get freeIfBusy(): number {
     return this.busy.bytes(this.elapsed()) - this.underWay;
+  }
+
+  /** Within how many milliseconds chunks are to arrive. */
+  get arrivalMs(): number {
+    return this.usual.withinMs;
+  }
+
+  /** Times a step that brings no keys. What is returned is called with its answer, and says how long that took. */
+  timeStep(): () => number {
+    const [asked, isAlone] = [this.elapsed(), this.underWay === 0];
+    return () => {
+      const tookMs = this.elapsed() - asked;
+      // A chunk takes two such: it is read, and taken in.
+      const withinMs = Math.min(TRANSFER_ARRIVAL_MS + 2 * tookMs, TRANSFER_BUSY_ARRIVAL_MS);
+      // Time behind other chunks would make room for more of them, without end.
+      if (isAlone || withinMs < this.usual.withinMs) this.usual.withinMs = withinMs;
+      return tookMs;
+    };
   }
 
   /** Takes room for a chunk, whether there is any or not. */

@@ -4,7 +4,6 @@
  */
 import {
   TRANSFER_AHEAD_TIMES,
-  TRANSFER_ARRIVAL_MS,
   TRANSFER_BUSY_ARRIVAL_MS,
   TRANSFER_BYTES_PER_MS,
   TRANSFER_CHUNK_BYTES,
@@ -41,11 +40,13 @@ export class CopyPace {
   /** The first chunks are small: a process that never moved a range runs cold code for them. */
   private early: number = TRANSFER_FIRST_CHUNK_BYTES;
   /** The largest chunk for this transfer's own way, which may be thinner than those of the others. */
-  private most: number = 4 * TRANSFER_CHUNK_BYTES;
+  private most: number = 8 * TRANSFER_CHUNK_BYTES;
   private fastestMs: number | undefined;
+  /** What a step without keys took, or a chunk that was faster. */
+  private stepMs = 0;
   /** What the sender's last answer took, and each key in it. */
   private readMs = 0;
-  private keyBytes = 0;
+  private keyBytes = weightOf(0, 1);
   /** The share of its weight that it had in bytes: only these take room on the way. */
   private density = 1;
   /** The sender's number of changes, and how much that grows while a chunk is on its way. */
@@ -64,13 +65,21 @@ export class CopyPace {
 
   /** With so many bytes on their way into the receiver no further chunk is asked for. */
   get window(): number {
-    const ofWay = (this.fastestMs ?? 0) * TRANSFER_BYTES_PER_MS;
+    const ofWay = (this.fastestMs ?? this.stepMs) * TRANSFER_BYTES_PER_MS;
     return Math.min(Math.max(ofWay, this.ofCallers, TRANSFER_CHUNK_BYTES), TRANSFER_INSTALLS_BYTES);
   }
 
   private get ofCallers(): number {
     const written = this.changes === undefined ? TRANSFER_CHUNK_KEYS_MAX : this.written;
     return written * TRANSFER_KEYS_PER_CHANGE * this.keyBytes;
+  }
+
+  /** Times a step that brings no keys, until what is returned is called: no chunk will take less. */
+  timeStep(): () => void {
+    const answered = this.capacity.timeStep();
+    return () => {
+      this.stepMs = answered();
+    };
   }
 
   /** The chunk that is asked for now, of so many bytes at least. */
@@ -93,8 +102,11 @@ export class CopyPace {
       end: (arrived) => {
         passage.end(arrived);
         const tookMs = this.elapsed() - asked;
-        if (!isEarly) this.most = (bytes * 2 * TRANSFER_ARRIVAL_MS) / tookMs;
-        if (arrived > 0) this.fastestMs = Math.min(this.fastestMs ?? tookMs, tookMs);
+        if (!isEarly) this.most = (bytes * 2 * this.capacity.arrivalMs) / tookMs;
+        if (arrived > 0) {
+          this.fastestMs = Math.min(this.fastestMs ?? tookMs, tookMs);
+          this.stepMs = Math.min(this.stepMs, tookMs);
+        }
         if (before === undefined || this.changes === undefined) return;
         this.written = Math.max(this.changes - before, this.written * FADING);
       },
@@ -115,13 +127,13 @@ export class CopyPace {
   private ahead(): number {
     const needed = this.writtenPerRead * TRANSFER_AHEAD_TIMES;
     const room = this.capacity.freeIfBusy / this.density;
-    const most = (this.most * TRANSFER_BUSY_ARRIVAL_MS) / TRANSFER_ARRIVAL_MS;
+    const most = (this.most * TRANSFER_BUSY_ARRIVAL_MS) / this.capacity.arrivalMs;
     return Math.floor(Math.min(needed, room, most, TRANSFER_INSTALLS_BYTES / 2));
   }
 
   private grown(): number {
     // Large chunks cost memory, and a sender that answers at once fills the window with small ones.
-    const ofWay = (this.readMs * TRANSFER_BYTES_PER_MS) / 2;
+    const ofWay = (Math.max(this.readMs, this.stepMs) * TRANSFER_BYTES_PER_MS) / 2;
     const needed = Math.max(ofWay, this.ofCallers / TRANSFER_INSTALLS_AT_ONCE);
     // Half of the room is left to the next chunk, which may be another transfer's.
     const room = Math.min(this.window, this.capacity.free / this.density) / 2;

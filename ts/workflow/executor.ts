@@ -1,6 +1,6 @@
 /**
  * Carries out the directory's workflows while this node leads it: several side by side, each step
- * committed before the next begins, failed steps again after a pause that grows.
+ * committed when it is finished, failed steps again after a pause that grows.
  *
  * It reacts to changes of the directory (`wake`): a report that makes a shard a candidate is
  * followed by a plan at once, and so is the end of a workflow or of a shard's ineligible period.

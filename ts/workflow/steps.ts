@@ -9,6 +9,7 @@ import type {
   SplitWorkflow,
   TransferWorkflow,
   Workflow,
+  WorkflowStep,
 } from "../directory/workflow.ts";
 import type { Capacity } from "./capacity.ts";
 import type { StepPorts } from "./ports.ts";
@@ -25,6 +26,8 @@ export class WorkflowSteps {
   private readonly ports: StepPorts;
   private readonly capacity: Capacity;
   private transfer: RangeTransfer | null = null;
+  /** Steps that were begun before the directory has come to them. */
+  private readonly ahead = new Map<WorkflowStep, Promise<void>>();
 
   constructor(ports: StepPorts, capacity: Capacity) {
     this.ports = ports;
@@ -46,6 +49,11 @@ export class WorkflowSteps {
         return { group: await this.createGroup(workflow) };
       case "publish":
         await this.ports.publishRoutes(workflow.keyspace);
+        if (workflow.kind !== "register") this.goAhead(workflow, "finish");
+        return {};
+      case "begin":
+        await this.transferOf(workflow).begin();
+        this.goAhead(workflow, "copy");
         return {};
       case "removeGroups":
         await this.ports.publishRoutes(workflow.keyspace);
@@ -57,10 +65,21 @@ export class WorkflowSteps {
       case "abort":
         await this.abort(workflow);
         return {};
-      default:
-        await this.transferOf(workflow)[workflow.step]();
+      default: {
+        const begun = this.ahead.get(workflow.step);
+        this.ahead.clear();
+        await (begun ?? this.transferOf(workflow)[workflow.step]());
         return {};
+      }
     }
+  }
+
+  /** Begins the next step while the present one is recorded. Neither of these needs the directory to know of it. */
+  private goAhead(workflow: TransferWorkflow, step: "copy" | "finish"): void {
+    if (this.ahead.has(step)) return;
+    const begun = this.transferOf(workflow)[step]();
+    begun.catch(() => undefined); // `carryOut` tells of it
+    this.ahead.set(step, begun);
   }
 
   private transferOf(workflow: TransferWorkflow): RangeTransfer {

@@ -10,6 +10,7 @@ import type { TransferWorkflow } from "../directory/workflow.ts";
 import {
   CATCH_UP_PASSES,
   CHANGES_LEFT_FEW,
+  RECEIVER_HEARD_MS,
   TRANSFER_CHUNK_BYTES,
   TRANSFER_INSTALLS_AT_ONCE,
 } from "../limits.ts";
@@ -69,6 +70,8 @@ export class RangeTransfer {
   private since: number | null = null;
   /** Changes up to here have been installed; `null` when this process did not copy. */
   private position: Position | null = null;
+  /** When the receiver took the last of the copy in, if this process saw it. */
+  private copiedAt = Number.NEGATIVE_INFINITY;
   /** How long keys waited, once the receiver has opened under this process's eyes. */
   pauseMs: number | null = null;
 
@@ -85,13 +88,16 @@ export class RangeTransfer {
     this.isForKept = workflow.isForKept === true;
   }
 
-  /** The receiver expects the range, then the sender notes what changes in it. */
+  /** The receiver expects the range, and the sender notes what changes in it. */
   async begin(): Promise<void> {
-    const { transfer, start, end } = this;
+    const { transfer, start, end, sender, receiver } = this;
     const range = { start, end };
-    await this.ask(this.receiver, shardCommand.expect(transfer, range, this.sender), ["done"]);
-    const begin = shardCommand.begin(transfer, range, this.receiver);
-    const reply = await this.ask(this.sender, begin, ["begun"]);
+    const answered = this.pace.timeStep();
+    const [, reply] = await Promise.all([
+      this.ask(receiver, shardCommand.expect(transfer, range, sender), ["done"]),
+      this.ask(sender, shardCommand.begin(transfer, range, receiver), ["begun"]),
+    ]);
+    answered();
     if (reply.type === "begun") this.since = reply.watermark;
   }
 
@@ -100,7 +106,9 @@ export class RangeTransfer {
     this.position = null;
     const watermark = this.since ?? (await this.changesSince());
     const installs = this.installs();
-    await this.bringChanges({ watermark, trail: await this.sendChunks(installs) }, installs);
+    const first = await this.readChanges({ watermark, trail: await this.sendChunks(installs) });
+    await this.bringChanges(first, installs);
+    this.copiedAt = this.ports.elapsed();
   }
 
   /** Hands over, brings the rest across, opens. */
@@ -217,15 +225,25 @@ export class RangeTransfer {
   private async catchUp(): Promise<void> {
     let before = Number.POSITIVE_INFINITY;
     for (let pass = 0; pass < CATCH_UP_PASSES; pass++) {
-      const left = await this.bringChanges(this.position, this.installs());
-      if (left <= CHANGES_LEFT_FEW || left > before / 2) return;
-      before = left;
+      const first = await this.readChanges(this.position);
+      if (this.canWait(first)) return first.end(0);
+      await this.bringChanges(first, this.installs());
+      if (first.left <= CHANGES_LEFT_FEW || first.left > before / 2) return;
+      before = first.left;
     }
   }
 
-  /** One such pass; how much was left behind its first chunk. */
-  private async bringChanges(after: Position | null, installs: Installs): Promise<number> {
-    const first = await this.readChanges(after);
+  /**
+   * Are these all changes, and so few that the last pass takes no longer with them? Behind a delay they are
+   * sent all the same: keys are not to wait for a receiver that has gone since.
+   */
+  private canWait({ left, entries, count, bytes }: ChangesReply & AskedChunk): boolean {
+    if (this.ports.elapsed() - this.copiedAt > RECEIVER_HEARD_MS) return false;
+    return left === 0 && weightOf(entries.length, count) <= bytes / 4;
+  }
+
+  /** One pass, of which the first chunk is read. */
+  private async bringChanges(first: ChangesReply & Passage, installs: Installs): Promise<void> {
     let changes = first;
     for (let ahead = first.left; ; ahead -= Math.max(1, changes.count)) {
       await installs.send(changes);
@@ -234,7 +252,6 @@ export class RangeTransfer {
     }
     await installs.arrived();
     this.position = changes;
-    return first.left;
   }
 
   /**
@@ -255,7 +272,7 @@ export class RangeTransfer {
     return opened;
   }
 
-  private readChanges(after: Position | null): Promise<ChangesReply & Passage> {
+  private readChanges(after: Position | null): Promise<ChangesReply & AskedChunk> {
     const { transfer, isForKept } = this;
     const asked = this.pace.next(TRANSFER_CHUNK_BYTES);
     const read = shardRead.changes(transfer, after?.watermark ?? 0, asked.bytes, isForKept);
@@ -266,14 +283,14 @@ export class RangeTransfer {
   /** Keys of the sender. They keep their room until `install` is done with them. */
   private async readKeys<R extends ChunkReply | ChangesReply>(
     read: ChunkRead | ChangesRead,
-    { given, end }: AskedChunk,
-  ): Promise<R & Passage> {
+    asked: AskedChunk,
+  ): Promise<R & AskedChunk> {
     try {
       const reply = await this.read<R>(this.sender, read, read.type);
-      given(reply.entries.length, reply.count, reply.trail?.changes, reply.logged);
-      return { ...reply, end };
+      asked.given(reply.entries.length, reply.count, reply.trail?.changes, reply.logged);
+      return { ...reply, ...asked };
     } catch (error) {
-      end(0);
+      asked.end(0);
       throw error;
     }
   }
