@@ -1,5 +1,6 @@
 /** What cannot be stored: refused where it is written, found where it is looked for, or left out. */
 import assert from "node:assert/strict";
+import { BlockList, SocketAddress } from "node:net";
 import { runInNewContext } from "node:vm";
 import { test as property } from "@fast-check/vitest";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -60,6 +61,8 @@ const unclonable: [string, unknown, string, RegExp][] = [
   ["a formatter", [new Intl.NumberFormat()], "the value[0]", /NumberFormat/],
   ["a Blob", [new Blob([])], "the value[0]", /Blob/],
   ["a URL", [new URL("http://a")], "the value[0]", /URL/],
+  ["a SocketAddress", [new SocketAddress({})], "the value[0]", /SocketAddress/],
+  ["a BlockList", [new BlockList()], "the value[0]", /BlockList/],
   ["a subclass of File", [new Upload(["data"], "a")], "the value[0]", /File/],
   ["a subclass of Blob", [new (class extends Blob {})([])], "the value[0]", /Blob/],
   ["a subclass of URL", [new Link("http://a")], "the value[0]", /URL/],

@@ -322,7 +322,7 @@ describe("damaged bytes", () => {
     ["a view of an odd length", "56030301"],
     ["a view of no kind", "56ff0101"],
     ["an error of no kind", "57ff404051"],
-    ["a pattern that is none", "588128" + "80"],
+    ["a pattern that is no text", "5801" + "80"],
     ["a boxed object", "595051"],
     ["a boxed undefined", "5940"],
     ["an array with two lengths", "4f01866c656e6774680551"],

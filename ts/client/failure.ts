@@ -73,8 +73,7 @@ export function afterEffect(error: unknown): never {
 /** The error of a command that has taken effect, and whose result this node cannot decode. */
 export function unreadableResult(cause: unknown): RaftKVError {
   const message =
-    "The command was applied, but its result cannot be read on this node: it is damaged, or has a " +
-    "RegExp that this version of Node.js does not know. Do not repeat the command.";
+    "The command was applied, but its result cannot be read on this node: it is damaged. Do not repeat the command.";
   return new RaftKVError("DATA_CORRUPTED", message, { outcome: "unknown", cause });
 }
 

@@ -4,6 +4,7 @@
  */
 
 import { VALUE_NESTING_MAX } from "../limits.ts";
+import { regExpOf } from "./foreign-regexp.ts";
 import { SPECIAL_OBJECTS } from "./kind.ts";
 import { isNumberTag, readBigint, readFloat64, readNumber } from "./number.ts";
 import { corrupted, type Reader, readByte, readLength, readVarint, take } from "./reader.ts";
@@ -149,7 +150,7 @@ function decodeLeaf(r: Reader, tag: number): object {
     }
     case TAG.regexp: {
       const source = readText(r, readByte(r));
-      return new RegExp(source, readText(r, readByte(r)));
+      return regExpOf(source, readText(r, readByte(r)));
     }
     case TAG.boxed: {
       const at = r.at;

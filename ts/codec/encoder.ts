@@ -5,6 +5,7 @@
 
 import { types } from "node:util";
 import { PARTED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
+import { ForeignRegExp } from "./foreign-regexp.ts";
 import { kindOf, type ObjectKind, objectKind, SPECIAL_OBJECTS } from "./kind.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
@@ -279,7 +280,7 @@ function writeSpecialObject(
 
 // Of a copy: even the built-in `flags` asks getters that a class may override.
 function writeRegExp(w: Writer, pattern: RegExp): void {
-  const { source, flags } = new RegExp(pattern);
+  const { source, flags } = pattern instanceof ForeignRegExp ? pattern : new RegExp(pattern);
   writeByte(w, TAG.regexp);
   writeText(w, source);
   writeText(w, flags);

@@ -1,6 +1,9 @@
 /** Names kinds of values for people, and tells which objects can be cloned. */
 
+import { X509Certificate } from "node:crypto";
+import { BlockList, SocketAddress } from "node:net";
 import { types } from "node:util";
+import { ForeignRegExp } from "./foreign-regexp.ts";
 import { isGone, viewKind } from "./views.ts";
 
 /** Whether a value needs no copy to be safe from change. Functions and symbols do not count. */
@@ -69,6 +72,9 @@ export type ObjectKind =
 /** One that is neither plain nor an array is as large as so many of these. */
 export const SPECIAL_OBJECTS = 3;
 
+/** Classes of Node.js that hide their state, and look like a program's own. */
+const UNTAGGED_CLASSES = [BlockList, SocketAddress, X509Certificate];
+
 /**
  * How an object is cloned. By what it is, not by its prototype chain; instances of a program's own
  * classes are plain, as for the structured clone algorithm.
@@ -87,11 +93,12 @@ export function objectKind(value: object): ObjectKind {
   if (types.isMap(value)) return "map";
   if (types.isSet(value)) return "set";
   if (types.isDate(value)) return "date";
-  if (types.isRegExp(value)) return "regexp";
+  if (types.isRegExp(value) || value instanceof ForeignRegExp) return "regexp";
   if (types.isNativeError(value)) return "error";
   if (types.isArrayBuffer(value)) return isGone(value) ? "unclonable" : "arrayBuffer";
   if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? "unclonable" : "boxed";
   if (types.isKeyObject(value) || types.isExternal(value)) return "unclonable";
+  if (UNTAGGED_CLASSES.some((made) => value instanceof made)) return "unclonable";
   if (!isPlatformObject(value)) return "plain";
   // It is a native error only in later versions of Node.js.
   return value instanceof DOMException ? "error" : "unclonable";
