@@ -273,19 +273,22 @@ it("is a sound module", () => {
   });
 });
 
+function say(room: Room | undefined, now: number, process: string, cursor: number, age: number) {
+  const statement = { number: cursor, member: "ada", data: { cursor }, age };
+  const message = { process, lease: 1_000, statements: [statement] };
+  return presenceModule.command(room, 0, "doc", message, { now } as CommandContext)[2] as Room;
+}
+
+it("has the data that were said last within one millisecond", () => {
+  const now = Date.now();
+  let room: Room | undefined;
+  for (const [cursor, process] of ["one", "two", "one", "two", "two", "one"].entries()) {
+    room = say(room, now, process, cursor, 0);
+    expect(membersOf(room).get("ada")).toEqual({ cursor });
+  }
+});
+
 it("has the data that were said last, also when who was cut off says again what is old", () => {
-  const say = (
-    room: Room | undefined,
-    now: number,
-    process: string,
-    cursor: number,
-    age: number,
-  ) => {
-    const statement = { number: 1, member: "ada", data: { cursor }, age };
-    const context = { now } as CommandContext;
-    const message = { process, lease: 1_000, statements: [statement] };
-    return presenceModule.command(room, 0, "doc", message, context)[2] as Room;
-  };
   let room = say(undefined, 10_000, "one", 1, 0);
   room = say(room, 15_000, "two", 9, 0);
   room.delete("one");

@@ -36,6 +36,9 @@ export type Room = Map<string, { readonly until: number; readonly heard: readonl
 /** Who is in a room, with their data. */
 export type Members = ReadonlyMap<string, object>;
 
+/** So little can be added to a time of day. */
+const MOMENT_MS: number = 2 ** -10;
+
 /** The code of a keyspace of rooms. A query gives who is there. */
 export const presenceModule: ValuePerKey<Room, string, Message, null, null, Members> = {
   kind: "presence",
@@ -44,9 +47,11 @@ export const presenceModule: ValuePerKey<Room, string, Message, null, null, Memb
     const known = new Map(room.get(process)?.heard.map((heard) => [heard.number, heard]));
     // What came with a slow message seems later than it was, but not than what the process said next.
     let at = Number.NEGATIVE_INFINITY;
+    let latest: Map<string, Heard> | undefined;
     const heard = statements.map(({ age = 0, ...each }) => {
       const former = known.get(each.number);
-      at = Math.max(at, former?.at ?? context.now - age);
+      if (former === undefined) latest ??= latestIn(room);
+      at = Math.max(at, former?.at ?? behind(latest?.get(each.member), context.now - age));
       return former ?? { ...each, at };
     });
     if (heard.length === 0) room.delete(process);
@@ -62,6 +67,15 @@ export const presenceModule: ValuePerKey<Room, string, Message, null, null, Memb
 
 /** Who is in a room. One with several visits has the data that were said last. */
 export function membersOf(room: Room): Members {
+  return new Map(Array.from(latestIn(room), ([member, { data }]) => [member, data]));
+}
+
+/** When a statement counts as said: within one millisecond, behind the one that came before it. */
+function behind(other: Heard | undefined, at: number): number {
+  return other !== undefined && Math.floor(other.at) === at ? other.at + MOMENT_MS : at;
+}
+
+function latestIn(room: Room): Map<string, Heard> {
   const latest = new Map<string, Heard>();
   for (const { heard } of room.values()) {
     for (const each of heard) {
@@ -69,7 +83,7 @@ export function membersOf(room: Room): Members {
       if (other === undefined || each.at >= other.at) latest.set(each.member, each);
     }
   }
-  return new Map([...latest].map(([member, { data }]) => [member, data]));
+  return latest;
 }
 
 /** What is kept of a room, and its size; the alarm comes when the first process has been silent for too long. */

@@ -57,7 +57,7 @@ export class Attendance {
       // Who was cut off for a while says again what is old by then.
       const statements = Array.from(this.statements.values(), ({ statement, saidAt }) => ({
         ...statement,
-        age: Math.round(now - saidAt),
+        age: Math.floor(now - saidAt),
       }));
       await this.send({ process, lease, statements });
     });
