@@ -239,3 +239,26 @@ it("has the ids of jobs count for the room that they need", () => {
   );
   expect(queue.send({ type: "add", jobs, isAgain: true })).toMatchObject({ numbers: null });
 });
+
+it("goes on without the jobs of a missing key once these are given up", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue<string>("jobs", { kv });
+  const ids = Array.from({ length: 80 }, (_, at) => `job ${at}`);
+  for (const id of ids) await queue.add(LARGE, { id });
+  expect(await queue.skipMissing()).toBe(0);
+  const [, name] = (await kv.query("jobs", "queue", "pages")) as string[];
+  const page = (await kv.query("jobs", `page ${name}`, "page")) as Page;
+  const lost = page.map(([job]) => `job ${job - 1}`);
+  expect(await queue.remove(lost[0]!)).toBe(true);
+  await kv.command("jobs", `page ${name}`, { type: "remove page", isUnknown: false });
+
+  expect([await queue.skipMissing(), await queue.skipMissing()]).toEqual([1, 0]);
+  const done: string[] = [];
+  const worker = queue.work(({ id }) => void done.push(id));
+  await eventually("the last job", () => done.includes(ids.at(-1)!));
+  await worker.close();
+  expect(done).toEqual(ids.filter((id) => !lost.includes(id)));
+  expect(await queue.counts()).toMatchObject({ waiting: 0, active: 0 });
+  const again = await queue.addMany(ids.map((id) => ({ id, data: "" })));
+  expect(again.filter(({ added }) => added).map(({ id }) => id)).toEqual(lost);
+});

@@ -275,6 +275,17 @@ export function free(state: QueueState, id: string): void {
   if (state.entries.delete(id)) state.bytes -= weightOfId(id);
 }
 
+/** A page was given up: its jobs are nowhere, so their ids are free. */
+export function forgetLost(state: QueueState): void {
+  const { entries, stop, stopEnd } = state;
+  const isLost = (job: number) =>
+    job > 0 && job < (stop || stopEnd) && !entries.has(at(KIND.record, job));
+  for (const key of [...entries.keys()]) {
+    if (typeof key === "string" && isLost(entries.get(key) as number)) free(state, key);
+    else if (isLost(numberAt(KIND.gone, key) ?? 0)) entries.delete(key);
+  }
+}
+
 /** A job by the id that it was given, or else by its number. */
 function find(state: QueueState, id: string): number | undefined {
   const { entries } = state;

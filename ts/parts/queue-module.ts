@@ -4,6 +4,7 @@ import {
   add,
   fail,
   finish,
+  forgetLost,
   free,
   give,
   giveBack,
@@ -86,7 +87,7 @@ export type QueueCommand =
   | { readonly type: "bring"; readonly name: string; readonly jobs: Page }
   /** See `seal`. Earlier releases do nothing, and give `undefined`. */
   | { readonly type: "seal" }
-  /** To the key of a page: it has these jobs. Gives when that was. */
+  /** To the key of a page: it has these jobs, unless it is there. Gives when that was. */
   | { readonly type: "write page"; readonly jobs: Page }
   /** It is needed no more. With `isUnknown` an earlier release only supposes so, and the page stays. */
   | { readonly type: "remove page"; readonly isUnknown: boolean };
@@ -149,7 +150,8 @@ export const queueModule: ValuePerKey<
   kind: "a queue",
   command(before, _size, _key, command, { now }) {
     if (command.type === "write page") {
-      return [now, 1, { writtenAt: now, jobs: command.jobs }, command.jobs.length];
+      const page = (before as WrittenPage | undefined) ?? { writtenAt: now, jobs: command.jobs };
+      return [page.writtenAt, 1, page, page.jobs.length];
     }
     if (command.type === "remove page") {
       const page = before as WrittenPage | undefined;
@@ -209,8 +211,11 @@ function carryOut(
       return true;
     case "release":
       return release(state, command.name, command.page, now - command.writtenAt);
-    case "bring":
-      return bring(state, command.name, command.jobs);
+    case "bring": {
+      const isBrought = bring(state, command.name, command.jobs);
+      if (isBrought && command.jobs.length === 0) forgetLost(state);
+      return isBrought;
+    }
     case "seal":
       return seal(state);
   }

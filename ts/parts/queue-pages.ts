@@ -145,6 +145,11 @@ export function bring(state: QueueState, name: string, page: Page): boolean {
   state.bringingUntil = 0;
   const next = entries.get(at(KIND.page, state.pageFrom)) as string | undefined;
   state.stop = next === undefined ? 0 : Number.parseInt(next, 10);
+  if (next === undefined) {
+    // Only now is it known how many were in pages that were given up.
+    state.jobs -= state.paged;
+    state.paged = 0;
+  }
   return true;
 }
 

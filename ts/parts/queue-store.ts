@@ -149,16 +149,35 @@ export class QueueStore {
 
   /** Brings a page back. */
   async bring(name: string): Promise<void> {
-    const jobs = (await this.keyspace.query(keyOf(name), "page")) as Page | undefined;
+    const jobs = await this.readPage(name);
     if (jobs !== undefined) {
       if (await this.command<boolean>({ type: "bring", name, jobs })) await this.removePage(name);
-    } else if ((await this.query<string[]>("pages"))?.includes(name)) {
+    } else if (await this.needs(name)) {
       // No other process was faster. A restore may be about to bring it: so it is not given up.
       this.holdsBack(
         "a key with some of them is missing. Unless a restore is under way, restore the queue with overwrite " +
-          "while none of its workers runs.",
+          "while none of its workers runs. If no backup has that key, skipMissing() gives its jobs up.",
       );
     }
+  }
+
+  /** Puts an empty page in the place of each that the queue needs and nobody has; how many these are. */
+  async skipMissing(): Promise<number> {
+    let skipped = 0;
+    for (const name of (await this.query<string[]>("pages")) ?? []) {
+      if ((await this.readPage(name)) !== undefined || !(await this.needs(name))) continue;
+      await this.keyspace.command(keyOf(name), { type: "write page", jobs: [] });
+      skipped++;
+    }
+    return skipped;
+  }
+
+  private readPage(name: string): Promise<Page | undefined> {
+    return this.keyspace.query(keyOf(name), "page") as Promise<Page | undefined>;
+  }
+
+  private async needs(name: string): Promise<boolean> {
+    return (await this.query<string[]>("pages"))?.includes(name) === true;
   }
 
   /** Removes a job on which nobody works; whether there was one. */
@@ -167,7 +186,7 @@ export class QueueStore {
       const found = await this.command<boolean | [number, string]>({ type: "remove", id });
       if (typeof found === "boolean") return found;
       const [job, page] = found;
-      const jobs = (await this.keyspace.query(keyOf(page), "page")) as Page | undefined;
+      const jobs = await this.readPage(page);
       const record = jobs?.find(([number]) => number === job)?.[1];
       const isMeant = record !== undefined && (readRecord(record).settings.id ?? `${job}`) === id;
       if (jobs !== undefined && !isMeant) return false;

@@ -223,6 +223,14 @@ export class Queue<Data = unknown> {
     return this.store.remove(checkText("id", id));
   }
 
+  /**
+   * Gives up the jobs under keys that a restore has not brought, so that those behind them are worked on.
+   * Returns how many keys were missing. Call it only once the restore is over.
+   */
+  skipMissing(): Promise<number> {
+    return this.store.skipMissing();
+  }
+
   /** Sends the jobs that came within this turn. */
   private flush(): void {
     const { adding } = this;
