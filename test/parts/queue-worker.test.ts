@@ -123,3 +123,20 @@ it.each([0, 1, 60, 124])("lose jobs in time that they got after %i ms", async (a
   await vi.advanceTimersByTimeAsync(2);
   expect(held.isLost).toBe(true);
 });
+
+it("give the event loop its turns where the jobs at hand take longer than those before", async () => {
+  const { near } = await start(() => undefined);
+  const jobs = [...Array(3_000).fill("short"), ...Array(30).fill("long")];
+  await near.addMany(jobs.map((data) => ({ data })));
+  let [inTurn, most] = [0, 0];
+  await using _ = near.work(({ data }) => {
+    if (data === "short") return;
+    most = Math.max(most, ++inTurn);
+    setImmediate(() => {
+      inTurn = 0;
+    });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  });
+  await idle(near);
+  expect(most).toBeLessThanOrEqual(4);
+});

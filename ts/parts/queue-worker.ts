@@ -64,7 +64,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** May there be jobs for it? */
   private isHungry = true;
   private wakes = 0;
-  private isScheduled = false;
+  /** Since when it waits for the event loop's turn. */
+  private scheduledAt: number | undefined;
   /** Ends its wait for jobs. */
   private resting: (() => void) | undefined;
   private leaving: NodeJS.Timeout | undefined;
@@ -131,11 +132,12 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 
   /** Has a command sent once all is known that this turn of the event loop brings. */
   private schedule(): void {
-    if (this.isScheduled || this.isOver) return;
-    this.isScheduled = true;
+    if (this.scheduledAt !== undefined || this.isOver) return;
+    this.scheduledAt = performance.now();
     setImmediate(() => {
-      this.isScheduled = false;
+      this.scheduledAt = undefined;
       this.turn();
+      this.begin();
     });
   }
 
@@ -201,8 +203,12 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private begin(): void {
     while (this.running < this.concurrency) {
       const [, first] = this.line[0] ?? [];
+      if (first === undefined) return;
+      const now = performance.now();
+      // Jobs that wait for nothing would follow one another without end.
+      if (now - (this.scheduledAt ?? now) > AHEAD_MS) return;
       // After a handler that held up the event loop no timer has yet found that jobs are lost.
-      if (first !== undefined && performance.now() > first.until) this.giveBack();
+      if (now > first.until) this.giveBack();
       const next = this.line.shift();
       if (next === undefined) return;
       if (next[1].isLost) continue;
