@@ -283,3 +283,11 @@ it("count the bytes of many jobs, not their characters", async () => {
   await expectCode(() => queue.addMany(jobs), "INVALID_OPTION");
   expect(await queue.addMany(jobs.slice(7))).toHaveLength(13);
 });
+
+it("answers with the id that a job had when it was added", async () => {
+  const queue = await openQueue("jobs", { kv: (await openNode()).kv });
+  const [options, job] = [{ id: "a" }, { id: "b", data: 1 }];
+  const adding = Promise.all([queue.add(1, options), queue.addMany([job])]);
+  options.id = job.id = "later";
+  expect(await adding).toMatchObject([{ id: "a" }, [{ id: "b" }]]);
+});

@@ -117,7 +117,7 @@ export class Queue<Data = unknown> {
       this.addingBytes += bytesOf(record);
       if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) this.flush();
     });
-    return added(number, options?.id);
+    return added(number, job);
   }
 
   /** Adds up to 10,000 jobs, of 4 MiB together: all of them or, with an error, none. @throws as `add` */
@@ -125,8 +125,7 @@ export class Queue<Data = unknown> {
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
       throw invalid("What stands for the jobs", jobs, "a list, such as [{ data: 1 }]");
     }
-    const all = [...jobs];
-    const news = all.map((job, at) => {
+    const news = [...jobs].map((job, at) => {
       const what = `Job ${at} of the list`;
       if (!isPlain(job)) throw invalid(what, job, "an object, such as { data: 1 }");
       const { data, ...options } = job;
@@ -148,7 +147,7 @@ export class Queue<Data = unknown> {
     this.flush();
     const adding = this.store.add(news);
     this.wake();
-    return (await adding).map((number, at) => added(number, all[at]?.id));
+    return (await adding).map((number, at) => added(number, news[at] as NewJob));
   }
 
   /**
@@ -272,6 +271,6 @@ export async function openQueue<Data = unknown>(
   );
 }
 
-function added(number: number, id: string | undefined): AddedJob {
-  return { id: id ?? String(number), added: number !== DUPLICATE };
+function added(number: number, job: NewJob): AddedJob {
+  return { id: partsOf(job)[1] ?? String(number), added: number !== DUPLICATE };
 }
