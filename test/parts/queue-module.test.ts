@@ -80,6 +80,40 @@ it("buries what no process survives", () => {
   expect(queue.dead).toMatchObject([[1, '["killer"]', 0, queue.now, /died/]]);
 });
 
+it("buries none of the jobs that died with one that no process survives", () => {
+  const queue = new Kept();
+  for (const name of ["a", "b", "killer", "c", "d"]) queue.add(name);
+  const done: unknown[] = [];
+  for (let turn = 0; turn < 20; turn++) {
+    const jobs = [...queue.take(3), ...queue.take(3)];
+    if (datas(jobs).includes("killer")) {
+      queue.now += LEASE;
+      continue;
+    }
+    for (const job of jobs) queue.done(job);
+    done.push(...datas(jobs));
+  }
+  expect(done).toEqual(["a", "b", "c", "d"]);
+  expect(queue.dead.map(([job]) => job)).toEqual([3]);
+});
+
+it("gives other jobs while one takes long over its last chance", () => {
+  const queue = new Kept();
+  for (const name of ["a", "b"]) queue.add(name);
+  for (let death = 1; death < 5; death++) {
+    queue.take(2);
+    queue.now += LEASE;
+  }
+  queue.add("new");
+  const long = queue.take(3);
+  expect([datas(long), queue.wait > 0]).toEqual([["a"], true]);
+  queue.now += LEASE / 4;
+  expect(datas(queue.take(3))).toEqual(["new"]);
+  queue.done(long[0]!);
+  queue.now += LEASE / 4;
+  expect(datas(queue.take(3))).toEqual(["b"]);
+});
+
 it("keeps dead jobs until they are tried again or removed", () => {
   const queue = new Kept();
   for (const name of ["a", "b", "c"]) {

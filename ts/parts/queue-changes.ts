@@ -14,6 +14,7 @@ import { type JobRecord, type NewJob, PRIORITY_MAX, partsOf, readRecord } from "
 import { enter, first, jobOf, leave, rankOf, standing } from "./queue-line.ts";
 import { pageOf } from "./queue-pages.ts";
 import { activeRoom, countGiven, countReleased, endedLeases } from "./queue-tally.ts";
+import { admit, awaitsTrial, LOSSES_MAX } from "./queue-trial.ts";
 
 /** A job that a process may work on. */
 export type TakenJob = readonly [job: number, failures: number, record: JobRecord];
@@ -24,8 +25,6 @@ export const DUPLICATE = 0;
 /** For how long the ids of jobs are remembered that are done, and how many bytes they take at most. */
 const DONE_MS = 3_600_000;
 const DONE_BYTES_MAX = 2 * 1024 * 1024;
-/** A job that so many processes did not survive may be what kills them. */
-const LOSSES_MAX = 5;
 const LOST = "The processes that worked on it died, or stood still, one after the other.";
 /** What one command does of things that may be very many. */
 const STEPS_MAX = 1_000;
@@ -93,9 +92,10 @@ export function give(
   const token = state.token + 1;
   const room = Math.min(GIVEN_BYTES_MAX, activeRoom(state));
   let bytes = 0;
-  while (jobs.length < want && bytes < room) {
-    const job = next(state);
+  for (let step = 0; step < want + STEPS_MAX && jobs.length < want && bytes < room; step++) {
+    const job = awaitsTrial(state, now) ? undefined : next(state);
     if (job === undefined) break;
+    if (!admit(state, job, token, now)) continue;
     const record = entries.get(at(KIND.record, job)) as JobRecord;
     entries.set(at(KIND.token, job), token);
     jobs.push([job, noteOf(state, job)[1], record]);

@@ -107,6 +107,8 @@ export interface QueueState {
   token: number;
   readonly leases: Map<number, Lease>;
   tally?: Tally;
+  /** The last job that had its last chance; see `queue-trial.ts`. */
+  trial?: { readonly job: number; readonly token: number; readonly since: number };
   isPaused: boolean;
   /** Somebody found no room, and is to come first when there is some. */
   isFull: boolean;

@@ -36,6 +36,7 @@ import {
   type WrittenPage,
 } from "./queue-pages.ts";
 import { activeRoom, leasedUntil, updateTally } from "./queue-tally.ts";
+import { awaitsTrial } from "./queue-trial.ts";
 
 /** What became of the jobs that a process had; each is known by its number and the token of the process. */
 export interface Ends {
@@ -225,6 +226,7 @@ function carryOut(
 function waitOf(state: QueueState, now: number): number {
   const { isPaused, addedAt, stop } = state;
   if (isPaused) return LOOK_MS_MAX;
+  if (awaitsTrial(state, now)) return LOOK_MS_MIN;
   if (hasNext(state) || needsPage(state, now)) return 0;
   const gives = activeRoom(state) > 0;
   if (gives && stop > 0 && !isCrowded(state)) return LOOK_MS_MIN;
