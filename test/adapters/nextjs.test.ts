@@ -143,3 +143,13 @@ it("refuses what cannot be meant, and does nothing while Next.js builds", async 
   await request.set("/", page("1"), {});
   expect(await request.get("/", PAGE)).toBeNull();
 });
+
+it("keeps nothing old where a request looks for it again while that is made", async () => {
+  const [a, b] = requests.map((request) => request()) as [PageCache, PageCache];
+  await a.revalidateTag("chairs");
+  await a.get("/lamps", PAGE);
+  await b.revalidateTag("lamps");
+  await a.get("/lamps", PAGE);
+  for (const html of ["new", "old"]) await a.set("/lamps", page(html, "lamps"), {});
+  expect(await b.get("/lamps", PAGE)).toBeNull();
+});

@@ -33,7 +33,8 @@ class Marks {
     const context = { now: this.now, random: () => 0 };
     const kept = this.kept as NonNullable<typeof this.kept>;
     const [standing] = nextCacheModule.query(kept, 1, MARKS, tags, context);
-    return standing.type === "standing" && [standing.gone, standing.stale];
+    const counted = (version: number) => version && version - START;
+    return standing.type === "standing" && [standing.gone, standing.stale].map(counted);
   }
 }
 

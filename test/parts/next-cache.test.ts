@@ -57,3 +57,14 @@ it("goes on in a cluster in which no other node has its code, when its node is a
   await cluster.restart(node);
   await eventually("it is found again", async () => (await cache.get("key", [])).content);
 });
+
+it("revalidates what was computed while its keyspace was removed", async () => {
+  const { kv } = await openNode();
+  const cache = new NextCache("pages", { kv });
+  await cache.revalidate(["other"]);
+  const { version } = await cache.get("key", []);
+  await kv.deregisterKeyspace("pages");
+  await cache.set("key", { ...computed, version });
+  await cache.revalidate(["t"]);
+  expect((await cache.get("key", [])).content).toBeUndefined();
+});

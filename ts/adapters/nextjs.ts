@@ -64,8 +64,8 @@ export function pageCache(
   const cache = new NextCache(name, options);
   return class implements PageCache {
     private readonly build: string;
-    /** Of what this request has looked for: it may go on to make it. */
-    private readonly versions = new Map<string, number | undefined>();
+    /** Of what this request has looked for: each look may go on to make it, and any may be the last to end. */
+    private readonly versions = new Map<string, { lowest: number; looks: number }>();
 
     constructor({ serverDistDir }: PageCacheContext) {
       this.build = buildOf(serverDistDir);
@@ -77,7 +77,9 @@ export function pageCache(
     ): Promise<PageEntry | null> {
       const own = this.keyOf(key, kind === "FETCH");
       const { content, version } = await cache.get(own, [...tags, ...softTags]);
-      this.versions.set(own, version);
+      const { lowest = version, looks = 0 } = this.versions.get(own) ?? {};
+      const open = looks > 0 ? Math.min(lowest, version) : version;
+      this.versions.set(own, { lowest: open, looks: looks + 1 });
       return content === undefined ? null : deserialize(content);
     }
 
@@ -85,8 +87,10 @@ export function pageCache(
       const { fetchCache = false, tags = tagsOf(value), cacheControl } = details;
       const own = this.keyOf(key, fetchCache);
       const entry: PageEntry = { lastModified: Date.now(), value, cacheControl };
+      const known = this.versions.get(own);
+      if (known?.looks) known.looks--;
       await cache.set(own, {
-        ...{ content: serialize(entry), tags, version: this.versions.get(own) },
+        ...{ content: serialize(entry), tags, version: known?.lowest },
         expire: cacheControl?.expire,
       });
     }

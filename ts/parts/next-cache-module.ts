@@ -73,7 +73,7 @@ export const nextCacheModule: ValuePerKey<
       context.endsAt = context.now + command.lifetime;
       return [null, 1, command.entry, 1];
     }
-    const marks = kept?.type === "marks" ? kept : newMarks();
+    const marks = kept?.type === "marks" ? kept : newMarks(context.now);
     addMark(marks, command.tags, command.after, context.now);
     return [null, 1, marks, 1];
   },
@@ -86,8 +86,9 @@ export const nextCacheModule: ValuePerKey<
   },
 };
 
-function newMarks(): Marks {
-  return { type: "marks", last: 0, floor: 0, tags: new Map() };
+/** Numbers begin above those of a removed keyspace of the name: what was being computed then brings one along. */
+function newMarks(now: number): Marks {
+  return { type: "marks", last: now, floor: 0, tags: new Map() };
 }
 
 function markOf({ tags }: Marks, name: string, now: number): Mark {
