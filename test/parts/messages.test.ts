@@ -6,6 +6,7 @@ import { expect, it, vi } from "vitest";
 import { Keyspace } from "../../ts/api/keyspace.ts";
 import { createNode, RaftKVError, type RaftKVNode } from "../../ts/index.ts";
 import { Messages, openMessages } from "../../ts/parts/messages.ts";
+import { createTestCluster } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually } from "../node/support/waiting.ts";
 
@@ -86,4 +87,19 @@ it("waits for the messages that were said, and not for later ones that fail in t
   await messages.sent();
   expect(later).toBeGreaterThan(0);
   expect(later).toBeLessThan(LATER_MAX);
+});
+
+it("misses nothing while its node leaves the cluster", async () => {
+  await using cluster = await createTestCluster({ nodes: 3 });
+  const opening = cluster.nodes.map(({ kv }) => openMessages("messages", { kv }));
+  const [leaving, staying] = (await Promise.all(opening)) as [Messages, Messages];
+  await cluster.settled();
+  const heard: number[] = [];
+  const end = leaving.listen("topic", (content) => heard.push(...content));
+  staying.send("topic", Uint8Array.of(1));
+  await cluster.nodes[0]!.fleet.deactivate();
+  staying.send("topic", Uint8Array.of(2));
+  await eventually("the second message", () => heard.includes(2));
+  expect(heard).toEqual([1, 2]);
+  end();
 });

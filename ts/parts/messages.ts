@@ -7,7 +7,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Keyspace, RaftKVError, type ValuePerKey } from "../index.ts";
+import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../index.ts";
 import { type PartOptions, through } from "./part.ts";
 
 type Message = readonly [topic: string, content: Uint8Array];
@@ -138,9 +138,10 @@ export class Messages {
   /** Hears messages from now on. `begun` is called with each thing that is heard, `failed` if the watch fails before any. */
   private async follow(begun: () => void, failed: (error: unknown) => void): Promise<void> {
     let hasBegun = false;
-    for (;;) {
+    for (let from = ""; ; ) {
+      let changes: Watch<string, readonly Message[]> | undefined;
       try {
-        const changes = this.keyspace.watch<readonly Message[]>({ present: true });
+        changes = this.keyspace.watch(from === "" ? { present: true } : { from });
         for await (const { after, isPresent } of changes) {
           hasBegun = true;
           begun();
@@ -148,6 +149,9 @@ export class Messages {
         }
       } catch (error) {
         if (!hasBegun) return failed(error);
+        // A node that has left is served again at once. After a longer time messages are of no use.
+        const token = changes?.token ?? "";
+        from = isClosed(error) && this.listeners.size > 0 && token !== from ? token : "";
         // It was too slow, or the node is closed, which may be active again later.
         await this.again();
       }
