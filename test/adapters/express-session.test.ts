@@ -326,3 +326,16 @@ it("keeps a session whose cookie is never to end", async () => {
   await browser.open(a, "/set/user/ada");
   expect(await browser.open(b, "/")).toEqual({ user: "ada" });
 });
+
+it("stores a loaded session whole under another id, and still merges under its own", async () => {
+  const [{ store }] = await start();
+  const [get, set] = [promisify(store.get.bind(store)), promisify(store.set.bind(store))];
+  for (const user of ["ada", "bob"]) await set(user, { cookie: {}, user } as unknown as Data);
+  const loaded = (await get("ada")) as Data;
+  await store.sessions.update("ada", { theme: "dark" });
+  for (const id of ["new", "bob", "ada"]) {
+    await set(id, loaded);
+    expect(await get(id)).toMatchObject({ user: "ada" });
+  }
+  expect(await get("ada")).toMatchObject({ theme: "dark" });
+});

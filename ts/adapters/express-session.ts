@@ -47,6 +47,12 @@ export type Callback<Found = unknown> = (error: unknown, found?: Found) => void;
 
 type Fields = Record<string, unknown>;
 
+/** What is stored under an id. */
+interface Note {
+  readonly sid: string;
+  readonly known: Known | Promise<Known | undefined>;
+}
+
 const DAY_S = 86_400;
 /** express-session counts `originalMaxAge` anew in each request, and loses some milliseconds. */
 const DRIFT_MS = 1000;
@@ -58,7 +64,7 @@ export class SessionStore extends Store {
   private readonly ttl: number;
   private readonly disableTouch: boolean;
   /** What is stored, as far as the session of a request knows: as it was loaded, or saved last. */
-  private readonly known = newNotes<Known | Promise<Known | undefined>>();
+  private readonly known = newNotes<Note>();
 
   /** @internal made by `openSessionStore`; `ttl` is in milliseconds */
   constructor(sessions: Sessions, ttl: number, disableTouch: boolean) {
@@ -70,15 +76,15 @@ export class SessionStore extends Store {
 
   /** Loads a session. */
   override get(sid: string, callback: Callback<SessionData | null>): void {
-    answer(this.sessions.get(sid), callback, this.loaded);
+    answer(this.sessions.get(sid), callback, (fields) => this.loaded(sid, fields));
   }
 
-  private readonly loaded = (fields: Fields | undefined): SessionData | null => {
+  private loaded(sid: string, fields: Fields | undefined): SessionData | null {
     if (fields === undefined) return null;
     const session = sessionOf(fields);
-    this.known.set(session, knownOf(session));
+    this.known.set(session, { sid, known: knownOf(session) });
     return session;
-  };
+  }
 
   /** Makes what `get` gave the session of a request. */
   override createSession(
@@ -132,16 +138,16 @@ export class SessionStore extends Store {
   private save(sid: string, session: SessionData): Promise<unknown> {
     const now = knownOf(session);
     const life = this.lifeOf(session);
+    const note = this.known.get(session);
+    if (note !== undefined && note.sid !== sid) return this.write(sid, undefined, now, life);
     // A request may save several times without waiting: each time what has changed since.
-    const before = this.known.get(session);
+    const before = note?.known;
     const saved = onceKnown(before, (known) => this.write(sid, known, now, life));
-    this.known.set(
-      session,
-      saved.then(
-        () => now,
-        () => before,
-      ),
+    const known = saved.then(
+      () => now,
+      () => before,
     );
+    this.known.set(session, { sid, known });
     return saved;
   }
 
@@ -165,7 +171,8 @@ export class SessionStore extends Store {
 
   private keep(sid: string, session: SessionData): Promise<unknown> {
     const cookie = cookieOf(session);
-    return onceKnown(this.known.get(session), (known) => {
+    const note = this.known.get(session);
+    return onceKnown(note?.sid === sid ? note.known : undefined, (known) => {
       const life = this.lifeOf(session);
       if (life.left <= 0) return this.sessions.destroy(sid);
       return this.update(sid, undefined, known?.cookie, cookie, life);
