@@ -156,7 +156,7 @@ export class Leadership {
   /** A key as it is committed. */
   committed(key: LiveKey): CommittedKey {
     const { isFresh } = key;
-    const committed = this.lines.committedKey(key);
+    const committed = this.lines.values.committedKey(key);
     // A value that is made anew takes more room than its bytes did.
     if (!isFresh) this.context.heap.trim();
     return committed;

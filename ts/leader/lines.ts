@@ -14,7 +14,7 @@ import type { ShardObserver } from "../shard/observer.ts";
 import { Admission } from "./admission.ts";
 import { type AlarmContext, ring } from "./alarm.ts";
 import { forgetIds } from "./command-id.ts";
-import { type Committed, type CommittedKey, readCommitted } from "./committed.ts";
+import type { Committed } from "./committed.ts";
 import type { Member } from "./crowd.ts";
 import { Effects } from "./effects.ts";
 import { EntryWriter } from "./entry-writer.ts";
@@ -32,7 +32,7 @@ import { changesIn, showCommand, showEnd } from "./showing.ts";
 import type { Call } from "./tickets.ts";
 import { type Answer, answersIn, type Effect, notYet } from "./told.ts";
 import { tellUntold } from "./untold.ts";
-import { decodedWeight } from "./weight.ts";
+import { Values } from "./values.ts";
 import { type Sent, Written } from "./written.ts";
 
 const NOTHING: readonly Call[] = [];
@@ -43,6 +43,7 @@ export class Lines {
   private readonly lookups: Lookups;
   private readonly admission: Admission;
   readonly overtime: Overtime;
+  readonly values: Values;
   /** Keys whose lines are to be written. */
   private open: LiveKey[] = [];
   private sent: Sent[] = [];
@@ -60,6 +61,7 @@ export class Lines {
 
   constructor(context: LinesContext) {
     this.context = context;
+    this.values = new Values(context);
     const { engine, group, failed, heap, weighed, take, workedOff, shares } = context;
     const wentOn = () => {
       this.tellIdle();
@@ -68,7 +70,8 @@ export class Lines {
     const found = (keys: readonly LiveKey[], committed: readonly Committed[]) => {
       this.overtime.begin();
       for (const [at, key] of keys.entries()) {
-        if (!key.isFresh && at < committed.length) this.found(key, committed[at] as Committed);
+        if (!key.isFresh && at < committed.length)
+          this.values.found(key, committed[at] as Committed);
         this.goOn(key, NOTHING);
       }
       wentOn();
@@ -83,12 +86,12 @@ export class Lines {
         wentOn();
       });
     this.overtime = new Overtime({ expectsCommit, shares, take, resume, workedOff, goOn });
-    const refresh = (key: LiveKey) => this.refresh(key);
+    const refresh = (key: LiveKey) => this.values.refresh(key);
     this.effects = new Effects({ engine, group, told: this.mark, observer: context.observer });
     this.running = new Running({
       refresh,
       ...context,
-      committed: (key) => this.read(key),
+      committed: (key) => this.values.read(key),
       overfull: () => this.effects.refusal,
       known: (key, id) => id.find(context, key.encoded, this.senders),
     });
@@ -124,10 +127,10 @@ export class Lines {
   private prepare(key: LiveKey): void {
     if (!key.isClosed && !key.isOpen && !this.admission.admits(key)) key.isClosed = true;
     const isNew = !key.isClosed && key.first === null && !key.isFresh;
-    if (isNew && !this.renew(key)) {
+    if (isNew && !this.values.renew(key)) {
       const committed = this.lookups.find(key);
       if (committed === null) key.isClosed = true;
-      else this.found(key, committed);
+      else this.values.found(key, committed);
     }
     if (!key.isClosed && key.isDue(this.context.time.now)) this.end(key);
   }
@@ -144,7 +147,7 @@ export class Lines {
         key.gone();
         return;
       }
-      this.refresh(key);
+      this.values.refresh(key);
       if (ring(this.alarms, key, this.context.time.now)) {
         this.admission.ran(key);
       } else {
@@ -161,7 +164,7 @@ export class Lines {
     if (key.isClosed || key.first !== null) return false;
     const ends = endAfterUse(this.context.expiry(), key.ends, now);
     if (ends === key.ends) return false;
-    if (key.alarms !== null) this.refresh(key);
+    if (key.alarms !== null) this.values.refresh(key);
     key.endsAfter = ends;
     this.openLine(key);
     key.isClosed = true;
@@ -417,47 +420,16 @@ export class Lines {
     if (key.isIdle) this.context.rested(key);
   }
 
-  /** Reads the key's value, unless it is here. */
-  refresh(key: LiveKey): LiveKey {
-    if (!key.isFresh && !this.renew(key)) this.found(key, this.read(key));
-    return key;
-  }
-
-  private renew(key: LiveKey): boolean {
-    const [before, bytes] = [decodedWeight(), key.checkpoint?.encoded.length ?? 0];
-    if (!key.renew()) return false;
-    this.context.weighed(key, key.parts?.bytes ?? bytes + decodedWeight() - before);
-    return true;
-  }
-
-  private found(key: LiveKey, committed: Committed): void {
-    key.become(committed);
-    this.context.weighed(key, committed.bytes);
-  }
-
-  /** The key as it is committed. */
-  committedKey(key: LiveKey): CommittedKey {
-    if (key.first === null) return this.refresh(key);
-    key.former ??= this.read(key);
-    const { value, size, ends } = key.former;
-    return { key: key.key, value, size, ends };
-  }
-
-  private read({ encoded }: LiveKey): Committed {
-    const { engine, group } = this.context;
-    return readCommitted(engine, group, encoded);
-  }
-
   /** The engine lists a key as living while an alarm of it is due, also behind the end of its life. */
   private runLiving(key: LiveKey, call: Call): void {
-    if (!this.refresh(key).hasEnded(this.context.time.now)) this.run(key, call);
+    if (!this.values.refresh(key).hasEnded(this.context.time.now)) this.run(key, call);
   }
 
   private run(key: LiveKey, call: Call): void {
     this.heard(call);
     this.openLine(key);
     const { brought } = key;
-    this.running.run(this.refresh(key), call);
+    this.running.run(this.values.refresh(key), call);
     this.admission.ran(key, brought);
     const isFull = key.isFull || key.hasFailedMuch(this.written.commitMs);
     if (isFull || this.admission.hasMuchToWrite) key.isClosed = true;

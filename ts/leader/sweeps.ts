@@ -203,7 +203,7 @@ export class Sweeps {
         found.slice(0, 1),
         call,
         () => covered(command.start),
-        (key) => lines.refresh(key),
+        (key) => lines.values.refresh(key),
       );
       return;
     }
@@ -219,7 +219,7 @@ export class Sweeps {
     const now = this.context.now();
     const ended = new Set<LiveKey>();
     const find = (image: EntryImage) => {
-      const key = lines.refresh(keys.ofImage(image));
+      const key = lines.values.refresh(keys.ofImage(image));
       if (key.hasEnded(now)) ended.add(key);
       const { value, size, ends, alarms } = key;
       // Short entries may meet long values, and there are many of them.
