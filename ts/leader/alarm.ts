@@ -1,6 +1,6 @@
 /** What an alarm does to its key: it is the only command of its line, and one that fails comes again later. */
 import { Refusal } from "../machine/machine.ts";
-import { postponed, without } from "../shard/alarms.ts";
+import { type Alarms, postponed, without } from "../shard/alarms.ts";
 import type { LiveKey } from "./live-key.ts";
 import type { Running } from "./running.ts";
 import { Call } from "./tickets.ts";
@@ -33,6 +33,15 @@ export function ring(context: AlarmContext, key: LiveKey, now: number): boolean 
     key.alarmsAfter = postponed(alarms, alarm, now);
     key.isChanged = true;
     context.alarmFailed(result);
+  } else if (key.overtaken !== null && overtakes(alarms, key.alarmsAfter, key.overtaken.since)) {
+    key.overtaken.times++;
   }
   return true;
+}
+
+/** Has an alarm set another, and is not just making up for the time before commands began to wait? */
+function overtakes(before: Alarms, after: Alarms | null, since: number): boolean {
+  const [rung] = before;
+  const added = after?.filter((alarm) => !before.includes(alarm)) ?? [];
+  return added.some(({ name, at }) => rung.at >= since || (name === rung.name && at <= rung.at));
 }

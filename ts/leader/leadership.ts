@@ -10,7 +10,7 @@ import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { CommandRunner } from "../shard/command.ts";
-import type { Expiry } from "../shard/expiry.ts";
+import { type Expiry, endAfterUse } from "../shard/expiry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import type { ShardCommand, ShardReply } from "../shard/requests.ts";
@@ -173,7 +173,12 @@ export class Leadership {
 
   /** A query was answered from a key's value at this time. Whether that lives longer for it. */
   use(key: LiveKey, now: number): boolean {
-    return !this.isHolding && this.lines.use(key, now);
+    const [wasUsed, ends] = [key.use !== null, endAfterUse(this.context.expiry(), key.ends, now)];
+    if (ends === key.ends) return false;
+    key.use = { endsBefore: key.ends, ends };
+    if (!this.isHolding) this.lines.prolong(key);
+    else if (!wasUsed) this.onceFree(() => key.holder && this.lines.prolong(key));
+    return true;
   }
 
   /** The shard may have keys whose life has ended, or is about to. */

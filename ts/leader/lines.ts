@@ -9,7 +9,6 @@ import { ENTRY_BYTES_MAX, ENTRY_LINES_MIN, SWEPT_BYTES_MAX } from "../limits.ts"
 import type { Result } from "../machine/machine.ts";
 import type { Unsettled } from "../native/engine-types.ts";
 import { nextOf } from "../shard/alarms.ts";
-import { endAfterUse } from "../shard/expiry.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import { Admission } from "./admission.ts";
 import { type AlarmContext, ring } from "./alarm.ts";
@@ -114,6 +113,7 @@ export class Lines {
     if (key.first !== null && (isLate(key, call) || this.running.isHeardOtherwise(key)))
       key.isClosed = true;
     this.prepare(key);
+    if (key.rung !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
     if (key.isClosed) key.wait(call);
     else this.run(key, call);
   }
@@ -159,16 +159,15 @@ export class Lines {
     key.isClosed = true;
   }
 
-  /** A query was answered from a key's value at this time. Whether that lives longer for it. */
-  use(key: LiveKey, now: number): boolean {
-    if (key.isClosed || key.first !== null) return false;
-    const ends = endAfterUse(this.context.expiry(), key.ends, now);
-    if (ends === key.ends) return false;
-    if (key.alarms !== null) this.values.refresh(key);
-    key.endsAfter = ends;
+  /** Has a value live longer for a query, now or behind the key's line: unless that has moved the end itself. */
+  prolong(key: LiveKey): void {
+    const { use } = key;
+    if (use === null || key.isClosed || key.first !== null) return;
+    key.use = null;
+    if (this.values.refresh(key).ends !== use.endsBefore) return;
+    key.endsAfter = use.ends;
     this.openLine(key);
     key.isClosed = true;
-    return true;
   }
 
   private openLine(key: LiveKey): void {
@@ -410,6 +409,8 @@ export class Lines {
   private goOn(key: LiveKey, first: readonly Call[]): void {
     key.begin();
     if (first.length === 0 && this.overtime.defers(key)) return;
+    // An alarm that has left what cannot be stored is put off first.
+    if (key.use !== null && key.unstored === null) this.prolong(key);
     const waiting = key.takeWaiting();
     for (const call of first) {
       this.context.take(call);
@@ -417,7 +418,9 @@ export class Lines {
       if (key.isOpen) key.isClosed = true;
     }
     this.overtime.take(key, waiting);
-    if (key.isIdle) this.context.rested(key);
+    if (!key.isIdle) return;
+    key.overtaken = null;
+    this.context.rested(key);
   }
 
   /** The engine lists a key as living while an alarm of it is due, also behind the end of its life. */

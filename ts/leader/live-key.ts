@@ -7,7 +7,12 @@
 import { writeIdentity } from "../codec/key.ts";
 import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
-import { LINE_FAILURES_MAX, LINE_FAILURES_PER_MS, LINE_FULL_BYTES } from "../limits.ts";
+import {
+  ALARMS_OVERTAKING_MAX,
+  LINE_FAILURES_MAX,
+  LINE_FAILURES_PER_MS,
+  LINE_FULL_BYTES,
+} from "../limits.ts";
 import { Awaited } from "./awaited.ts";
 import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
@@ -136,7 +141,9 @@ export class LiveKey extends ParticularKey {
 
   /** Has it, or is an alarm due, so that something else comes before that command? */
   isDue(now: number): boolean {
-    return this.hasEnded(now) || (this.alarmsAfter !== null && this.alarmsAfter[0].at <= now);
+    if (this.hasEnded(now)) return true;
+    if (this.alarmsAfter === null || this.alarmsAfter[0].at > now) return false;
+    return (this.overtaken?.times ?? 0) < ALARMS_OVERTAKING_MAX;
   }
 
   /** Is an alarm due? Those of the moment at which the life ends go with it. */
@@ -281,6 +288,8 @@ export class LiveKey extends ParticularKey {
     this.takeWaiting();
     this.begin();
     this.isOpen = false;
+    this.overtaken = null;
+    this.use = null;
     this.forget();
   }
 
@@ -358,6 +367,7 @@ export class LiveKey extends ParticularKey {
 
   /** Begins a new line. */
   begin(): void {
+    if (this.rung === null && this.first !== null) this.overtaken = null;
     this.empty();
     this.load = 0;
     this.brought = 0;

@@ -11,11 +11,25 @@ import type { Committed } from "./committed.ts";
 import type { LineIndex } from "./line-index.ts";
 import type { PartedValue } from "./parted-value.ts";
 
+/** How a query moves the end of a value's life. */
+interface Use {
+  readonly endsBefore: number;
+  readonly ends: number;
+}
+
+/** Since when commands wait behind alarms, and how often one that they need not wait for has set another. */
+interface Overtaken {
+  readonly since: number;
+  times: number;
+}
+
 class Particulars {
   alarms: Alarms | null = null;
   alarmsAfter: Alarms | null = null;
   rung: string | null = null;
   unstored: Refusal | null = null;
+  overtaken: Overtaken | null = null;
+  use: Use | null = null;
   isEnding: boolean = false;
   parts: PartedValue | null = null;
   view: PartedValue | null = null;
@@ -75,6 +89,24 @@ export class ParticularKey extends ShardEntry {
 
   set unstored(unstored: Refusal | null) {
     if (unstored !== this.unstored) this.own.unstored = unstored;
+  }
+
+  /** `null`: no command waits behind an alarm. */
+  get overtaken(): Overtaken | null {
+    return this.particulars.overtaken;
+  }
+
+  set overtaken(overtaken: Overtaken | null) {
+    if (overtaken !== this.overtaken) this.own.overtaken = overtaken;
+  }
+
+  /** What has yet to be written of a query. */
+  get use(): Use | null {
+    return this.particulars.use;
+  }
+
+  set use(use: Use | null) {
+    if (use !== this.use) this.own.use = use;
   }
 
   /** Does the line only say that the life has ended? */
