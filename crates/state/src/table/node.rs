@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyHash};
 
-use crate::limits::{BRANCH_RECORDS_MIN, LEAF_RECORDS_MAX};
+use crate::limits::{BRANCH_RECORDS_MIN, LEAF_RECORDS_MAX, RESTING_BYTES_MAX};
 use crate::tally::Tally;
 
 use super::Record;
@@ -326,9 +326,11 @@ impl Node {
         }
     }
 
-    /// Makes a branch with few records a leaf again.
+    /// Makes a branch with few records a leaf again, unless that brings much into memory.
     fn shrink(&mut self) {
-        if self.total().tally.keys <= BRANCH_RECORDS_MIN {
+        let total = self.total();
+        let resting = total.weight.saturating_sub(total.bytes);
+        if total.tally.keys <= BRANCH_RECORDS_MIN && resting <= RESTING_BYTES_MAX {
             let mut records = Vec::new();
             self.gather(&mut records);
             *self = Self::few(records);

@@ -170,6 +170,19 @@ fn take_no_memory_but_for_what_changes() {
 }
 
 #[test]
+fn stay_there_if_they_are_large_and_their_neighbours_go() {
+    let mut awake = filled(0);
+    (0..20).for_each(|key| set(&mut awake, key, 300_000));
+    let mut shard = by_index(&awake);
+    for key in 0..20 {
+        delete(&mut shard, key);
+        delete(&mut awake, key);
+        assert_eq!((shard.bytes(), shard.tally()), (0, awake.tally()));
+        assert!(snapshot(&shard) == snapshot(&awake));
+    }
+}
+
+#[test]
 fn make_room_for_many_more() {
     let mut awake = filled(500);
     let pieces = snapshot(&awake);
