@@ -227,15 +227,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// All up to the mark is applied before an opened group answers, whatever memory that takes. So with a long backlog the
+    /// All up to the mark is applied before an opened group answers, whatever memory that takes. So where that may be much the
     /// state machine moves it, as it gets on.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Replica { backlog, given, .. } = &*self.replica;
         let last = committed.map_or(0, |it| it.index);
         backlog.grow(last, given.load(Ordering::SeqCst));
-        match backlog.was_long() {
-            true => self.log.release(last),
-            false => self.log.save_committed(encode_log_id(committed.as_ref())),
+        if backlog.was_long() {
+            self.log.release(last);
+        }
+        if !self.replica.is_backlog_heavy() {
+            self.log.save_committed(encode_log_id(committed.as_ref()));
         }
         Ok(())
     }

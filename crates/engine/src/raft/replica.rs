@@ -223,6 +223,11 @@ impl Replica {
         }
     }
 
+    /// Whether its backlog may take much memory: where keys rest, a short entry brings a whole value in.
+    pub(super) fn is_backlog_heavy(&self) -> bool {
+        self.backlog.was_long() || self.shard.as_ref().is_some_and(KeptShard::rests)
+    }
+
     /// Whether entries are applied here: by the host if it has the code, or by the engine.
     pub(crate) fn applies(&self) -> bool {
         self.is_bound() || self.shard.is_some()

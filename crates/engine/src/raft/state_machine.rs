@@ -142,6 +142,9 @@ impl StateMachine {
         let (Some(shard), Payload::Normal(commands)) = (&replica.shard, &entry.payload) else {
             return;
         };
+        if !replica.runs.load(Ordering::SeqCst) {
+            return;
+        }
         let goes_on = || !replica.stop.load(Ordering::SeqCst) && replica.log.is_open();
         self.begin_if_wanted(shard);
         // A state that has the entry already takes no more, and has no snapshot until the log has come as far.
@@ -190,6 +193,15 @@ impl StateMachine {
             for entry in entries.drain(..outcomes.len().max(1)) {
                 self.apply_entry(entry, outcomes.next()).await?;
             }
+            if let Some((next, _)) = entries.first()
+                && self
+                    .replica
+                    .shard
+                    .as_ref()
+                    .is_some_and(|it| it.memory.is_full())
+            {
+                self.make_room(next).await;
+            }
         }
         Ok(())
     }
@@ -203,7 +215,7 @@ impl StateMachine {
     }
 
     /// Applies commands to a shard that is kept here, while other groups go on: they may wait for the disk. What
-    /// came of each, up to one that fails. `is_own`: the host wrote them, and has read their keys.
+    /// came of each, up to one that fails or fills memory. `is_own`: the host wrote them, and has read their keys.
     async fn apply_beside(
         &self,
         commands: Vec<(u64, Bytes)>,
@@ -223,7 +235,7 @@ impl StateMachine {
             }
             for (index, entry) in commands {
                 outcomes.push(shard.apply(index, &entry));
-                if matches!(outcomes.last(), Some(Err(_))) {
+                if matches!(outcomes.last(), Some(Err(_))) || shard.memory.is_full() {
                     break;
                 }
             }
@@ -317,7 +329,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             // openraft would ask for a snapshot behind the backlog.
             let is_late =
                 replica.backlog.was_long() && shard.is_some_and(KeptShard::wants_snapshot);
-            if (is_full || is_late) && replica.runs.load(Ordering::SeqCst) {
+            if is_full || is_late {
                 self.make_room(&next.0).await;
             }
             if !shard.is_some_and(KeptShard::may_wait) {
@@ -336,7 +348,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let Replica { snapshots, log, .. } = &*replica;
         if let Some(applied) = self.applied {
             log.release(applied.index);
-            if replica.backlog.was_long() {
+            if replica.is_backlog_heavy() {
                 log.save_committed(encode_log_id(Some(&applied)));
             }
         }
