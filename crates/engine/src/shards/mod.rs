@@ -408,7 +408,7 @@ impl KeptShard {
         state.logged_since = index;
         state.saved = Saved::In(number);
         self.note(&mut state);
-        self.shrinking.saved(false);
+        self.shrinking.restored(state.shard.weight_below());
         self.is_here.store(true, Ordering::Relaxed);
         drop(state);
         drop(former);

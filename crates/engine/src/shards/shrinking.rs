@@ -35,6 +35,12 @@ impl Shrinking {
         }
     }
 
+    /// They were read from a snapshot, in whose lower layers they weighed so much at most.
+    pub(super) fn restored(&self, below: u64) {
+        let weight = self.weight.load(Ordering::SeqCst);
+        self.saved.store(weight.max(below), Ordering::SeqCst);
+    }
+
     /// Whether the snapshot is to be written whole, for the room that this gives back.
     pub(crate) fn is_due(&self) -> bool {
         let saved = self.saved.load(Ordering::SeqCst);

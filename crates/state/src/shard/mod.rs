@@ -64,6 +64,7 @@ pub struct Shard {
     pub(crate) damage: Damage,
     /// `None`: the next snapshot has to have all keys.
     pub(crate) unsaved: Option<Unsaved>,
+    pub(crate) weight_below: u64,
 }
 
 impl Shard {
@@ -90,6 +91,7 @@ impl Shard {
             load: 0.0,
             damage: Damage::default(),
             unsaved: None,
+            weight_below: 0,
         }
     }
 
@@ -234,6 +236,12 @@ impl Shard {
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.table.weight()
+    }
+
+    /// The most that they did in a lower layer of the snapshot that the state was read from.
+    #[must_use]
+    pub fn weight_below(&self) -> u64 {
+        self.weight_below
     }
 
     /// Whether keys may rest in a file, so that applying an entry can wait for that.

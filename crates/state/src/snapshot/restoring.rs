@@ -40,6 +40,7 @@ pub struct Restoring {
     keyspace: String,
     /// The state of the layers below, until the head was read.
     below: Option<Shard>,
+    weight_below: u64,
     /// Of a layer: how often keys had changed below it, and what all come to with it.
     layer: Option<(u64, Tally)>,
     /// Once the head was read.
@@ -52,7 +53,7 @@ pub struct Restoring {
     file: Option<Arc<dyn SnapshotFile>>,
     layers: Vec<Layer>,
     blocks: Blocks,
-    /// What an index says that all keys come to. Only that of the highest layer is read.
+    /// What an index says that all keys come to.
     runs: Option<Vec<u8>>,
     /// The same by the keys themselves, unless others are below them.
     runs_read: Option<Vec<Run>>,
@@ -83,8 +84,12 @@ impl Restoring {
 
     /// Goes on with the next layer, once all pieces of one were taken.
     pub fn above(mut self) -> Result<Self, SnapshotError> {
+        let (below, _) = self.end_layer()?;
+        let resting = self.take_runs()?.into_iter().flatten();
+        let weight = resting.fold(below.weight(), |sum, run| sum.saturating_add(run.weight));
         Ok(Self {
-            below: Some(self.end_layer()?.0),
+            below: Some(below),
+            weight_below: self.weight_below.max(weight),
             keyspace: self.keyspace,
             layers: self.layers,
             ..Self::default()
@@ -148,13 +153,18 @@ impl Restoring {
         Ok((shard, blocks))
     }
 
+    fn take_runs(&mut self) -> Result<Option<Vec<Run>>, Malformed> {
+        let runs = self.runs.as_deref().map(runs_in).transpose()?;
+        Ok(runs.or(self.runs_read.take()))
+    }
+
     fn end(mut self) -> Result<(Shard, Arc<Blocks>), SnapshotError> {
         let (mut shard, blocks) = self.end_layer()?;
         if !self.layers.is_empty() {
+            let runs = self.take_runs()?;
             let shelf = SnapshotShelf::of(self.layers, shard.hasher, shard.damage.clone());
             let shelf: Arc<dyn Shelf> = Arc::new(shelf);
-            let runs = self.runs.as_deref().map(runs_in).transpose()?;
-            shard.table = Table::resting(runs.or(self.runs_read), &shelf);
+            shard.table = Table::resting(runs, &shelf);
         }
         if shard.damage.is_there() {
             return Err(SnapshotError::Damaged);
@@ -165,6 +175,7 @@ impl Restoring {
         {
             return Err(Malformed("its layers do not come to what they should").into());
         }
+        shard.weight_below = self.weight_below;
         shard.mark_saved();
         Ok((shard, blocks))
     }

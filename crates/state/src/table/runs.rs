@@ -13,7 +13,7 @@ use super::span::Span;
 pub(crate) struct Run {
     pub(super) tally: Tally,
     /// About how many bytes they take in memory.
-    pub(super) weight: u64,
+    pub(crate) weight: u64,
     /// No record has a higher version.
     pub(super) newest: u64,
     /// When the first life ends.

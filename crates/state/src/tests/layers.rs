@@ -217,3 +217,17 @@ fn take_in_keys_of_another_shard_without_those_that_came_before() {
         check(&mut shard, &model);
     }
 }
+
+#[test]
+fn tell_what_the_keys_weighed_in_the_heaviest_of_them() {
+    let (mut shard, mut layers) = (filled(1_000), Layers::default());
+    let heaviest = shard.weight();
+    for keys in [0, 300, 600] {
+        (0..keys).for_each(|key| set(&mut shard, key, 1));
+        layers.save(&mut shard);
+    }
+    assert!(layers.0.len() == 3 && shard.weight() < heaviest);
+    for indexes in [None, Some(0), Some(u64::MAX)] {
+        assert_eq!(layers.read(indexes).unwrap().weight_below(), heaviest);
+    }
+}
