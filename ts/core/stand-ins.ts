@@ -32,8 +32,8 @@ export class StandIns {
   /** Goes by what the fleet says of a group, and by whether its code and a replica are here. */
   follow(group: FleetGroup, isBound: boolean, isStored: boolean): void {
     const { id, created, members } = group;
-    // One in memory is begun anew where its code is (`forgotten-groups.ts`).
-    const isAble = isBound ? !isStored : needsNoCode(group) && !isInMemory(group);
+    // One in memory that was here before is begun anew where its code is (`forgotten-groups.ts`).
+    const isAble = isBound ? !isStored : needsNoCode(group) && !(isInMemory(group) && isStored);
     // The program of this node has a turn in which to bind the code.
     const before = members.indexOf(this.node) + Number(!isBound);
     if (created || !isAble || before < 1) this.forget(id);

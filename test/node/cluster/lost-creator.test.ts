@@ -41,18 +41,21 @@ it(
 );
 
 it.each([
-  ["is gone", 3],
-  ["is back without the code", 1],
-])("a group gets to a node with its code where that program %s", async (what, replicas) => {
+  ["is gone", 3, {}],
+  ["is gone, and the group in memory", 3, { durability: "memory" } as const],
+  ["is back without the code", 1, {}],
+])("a group gets to a node with its code where that program %s", async (what, replicas, own) => {
   const nodes = await cluster(4, scratchDirectory);
   const [worker] = nodes;
   const { fleet } = worker;
-  await failToBegin(worker, () => fleet.addConsensusGroup("sum", replicas, { module: sumModule }));
+  await failToBegin(worker, () =>
+    fleet.addConsensusGroup("sum", replicas, { module: sumModule, ...own }),
+  );
   const { members } = groupsOf(worker)[0]!;
   const heir = nodes.find((node) => !members.includes(coreOf(node).nodeId))!;
   const { dataDir, listen, seeds } = coreOf(worker).settings;
   await worker.close();
-  if (what !== "is gone")
+  if (what.startsWith("is back"))
     await newNode({ ...QUICK_CLUSTER, dataDir, listen, seeds }).fleet.activate("a");
 
   await heir.fleet.bindGroupModule("sum", sumModule);
