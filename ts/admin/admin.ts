@@ -205,7 +205,11 @@ export class AdminFunctions {
    */
   async backup(directory: string, options: BackupOptions = {}): Promise<BackupView> {
     const given = checkBackupOptions(options);
-    return saveBackup(new ClusterSource(await this.ports()), text("directory", directory), given);
+    return saveBackup(
+      new ClusterSource(await this.ports(), given.signal),
+      text("directory", directory),
+      given,
+    );
   }
 
   /**
@@ -236,7 +240,7 @@ export class AdminFunctions {
     const given = checkRestoreOptions(options);
     return restoreBackup(
       text("directory", directory),
-      new ClusterTarget(await this.ports()),
+      new ClusterTarget(await this.ports(), given.signal),
       given,
     );
   }

@@ -90,29 +90,39 @@ export async function opened(core: Core, group: FleetGroup, call: CallSettings):
 /** Sends a command to a group. The client does not know it from a shard. */
 export function commandGroup(
   core: Core,
-  { id, name }: FleetGroup,
+  group: FleetGroup,
   arg: unknown,
   call: CallSettings,
 ): Promise<unknown> {
-  return core.command(id, arg, call).catch((error: unknown) => {
+  return core.command(group.id, arg, call).catch((error: unknown) => {
     const isGone = error instanceof RaftKVError && error.code === "NO_SUCH_SHARD";
-    throw isGone ? removed(name, error.outcome) : error;
+    throw isGone ? gone(core, group, error.outcome) : error;
   });
 }
 
 /** Asks a group until it answers, the time of the call is over, or the group is removed. */
 export function readGroup(
   core: Core,
-  { id, name }: FleetGroup,
+  group: FleetGroup,
   request: Uint8Array,
   call: CallSettings,
 ): Promise<Result> {
+  const { id, name } = group;
   return core.reads.read(id, request, call, { group: name }, () => {
-    if (isRemoved(core.fleet, id)) throw removed(name);
+    if (isRemoved(core.fleet, id)) throw gone(core, group);
   });
 }
 
-function removed(name: string, outcome: RaftKVError["outcome"] = "not applied"): RaftKVError {
+function gone(
+  core: Core,
+  { id, name, token }: FleetGroup,
+  outcome: RaftKVError["outcome"] = "not applied",
+): RaftKVError {
+  const now = core.group(name);
+  if (now?.token === token && now.id !== id) {
+    const message = `all nodes that had ${name} in memory have ended, and it has begun anew: call again`;
+    return new RaftKVError("NO_LEADER", message, { group: name, outcome });
+  }
   const message = `the consensus group ${name} was removed meanwhile`;
   return new RaftKVError("NOT_FOUND", message, { group: name, outcome });
 }

@@ -48,8 +48,8 @@ export async function restoreBackup(
     return { directory, keys: total, keyspaces: restored };
   } catch (thrown) {
     const error = endedBy(signal, thrown);
-    if (!isBegun || error.outcome !== "not applied") throw error;
-    // That is said of one piece: others may be placed.
+    if (!isBegun || error.outcome === "unknown") throw error;
+    // Whatever is said of one piece, others may be placed.
     const { code, message, keyspace } = error;
     throw new RaftKVError(code, message, { cause: error, keyspace, outcome: "unknown" });
   }

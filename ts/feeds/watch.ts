@@ -338,6 +338,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         // Who goes on in the middle of one hash gets all its keys again.
         given.end = this.presentFrom = changes[at + 1]?.hash === hash ? hash : hash + 1;
         if (this.isWanted(change)) yield new Change(change, true);
+        if (this.plan.signal?.aborted) throw this.failure;
       }
       given.end = this.presentFrom = page.next;
     }
@@ -387,6 +388,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       if (item.kind === "gave") this.gave(cursor.group, item);
       else if (item.kind === "changed" && this.isWanted(item) && isOther(item)) {
         if (!this.isIncluded(cursor.group, item)) yield new Change(item, false);
+        if (this.plan.signal?.aborted) throw this.failure;
       }
     }
     // A token may say that more of an entry was given than is here.

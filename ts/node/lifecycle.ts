@@ -8,7 +8,7 @@ import { AdminFunctions } from "../admin/admin.ts";
 import { AdminServer } from "../admin/http/server.ts";
 import type { AdminSettings } from "../admin/http/settings.ts";
 import type { AdminPorts } from "../admin/ports.ts";
-import type { CallTarget } from "../client/call.ts";
+import { type CallTarget, callError } from "../client/call.ts";
 import { inTurn, refuse, turnDue } from "../client/event-loop.ts";
 import { asError, withOutcome } from "../client/failure.ts";
 import { pause } from "../client/pause.ts";
@@ -73,6 +73,8 @@ export class NodeLifecycle implements AdministeredNode {
   private state: State = { name: "inactive" };
   private settings: NodeSettings | undefined;
   private held = true;
+  /** How often the program has called `close` or `deactivate`. */
+  private ends = 0;
   /** Set until the node closes or has refused to leave. */
   private leaving: Promise<void> | undefined;
   private readonly modules = new Map<string, (core: Core) => BuildMachine>();
@@ -131,12 +133,14 @@ export class NodeLifecycle implements AdministeredNode {
   async activate(zone: string, options: NodeOptions | undefined): Promise<void> {
     checkZone(zone);
     const settings = anchored(resolveNodeOptions(mergeNodeOptions(this.options, options)));
+    const { ends } = this;
     while (this.state.name === "closing" || this.state.name === "left") {
       if (this.state.name === "closing") await this.state.done;
       else await this.finish(this.state.client.core);
     }
     // A leaving that `close` has overtaken ends by closing what is open then.
     if (this.state.name === "inactive" && this.leaving) await this.leaving.catch(() => undefined);
+    if (ends !== this.ends) throw callError("CLOSED", "not applied", {});
     if (this.state.name !== "inactive") {
       throw new RaftKVError("NOT_INACTIVE", "this node is active already; deactivate it first");
     }
@@ -150,6 +154,7 @@ export class NodeLifecycle implements AdministeredNode {
    * until `close`. @throws `NOT_ACTIVE` when there is nothing to leave
    */
   async deactivate(): Promise<void> {
+    this.ends++;
     if (this.state.name === "closing") return this.state.done;
     if (this.state.name === "inactive" || this.state.name === "left") this.active();
     this.leaving ??= this.leave();
@@ -160,14 +165,19 @@ export class NodeLifecycle implements AdministeredNode {
    * Closes the node, which keeps its place in its cluster. Calls that overlap share one closing, and
    * a closed node closes at once.
    */
-  async close(): Promise<void> {
+  close(): Promise<void> {
+    this.ends++;
+    return this.closeAll();
+  }
+
+  private async closeAll(): Promise<void> {
     if (this.state.name === "activating") await this.cancel(this.state);
     const { state } = this;
     if (state.name === "closing") {
       await state.answering?.close();
       await state.done;
       if (this.state !== state.next || state.next.name === "inactive") return;
-      return this.close();
+      return this.closeAll();
     }
     if (state.name === "left") {
       await this.end(this.delays.before(state.client, () => state.client.core.close()));
@@ -423,7 +433,7 @@ export class NodeLifecycle implements AdministeredNode {
     } finally {
       this.leaving = undefined;
     }
-    await this.close();
+    await this.closeAll();
   }
 
   /** Closes a node that has left, and has a client take its place: in between no call is lost. */
@@ -435,7 +445,7 @@ export class NodeLifecycle implements AdministeredNode {
     });
     if (this.state !== state) {
       await client?.core.close();
-      return this.close();
+      return this.closeAll();
     }
     client?.core.client.follow(active.core.client);
     const ending = this.shut(active, () => answered(active.core));

@@ -23,9 +23,12 @@ import type { AdminPorts } from "../ports.ts";
 /** See the head of this file. */
 export class ClusterSource implements BackupSource {
   private readonly ports: AdminPorts;
+  private readonly signal: AbortSignal | undefined;
 
-  constructor(ports: AdminPorts) {
+  /** `signal` ends waits for a shard. */
+  constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
+    this.signal = signal;
   }
 
   async describe(): Promise<ClusterDescription> {
@@ -73,6 +76,7 @@ export class ClusterSource implements BackupSource {
         }
       }
       await pause(BACKUP_OWNER_POLL_MS);
+      this.signal?.throwIfAborted();
     }
   }
 

@@ -37,9 +37,12 @@ interface Parcel {
 /** See the head of this file. */
 export class ClusterTarget implements RestoreTarget {
   private readonly ports: AdminPorts;
+  private readonly signal: AbortSignal | undefined;
 
-  constructor(ports: AdminPorts) {
+  /** `signal` ends waits for a shard. */
+  constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
+    this.signal = signal;
   }
 
   async begin(keyspaces: readonly KeyspaceDescription[]): Promise<Registration[]> {
@@ -49,8 +52,9 @@ export class ClusterTarget implements RestoreTarget {
     await ports.directoryCommand(emptyReport(Date.now()));
     for (const keyspace of keyspaces) {
       const { name } = keyspace;
-      if (ports.directory().keyspaces.has(name)) continue;
-      if (!ports.isBound(name)) throw notBound(name);
+      const known = ports.directory().keyspaces.get(name);
+      if (known !== undefined && known.shards.length > 0) continue;
+      if (known === undefined && !ports.isBound(name)) throw notBound(name);
       await ports.register(keyspace);
     }
     return keyspaces.map(({ name }) => ({ name, number: findKeyspace(ports, name).number }));
@@ -85,6 +89,7 @@ export class ClusterTarget implements RestoreTarget {
       ports.checkFollows();
       if (patience.isOver()) throw nobody(keyspace.name);
       await pause(BACKUP_OWNER_POLL_MS);
+      this.signal?.throwIfAborted();
     }
   }
 
