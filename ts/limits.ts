@@ -21,8 +21,8 @@ export const ID_RESULT_BYTES_MAX = 8 * 1024;
 /** Alarms of one key, and characters of the name of one. */
 export const ALARMS_PER_KEY_MAX = 1_000;
 export const ALARM_NAME_LENGTH_MAX = 255;
-/** Times that alarms which set further ones go before commands that were there first. */
-export const ALARMS_OVERTAKING_MAX = 8;
+/** Times that alarms which set further ones go before commands that were there first, and for how long. */
+export const ALARMS_OVERTAKING = { times: 8, ms: 1_000 } as const;
 /** Objects within objects of a value. */
 export const VALUE_NESTING_MAX = 512;
 /** Bytes that one writer grows to. */

@@ -13,11 +13,14 @@ const PAST = Date.UTC(2020, 0, 1);
 async function ticksUntilStopped(next: (now: number, count: number) => number): Promise<number> {
   const ticks: Counts = {
     command(count = 0, _size, _key, what, context) {
-      context.alarms = what === "start" ? { tick: next(context.now, 0) } : undefined;
+      const { now, alarms } = context;
+      if (alarms?.once !== undefined) throw new Error("it has passed an alarm that comes once");
+      context.alarms = what === "start" ? { tick: next(now, 0), once: now } : undefined;
       return [count, 1, count, 1];
     },
-    alarm(count, _size, _key, _name, context) {
-      context.alarms = { tick: next(context.now, count + 1) };
+    alarm(count, _size, _key, name, context) {
+      if (name === "once") return [null, 1, count, 1];
+      context.alarms = { ...context.alarms, tick: next(context.now, count + 1) };
       return [null, 1, count + 1, 1];
     },
     query: (count) => [count, 1],
@@ -25,7 +28,7 @@ async function ticksUntilStopped(next: (now: number, count: number) => number): 
   const { kv } = await openNode();
   const keyspace = await kv.openKeyspace("ticks", ticks, null, { maxShards: 1 });
   await keyspace.command("a", "start");
-  return keyspace.command("a", "stop");
+  return keyspace.command("a", "stop", { retry: 20 });
 }
 
 it.each([

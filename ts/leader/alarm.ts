@@ -1,7 +1,9 @@
 /** What an alarm does to its key: it is the only command of its line, and one that fails comes again later. */
+import { ALARMS_OVERTAKING } from "../limits.ts";
 import { Refusal } from "../machine/machine.ts";
-import { type Alarms, postponed, without } from "../shard/alarms.ts";
+import { type Alarm, postponed, without } from "../shard/alarms.ts";
 import type { LiveKey } from "./live-key.ts";
+import type { Overtaken } from "./particulars.ts";
 import type { Running } from "./running.ts";
 import { Call } from "./tickets.ts";
 
@@ -17,8 +19,8 @@ export interface AlarmContext {
 /** Has the key's first alarm do what it does; `false`: none is due. */
 export function ring(context: AlarmContext, key: LiveKey, now: number): boolean {
   const { alarmsAfter: alarms, unstored } = key;
-  if (alarms === null || !key.isRinging(now)) return false;
-  const [alarm] = alarms;
+  const alarm = key.dueAlarm(now);
+  if (alarms === null || alarm === null) return false;
   const call = Call.rung(key, alarm.name);
   key.rung = alarm.name;
   key.alarmsAfter = without(alarms, alarm);
@@ -33,15 +35,21 @@ export function ring(context: AlarmContext, key: LiveKey, now: number): boolean 
     key.alarmsAfter = postponed(alarms, alarm, now);
     key.isChanged = true;
     context.alarmFailed(result);
-  } else if (key.overtaken !== null && overtakes(alarms, key.alarmsAfter, key.overtaken.since)) {
-    key.overtaken.times++;
+  } else if (key.overtaken !== null) {
+    const added = key.alarmsAfter?.filter((it) => !alarms.includes(it)) ?? [];
+    overtake(key.overtaken, alarm, added, now);
   }
   return true;
 }
 
-/** Has an alarm set another, and is not just making up for the time before commands began to wait? */
-function overtakes(before: Alarms, after: Alarms | null, since: number): boolean {
-  const [rung] = before;
-  const added = after?.filter((alarm) => !before.includes(alarm)) ?? [];
-  return added.some(({ name, at }) => rung.at >= since || (name === rung.name && at <= rung.at));
+/** An alarm has set others while commands wait. Unless it makes up for the time before these came, that has to end. */
+function overtake(overtaken: Overtaken, rung: Alarm, added: readonly Alarm[], now: number): void {
+  const { since } = overtaken;
+  const again = added.filter(
+    ({ name, at }) => rung.at >= since || (name === rung.name && at <= rung.at),
+  );
+  const { times, ms } = ALARMS_OVERTAKING;
+  if (again.length === 0 || ++overtaken.times < times || now - since < ms) return;
+  overtaken.passed ??= new Set();
+  for (const { name } of again) overtaken.passed.add(name);
 }

@@ -117,7 +117,7 @@ export class EntryWriter {
     writeIdentity(entry, key.identity);
     endPart(entry, start);
     writeLong(entry, key.version);
-    writeAmount(entry, key.load);
+    writeAmount(entry, Math.min(key.load, Number.MAX_VALUE));
     if (kind === LINE.set || kind === LINE.part) {
       writeAmount(entry, key.size);
       writeLong(entry, key.endsAfter);

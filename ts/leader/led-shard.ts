@@ -414,7 +414,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (found.value === undefined) return undefined;
     if (found.ends === 0 || found.ends > this.now) return found;
     // An alarm comes first, and may have it live on: only the leader knows.
-    if (this.known === null) return key.isRinging(this.now) ? beingEnded() : undefined;
+    if (this.known === null) return key.dueAlarm(this.now) ? beingEnded() : undefined;
     const isOver = this.leadership.end(key);
     this.watchTurn();
     return isOver ? undefined : beingEnded();

@@ -113,9 +113,13 @@ export class Lines {
     if (key.first !== null && (isLate(key, call) || this.running.isHeardOtherwise(key)))
       key.isClosed = true;
     this.prepare(key);
-    if (key.rung !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
-    if (key.isClosed) key.wait(call);
+    if (key.isClosed) this.wait(key, call);
     else this.run(key, call);
+  }
+
+  private wait(key: LiveKey, call: Call): void {
+    if (key.rung !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
+    key.wait(call);
   }
 
   /** Has happen what is due of a key, unless something else of it is on its way, or its value waited for. */
@@ -409,8 +413,8 @@ export class Lines {
   private goOn(key: LiveKey, first: readonly Call[]): void {
     key.begin();
     if (first.length === 0 && this.overtime.defers(key)) return;
-    // An alarm that has left what cannot be stored is put off first.
-    if (key.use !== null && key.unstored === null) this.prolong(key);
+    // What was refused, or could not be stored, is seen to first.
+    if (key.use !== null && first.length === 0 && key.unstored === null) this.prolong(key);
     const waiting = key.takeWaiting();
     for (const call of first) {
       this.context.take(call);
@@ -418,9 +422,8 @@ export class Lines {
       if (key.isOpen) key.isClosed = true;
     }
     this.overtime.take(key, waiting);
-    if (!key.isIdle) return;
-    key.overtaken = null;
-    this.context.rested(key);
+    if (key.isIdle) this.context.rested(key);
+    if (waiting.length > 0 && key.isIdle) key.overtaken = null;
   }
 
   /** The engine lists a key as living while an alarm of it is due, also behind the end of its life. */

@@ -7,12 +7,8 @@
 import { writeIdentity } from "../codec/key.ts";
 import { isPrimitive } from "../codec/value.ts";
 import { Writer } from "../codec/writer.ts";
-import {
-  ALARMS_OVERTAKING_MAX,
-  LINE_FAILURES_MAX,
-  LINE_FAILURES_PER_MS,
-  LINE_FULL_BYTES,
-} from "../limits.ts";
+import { LINE_FAILURES_MAX, LINE_FAILURES_PER_MS, LINE_FULL_BYTES } from "../limits.ts";
+import type { Alarm } from "../shard/alarms.ts";
 import { Awaited } from "./awaited.ts";
 import { Checkpoint } from "./checkpoint.ts";
 import { type Committed, NOTHING } from "./committed.ts";
@@ -141,16 +137,15 @@ export class LiveKey extends ParticularKey {
 
   /** Has it, or is an alarm due, so that something else comes before that command? */
   isDue(now: number): boolean {
-    if (this.hasEnded(now)) return true;
-    if (this.alarmsAfter === null || this.alarmsAfter[0].at > now) return false;
-    return (this.overtaken?.times ?? 0) < ALARMS_OVERTAKING_MAX;
+    return this.hasEnded(now) || (this.alarmsAfter !== null && this.dueAlarm(now) !== null);
   }
 
-  /** Is an alarm due? Those of the moment at which the life ends go with it. */
-  isRinging(now: number): boolean {
-    const { alarmsAfter, endsAfter } = this;
-    if (alarmsAfter === null || alarmsAfter[0].at > now) return false;
-    return endsAfter === 0 || alarmsAfter[0].at < endsAfter;
+  /** The alarm that is to come now. Those of the moment at which the life ends go with it. */
+  dueAlarm(now: number): Alarm | null {
+    const { alarmsAfter, endsAfter, overtaken } = this;
+    const alarm = alarmsAfter?.find(({ name }) => !overtaken?.passed?.has(name));
+    if (alarm === undefined || alarm.at > now) return null;
+    return endsAfter === 0 || alarm.at < endsAfter ? alarm : null;
   }
 
   /** What the line does to the key. */
@@ -367,19 +362,13 @@ export class LiveKey extends ParticularKey {
 
   /** Begins a new line. */
   begin(): void {
-    if (this.rung === null && this.first !== null) this.overtaken = null;
+    this.beginParticulars(this.first !== null);
     this.empty();
     this.load = 0;
     this.brought = 0;
-    this.failures = 0;
     this.isChanged = false;
     this.isClosed = false;
-    this.isEnding = false;
-    this.rung = null;
     this.ends = this.endsAfter;
-    this.alarms = this.alarmsAfter;
-    this.isShown = false;
-    this.hasIds = false;
     // Only objects are noted with each line: behind a primitive stands what came before it.
     if (this.checkpoint?.hasValue && !isPrimitive(this.value)) this.check().committed();
     else this.checkpoint = null;

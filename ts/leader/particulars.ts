@@ -18,9 +18,11 @@ interface Use {
 }
 
 /** Since when commands wait behind alarms, and how often one that they need not wait for has set another. */
-interface Overtaken {
+export interface Overtaken {
   readonly since: number;
   times: number;
+  /** The names of those that come behind the commands by now. */
+  passed?: Set<string>;
 }
 
 class Particulars {
@@ -53,6 +55,19 @@ export class ParticularKey extends ShardEntry {
   private get own(): Particulars {
     if (this.particulars === USUAL) this.particulars = new Particulars();
     return this.particulars;
+  }
+
+  /** A new line begins, behind one in which something has run or not. */
+  protected beginParticulars(hasRun: boolean): void {
+    const own = this.particulars;
+    if (own === USUAL) return;
+    if (hasRun && own.rung === null) own.overtaken = null;
+    own.failures = 0;
+    own.isEnding = false;
+    own.rung = null;
+    own.alarms = own.alarmsAfter;
+    own.isShown = false;
+    own.hasIds = false;
   }
 
   /** The alarms that are committed. */

@@ -107,7 +107,7 @@ export class Running {
     const isCaptured = !isPrimitive(next) && !this.stays(key, next);
     call.result = result;
     key.brought += bytesOf(result) + (runner.copies ? 0 : call.bytes);
-    key.load = Math.min(key.load + runner.load, Number.MAX_VALUE);
+    key.load += runner.load;
     key.endsAfter = next === undefined ? 0 : runner.ends;
     const alarms = next === undefined ? null : runner.alarms;
     if (alarms !== alarmsBefore) {
