@@ -231,7 +231,12 @@ impl StateMachine {
                 return outcomes;
             };
             if !is_own {
-                shard.read_ahead(commands.iter().map(|(_, entry)| &entry[..]));
+                let count = if shard.memory.is_full() {
+                    1
+                } else {
+                    commands.len()
+                };
+                shard.read_ahead(commands[..count].iter().map(|(_, entry)| &entry[..]));
             }
             for (index, entry) in commands {
                 outcomes.push(shard.apply(index, &entry));
