@@ -1,6 +1,7 @@
 //! A group's state machine as openraft wants it. The state itself is the host's: applying is
 //! putting entries into the event queue, in order, and waits for nothing but room in it, or in the memory for shards.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -181,27 +182,20 @@ impl StateMachine {
         SnapshotBuilder::begin(self.replica.clone(), self.meta(), number, permit)
     }
 
-    /// Applies entries to a shard whose keys rest: commands that stand together at once.
-    async fn apply_resting(&mut self, mut entries: Vec<Received>) -> io::Result<()> {
-        while !entries.is_empty() {
-            let commands = first_commands(&entries);
-            let is_own = entries[0].1.is_some();
-            let mut outcomes = match self.apply_at_hand(&commands) {
-                Some(outcome) => vec![outcome].into_iter(),
-                None => self.apply_beside(commands, is_own).await?.into_iter(),
-            };
-            for entry in entries.drain(..outcomes.len().max(1)) {
-                self.apply_entry(entry, outcomes.next()).await?;
-            }
-            if let Some((next, _)) = entries.first()
-                && self
-                    .replica
-                    .shard
-                    .as_ref()
-                    .is_some_and(|it| it.memory.is_full())
-            {
-                self.make_room(next).await;
-            }
+    /// Applies the first of some entries to a shard whose keys rest, and with it commands that stand behind it, up to `most`.
+    async fn apply_resting(
+        &mut self,
+        ready: &mut VecDeque<Received>,
+        most: usize,
+    ) -> io::Result<()> {
+        let commands = first_commands(ready.iter().take(most));
+        let is_own = ready[0].1.is_some();
+        let mut outcomes = match self.apply_at_hand(&commands) {
+            Some(outcome) => vec![outcome].into_iter(),
+            None => self.apply_beside(commands, is_own).await?.into_iter(),
+        };
+        for entry in ready.drain(..outcomes.len().max(1)) {
+            self.apply_entry(entry, outcomes.next()).await?;
         }
         Ok(())
     }
@@ -231,12 +225,7 @@ impl StateMachine {
                 return outcomes;
             };
             if !is_own {
-                let count = if shard.memory.is_full() {
-                    1
-                } else {
-                    commands.len()
-                };
-                shard.read_ahead(commands[..count].iter().map(|(_, entry)| &entry[..]));
+                shard.read_ahead(commands.iter().map(|(_, entry)| &entry[..]));
             }
             for (index, entry) in commands {
                 outcomes.push(shard.apply(index, &entry));
@@ -299,8 +288,8 @@ impl Drop for StateMachine {
 }
 
 /// The commands among some entries before anything else comes, with their indices.
-fn first_commands(entries: &[Received]) -> Vec<(u64, Bytes)> {
-    let commands = entries.iter().map_while(|(entry, _)| match &entry.payload {
+fn first_commands<'a>(entries: impl Iterator<Item = &'a Received>) -> Vec<(u64, Bytes)> {
+    let commands = entries.map_while(|(entry, _)| match &entry.payload {
         Payload::Normal(commands) => Some((entry.log_id.index, commands.entry())),
         _ => None,
     });
@@ -329,7 +318,11 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let replica = self.replica.clone();
         let shard = replica.shard.as_ref();
         let mut entries = pin!(filled(&replica, entries));
-        while let Some(next) = entries.try_next().await? {
+        let mut ready = VecDeque::new();
+        while let Some(next) = match ready.pop_front() {
+            None => entries.try_next().await?,
+            left => left,
+        } {
             let is_full = shard.is_some_and(|it| it.memory.is_full());
             // openraft would ask for a snapshot behind the backlog.
             let is_late =
@@ -341,14 +334,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 self.apply_entry(next, None).await?;
                 continue;
             }
-            let mut ready = vec![next];
-            while !is_full
-                && ready.len() < APPLIED_BESIDE_MAX
+            let most = if is_full { 1 } else { APPLIED_BESIDE_MAX };
+            ready.push_front(next);
+            while ready.len() < most
                 && let Some(Some(next)) = entries.try_next().now_or_never().transpose()?
             {
-                ready.push(next);
+                ready.push_back(next);
             }
-            self.apply_resting(ready).await?;
+            self.apply_resting(&mut ready, most).await?;
         }
         let Replica { snapshots, log, .. } = &*replica;
         if let Some(applied) = self.applied {
