@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::support::frames::frame;
 use crate::support::{Node, SnapshotMode, View};
 use bytes::Bytes;
-use raft_kv_engine::{Engine, EngineOptions, Location, StateMachineHost, StoredGroup};
+use raft_kv_engine::{Engine, EngineError, EngineOptions, Location, StateMachineHost, StoredGroup};
 use raft_kv_journal::{Journal, JournalOptions, SimulatedDisk};
 use tempfile::TempDir;
 
@@ -68,6 +68,23 @@ async fn an_engine_that_is_killed_loses_nothing_that_was_told_and_frees_its_dire
         node.engine.kill().await.unwrap();
         node.engine.close().await.unwrap();
         assert!(node.engine.submit(&frame(7, 9_000, 1, 1), 0).is_err());
+    }
+}
+
+#[tokio::test]
+async fn groups_that_are_being_made_do_not_wait_for_a_leader_behind_a_kill() {
+    for _ in 0..20 {
+        let directory = TempDir::new().unwrap();
+        let node = Node::open(in_directory(&directory));
+        let mut making = Vec::new();
+        for group in 1..=20 {
+            making.push(node.engine.create_group(group, Bytes::new()));
+            std::thread::sleep(std::time::Duration::from_micros(200));
+        }
+        node.engine.kill().await.unwrap();
+        for made in making {
+            assert!(!matches!(made.await, Err(EngineError::NoLeader(_))));
+        }
     }
 }
 

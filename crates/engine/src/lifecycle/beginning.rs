@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::future::join_all;
 use openraft::BasicNode;
@@ -146,7 +147,10 @@ pub(crate) async fn begin(
         .elect(true)
         .await
         .map_err(|error| failed(error.to_string()))?;
-    let led = timeout(LEAD_WAIT, replica.leadership.wait_to_lead()).await;
+    let led = timeout(LEAD_WAIT, replica.leadership.wait_to_lead(&replica.stop)).await;
+    if replica.stop.load(Ordering::SeqCst) {
+        return Err(EngineError::Closed);
+    }
     led.map_err(|_| EngineError::NoLeader(group.id))
 }
 

@@ -63,9 +63,9 @@ impl Leadership {
         self.changed.notify_waiters();
     }
 
-    /// Waits until this node leads.
-    pub(crate) async fn wait_to_lead(&self) {
-        self.wait_until(|| self.leading.load(Ordering::SeqCst))
+    /// Waits until this node leads, or the group ends.
+    pub(crate) async fn wait_to_lead(&self, ends: &AtomicBool) {
+        self.wait_until(|| self.leading.load(Ordering::SeqCst) || ends.load(Ordering::SeqCst))
             .await;
     }
 
