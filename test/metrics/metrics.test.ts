@@ -4,10 +4,11 @@ import { describe, expect, test } from "vitest";
 import { CallMetrics } from "../../ts/metrics/call-metrics.ts";
 import { Exposition } from "../../ts/metrics/exposition.ts";
 import { Histogram } from "../../ts/metrics/histogram.ts";
+import { takeLoopDelay } from "../../ts/metrics/loop-delay.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, openNode } from "../node/support/nodes.ts";
-import { eventually } from "../node/support/waiting.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 
 const SAMPLE = /^(raftkv_[a-z0-9_]+)(?:\{((?:[a-z_]+="(?:[^"\\\n]|\\.)*",?)*)\})? (\S+)$/;
 
@@ -166,6 +167,15 @@ describe("probes", () => {
     await node.close();
     expect(await probe("/livez")).toBeUndefined();
   });
+});
+
+test("a stall of the event loop is told though a scraper comes right behind it", async () => {
+  takeLoopDelay();
+  await sleep(50);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
+  const { max } = takeLoopDelay();
+  await sleep(50);
+  expect(Math.max(max, takeLoopDelay().max)).toBeGreaterThan(0.45);
 });
 
 async function freePort(): Promise<number> {

@@ -3,6 +3,7 @@ import { expect, it, vi } from "vitest";
 import type { NodeOptions } from "../../ts/index.ts";
 import { freeAddresses } from "./support/cluster.ts";
 import { KEYS_PER_MIB, letters, logBytesIn, MIB, open, write } from "./support/letters.ts";
+import { metricOf } from "./support/metrics.ts";
 import { Narrows } from "./support/narrows.ts";
 import { scratchDirectory } from "./support/nodes.ts";
 import { cutOff } from "./support/placement.ts";
@@ -89,8 +90,7 @@ it("has other groups wait behind little of what shards have missed, and tells ho
     (await last.kv.query("kv", 0, null, { consistency: "stale" })) === "n";
   expect(await narrows.trickle(isThere)).toBeLessThan(6 * MIB);
 
-  const lag = async () =>
-    Number(/^raftkv_replica_lag_seconds (.*)/m.exec(await last.fleet.metrics())?.[1]);
+  const lag = async () => metricOf(await last.fleet.metrics(), "replica_lag_seconds");
   await narrows.trickle(async () => (await lag()) > 10);
   expect((await last.fleet.admin.status()).problems.join()).toMatch(
     /up to \d+ s behind its leader/,

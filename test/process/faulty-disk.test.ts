@@ -7,6 +7,7 @@ import { evict } from "../../bench/disk.ts";
 import type { StatusView } from "../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { logBytesIn, MIB } from "../node/support/letters.ts";
+import { metricOf } from "../node/support/metrics.ts";
 import { eventually } from "../node/support/waiting.ts";
 import {
   acknowledgedBy,
@@ -73,8 +74,7 @@ async function restart(node: ProcessNode, policy = ONE_SHARD): Promise<void> {
 }
 
 async function keysMemoryOf(node: ProcessNode): Promise<number> {
-  const metrics = await node.call<string>("fleet.metrics");
-  return Number(/^raftkv_keys_memory_bytes (.+)/m.exec(metrics)?.[1]);
+  return metricOf(await node.call<string>("fleet.metrics"), "keys_memory_bytes");
 }
 
 function snapshotsOf({ directory }: ProcessNode): string[] {

@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { MIB } from "../support/letters.ts";
+import { metricOf } from "../support/metrics.ts";
 import { eventually } from "../support/waiting.ts";
 
 /** Of a megabyte each. */
@@ -17,7 +18,7 @@ const maps: ValuePerKey<Map<number, unknown>, number, number, null, null, unknow
 };
 
 async function keysMemoryOf({ fleet }: TestNode): Promise<number> {
-  return Number(/^raftkv_keys_memory_bytes\S* (\S+)/m.exec(await fleet.metrics())?.[1]);
+  return metricOf(await fleet.metrics(), "keys_memory_bytes");
 }
 
 it("keeps to its memory at the start of a follower that was killed while it caught up", async () => {
