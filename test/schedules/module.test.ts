@@ -78,7 +78,7 @@ it("forgets a removed schedule whose process died once the lease is over", () =>
   const { kept } = removed();
   expect(kept.begin("other")).toEqual({ run: null, wait: 1_000 });
   kept.now += 1_000;
-  expect(kept.begin("other")).toEqual({ run: null, wait: null });
+  expect(kept.begin("other")).toEqual({ run: null, wait: null, isGone: true });
   expect(kept.schedule).toBeUndefined();
 });
 

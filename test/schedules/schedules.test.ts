@@ -221,3 +221,19 @@ it("does work that is given again after its node was closed for a while", async 
   await jobs.run("tidy", OFTEN, () => runs++);
   await eventually("a run", () => runs > 0, 3_000);
 });
+
+it("asks no more for a schedule that another process has removed, until it is given again", async () => {
+  const kept = new Kept();
+  let inVain = 0;
+  const jobs = kept.open(async (_command, apply) => {
+    if (kept.schedule === undefined) inVain++;
+    return { ...apply(), wait: 5 };
+  });
+  await jobs.run("tidy", { every: 60_000 }, () => {});
+  inVain = 0;
+  await kept.open().remove("tidy");
+  await eventually("two looks", () => inVain >= 2);
+  await sleep(100);
+  expect(inVain).toBe(2);
+  await new Promise((resolve) => jobs.run("tidy", OFTEN, resolve));
+});

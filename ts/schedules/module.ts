@@ -63,6 +63,8 @@ export interface ScheduleAnswer {
   readonly run: BegunRun | null;
   /** After how many milliseconds it is to ask again for a run; `null`: never. */
   readonly wait: number | null;
+  /** It would begin a run of a schedule that is not there. Earlier releases do not say so. */
+  readonly isGone?: true;
 }
 
 /** A run that begins later than this after its time was missed, in milliseconds. */
@@ -95,7 +97,8 @@ export const scheduleModule: ValuePerKey<
     const token = command.type === "renew" ? command.token : (schedule?.token ?? 0) + 1;
     const isOwn = (command.type === "begin" || command.type === "renew") && run?.token === token;
     const answer = { run: isOwn ? run : null, wait: next === undefined ? null : waitOf(next, now) };
-    return [answer, 1, next, 1];
+    const isGone = command.type === "begin" && next === undefined;
+    return [isGone ? { ...answer, isGone } : answer, 1, next, 1];
   },
   query: (schedule) => [schedule, 1],
 };

@@ -50,12 +50,13 @@ const OVER: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYS
 /** See the head of this file. */
 export class Runner {
   work: ScheduledWork;
-  /** Resolves once it does nothing any more: it was closed, or its node was. */
+  /** Resolves once it does nothing any more: it was closed, its node was, or its schedule is gone. */
   readonly done: Promise<void>;
   private readonly ports: RunnerPorts;
   private readonly closing = new AbortController();
   private looksAgain = new AbortController();
   private nodeCloses = false;
+  private isRemoved = false;
 
   /** Begins once the runner `before` it is done: whatever is due may be run from then on. */
   constructor(ports: RunnerPorts, work: ScheduledWork, before: Runner | undefined) {
@@ -66,7 +67,7 @@ export class Runner {
 
   /** Whether it was told to begin no run any more. */
   get isClosed(): boolean {
-    return this.closing.signal.aborted || this.nodeCloses;
+    return this.closing.signal.aborted || this.nodeCloses || this.isRemoved;
   }
 
   /** Begins no run any more, tells the one that goes on to end, and resolves when it has. */
@@ -84,11 +85,15 @@ export class Runner {
 
   private async run(before: Promise<void> | undefined): Promise<void> {
     await before;
+    // A schedule may be removed only to be made anew at once: it takes two looks without a `look` between them.
+    let missedUnder: AbortSignal | null = null;
     while (!this.isClosed) {
       const { signal } = this.looksAgain;
       const answer = await this.ask();
       if (answer === undefined || this.isClosed) return;
-      if (answer.run !== null) continue;
+      this.isRemoved = answer.isGone === true && missedUnder === this.looksAgain.signal;
+      missedUnder = answer.isGone ? signal : null;
+      if (answer.run !== null || this.isRemoved) continue;
       await pause(Math.min(answer.wait ?? WAIT_MS_MAX, WAIT_MS_MAX), signal, true);
     }
   }
