@@ -1,6 +1,7 @@
 /** What the command line says of the mistakes that people make with it. */
 
 import { once } from "node:events";
+import { statSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -52,6 +53,24 @@ test("a dump that cannot be written is told of in a line", async () => {
   const { code, errors } = await run("sysdump", join(scratchDirectory(), "none", "dump.json"));
   expect(code).toBe(1);
   expect(errors).toMatch(/^raft-kv: .*dump\.json cannot be written: .*\(INVALID_ARGUMENT\)\n$/);
+});
+
+test("a dump into a file is told of as JSON, if that is asked for", async () => {
+  const { run } = await openNode();
+  const file = join(scratchDirectory(), "dump.json");
+  expect(await json(run("sysdump", file, "--json"))).toEqual({ file, bytes: statSync(file).size });
+});
+
+test("a command that fails says whether it may have been applied", async () => {
+  const { run } = await openNode();
+  const hangsUp = createServer((socket) => socket.once("data", () => socket.destroy()));
+  onTestFinished(() => void hangsUp.close());
+  await once(hangsUp.listen(0, "127.0.0.1"), "listening");
+  const errorOf = async (...more: string[]) =>
+    JSON.parse((await run("command", "none", "k", "--yes", "--json", ...more)).errors).error;
+  expect(await errorOf()).toMatchObject({ outcome: "not applied" });
+  const address = `127.0.0.1:${(hangsUp.address() as AddressInfo).port}`;
+  expect(await errorOf("--connect", address)).toMatchObject({ outcome: "unknown" });
 });
 
 test("Ctrl-C, Ctrl-D and the end of the input answer a question with no", async () => {
@@ -167,6 +186,8 @@ test("JSON that would not arrive as it was written is refused", async () => {
   const { node, run } = await openNode();
   const cases = [
     [["command", "counts", "k", '{"by":[-1e999]}', "--yes"], '{"$number":"Infinity"}'],
+    [["get", "counts", "1234567890123456789"], '{"$bigint":"1234567890123456789"}'],
+    [["get", "counts", '["9007199254740995",0.9007199254740995,9007199254740993]'], "993 would"],
     [["get", "counts", "12e45678"], "a text in quotes"],
     [["query", "counts", "k", "[".repeat(10_000) + "]".repeat(10_000)], "nested"],
   ] as const;

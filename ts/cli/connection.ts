@@ -32,11 +32,14 @@ export class CallFailed extends Error {
   readonly code: string;
   /** What can be done about it. */
   readonly action: string;
+  /** Whether a change took effect, as `RaftKVError` says it. */
+  readonly outcome: string | undefined;
 
-  constructor(code: string, message: string, action = "retry") {
+  constructor(code: string, message: string, action = "retry", outcome?: string) {
     super(message);
     this.code = code;
     this.action = action;
+    this.outcome = outcome;
   }
 }
 
@@ -84,7 +87,7 @@ export class Connection {
     const { error } = Object(answer) as { error?: Record<string, unknown> };
     const { code = "INTERNAL", message = `answered ${status}`, action = "report" } = error ?? {};
     const told = [message, this.adviceOnRefusal(code, String(message))].filter(Boolean).join("; ");
-    throw new CallFailed(String(code), told, String(action));
+    throw new CallFailed(String(code), told, String(action), error?.outcome?.toString());
   }
 
   /** What a node says is for programs; this is what it means at the command line. */

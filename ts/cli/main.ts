@@ -52,8 +52,8 @@ function find(name: string): Verb {
 function report(error: unknown, json: boolean): ExitCode {
   const message = error instanceof Error ? error.message : String(error);
   if (json && !(error instanceof UsageError)) {
-    const { code, action } = isTyped(error) ? error : { code: null, action: null };
-    errors.json({ error: { code, message, action } }, 0);
+    const { code = null, action = null, outcome } = isTyped(error) ? error : {};
+    errors.json({ error: { code, message, action, outcome } }, 0);
   } else if (isTyped(error)) errors.line(`raft-kv: ${message} (${error.code})`);
   else errors.line(`raft-kv: ${message}`);
   if (error instanceof UsageError) return EXIT.usage;

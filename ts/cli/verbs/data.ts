@@ -2,6 +2,7 @@
 import type { Json, KeysView, StoredValue } from "../../admin/types.ts";
 import { visible, visibleJson } from "../../admin/visible.ts";
 import { VALUE_NESTING_MAX } from "../../limits.ts";
+import { CallFailed } from "../connection.ts";
 import { unread } from "../ending.ts";
 import { EXIT, UsageError, type Verb } from "../verb.ts";
 
@@ -22,7 +23,20 @@ function wordAsJson(word: string): Json {
     return word;
   }
   checkSendable(json, 0);
+  checkExact(word);
   return json;
+}
+
+/** A long id would be rounded, and so name another key. */
+function checkExact(json: string): void {
+  for (const [token] of json.matchAll(/"(?:[^"\\]|\\.)*"|[-+.\deE]+/g)) {
+    const number = Number(token);
+    if (!/^-?\d+$/.test(token) || String(number) === token) continue;
+    if (Number.isFinite(number) && BigInt(number) === BigInt(token)) continue;
+    throw new UsageError(
+      `${token} would be rounded: write {"$bigint":"${token}"}, or a text in quotes, as '"${token}"'`,
+    );
+  }
 }
 
 /** `JSON.stringify` makes `null` of a number that is too large, and has the stack for its limit. */
@@ -46,6 +60,13 @@ function callOf(words: readonly (string | undefined)[]): Readonly<Record<string,
   const [keyspace, key, argument] = words;
   const call = { keyspace: keyspace as string, key: wordAsJson(key as string) };
   return argument === undefined ? call : { ...call, argument: wordAsJson(argument) };
+}
+
+/** A node that gave no answer may have got the command. */
+function withOutcome(error: unknown): never {
+  if (!(error instanceof CallFailed) || error.code !== "NO_ANSWER") throw error;
+  const message = `${error.message}. The command may have been applied`;
+  throw new CallFailed(error.code, message, error.action, "unknown");
 }
 
 export const get: Verb = {
@@ -87,7 +108,7 @@ export const command: Verb = {
     const [keyspace, key] = given;
     const call = callOf(given);
     await confirm(`Run the command on ${key} of ${keyspace}?`);
-    screen.json(await server.call<Json>("command", call));
+    screen.json(await server.call<Json>("command", call).catch(withOutcome));
     return EXIT.good;
   },
 };

@@ -13,7 +13,7 @@ export const sysdump: Verb = {
   details:
     "States, settings, statistics and the last log lines of all nodes that answer. It has the\n" +
     "names of nodes and keyspaces, and no keys, values, tokens or private keys.",
-  async run({ server, screen, given: [file] }) {
+  async run({ server, screen, json, given: [file] }) {
     const dump = await server.call<Json>("sysdump");
     if (file === undefined) {
       screen.json(dump);
@@ -26,7 +26,9 @@ export const sysdump: Verb = {
       const message = `${file} cannot be written: ${(error as Error).message}`;
       throw new CallFailed("INVALID_ARGUMENT", message, "fix");
     }
-    screen.line(`${file}: ${bytes(Buffer.byteLength(text))}`);
+    const length = Buffer.byteLength(text);
+    if (json) screen.json({ file, bytes: length });
+    else screen.line(`${file}: ${bytes(length)}`);
     return EXIT.good;
   },
 };
