@@ -219,5 +219,8 @@ describe("the stream", () => {
       now.nodes.some(({ name, health }) => name === lost && health === "unreachable"),
     );
     expect(after.view.nodes.find(({ name }) => name === lost)?.zone).toBe("abc"[holder]);
+    await look(address, ({ groups }) =>
+      groups.some(({ name, state }) => name === "single_0" && state === "no leader"),
+    );
   });
 });

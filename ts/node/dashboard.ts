@@ -165,7 +165,10 @@ function stateOf(
   memberships: Memberships,
   elsewhere: ReadonlyMap<number, number>,
 ): Omit<NodeState, keyof Readiness> {
-  const groups = all.map((group) => groupOf(core, group, memberships.get(group.id), elsewhere));
+  const reached = new Set(reachedNodes(core));
+  const groups = all.map((group) =>
+    groupOf(core, group, memberships.get(group.id), elsewhere, reached),
+  );
   const shown = [...groups].sort((a, b) => rank(a) - rank(b) || ORDER.compare(a.name, b.name));
   const leaders = new Map(groups.map(({ name, leader }) => [name, leader]));
   const known = [...(keyspaces.directory?.keyspaces.values() ?? [])].sort(byName);
@@ -228,11 +231,14 @@ function groupOf(
   group: FleetGroup,
   membership: Membership | undefined,
   elsewhere: ReadonlyMap<number, number>,
+  reached: ReadonlySet<number>,
 ): GroupOfView {
   const { id, name } = group;
   const replica = core.host.replica(id);
   const leader = (replica === undefined ? elsewhere.get(id) : replica.leader) ?? 0;
   const isHere = isPartOf(group, core.nodeId);
+  const voters = membership?.voters ?? group.members;
+  const lacksMajority = 2 * voters.filter((node) => reached.has(node)).length <= voters.length;
   const names = (nodes: readonly number[] = []) => nodes.map((node) => core.nameOf(node));
   return {
     name,
@@ -240,7 +246,7 @@ function groupOf(
     members: names(membership?.voters),
     joining: names(membership?.joining),
     leaving: names(membership?.leaving),
-    state: groupState(group, isHere && leader === 0),
+    state: groupState(group, leader === 0 && (isHere || lacksMajority)),
   };
 }
 
