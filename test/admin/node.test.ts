@@ -178,6 +178,7 @@ describe("wrong calls", () => {
     const name = await fleet.nodeName();
     // The last node has nobody to give its groups to, and every group dies with it.
     await expectCode(() => admin.drain(name), "INVALID_ARGUMENT");
+    await expectCode(() => admin.drain(name, { undo: "false" as never }), "INVALID_OPTION");
     const { safe, reasons } = await admin.safeToStop(name);
     expect(safe).toBe(false);
     expect(reasons[0]?.reason).toContain("only replica");

@@ -9,7 +9,7 @@ import type { BackupOptions, BackupView, RestoreOptions, RestoreView } from "../
 import { refuse, turnDue } from "../client/event-loop.ts";
 import { RaftKVError } from "../errors.ts";
 import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../limits.ts";
-import { checkOptions } from "../option-values.ts";
+import { checkOptions, invalidOption } from "../option-values.ts";
 import type { ScheduleStanding } from "../schedules/standing.ts";
 import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./backup/options.ts";
 import { ClusterSource } from "./backup/source.ts";
@@ -121,6 +121,9 @@ export class AdminFunctions {
    */
   async drain(node: string, options: DrainOptions = {}): Promise<DrainView> {
     checkOptions("option of drain", options, ["wait", "undo", "follow"]);
+    for (const [name, flag] of Object.entries(options)) {
+      if (typeof (flag ?? false) !== "boolean") throw invalidOption(name, flag, "true or false");
+    }
     return drain(await this.ports(), text("node", node), options);
   }
 
