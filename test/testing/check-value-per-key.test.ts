@@ -411,3 +411,27 @@ describe("the report", () => {
     await expectCode(async () => check(pure, { commands, keys: [{}] })(), "INVALID_KEY");
   });
 });
+
+it("has lives end as a shard does, behind the alarms that come before", () => {
+  const seen = new Set<unknown>();
+  const module: ValuePerKey = {
+    command(previous, _size, _key, _argument, context) {
+      seen.add(previous);
+      context.endsAt = context.now + 500;
+      context.alarms = { before: context.now + 100, behind: context.now + 500 };
+      return [0, 1, "value", 1];
+    },
+    query: (_value, _size, _key, _argument, { now, endsAt = 0 }) => [!seen.add(now < endsAt), 1],
+    alarm: (value, _size, _key, name) => [!seen.add(name), 1, value, 1],
+  };
+  const onValueExpired = (value: unknown) => expect.fail(`${value} ended`);
+  expectProblem(problemsOf(module, { hook: { onValueExpired } }), "hook", "value ended");
+  expect(seen).toEqual(new Set([undefined, true, "before"]));
+});
+
+it("lets a hook that is called until it is done return promises for changes", () => {
+  const module = moduleOf(() => [0, 1, 1, 1]);
+  const hook = { untilDone: true, onCommandCommitted: async () => {} };
+  expect(problemsOf(module, { hook })).toEqual([]);
+  expectProblem(problemsOf(module, { hook: { ...hook, onQueryAnswered: async () => {} } }), "hook");
+});

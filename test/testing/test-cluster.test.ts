@@ -3,6 +3,7 @@
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { createNode } from "../../ts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
@@ -252,4 +253,25 @@ it("gives up a look that never ends, and refuses one that is no function", async
     () => cluster.waitFor("an answer", () => new Promise(() => undefined)),
     "TIMEOUT",
   );
+});
+
+it("keeps nodes apart that are restarted together, until the cut is healed", async () => {
+  await using cluster = await createTestCluster();
+  await cluster.settled();
+  cluster.partition(...cluster.nodes.map((node) => [node]));
+  const two = cluster.nodes.slice(1);
+  await Promise.all(two.map((node) => cluster.kill(node)));
+  const restarts = two.map((node) => cluster.restart(node));
+  expect(await Promise.race([...restarts, sleep(3_000, "apart")])).toBe("apart");
+  cluster.heal();
+  await Promise.all(restarts);
+});
+
+it("adds a node once the first ones are gone, and none with a zone that is wrong", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const [first] = cluster.nodes as [TestNode];
+  await cluster.addNode();
+  await first.fleet.deactivate();
+  await expectCode(() => cluster.addNode(""), "INVALID_ZONE");
+  expect(await cluster.addNode()).toMatchObject({ index: 2, running: true });
 });

@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { MovedShard, ShardInformation } from "../../admin/types.ts";
 import { RaftKVError } from "../../errors.ts";
+import { checkZone } from "../../options/checks.ts";
 import { TestClock } from "./clock.ts";
 import { Cuts } from "./cuts.ts";
 import { ClusterNode, noNode, type TestNode } from "./node.ts";
@@ -13,7 +14,7 @@ import { type Look, limited, waitUntil } from "./waiting.ts";
 
 /** How often other ports are tried when somebody else took one. */
 const PORTS_TRIES = 4;
-/** Nodes whose addresses are the seeds of all. */
+/** Nodes whose addresses are the seeds of the first ones. */
 const SEEDS_MAX = 3;
 
 /** A cluster of real nodes in this process: real sockets on loopback, real logs in scratch folders. */
@@ -23,7 +24,6 @@ export class TestCluster implements AsyncDisposable {
   private readonly folder: string;
   private readonly cuts = new Cuts();
   private readonly clock = new TestClock();
-  private seeds: readonly string[] = [];
   private closing: Promise<void> | undefined;
 
   /** @internal made by `createTestCluster` */
@@ -56,8 +56,7 @@ export class TestCluster implements AsyncDisposable {
   async open(): Promise<void> {
     const { nodes, start } = this.settings;
     const addresses = await freeAddresses(nodes);
-    this.seeds = addresses.slice(0, SEEDS_MAX);
-    for (const address of addresses) this.add(address, undefined);
+    for (const address of addresses) this.add(address, addresses.slice(0, SEEDS_MAX));
     await Promise.all(this.members.map((node) => node.start()));
     await Promise.all(this.members.map(async (node) => start(node)));
   }
@@ -84,8 +83,10 @@ export class TestCluster implements AsyncDisposable {
   /** Adds a node to the cluster, and starts it. @param zone - default: as `zones` goes on */
   async addNode(zone?: string): Promise<TestNode> {
     this.checkOpen();
+    if (zone != null) checkZone(zone);
     const [address] = (await freeAddresses(1)) as [string];
-    const node = this.add(address, zone);
+    const seeds = this.members.map((member) => member.address);
+    const node = this.add(address, seeds, zone);
     await this.launch(node);
     return node;
   }
@@ -211,14 +212,14 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
-  private add(listen: string, zone: string | undefined): ClusterNode {
+  private add(listen: string, seeds: readonly string[], zone?: string): ClusterNode {
     const index = this.members.length;
     const { zones, options } = this.settings;
     const inTurn = zones.length === 0 ? `zone-${index + 1}` : zones[index % zones.length];
     const dataDir = join(this.folder, `node-${index}`);
     // What is left out would come from the environment, whose addresses are those of one process.
     const admin = options.admin ?? (process.env.RAFT_KV_ADMIN_LISTEN ? { port: 0 } : undefined);
-    const own = { ...options, admin, dataDir, listen, advertise: listen, seeds: this.seeds };
+    const own = { ...options, admin, dataDir, listen, advertise: listen, seeds };
     const node = new ClusterNode(index, zone ?? (inTurn as string), own, this.clock);
     this.members.push(node);
     return node;

@@ -25,7 +25,7 @@ export class Cuts {
     this.unreached.clear();
   }
 
-  /** Has all nodes hold to the cuts; one that is not running is kept away by the others. */
+  /** Has all nodes hold to the cuts, also those that start later. */
   apply(nodes: readonly ClusterNode[]): void {
     const ids = (which: (other: ClusterNode) => boolean) =>
       nodes.filter((other) => other.id !== 0 && which(other)).map(({ id }) => id);

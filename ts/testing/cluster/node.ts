@@ -22,6 +22,13 @@ export interface TestNode extends RaftKVNode {
   readonly running: boolean;
 }
 
+/** A node's last engine, and the cuts that each one holds to while it listens. */
+interface Opened {
+  engine?: TestableEngine;
+  listening?: TestableEngine;
+  cuts: Parameters<TestableEngine["cutOff"]>;
+}
+
 /** See the head of this file. */
 export class ClusterNode extends Node implements TestNode {
   readonly index: number;
@@ -30,7 +37,7 @@ export class ClusterNode extends Node implements TestNode {
   /** Its number in the cluster, 0 before its first start. */
   id = 0;
   private readonly node: NodeLifecycle;
-  private readonly opened: { engine: TestableEngine | undefined };
+  private readonly opened: Opened;
 
   constructor(
     index: number,
@@ -38,11 +45,18 @@ export class ClusterNode extends Node implements TestNode {
     options: NodeOptions & { readonly dataDir: string },
     clock: TestClock,
   ) {
-    const opened: { engine: TestableEngine | undefined } = { engine: undefined };
+    const opened: Opened = { cuts: [[], []] };
     const node = new NodeLifecycle(options, async (settings, onEvents) => {
       const engine = await openEngine(settings, (events, more) => {
         onEvents(clock.restamp(events), more);
       });
+      const listen = engine.listen.bind(engine);
+      engine.listen = async (where) => {
+        const address = await listen(where);
+        engine.cutOff(...opened.cuts);
+        opened.listening = engine;
+        return address;
+      };
       opened.engine = clock.follow(engine);
       return opened.engine;
     });
@@ -86,7 +100,12 @@ export class ClusterNode extends Node implements TestNode {
 
   /** Makes no streams to the nodes `to`, and takes none from the nodes `from`. */
   cutOff(to: readonly number[], from: readonly number[]): void {
-    if (this.running) this.opened.engine?.cutOff(to, from);
+    this.opened.cuts = [to, from];
+    try {
+      this.opened.listening?.cutOff(to, from);
+    } catch (error) {
+      if (!(error instanceof RaftKVError && error.code === "CLOSED")) throw error;
+    }
   }
 }
 

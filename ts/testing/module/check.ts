@@ -9,7 +9,7 @@ import { ReplicaContext } from "../../machine/context.ts";
 import { Refusal } from "../../machine/machine.ts";
 import { checkModule } from "../../options/checks.ts";
 import { type Alarm, type Alarms, without } from "../../shard/alarms.ts";
-import { answerQuery } from "../../shard/answer.ts";
+import { answerMortalQuery, QUERY_CONTEXT } from "../../shard/answer.ts";
 import { CommandRunner, ringingOf } from "../../shard/command.ts";
 import { describeKey, describeThrown, ignoreRejection } from "../../shard/describe.ts";
 import { DeterminismCheck } from "../../shard/determinism.ts";
@@ -34,6 +34,10 @@ interface Entry {
   ends: number;
   alarms: Alarms | null;
 }
+
+const NO_VALUE = { value: undefined, size: 0, ends: 0, alarms: null } as const;
+
+const endOf = ({ ends }: Entry) => ends || Number.POSITIVE_INFINITY;
 
 /** What a step is about. */
 type Step = Pick<ModuleProblem, "key" | "argument">;
@@ -100,25 +104,36 @@ class ModuleCheck {
         this.command(key, argument);
         for (const query of asked) this.query(key, query);
       }
-      this.ring(this.context.now);
+      const { now } = this.context;
+      for (const entry of this.entries.values()) this.ring(entry, now);
     }
-    this.ring(Number.POSITIVE_INFINITY);
+    for (const entry of this.entries.values()) {
+      this.ring(entry, Number.POSITIVE_INFINITY);
+      if (entry.ends !== 0) this.expire(entry);
+    }
     return this.findings;
   }
 
   /** Has the alarms come that are due by a time. Those that they set are for the next call. */
-  private ring(until: number): void {
-    for (const entry of this.entries.values()) {
-      for (const alarm of entry.alarms ?? []) {
-        if (alarm.at <= until && entry.alarms?.includes(alarm)) this.alarm(entry, alarm);
-      }
+  private ring(entry: Entry, until: number): void {
+    for (const alarm of entry.alarms ?? []) {
+      const isDue = alarm.at <= until && alarm.at < endOf(entry);
+      if (isDue && entry.alarms?.includes(alarm)) this.alarm(entry, alarm);
     }
+  }
+
+  private expire(entry: Entry): void {
+    const { key, value, size } = entry;
+    const { hook } = this.examples;
+    const tell = () => hook?.onValueExpired?.(value, size, key);
+    this.hook({ key, argument: undefined }, undefined, tell, hook?.untilDone);
+    Object.assign(entry, NO_VALUE);
   }
 
   private alarm(entry: Entry, alarm: Alarm): void {
     const { key, value, size, alarms } = entry;
     const { hook } = this.examples;
-    this.enter(alarm.at);
+    this.enter(Math.max(alarm.at, this.nextTime));
     entry.alarms = alarms && without(alarms, alarm);
     const step = { key: copyValue(key), argument: alarm.name };
     this.change("alarm", step, entry, alarm.name, (next, nextSize) =>
@@ -133,8 +148,10 @@ class ModuleCheck {
     const argument = copied.copy;
     const { hook } = this.examples;
     const entry = this.entryOf(key);
+    if (endOf(entry) <= this.nextTime) this.ring(entry, this.nextTime);
+    if (endOf(entry) <= this.nextTime) this.expire(entry);
     const { value, size } = entry;
-    this.enter();
+    this.enter(this.nextTime);
     this.change("command", step, entry, argument, (next, nextSize) =>
       hook?.onCommandCommitted?.(value, size, entry.key, argument, this.runner.ret, next, nextSize),
     );
@@ -182,7 +199,7 @@ class ModuleCheck {
     for (const fault of [...unfaithfulParts("ret", ret), ...faults]) {
       this.unclonable("command", step, fault);
     }
-    this.hook(step, next, () => tell(next, nextSize));
+    this.hook(step, next, () => tell(next, nextSize), this.examples.hook?.untilDone);
     entry.value = faults.length === 0 ? next : withoutFaults(next);
     entry.size = entry.value === undefined ? 0 : nextSize;
     entry.ends = entry.value === undefined ? 0 : runner.ends;
@@ -197,7 +214,8 @@ class ModuleCheck {
     const { findings } = this;
     const before = comparableText(entry.value);
     const copy = { ...entry, key: copyValue(entry.key), value: copyValue(entry.value) };
-    this.enter();
+    // Values that live for less than a step are asked too.
+    this.enter(Math.min(this.nextTime, endOf(entry) - 1));
     const first = this.answer(entry, copyValue(given), step);
     const changed = comparableText(entry.value) !== before;
     this.checkKey("query", step, entry);
@@ -226,19 +244,27 @@ class ModuleCheck {
       this.hook(step, value, () => hook?.onQueryAnswered?.(value, size, key, arg, ret));
     };
     const observer = { answered, committed: ignore, hookFailed: ignore, changed: ignore };
-    const ret = answerQuery(KEYSPACE, this.module, counter, entry, argument, observer);
+    const ret = answerMortalQuery(
+      KEYSPACE,
+      this.module,
+      counter,
+      entry,
+      argument,
+      observer,
+      QUERY_CONTEXT,
+    );
     if (ret instanceof Refusal) return [`refused: ${ret.message}`, 0, ret];
     return [comparableText(ret), counter.load, null];
   }
 
-  private hook(step: Step, value: unknown, call: () => unknown): void {
+  private hook(step: Step, value: unknown, call: () => unknown, isAwaited = false): void {
     const name = `the hook, on key ${describeKey(step.key)},`;
     const add = (what: string) =>
       this.findings.add({ kind: "hook", where: "hook", ...step, message: `${name} ${what}` });
     const before = comparableText(value);
     try {
       const given = call();
-      if (isPromise(given))
+      if (isPromise(given) && !isAwaited)
         add("returned a promise: nobody waits for it, and a rejection is only a warning");
       ignoreRejection(given);
     } catch (thrown) {
@@ -259,11 +285,14 @@ class ModuleCheck {
     }
   }
 
-  /** The next entry of the log: later, and with other numbers. */
-  private enter(least = 0): void {
+  private get nextTime(): number {
+    return START_MS + (this.context.index + 1) * STEP_MS;
+  }
+
+  /** The next entry of the log, with other numbers. */
+  private enter(now: number): void {
     const { context, examples } = this;
     const index = context.index + 1;
-    const now = Math.max(least, START_MS + index * STEP_MS);
     context.enter(index, now, examples.seed, index);
     this.module.begin();
   }
@@ -278,7 +307,7 @@ class ModuleCheck {
     const identity = keyIdentity(key as Key);
     let entry = this.entries.get(identity);
     if (entry === undefined) {
-      entry = { key: copyValue(key), value: undefined, size: 0, ends: 0, alarms: null };
+      entry = { key: copyValue(key), ...NO_VALUE };
       this.entries.set(identity, entry);
     }
     return entry;
