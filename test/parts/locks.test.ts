@@ -141,3 +141,23 @@ it("are waited for no longer than a lease where queries are answered and command
   await lock.release();
   await expect(waiting).rejects.toMatchObject({ code: "OVERLOADED" });
 });
+
+it("are not held for calls that have given up, where answers take more than half the lease", async () => {
+  const { kv } = await openNode();
+  const [slow, others] = [
+    await openPart("locks", lockModule, { kv }),
+    await openLocks("locks", { kv }),
+  ];
+  const command = slow.command.bind(slow);
+  const late = Object.create(slow, {
+    command: {
+      value: (...given: Parameters<typeof command>) => command(...given).finally(() => sleep(260)),
+    },
+    delayClose: { value: slow.delayClose.bind(slow) },
+  });
+  const locks = new Locks(late, 500);
+  await expect(locks.acquire("till", { wait: 100 })).rejects.toMatchObject({ code: "TIMEOUT" });
+  await others.run("till", () => {}, { wait: 5_000 });
+  await expect(locks.tryAcquire("till")).rejects.toThrow("half the lease");
+  await others.run("till", () => {}, { wait: 5_000 });
+});

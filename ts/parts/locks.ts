@@ -1,6 +1,6 @@
 /** Locks that one process of the cluster has at a time. */
 import { randomUUID } from "node:crypto";
-import type { Keyspace } from "../index.ts";
+import { type Keyspace, RaftKVError } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid } from "./given.ts";
 import { isPassing, Lock } from "./lock.ts";
 import { type Ask, type LockAnswer, type LockCommand, lockModule } from "./lock-module.ts";
@@ -26,6 +26,8 @@ const LEASE_MS_MIN = 500;
 const WAIT_MS_MAX = 2 ** 31 - 1;
 /** How long to wait after a command that failed. */
 const RETRY_MS = 100;
+/** Answers that take more than half the lease, after which `tryAcquire` fails. */
+const LATE_ANSWERS_MAX = 5;
 
 /** See the head of this file. Made by `openLocks`. */
 export class Locks {
@@ -66,7 +68,7 @@ export class Locks {
     let done: (() => void) | undefined;
     try {
       done = this.keyspace.delayClose();
-      const answer = await this.ask(key, id, "none");
+      const answer = await this.ask(key, id, "none", (late) => late === LATE_ANSWERS_MAX);
       done();
       return typeof answer === "number" ? null : answer;
     } catch (error) {
@@ -113,7 +115,7 @@ export class Locks {
     line.push(waiter);
     let leaving: Promise<void> | undefined;
     try {
-      let answer = await this.ask(key, waiter.id, "last");
+      let answer = await this.ask(key, waiter.id, "last", () => waiter.isOver);
       while (typeof answer === "number" && !waiter.isOver) {
         answer = await this.askInTurn(key, waiter, answer);
       }
@@ -149,7 +151,7 @@ export class Locks {
         // Of all that wait here only the first looks; it is woken when others have gone.
         if (line[0] !== waiter) await waiter.pause();
         else if (wait > 0 || failingSince !== undefined) await waiter.pause(turn);
-        if (!waiter.isOver) return await this.ask(key, waiter.id, "next");
+        if (!waiter.isOver) return await this.ask(key, waiter.id, "next", () => waiter.isOver);
       } catch (error) {
         failingSince ??= performance.now();
         if (!isPassing(error) || performance.now() - failingSince > this.lease) {
@@ -162,15 +164,25 @@ export class Locks {
     return 0;
   }
 
-  /** Gives the lock, or after how many milliseconds to look for it. */
-  private async ask(key: string, id: string, place: Ask["place"]): Promise<Lock | number> {
+  /** Gives the lock, or after how many milliseconds to look for it. `givesUp`: after so many answers that came too late. */
+  private async ask(
+    key: string,
+    id: string,
+    place: Ask["place"],
+    givesUp: (late: number) => boolean,
+    late = 0,
+  ): Promise<Lock | number> {
     const { keyspace, lease, process } = this;
     const askedAt = performance.now();
     const ask = { type: "ask", id, process, lease, place } as const;
     const { token, wait } = await keyspace.command(key, ask);
     if (token === null) return wait;
     // By an answer that took so long the lock is about to be lost: the next one gives it anew.
-    if (performance.now() - askedAt > lease / 2) return this.ask(key, id, place);
+    if (performance.now() - askedAt > lease / 2) {
+      if (!givesUp(late + 1)) return this.ask(key, id, place, givesUp, late + 1);
+      if (place === "none") throw tooLate(lease);
+      return 0;
+    }
     return new Lock({
       ...{ key, token, lease, askedAt },
       renew: async () => (await keyspace.command(key, { type: "renew", id, lease })).token !== null,
@@ -203,6 +215,11 @@ export async function openLocks(name: string, options: LocksOptions = {}): Promi
   const { lease = LEASE_MS_DEFAULT } = options;
   checkLease(lease, LEASE_MS_MIN);
   return new Locks(await openPart(name, lockModule, options, ["lease"]), lease);
+}
+
+function tooLate(lease: number): RaftKVError {
+  const message = `answers take more than half the lease of ${lease} ms: give locks a longer one`;
+  return new RaftKVError("TIMEOUT", message, { outcome: "not applied" });
 }
 
 function beforeRetry(): Promise<void> {
