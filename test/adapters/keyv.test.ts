@@ -127,3 +127,9 @@ it("clears keys without a prefix where there is no namespace either", async () =
   await keyv.clear();
   expect(await keyv.get("lamp")).toBeUndefined();
 });
+
+it("goes through the keys of keyv 6 though one is a number", async () => {
+  const keyv = new Keyv6({ store: await openKeyvStore("numbers", { kv }) });
+  await keyv.set(5 as never, "five");
+  expect((await keyv.iterator().next()).value).toEqual([5, "five"]);
+});

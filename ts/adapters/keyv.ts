@@ -3,8 +3,8 @@
  *
  *     const cache = new Keyv({ store: await openKeyvStore("cache") });
  *
- * `setMany` and `deleteMany` are left to keyv: it calls `set` and `delete` for all keys at once, and says of
- * each whether it worked.
+ * `setMany` and `deleteMany` are left to keyv. If the store had them, keyv 5 would pass its hooks by, and keyv 6 would name
+ * keys without their namespace.
  */
 import { EventEmitter } from "node:events";
 import { checkTime, TIME_MS_MAX } from "../parts/given.ts";

@@ -62,9 +62,9 @@ export class Values {
     while (!(await removed.next()).done);
   }
 
-  /** All keys that begin so. */
+  /** All keys that begin so; keyv 6 lets numbers through. */
   async *keys(start: string): AsyncGenerator<string, void, undefined> {
-    for await (const key of this.keyspace.keys()) if (key.startsWith(start)) yield key;
+    for await (const key of this.keyspace.keys()) if (String(key).startsWith(start)) yield key;
   }
 
   /** The same with their values. */
