@@ -20,11 +20,11 @@ const policy = { maxShards: 64, maxKeysPerShard: 10_000 };
 const keyspace = await node.kv.openKeyspace("sessions", sessionModule, null, policy);
 sessions = doubleSessions(mapSessions(map), raftSessions(keyspace));
 await sessions.set("s7", { user: "user-7", seen: 2 });
-await sessions.delete("s8");
 console.log("2. written to both, read from the Map:", (await sessions.get("s7"))?.seen);
 
+const logout = sessions.delete("s0");
 const copying = copySessions(map, keyspace);
-await sessions.delete("s500");
+await Promise.all([logout, sessions.delete("s500")]);
 await sessions.set("s1000", { user: "new", seen: 2 });
 console.log("3. copied:", await copying);
 
@@ -32,5 +32,5 @@ sessions = raftSessions(keyspace);
 let keys = 0;
 for await (const _id of keyspace.keys()) keys += 1;
 console.log("4. read from raft-kv:", await sessions.get("s7"), `${keys} sessions`);
-console.log("   deleted ones stay deleted:", await sessions.get("s8"), await sessions.get("s500"));
+console.log("   deleted ones stay deleted:", await sessions.get("s0"), await sessions.get("s500"));
 await node.close();

@@ -50,26 +50,23 @@ export function doubleSessions(from, to) {
   return {
     get: (id) => from.get(id),
     async set(id, session) {
-      await to.set(id, session);
-      await from.set(id, session);
+      await Promise.all([to.set(id, session), from.set(id, session)]);
     },
     async delete(id) {
-      await to.delete(id);
-      await from.delete(id);
+      await Promise.all([to.delete(id), from.delete(id)]);
     },
   };
 }
 
 /**
- * Copies what is there from before; returns how many were. A session that was deleted after this
- * began must be deleted in the Map last (as `doubleSessions` does), so it is looked at once more.
+ * Copies what is there from before; returns how many were. Commands on a key keep the order of their calls, and
+ * `doubleSessions` changes the Map as it calls one: so a session is either not found here, or copied before it is deleted.
  * @param {Map<string, Session>} map @param {SessionKeyspace} keyspace
  */
 export async function copySessions(map, keyspace) {
   let copied = 0;
-  for (const [id, session] of [...map]) {
+  for (const [id, session] of map) {
     if (await keyspace.command(id, { copy: session })) copied += 1;
-    if (!map.has(id)) await keyspace.command(id, "delete");
   }
   return copied;
 }
