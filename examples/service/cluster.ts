@@ -17,7 +17,10 @@ const children = PORTS.split(",").map((port, at) => {
     ...(at === 0 && { RAFT_KV_ADMIN_LISTEN: ADMIN_PORT }),
   };
   const child = spawn(process.execPath, ["service.ts"], { stdio: "inherit", env });
-  child.once("exit", () => console.log(`process ${child.pid} has ended`));
+  child.once("exit", (code) => {
+    console.log(`process ${child.pid} has ended`);
+    if (code) process.exitCode = code;
+  });
   return child;
 });
 

@@ -34,9 +34,12 @@ const BODY_LENGTH_MAX = 100_000;
 /** Listens from now on. Until there are areas it tells an orchestrator to wait, and everybody else. */
 export async function listen(areas: readonly Area[], host: string, port: number): Promise<Server> {
   const server = createServer(async (request, response) => {
+    if (!server.listening) response.setHeader("connection", "close");
     try {
       send(response, await answer(areas, request, response));
     } catch (error) {
+      // What is left of its body would stand before the next request.
+      if (!request.complete) response.setHeader("connection", "close");
       response.statusCode = statusOf(error);
       if (response.statusCode === 500) console.error(error);
       send(response, { error: response.statusCode === 500 ? "failed" : (error as Error).message });

@@ -4,6 +4,8 @@ import * as areas from "./areas.ts";
 import { type Area, listen } from "./http.ts";
 
 const { HOST = "127.0.0.1", PORT = "3000", ZONE = "zone-1" } = process.env;
+/** How long a process that ends waits for clients that keep their connection. */
+const CLIENTS_WAIT_MS = 5_000;
 
 const opened: Area[] = [];
 const server = await listen(opened, HOST, Number(PORT));
@@ -25,6 +27,7 @@ try {
 async function end(): Promise<void> {
   if (isEnding) return;
   isEnding = true;
+  setTimeout(() => server.closeAllConnections(), CLIENTS_WAIT_MS).unref();
   await new Promise((resolve) => server.close(resolve));
   await Promise.all(opened.map((area) => area.close?.()));
   await RaftFleet.close();

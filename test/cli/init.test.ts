@@ -1,5 +1,8 @@
 /** `raft-kv init`: what it writes runs as it stands, on one process and on three of which one dies. */
+
+import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { createConnection } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFailed, test } from "vitest";
@@ -93,6 +96,10 @@ test("a container answers by all that was chosen, and ends in order", async () =
   expect((await ask("POST", `${base}/session`, {})).status).toBe(400);
   expect((await ask("GET", `${base}/nothing`)).status).toBe(404);
   expect((await ask("GET", `${base}/counts/%ff`)).status).toBe(400);
+  const long = await ask("POST", `${base}/mails`, { to: "x".repeat(300_000) });
+  expect([long.status, long.headers.get("connection")]).toEqual([400, "close"]);
+  // As a browser has one in advance.
+  await once(createConnection(Number(port), "127.0.0.1").resume(), "connect");
   const limited = await eventually("a limit", async () => {
     const answer = await ask("GET", `${base}/counts/home`);
     return answer.status === 429 && answer;
@@ -137,6 +144,17 @@ test("three processes go on when one is killed", async () => {
   expect((await ask("POST", `${first.base}/counts/home`)).json).toEqual({ count: count + 1 });
   running.process.kill("SIGTERM");
   expect((await running.ended).code).toBe(0);
+});
+
+test("three processes that cannot start end with a failure", async () => {
+  const environment = { PORTS: "none,none,none" };
+  const running = startCommand(
+    process.execPath,
+    [`cluster.${ending}`],
+    environment,
+    await makeService(),
+  );
+  expect((await running.ended).code).toBe(1);
 });
 
 describe("what is written", () => {
