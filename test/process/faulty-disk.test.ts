@@ -83,16 +83,19 @@ function snapshotsOf({ directory }: ProcessNode): string[] {
 }
 
 describe.runIf(process.platform === "linux")("a node", () => {
-  it("that cannot read its log at a start loses nothing of it", async () => {
-    const [node] = await counting(FaultyNode, 1);
-    const report = await count(node, KEYS);
-    await node.kill();
-    node.suffer("unreadable", "/log/db");
-    await expect(node.activate()).rejects.toMatchObject({ code: "STORAGE_FAILED" });
-    node.mend("unreadable");
-    await restart(node);
-    await expectAll(node, report);
-  });
+  it.each(["/log/db", "/acknowledged"])(
+    "that cannot read %s at a start loses nothing",
+    async (file) => {
+      const [node] = await counting(FaultyNode, 1);
+      const report = await count(node, KEYS);
+      await node.kill();
+      node.suffer("unreadable", file);
+      await expect(node.activate()).rejects.toMatchObject({ code: "STORAGE_FAILED" });
+      node.mend("unreadable");
+      await restart(node);
+      await expectAll(node, report);
+    },
+  );
 
   it("that is alone serves again once its snapshot can be read again", async () => {
     const [node] = await counting(FaultyNode, 1);

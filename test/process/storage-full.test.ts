@@ -139,6 +139,11 @@ describe.skipIf(process.platform !== "linux")("storage that refuses", () => {
     });
   }
 
+  it.skipIf(!mayMount)("does not give its last room to the reserve", async () => {
+    const end = await inSmallDisk(128, "room-for-reserve.mjs");
+    expect([end.code, end.errors]).toEqual([0, ""]);
+  });
+
   it.skipIf(!mayMount)("three nodes go on once their disk has space again", async () => {
     const end = await inSmallDisk(160, "fill-up-together.mjs", ...(await freeAddresses(3)));
     expect([end.code, end.errors]).toEqual([0, ""]);

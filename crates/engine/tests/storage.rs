@@ -79,7 +79,7 @@ async fn groups_that_are_being_made_do_not_wait_for_a_leader_behind_a_kill() {
         let mut making = Vec::new();
         for group in 1..=20 {
             making.push(node.engine.create_group(group, Bytes::new()));
-            std::thread::sleep(std::time::Duration::from_micros(200));
+            tokio::time::sleep(std::time::Duration::ZERO).await;
         }
         node.engine.kill().await.unwrap();
         for made in making {

@@ -30,6 +30,17 @@ impl SnapshotName {
         format!("{}-{}.snapshot", self.group, self.number)
     }
 
+    /// Whether a file is a snapshot's, finished or not, or that of its index.
+    pub(crate) fn is_file_of_any(file: &str) -> bool {
+        let is_number = |text: &str| text.parse::<u64>().is_ok();
+        let (name, kind) = file.split_once('.').unwrap_or_default();
+        let (group, number) = name.split_once('-').unwrap_or_default();
+        let is_unfinished = kind.starts_with("snapshot.") && kind.ends_with(".writing");
+        is_number(group)
+            && is_number(number)
+            && (is_unfinished || matches!(kind, "snapshot" | "index"))
+    }
+
     /// How its file begins.
     pub(crate) fn header(self) -> [u8; SNAPSHOT_HEADER_BYTES] {
         let mut header = [0; SNAPSHOT_HEADER_BYTES];

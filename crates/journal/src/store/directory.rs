@@ -78,6 +78,12 @@ pub(crate) fn open_directory(
 ) -> Result<(DirectoryLock, DirectoryStore), JournalError> {
     let failed = |error: io::Error| JournalError::io("making a folder", &error);
     private::make_folder(directory).map_err(failed)?;
+    if let Some(name) = in_the_way(directory) {
+        return Err(JournalError::failed(format!(
+            "{} would be overwritten: move it away, or take a data directory that is empty",
+            directory.join(name).display()
+        )));
+    }
     let lock = DirectoryLock::take(directory)?;
     // Before sled makes it, as open as it is used to.
     private::make_folder(&directory.join("log")).map_err(failed)?;
@@ -100,6 +106,30 @@ pub(crate) fn open_directory(
         tracing::warn!(%error, "no reserve for a full disk");
     }
     Ok((lock, store))
+}
+
+/// What somebody else keeps under one of the journal's names. Of its own files `lock` is there first.
+fn in_the_way(directory: &Path) -> Option<&'static str> {
+    const WRITTEN: [&str; 7] = [
+        "acknowledged",
+        "chunks",
+        "front",
+        "log/conf",
+        "log/db",
+        "reserve",
+        "unsynced",
+    ];
+    if !matches!(directory.join("format").try_exists(), Ok(false)) {
+        return None;
+    }
+    let found = WRITTEN
+        .into_iter()
+        .find(|name| directory.join(name).exists());
+    let is_of_number = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
+    match fs::read(directory.join("lock")) {
+        Ok(holder) => (!holder.iter().all(is_of_number)).then_some("lock"),
+        Err(error) => found.filter(|_| error.kind() == io::ErrorKind::NotFound),
+    }
 }
 
 fn open_store(directory: &Path, size: FrontSize) -> Result<DirectoryStore, JournalError> {
@@ -155,6 +185,10 @@ fn keep_reserve(directory: &Path, bytes: usize) -> Result<(), JournalError> {
     let path = directory.join("reserve");
     if fs::metadata(&path).is_ok_and(|metadata| metadata.len() >= bytes as u64) {
         return Ok(());
+    }
+    if fs4::available_space(directory).is_ok_and(|room| room < (bytes + bytes / 2) as u64) {
+        let what = "the reserve would leave too little to the log".to_owned();
+        return Err(JournalError::Full { what });
     }
     // Written and not merely sized: a hole would reserve nothing.
     let written = fs::write(&path, vec![0; bytes]);

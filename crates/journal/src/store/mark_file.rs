@@ -51,12 +51,15 @@ impl MarkFile {
             }
             opened => opened.map_err(|e| JournalError::io("opening the acknowledged mark", &e))?,
         };
-        let slots = [0, 1].map(|slot| read_slot(&mut file, slot).ok().flatten());
+        let slots = [0, 1].map(|slot| read_slot(&mut file, slot));
         let (slot, round) = match slots {
-            [Some(first), Some(second)] if second > first => (1, second),
-            [Some(first), _] => (0, first),
-            [None, Some(second)] => (1, second),
-            [None, None] => return Err(damaged("the acknowledged mark is damaged")),
+            [Ok(Some(first)), Ok(Some(second))] if second > first => (1, second),
+            [Ok(Some(first)), _] => (0, first),
+            [_, Ok(Some(second))] => (1, second),
+            [Err(error), _] | [_, Err(error)] if error.kind() != io::ErrorKind::UnexpectedEof => {
+                return Err(JournalError::io("reading the acknowledged mark", &error));
+            }
+            _ => return Err(damaged("the acknowledged mark is damaged")),
         };
         Ok(MarkFile {
             file,

@@ -1,5 +1,5 @@
 //! Snapshots: a file of checksummed pieces for each of their layers, beside the rounds. The journal says which one
-//! counts; all others are left-overs and deleted at opening.
+//! counts; all others are left-overs and deleted at opening. What else is in their folder stays.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -130,7 +130,8 @@ impl SnapshotHome {
                 let list = |error: io::Error| JournalError::io("listing the snapshots", &error);
                 for file in fs::read_dir(folder).map_err(list)? {
                     let file = file.map_err(list)?;
-                    if !keep.contains(&file.path()) {
+                    let is_own = SnapshotName::is_file_of_any(&file.file_name().to_string_lossy());
+                    if is_own && !keep.contains(&file.path()) {
                         let delete = |e: io::Error| JournalError::io("deleting a file", &e);
                         fs::remove_file(file.path()).map_err(delete)?;
                     }

@@ -161,3 +161,25 @@ fn a_small_round_does_not_count_as_a_write_of_much_of_the_front() {
     let each = (written() - before) / 100;
     assert!(each < 128 * 1024, "{each} bytes for each round");
 }
+
+#[test]
+fn files_of_others_stay_as_they_are() {
+    let beside = [
+        "snapshots/1-2.jpg",
+        "snapshots/db.snapshot",
+        "snapshots/monday/backup.json",
+        "log/access",
+    ];
+    let in_the_way = ["front", "lock", "log/conf", "reserve", "chunks/1"];
+    for name in beside.into_iter().chain(in_the_way) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data").join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, "mine").unwrap();
+        for _ in 0..2 {
+            let opened = Journal::open(in_folder(&folder)).map(drop);
+            assert_eq!(opened.is_ok(), beside.contains(&name), "{name}: {opened:?}");
+            assert_eq!(std::fs::read(&path).unwrap(), b"mine", "{name}");
+        }
+    }
+}
