@@ -1,8 +1,6 @@
 /** What `status` says where only some programs have the code of a keyspace or group. */
 import { needsNoCode, ownerOfCode } from "../fleet/group.ts";
 import { type FleetNode, type FleetState, hasModule } from "../fleet/state.ts";
-import { majority } from "../fleet/targets.ts";
-import { LASTING_VOTERS } from "../limits.ts";
 
 /**
  * Too few programs have the code of a keyspace or group: it has fewer replicas than it could. Where any
@@ -27,26 +25,4 @@ export function problemsOfCode({ nodes, groups }: FleetState): string[] {
 function holders(able: readonly FleetNode[]): string {
   if (able.length > 1) return `only ${able.length} nodes have`;
   return able[0] === undefined ? "no node has" : `only node ${able[0].name} has`;
-}
-
-/** Replicas go to the code before they spread over zones, so a majority may be in one although there are three. */
-export function warningsOfCode({ nodes, groups }: FleetState): string[] {
-  const active = [...nodes.values()].filter(({ state }) => state === "active");
-  const areSpread = (some: FleetNode[]) =>
-    new Set(some.map(({ zone }) => zone)).size >= LASTING_VOTERS;
-  if (!areSpread(active)) return [];
-  const warnings = new Map<string, string>();
-  for (const group of groups.values()) {
-    const { state, system, members, module } = group;
-    if (state !== "active" || system || members.length < LASTING_VOTERS) continue;
-    const zones = members.map((id) => nodes.get(id)?.zone);
-    const vital = zones.find(
-      (zone) => zones.filter((it) => it !== zone).length < majority(zones.length),
-    );
-    if (vital === undefined || areSpread(active.filter((node) => hasModule(node, module))))
-      continue;
-    const risk = `${ownerOfCode(group)} would stand still without zone ${vital}`;
-    warnings.set(module, `${risk}: have a program in each zone bind its code`);
-  }
-  return [...warnings.values()];
 }

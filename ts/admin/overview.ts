@@ -12,7 +12,7 @@ import { VERSION } from "../version.ts";
 import { problemsOfDamage } from "./damage.ts";
 import { type Memberships, membershipsOf } from "./members.ts";
 import { problemsOfMisfits } from "./misfits.ts";
-import { problemsOfCode, warningsOfCode } from "./missing-code.ts";
+import { problemsOfCode } from "./missing-code.ts";
 import { countingOn } from "./moves.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { ReportsByNode } from "./reports.ts";
@@ -27,6 +27,7 @@ import type {
   TopView,
   TransferView,
 } from "./types.ts";
+import { warningsOfZones } from "./zones.ts";
 
 /** What the nodes say of themselves, and of the groups' members. */
 interface Survey {
@@ -63,7 +64,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     version: VERSION,
     healthy: problems.length === 0,
     problems,
-    warnings: [...ports.warnings, ...warningsOfCode(ports.fleet()), ...ports.relief.warnings()],
+    warnings: [...ports.warnings, ...warningsOfZones(ports.fleet()), ...ports.relief.warnings()],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
     groups: {
       total: groups.length,

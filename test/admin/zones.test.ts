@@ -1,0 +1,14 @@
+/** The warning of a zone that the whole cluster hangs on. */
+import { expect, it } from "vitest";
+import { warningsOfZones } from "../../ts/admin/zones.ts";
+import { Fleet } from "../fleet/harness.ts";
+
+it.each([
+  ["aaabc", [expect.stringContaining("lose its majority with zone a")]],
+  ["aabc", []],
+  ["aaabbc", []],
+  ["aaabb", []],
+])("nodes in the zones %s", (zones, warnings) => {
+  const { state } = Fleet.of(...[...zones].map((zone, at): [number, string] => [at + 1, zone]));
+  expect(warningsOfZones(state)).toEqual(warnings);
+});
