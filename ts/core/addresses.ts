@@ -51,6 +51,8 @@ export class AddressBook {
       const before = this.entered.get(id);
       if (address === null || id === nodeId || before === address) continue;
       this.entered.set(id, address);
+      // Else the old one would be passed on to nodes that join.
+      if (before !== undefined && this.isJoined()) this.announced.delete(id);
       if (before !== undefined || !this.announced.has(id)) engine.setNodeAddress(id, address);
     }
     if (!this.isJoined()) return;
