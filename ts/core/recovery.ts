@@ -17,6 +17,7 @@ import {
   type Holding,
   newest,
   purgedFew,
+  type RecoveryStep,
   recoveryStep,
 } from "../cluster/recovery-plan.ts";
 import { isInMemory } from "../durability.ts";
@@ -72,6 +73,7 @@ export class GroupRecovery {
     const { lost, present } = await this.callRoll(names);
     const all = () => this.survivors(lost, present);
     await this.checkNobodyReaches(all(), lost);
+    await this.checkAllHaveSpoken(all(), lost);
     await this.ask(all(), { step: "giveUp", lost: [...lost] }, LOST_CALL_MS);
     const [fleet] = await this.treatAll(
       lost,
@@ -79,9 +81,8 @@ export class GroupRecovery {
       () => this.survey(all(), [FLEET_GROUP]),
     );
     if (fleet?.action === "lost") throw new RaftKVError("NO_LEADER", NO_FLEET);
-    if (fleet?.action === "waiting") {
-      throw new RaftKVError("NO_LEADER", `the fleet cannot be recovered yet: ${fleet.explanation}`);
-    }
+    if (fleet?.action === "waiting")
+      throw notYet(`${fleet.explanation}. The named nodes stay refused`);
     await this.cluster.joinedAgain();
     await core.fleetCommand(CATCH_UP);
     // Programs that start wait for the directory only so long.
@@ -198,6 +199,19 @@ export class GroupRecovery {
     }
   }
 
+  /** Before any node is refused for good: with its help those that are silent may yet come back without a loss. */
+  private async checkAllHaveSpoken(nodes: number[], lost: ReadonlySet<number>): Promise<void> {
+    const survey = await this.survey(nodes, [FLEET_GROUP]);
+    const step = recoveryStep(this.factsOf(FLEET_GROUP, lost, survey, false));
+    if (step.type === "wait" && step.silent.length > 0) throw notYet(this.explained(step));
+  }
+
+  private explained({ why, silent }: RecoveryStep & { type: "wait" }): string {
+    const nodes = silent.map((node) => this.core.nameOf(node)).join(", ");
+    const advice = nodes === "" ? "" : ` (${nodes}): start them, or name them as lost as well`;
+    return `${why}${advice}; then call recoverGroups again`;
+  }
+
   /** `undefined`: no answer. */
   private async ask(
     nodes: readonly number[],
@@ -260,20 +274,19 @@ export class GroupRecovery {
     return group !== undefined && isPartOf(group, node);
   }
 
-  /** Does what is to be done about a group; `undefined`: to be looked at again. */
-  private async treat(
+  private factsOf(
     id: number,
     lost: ReadonlySet<number>,
     { fleet, byGroup, asked, answered }: Survey,
     late: boolean,
-  ): Promise<RecoveredGroup | undefined> {
+  ): GroupFacts {
     const { core } = this;
     const group = groupById(core.fleet, id);
     const holdings = byGroup.get(id) ?? new Map<number, Holding | null>();
     const forgets = group !== undefined && isInMemory(group);
     // Who has no place in the fleet has none in a group. Of the fleet itself the newest log says that.
     const placed = id === FLEET_GROUP ? [...asked, ...membersIn(holdings)] : asked;
-    const facts: GroupFacts = {
+    return {
       holdings,
       known: holdersOf(core.fleet, id),
       hasMoved: group !== groupById(fleet, id),
@@ -286,8 +299,19 @@ export class GroupRecovery {
       isLost: (node) => lost.has(node) || !placed.includes(node),
       isSilent: (node) => !answered.has(node),
     };
+  }
+
+  /** Does what is to be done about a group; `undefined`: to be looked at again. */
+  private async treat(
+    id: number,
+    lost: ReadonlySet<number>,
+    survey: Survey,
+    late: boolean,
+  ): Promise<RecoveredGroup | undefined> {
+    const facts = this.factsOf(id, lost, survey, late);
     const step = recoveryStep(facts);
-    const name = group?.name ?? (id === FLEET_GROUP ? FLEET_NAME : `${id}`);
+    const name =
+      groupById(this.core.fleet, id)?.name ?? (id === FLEET_GROUP ? FLEET_NAME : `${id}`);
     switch (step.type) {
       case "kept":
         return outcome(
@@ -301,12 +325,9 @@ export class GroupRecovery {
           "lost",
           `no survivor has a replica: its data is gone. ${SEE_LOST_SHARD}`,
         );
-      case "wait": {
+      case "wait":
         if (!late && step.silent.length === 0) return undefined;
-        const nodes = step.silent.map((node) => core.nameOf(node)).join(", ");
-        const advice = nodes === "" ? "" : ` (${nodes}): start them, or name them as lost as well`;
-        return outcome(name, "waiting", `${step.why}${advice}; then call recoverGroups again`);
-      }
+        return outcome(name, "waiting", this.explained(step));
       case "force":
         return this.force(id, name, step, facts);
     }
@@ -382,4 +403,8 @@ function checkedNames(options: unknown): string[] {
     }
     return [...new Set(names as string[])];
   });
+}
+
+function notYet(why: string): RaftKVError {
+  return new RaftKVError("NO_LEADER", `the fleet cannot be recovered yet: ${why}`);
 }

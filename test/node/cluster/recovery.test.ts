@@ -137,6 +137,20 @@ it("says what it cannot do, and changes nothing", async () => {
   expect(fleetOf(first).lost.size).toBe(0);
 });
 
+it("refuses no node for a recovery that names too few", async () => {
+  const { nodes } = await startCluster(3, {}, scratchDirectory);
+  await inPlace(nodes);
+  const [survivor, named, silent] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  const lostNodes = await namesOf([named]);
+  await Promise.all([named.close(), silent.close()]);
+  await expectCode(
+    () => survivor.fleet.recoverGroups({ lostNodes, acceptDataLoss: true }),
+    "NO_LEADER",
+  );
+  await named.fleet.activate("b");
+  expect(await namesOf([named])).toEqual(lostNodes);
+});
+
 it("a survivor that was started anew recovers, grows, and refuses the lost ones", async () => {
   const seeds = await freeAddresses(3);
   const options = seeds.map((listen) => ({
