@@ -360,6 +360,9 @@ export const SEED_CALL_MS = 1_000;
 export const SEED_CALL_ROUND_TRIPS = 5;
 /** Milliseconds before a node that is not in its cluster yet asks the seeds again. */
 export const JOIN_RETRY_MS = 100;
+/** Milliseconds until a node calls its seeds when none of them is in its cluster, at first and at most. */
+export const SEEDS_CALLED_MS_MIN = 1_000;
+export const SEEDS_CALLED_MS_MAX = 15_000;
 /** Milliseconds before a node says again what it is waiting for, and warns of it. */
 export const JOIN_SAY_MS = 5_000;
 /** Milliseconds that seeds which all answer may take to start a cluster. */

@@ -227,7 +227,7 @@ class Join {
         await ports.found();
         return this.register();
       } else {
-        this.say(waitingFor(ports.seeds, round));
+        this.say(waitingFor(ports, round));
         this.warnWhereNobodyFounds(round);
       }
       await ports.pause(JOIN_RETRY_MS);
@@ -361,11 +361,13 @@ class Join {
   }
 }
 
-function waitingFor(seeds: readonly string[], { own, silent, returning }: Round): string {
+function waitingFor(ports: JoinPorts, { own, silent, returning }: Round): string {
+  const { seeds } = ports;
   if (silent.length > 0) return `waiting for the seeds ${silent.join(", ")} to answer`;
   if (returning.length > 0) {
     return `waiting for the seeds ${returning.join(", ")} to be back in their cluster`;
   }
+  if (ports.cluster() !== 0) return "no seed is in this node's cluster: waiting for a node that is";
   const first = [...seeds].sort()[0];
   if (own.length > 0) return `waiting for ${first}, the first of the seeds, to start the cluster`;
   return (

@@ -90,6 +90,7 @@ export class ClusterOfNode {
     this.outsiders = new Outsiders(core, {
       addresses: this.addresses,
       address: () => this.address,
+      stays: () => this.isInFleet && !this.isLeaving,
       refused: (error) => {
         if (this.joined && !refusesDirectory(this.refusal)) core.tell(error);
         this.refusal = error;
@@ -272,6 +273,7 @@ export class ClusterOfNode {
   fleetApplied(): void {
     this.giveUpLost(this.core.fleet.lost);
     if (!this.isNewcomer) this.addresses.fleetApplied();
+    this.outsiders.callSeedsThatLeft();
   }
 
   /** What nodes say that were given up for lost counts for nothing any more. */
@@ -288,6 +290,7 @@ export class ClusterOfNode {
   close(error: RaftKVError): void {
     this.unwatch?.();
     this.addresses.close();
+    this.outsiders.close();
     this.awaitingFleet.rejectAll(error);
     this.leaving.close(error);
   }

@@ -75,7 +75,7 @@ export class Leaving {
       throw new RaftKVError(
         "MODULE_NOT_BOUND",
         `no other node has bound the code of group ${group.name}, so none can take it over: call ` +
-          "openKeyspace or bindGroupModule on another node first, or close() this one",
+          "openKeyspace or bindGroupModule on another node that is not drained first, or close() this one",
         { group: group.name },
       );
     }
@@ -167,7 +167,9 @@ export class Leaving {
     if (staying.length === 0) return undefined;
     const { fleet, nodeId } = this.core;
     const held = groupsOfNode(fleet, nodeId).filter((group) => needsHeir(fleet, group, nodeId));
-    return held.find(({ module }) => !staying.some((node) => hasModule(node, module)));
+    const open = staying.filter(({ drained }) => !drained);
+    const heirsOf = (group: FleetGroup) => (needsNoCode(group) && open.length > 0 ? open : staying);
+    return held.find((group) => !heirsOf(group).some((node) => hasModule(node, group.module)));
   }
 
   /**

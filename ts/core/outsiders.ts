@@ -19,12 +19,15 @@ import {
   JOIN_RETRY_MS,
   OUTSIDERS_MAX,
   OUTSIDERS_WAIT_MS,
+  SEEDS_CALLED_MS_MAX,
+  SEEDS_CALLED_MS_MIN,
   STRANGERS_KEPT_MS,
   UNREACHABLE_AFTER_MS,
 } from "../limits.ts";
 import type { AddressBook, Addresses } from "./addresses.ts";
 import type { CoreView } from "./core-view.ts";
 import { GIVEN_UP } from "./engine-reasons.ts";
+import { schedule } from "./schedule.ts";
 
 /** Type of the call by which nodes find their cluster and each other. */
 export const STATUS_CALL = "status";
@@ -48,6 +51,8 @@ export interface OutsiderContext {
   readonly addresses: AddressBook;
   /** Where this node is reached. */
   address(): string | null;
+  /** Is this node in the fleet, and not leaving it? */
+  stays(): boolean;
   /** This node must not join. */
   refused(error: RaftKVError): void;
 }
@@ -63,6 +68,10 @@ export class Outsiders {
   private endOfFleet: LogEnd | null = null;
   /** That of the fleet's own group, which can note it only once it goes on. */
   private unnoted: Gap | undefined;
+
+  /** Who has answered last at each of the program's seeds. */
+  private readonly atSeeds = new Map<string, number>();
+  private cancelCall: (() => void) | undefined;
 
   constructor(core: CoreView, context: OutsiderContext) {
     this.core = core;
@@ -102,6 +111,29 @@ export class Outsiders {
     if (isRollCall === true) return { known: await this.known() };
     const { fleet } = this.core;
     return fleet.nodes.has(caller.node) ? {} : { gaps: gapsOf(fleet) };
+  }
+
+  /** A node that has left knows only its seeds. Where all of these have left too, the cluster has to come to them. */
+  callSeedsThatLeft(delayMs: number = SEEDS_CALLED_MS_MIN): void {
+    const { settings } = this.core;
+    if (this.cancelCall !== undefined || !this.haveSeedsLeft()) return;
+    this.cancelCall = schedule(delayMs, () => {
+      this.cancelCall = undefined;
+      if (!this.haveSeedsLeft()) return;
+      for (const seed of settings.seeds) this.ask(seed, seedCallTime(settings)).catch(() => {});
+      this.callSeedsThatLeft(Math.min(2 * delayMs, SEEDS_CALLED_MS_MAX));
+    });
+  }
+
+  private haveSeedsLeft(): boolean {
+    const { isOpen, settings, fleet } = this.core;
+    if (!isOpen || settings.seeds.length === 0 || !this.context.stays()) return false;
+    return ![...this.atSeeds.values()].some((node) => fleet.nodes.has(node));
+  }
+
+  /** Ends what waits here. */
+  close(): void {
+    this.cancelCall?.();
   }
 
   /** Resolves once those that miss their majority, and have this node for a seed, have had time to call. */
@@ -160,6 +192,7 @@ export class Outsiders {
   private async ask(seed: string, timeoutMs: number, isRollCall = false) {
     const message = { type: STATUS_CALL, address: this.context.address(), isRollCall };
     const answer = await this.core.calls.callAddress(seed, message, timeoutMs);
+    if (this.core.settings.seeds.includes(seed)) this.atSeeds.set(seed, answer.node);
     return { ...answer, reply: answer.reply as Omit<SeedStatus, "node"> & Additions };
   }
 

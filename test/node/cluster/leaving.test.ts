@@ -311,3 +311,37 @@ it("a node that the fleet's group has let go stays while it votes in the directo
   for (const delay of delays) delay.mockRestore();
   await leaving;
 });
+
+it.each(["went on", "was restarted"])(
+  "the only seed comes back through a node that %s without it",
+  async (how) => {
+    const seeds = await freeAddresses(1);
+    const optionsAt = (listen = "127.0.0.1:0") => ({
+      ...QUICK_CLUSTER,
+      listen,
+      seeds,
+      dataDir: scratchDirectory(),
+    });
+    const [seed, other] = [newNode(optionsAt(seeds[0])), newNode(optionsAt())];
+    for (const { fleet } of [seed, other]) await fleet.activate("zone");
+    await seed.fleet.deactivate();
+    await seed.close();
+    if (how === "was restarted") {
+      await other.close();
+      await other.fleet.activate("zone");
+    }
+    await seed.fleet.activate("zone");
+    await allKnow([seed, other], 2);
+  },
+);
+
+it("a node does not leave while the only other one with its code is drained", async () => {
+  const { nodes } = await startCluster(3);
+  const [first, second] = nodes as [RaftKVNode, RaftKVNode];
+  for (const { kv } of nodes) await kv.init();
+  for (const { kv } of [first, second])
+    await kv.openKeyspace("counts", counterModule, null, policy);
+  await first.fleet.admin.drain(await second.fleet.nodeName());
+  await expectCode(() => first.fleet.deactivate(), "MODULE_NOT_BOUND");
+  expect(await second.kv.command("counts", "key", "add")).toBe(1);
+});
