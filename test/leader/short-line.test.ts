@@ -16,6 +16,7 @@ const text = fc.oneof(
 const value = fc.oneof(
   text,
   fc.integer({ min: -2, max: 70 }),
+  fc.integer(),
   fc.constantFrom(undefined, null, true, false, -0, 0.5, { a: [1] }, "long".repeat(200)),
 );
 const result = fc.oneof(

@@ -9,10 +9,10 @@ import { Writer, writeByte, writeBytes, writeVarint } from "../codec/writer.ts";
 import { ENTRY_BYTES_MAX } from "../limits.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import { writeAmount, writeLong } from "../shard/numbers.ts";
-import { beginPart, endPart, writeOutcome, writeSized, writeSizedValue } from "../shard/parts.ts";
+import { beginPart, endPart, writeSized, writeSizedValue } from "../shard/parts.ts";
 import type { Piece } from "./parted-value.ts";
 import type { Sender } from "./senders.ts";
-import { type ChangedKey, type Outcome, writeShortLine } from "./short-line.ts";
+import { type ChangedKey, type Outcome, writeCommand, writeShortLine } from "./short-line.ts";
 import { kindOfStep, type StepCommand, writeStep } from "./steps.ts";
 
 /** The room that there is for an entry at first, and that which is kept for the next at most. */
@@ -126,11 +126,7 @@ export class EntryWriter {
       else if (content instanceof Uint8Array) writeSized(entry, content);
       else writePieces(entry, content);
     }
-    for (const { sender, request, result } of outcomes) {
-      writeVarint(entry, sender.position);
-      writeLong(entry, request);
-      writeOutcome(entry, result);
-    }
+    for (const outcome of outcomes) writeCommand(entry, outcome);
     endPart(entry, section);
   }
 

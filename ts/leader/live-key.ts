@@ -55,8 +55,8 @@ export class LiveKey extends ParticularKey {
   isInUse = false;
   /** The first command that ran since the key was last committed: mostly the only one. */
   first: Call | null = null;
-  /** Those that ran behind it. */
-  private further: Call[] = NO_CALLS;
+  /** All of them, once there were two. */
+  private several: Call[] = NO_CALLS;
   /** When the committed value's life ends, in milliseconds since 1970; 0 = never. */
   ends = 0;
   /** The same as the line leaves it. */
@@ -91,19 +91,18 @@ export class LiveKey extends ParticularKey {
 
   /** The commands that ran since the key was last committed. */
   get line(): readonly Call[] {
-    const { first, further } = this;
-    if (first === null) return NO_CALLS;
-    return further.length === 0 ? [first] : [first, ...further];
+    const { first, several } = this;
+    return first === null || several.length > 0 ? several : [first];
   }
 
   /** The last of them. */
   get last(): Call | null {
-    return this.further.at(-1) ?? this.first;
+    return this.several.at(-1) ?? this.first;
   }
 
   /** How many there are. */
   get count(): number {
-    return this.first === null ? 0 : 1 + this.further.length;
+    return this.first === null ? 0 : this.several.length || 1;
   }
 
   /** The key, encoded, until another one is asked. */
@@ -242,7 +241,7 @@ export class LiveKey extends ParticularKey {
     this.alarmsAfter = alarmsAfter;
     this.isFresh = false;
     // The index stays: these are added again at once.
-    if (at > 0) return this.further.splice(at - 1);
+    if (at > 0) return this.several.splice(at);
     const { line } = this;
     this.empty();
     this.isShown = false;
@@ -305,13 +304,14 @@ export class LiveKey extends ParticularKey {
   /** Adds a command that ran. */
   add(call: Call): void {
     if (this.first === null) this.first = call;
-    else this.further = added(this.further, call);
+    else if (this.several.length > 0) this.several.push(call);
+    else this.several = added(added(NO_CALLS, this.first), call);
     this.index?.add(call);
   }
 
   private empty(): void {
     this.first = null;
-    this.further = NO_CALLS;
+    this.several = NO_CALLS;
     this.index = null;
   }
 

@@ -3,6 +3,7 @@
  * by one, in half the time where value and result are short as well.
  */
 import type { KeyIdentity } from "../codec/key.ts";
+import { writeNumber } from "../codec/number.ts";
 import { SHORT_TEXT, SHORT_TEXT_MAX, TAG, TINY_INTEGER_MAX } from "../codec/tags.ts";
 import { NATIVE_FROM } from "../codec/text.ts";
 import type { Writer } from "../codec/writer.ts";
@@ -49,7 +50,7 @@ export function writeShortLine(
   kind: number,
   isSet: boolean,
   { identity, version, load, value, size, endsAfter }: ChangedKey,
-  { sender, request, result }: Outcome,
+  outcome: Outcome,
   content: Uint8Array | null,
 ): boolean {
   const [loadNumber, sizeNumber] = [AMOUNTS[load], AMOUNTS[size]];
@@ -58,8 +59,7 @@ export function writeShortLine(
   // What begins like this is no text.
   if (identity.charCodeAt(0) === 0) return false;
   w.reserve(2 * ROOM);
-  let { bytes } = w;
-  const { length: start } = w;
+  const { bytes, length: start } = w;
   let at = putText(bytes, start + 2, identity, SHORT_TEXT_MAX - 1);
   if (at < 0) return false;
   bytes[start] = kind;
@@ -71,17 +71,31 @@ export function writeShortLine(
     if (at < 0) {
       if (content === null) writeSizedValue(w, value);
       else writeSized(w, content);
-      w.reserve(ROOM);
-      ({ bytes, length: at } = w);
+      at = w.length;
     }
   }
-  w.length = putNumber(bytes, putNumber(bytes, at, sender.position), request);
-  bytes[w.length] = 0;
-  at = putShort(bytes, w.length + 1, result);
-  if (at < 0) writeOutcome(w, result);
-  else w.length = at;
+  w.length = at;
+  writeCommand(w, outcome);
   endPart(w, start + 2);
   return true;
+}
+
+/** Writes a command of any line: who sent it, and what came of it. */
+export function writeCommand(w: Writer, { sender, request, result }: Outcome): void {
+  w.reserve(ROOM);
+  const { bytes } = w;
+  w.length = putNumber(bytes, putNumber(bytes, w.length, sender.position), request);
+  bytes[w.length] = 0;
+  if (typeof result === "number") {
+    const start = w.length + 2;
+    w.length = start;
+    writeNumber(w, result);
+    bytes[start - 1] = w.length - start;
+    return;
+  }
+  const end = putShort(bytes, w.length + 1, result);
+  if (end < 0) writeOutcome(w, result);
+  else w.length = end;
 }
 
 /** Puts a value behind its length and returns the place behind it; below 0: it is not short. */

@@ -18,14 +18,12 @@ enum Form<'a> {
 
 impl<'a> Commands<'a> {
     /// Adds a command behind the others.
+    #[inline]
     pub(super) fn push(&mut self, command: Command<'a>) {
-        self.0 = match std::mem::replace(&mut self.0, Form::Several(Vec::new())) {
-            Form::One(first) => Form::Several(vec![first, command]),
-            Form::Several(none) if none.is_empty() => Form::One(command),
-            Form::Several(mut commands) => {
-                commands.push(command);
-                Form::Several(commands)
-            }
+        match &mut self.0 {
+            Form::One(first) => self.0 = Form::Several(vec![*first, command]),
+            Form::Several(none) if none.is_empty() => self.0 = Form::One(command),
+            Form::Several(commands) => commands.push(command),
         }
     }
 }

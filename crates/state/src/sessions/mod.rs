@@ -105,17 +105,27 @@ impl Sessions {
             .is_some_and(|session| session.turned_away.contains(&(hash, origin.request)))
     }
 
-    /// Keeps the outcome of a request that has taken effect.
-    pub(crate) fn keep(&mut self, origin: Origin, hash: u32, outcome: Outcome<SmallBytes>) {
-        let Some(session) = self.of_mut(origin) else {
+    /// Keeps the outcomes of requests that have taken effect on a hash. All are of the session of `first`.
+    #[inline]
+    pub(crate) fn keep<'a>(
+        &mut self,
+        first: Origin,
+        hash: u32,
+        outcomes: impl IntoIterator<Item = (u64, Outcome<&'a [u8]>)>,
+    ) {
+        let Some(session) = self.of_mut(first) else {
             return;
         };
-        session.turned_away.remove(&(hash, origin.request));
-        session.results.keep(Kept {
-            request: origin.request,
-            hash,
-            outcome,
+        let results = outcomes.into_iter().map(|(request, outcome)| {
+            session.turned_away.remove(&(hash, request));
+            let outcome = outcome.map(SmallBytes::from);
+            Kept {
+                request,
+                hash,
+                outcome,
+            }
         });
+        session.results.keep(results);
     }
 
     /// Whether a request has had no effect, and may have one.

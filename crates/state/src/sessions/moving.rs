@@ -6,7 +6,6 @@ use std::sync::Arc;
 use raft_kv_routing::HashRange;
 
 use crate::entry::{Origin, Retained, SessionMark};
-use crate::small_bytes::SmallBytes;
 
 use super::ids::FIRST_NODE;
 use super::{Kept, Session, Sessions};
@@ -140,7 +139,7 @@ impl Sessions {
         {
             match outcome {
                 Some(outcome) if self.is_open(*origin) => {
-                    self.keep(*origin, *hash, outcome.map(SmallBytes::from))
+                    self.keep(*origin, *hash, [(origin.request, outcome.map(|it| it))])
                 }
                 Some(_) => {}
                 None => self.turn_away(*origin, *hash),

@@ -63,15 +63,23 @@ impl Results {
         self.bytes
     }
 
-    /// Keeps a result, unless the request has one.
-    pub(super) fn keep(&mut self, kept: Kept) {
-        self.latest = self.latest.max(kept.request);
-        let chunk = Arc::make_mut(&mut self.chunks)
-            .entry(kept.request / RESULTS_TOGETHER)
-            .or_default();
-        if let Err(at) = search(chunk, kept.request) {
-            self.bytes += kept.bytes();
-            Arc::make_mut(chunk).insert(at, kept);
+    /// Keeps results, unless their requests have one. Neighbours share the way to their chunk.
+    #[inline]
+    pub(super) fn keep(&mut self, results: impl IntoIterator<Item = Kept>) {
+        let chunks = Arc::make_mut(&mut self.chunks);
+        let mut last = None;
+        for kept in results {
+            let number = kept.request / RESULTS_TOGETHER;
+            let chunk = match last {
+                Some((former, chunk)) if former == number => chunk,
+                _ => Arc::make_mut(chunks.entry(number).or_default()),
+            };
+            self.latest = self.latest.max(kept.request);
+            if let Err(at) = search(chunk, kept.request) {
+                self.bytes += kept.bytes();
+                chunk.insert(at, kept);
+            }
+            last = Some((number, chunk));
         }
     }
 
@@ -114,11 +122,11 @@ mod tests {
         let mut results = Results::default();
         for request in 1..=10 {
             let outcome = Outcome::Value(SmallBytes::from(&large[..]));
-            results.keep(Kept {
+            results.keep([Kept {
                 request,
                 hash: 0,
                 outcome,
-            });
+            }]);
         }
         results.settle(9);
         let left: Vec<_> = results.all().map(|kept| kept.request).collect();

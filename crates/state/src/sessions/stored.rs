@@ -77,7 +77,7 @@ impl Sessions {
         session
             .ok_or(Malformed("a result is of no session"))?
             .results
-            .keep(kept);
+            .keep([kept]);
         Ok(())
     }
 }

@@ -156,11 +156,10 @@ impl<'a> Taking<'a> {
         hash: KeyHash,
         former: Option<(SmallBytes, Option<Value>)>,
     ) {
-        for command in line.commands.iter() {
-            let outcome = command.outcome.map(SmallBytes::from);
-            self.shard
-                .sessions
-                .keep(self.origin(command), hash.hash, outcome);
+        for commands in line.commands.chunk_by(|a, b| a.session == b.session) {
+            let first = self.origin(&commands[0]);
+            let outcomes = commands.iter().map(|it| (it.request, it.outcome));
+            self.shard.sessions.keep(first, hash.hash, outcomes);
         }
         let shard = &mut *self.shard;
         shard.load += line.load.get();
