@@ -385,7 +385,8 @@ function perhapsUnreached({ address }: JoinPorts): string {
   return `If the cluster's other nodes serve, they may not reach this one${where}`;
 }
 
-function isMismatch(error: unknown): error is RaftKVError {
+/** Has a node refused this one for good? */
+export function isMismatch(error: unknown): error is RaftKVError {
   return error instanceof RaftKVError && error.code === "CLUSTER_MISMATCH";
 }
 

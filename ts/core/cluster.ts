@@ -353,7 +353,7 @@ export class ClusterOfNode {
         const message = { type: CALL.announce, address: this.address };
         const call = this.calls.callAddress(seed, message, timeoutMs);
         const { reply } = await call.catch((error: unknown) => {
-          throw this.refusal ?? error;
+          throw refusesDirectory(this.refusal) ? this.refusal : error;
         });
         this.addresses.learn(reply as Addresses);
         // Open replicas would be told that they are no members, and deleted.

@@ -8,6 +8,7 @@ import { allKnow, freeAddresses, QUICK_CLUSTER, startCluster } from "../support/
 import { expectCode } from "../support/errors.ts";
 import { mapModule } from "../support/modules.ts";
 import { newNode, scratchDirectory } from "../support/nodes.ts";
+import { inPlace } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 const CERTIFICATES = fileURLToPath(new URL("../support/certificates", import.meta.url));
@@ -155,3 +156,22 @@ it("a copy of the directory of a node that runs is refused, and the node itself 
   await moved.kv.openKeyspace("kv", mapModule, null, policy);
   expect(await moved.kv.query("kv", "key", "get")).toBe(1);
 });
+
+it("a node waits on for its majority though one of another cluster has called it", async () => {
+  const seeds = await freeAddresses(2);
+  const nodes = seeds.map((listen) =>
+    newNode({ ...QUICK_CLUSTER, listen, seeds, dataDir: scratchDirectory() }),
+  );
+  await Promise.all(nodes.map(({ fleet }) => fleet.activate("zone")));
+  await inPlace(nodes);
+  await Promise.all(nodes.map((node) => node.close()));
+  let [isCalled, tries] = [false, 0];
+  const take = (line: string) => isCalled && line.includes("no leader yet") && tries++;
+  const logger = { debug: take, info: take, warn: take, error: take };
+  const waiting = nodes[0]?.fleet.activate("zone", { logger });
+  const stranger = newNode({ listen: "127.0.0.1:0", seeds, clusterName: "other" });
+  await expectCode(() => stranger.fleet.activate("zone"), "CLUSTER_MISMATCH");
+  isCalled = true;
+  await Promise.race([waiting, eventually("two more tries", () => tries >= 2, 60_000)]);
+  await Promise.all([waiting, nodes[1]?.fleet.activate("zone")]);
+}, 90_000);
