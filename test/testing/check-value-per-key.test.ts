@@ -414,9 +414,13 @@ describe("the report", () => {
 
 it("has lives end as a shard does, behind the alarms that come before", () => {
   const seen = new Set<unknown>();
+  const lives = new Set<number>();
   const module: ValuePerKey = {
     command(previous, _size, _key, _argument, context) {
       seen.add(previous);
+      seen.add(context.now < (context.endsAt ?? Number.POSITIVE_INFINITY));
+      if (previous !== undefined) return [0, 1, previous, 1];
+      lives.add(context.now);
       context.endsAt = context.now + 500;
       context.alarms = { before: context.now + 100, behind: context.now + 500 };
       return [0, 1, "value", 1];
@@ -425,8 +429,13 @@ it("has lives end as a shard does, behind the alarms that come before", () => {
     alarm: (value, _size, _key, name) => [!seen.add(name), 1, value, 1],
   };
   const onValueExpired = (value: unknown) => expect.fail(`${value} ended`);
-  expectProblem(problemsOf(module, { hook: { onValueExpired } }), "hook", "value ended");
-  expect(seen).toEqual(new Set([undefined, true, "before"]));
+  expectProblem(
+    problemsOf(module, { commands: Array(30).fill(0), keys: [1, 2], hook: { onValueExpired } }),
+    "hook",
+    "value ended",
+  );
+  expect(seen).toEqual(new Set([undefined, "value", true, "before"]));
+  expect(lives.size).toBe(4);
 });
 
 it("lets a hook that is called until it is done return promises for changes", () => {

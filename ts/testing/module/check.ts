@@ -25,6 +25,8 @@ const KEYSPACE = "checked";
 /** The time of the first command, and the milliseconds from one to the next. */
 const START_MS = 1_750_000_000_000;
 const STEP_MS = 1_000;
+/** So many commands meet a value at the last moment of its life, however short that is. */
+const SPARED_MAX = 20;
 
 /** A key with its value, as a shard keeps it. */
 interface Entry {
@@ -33,9 +35,11 @@ interface Entry {
   size: number;
   ends: number;
   alarms: Alarms | null;
+  /** For how many commands its time has stopped. */
+  spared: number;
 }
 
-const NO_VALUE = { value: undefined, size: 0, ends: 0, alarms: null } as const;
+const NO_VALUE = { value: undefined, size: 0, ends: 0, alarms: null, spared: 0 } as const;
 
 const endOf = ({ ends }: Entry) => ends || Number.POSITIVE_INFINITY;
 
@@ -104,7 +108,7 @@ class ModuleCheck {
         this.command(key, argument);
         for (const query of asked) this.query(key, query);
       }
-      const { now } = this.context;
+      const now = this.nextTime - STEP_MS;
       for (const entry of this.entries.values()) this.ring(entry, now);
     }
     for (const entry of this.entries.values()) {
@@ -133,7 +137,7 @@ class ModuleCheck {
   private alarm(entry: Entry, alarm: Alarm): void {
     const { key, value, size, alarms } = entry;
     const { hook } = this.examples;
-    this.enter(Math.max(alarm.at, this.nextTime));
+    this.enter(entry, alarm.at);
     entry.alarms = alarms && without(alarms, alarm);
     const step = { key: copyValue(key), argument: alarm.name };
     this.change("alarm", step, entry, alarm.name, (next, nextSize) =>
@@ -149,9 +153,9 @@ class ModuleCheck {
     const { hook } = this.examples;
     const entry = this.entryOf(key);
     if (endOf(entry) <= this.nextTime) this.ring(entry, this.nextTime);
-    if (endOf(entry) <= this.nextTime) this.expire(entry);
+    if (endOf(entry) <= this.nextTime && ++entry.spared > SPARED_MAX) this.expire(entry);
     const { value, size } = entry;
-    this.enter(this.nextTime);
+    this.enter(entry);
     this.change("command", step, entry, argument, (next, nextSize) =>
       hook?.onCommandCommitted?.(value, size, entry.key, argument, this.runner.ret, next, nextSize),
     );
@@ -204,6 +208,7 @@ class ModuleCheck {
     entry.size = entry.value === undefined ? 0 : nextSize;
     entry.ends = entry.value === undefined ? 0 : runner.ends;
     entry.alarms = entry.value === undefined ? null : runner.alarms;
+    if (endOf(entry) <= this.context.now) this.expire(entry);
   }
 
   private query(key: unknown, given: unknown): void {
@@ -214,8 +219,7 @@ class ModuleCheck {
     const { findings } = this;
     const before = comparableText(entry.value);
     const copy = { ...entry, key: copyValue(entry.key), value: copyValue(entry.value) };
-    // Values that live for less than a step are asked too.
-    this.enter(Math.min(this.nextTime, endOf(entry) - 1));
+    this.enter(entry);
     const first = this.answer(entry, copyValue(given), step);
     const changed = comparableText(entry.value) !== before;
     this.checkKey("query", step, entry);
@@ -289,11 +293,12 @@ class ModuleCheck {
     return START_MS + (this.context.index + 1) * STEP_MS;
   }
 
-  /** The next entry of the log, with other numbers. */
-  private enter(now: number): void {
+  /** The next entry of the log, with other numbers. Each key has a time of its own, which stops before its life ends. */
+  private enter(entry: Entry, least = 0): void {
     const { context, examples } = this;
     const index = context.index + 1;
-    context.enter(index, now, examples.seed, index);
+    context.now = Math.min(Math.max(least, this.nextTime), endOf(entry) - 1);
+    context.enter(index, context.now, examples.seed, index);
     this.module.begin();
   }
 
