@@ -50,7 +50,8 @@ export function doubleSessions(from, to) {
   return {
     get: (id) => from.get(id),
     async set(id, session) {
-      await Promise.all([to.set(id, session), from.set(id, session)]);
+      await to.set(id, session);
+      await from.set(id, session);
     },
     async delete(id) {
       await Promise.all([to.delete(id), from.delete(id)]);
@@ -60,13 +61,14 @@ export function doubleSessions(from, to) {
 
 /**
  * Copies what is there from before; returns how many were. Commands on a key keep the order of their calls, and
- * `doubleSessions` changes the Map as it calls one: so a session is either not found here, or copied before it is deleted.
+ * `doubleSessions` deletes in both at one moment: so a session is either not found here, or copied before it is deleted.
  * @param {Map<string, Session>} map @param {SessionKeyspace} keyspace
  */
 export async function copySessions(map, keyspace) {
   let copied = 0;
-  for (const [id, session] of map) {
-    if (await keyspace.command(id, { copy: session })) copied += 1;
+  for (const id of [...map.keys()]) {
+    const session = map.get(id);
+    if (session && (await keyspace.command(id, { copy: session }))) copied += 1;
   }
   return copied;
 }
