@@ -9,6 +9,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use crate::error::JournalError;
+use crate::format::SnapshotName;
 use crate::store::RoundStore;
 
 use super::directory_format::{self, AT_FIRST, WITHOUT_FRONT};
@@ -78,10 +79,10 @@ pub(crate) fn open_directory(
 ) -> Result<(DirectoryLock, DirectoryStore), JournalError> {
     let failed = |error: io::Error| JournalError::io("making a folder", &error);
     private::make_folder(directory).map_err(failed)?;
-    if let Some(name) = in_the_way(directory) {
+    if let Some(path) = in_the_way(directory) {
         return Err(JournalError::failed(format!(
             "{} would be overwritten: move it away, or take a data directory that is empty",
-            directory.join(name).display()
+            path.display()
         )));
     }
     let lock = DirectoryLock::take(directory)?;
@@ -109,25 +110,33 @@ pub(crate) fn open_directory(
 }
 
 /// What somebody else keeps under one of the journal's names. Of its own files `lock` is there first.
-fn in_the_way(directory: &Path) -> Option<&'static str> {
-    const WRITTEN: [&str; 7] = [
+fn in_the_way(directory: &Path) -> Option<PathBuf> {
+    const WRITTEN: [&str; 6] = [
         "acknowledged",
-        "chunks",
         "front",
         "log/conf",
         "log/db",
         "reserve",
         "unsynced",
     ];
-    if !matches!(directory.join("format").try_exists(), Ok(false)) {
+    let is_new = matches!(directory.join("format").try_exists(), Ok(false));
+    if !is_new || MarkFile::open(&directory.join("acknowledged")).is_ok() {
         return None;
     }
-    let found = WRITTEN
-        .into_iter()
-        .find(|name| directory.join(name).exists());
+    let within = |folder: &str, is_taken: fn(&str) -> bool| {
+        let mut files = fs::read_dir(directory.join(folder)).ok()?.flatten();
+        let taken = files.find(|file| is_taken(&file.file_name().to_string_lossy()));
+        taken.map(|file| file.path())
+    };
+    let mut paths = WRITTEN.iter().map(|name| directory.join(name));
+    let found = paths
+        .find(|path| path.exists())
+        .or_else(|| within("chunks", |name| name.parse::<u64>().is_ok()))
+        .or_else(|| within("snapshots", SnapshotName::is_file_of_any));
     let is_of_number = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
-    match fs::read(directory.join("lock")) {
-        Ok(holder) => (!holder.iter().all(is_of_number)).then_some("lock"),
+    let lock = directory.join("lock");
+    match fs::read(&lock) {
+        Ok(holder) => (!holder.iter().all(is_of_number)).then_some(lock),
         Err(error) => found.filter(|_| error.kind() == io::ErrorKind::NotFound),
     }
 }

@@ -169,8 +169,16 @@ fn files_of_others_stay_as_they_are() {
         "snapshots/db.snapshot",
         "snapshots/monday/backup.json",
         "log/access",
+        "chunks/main.js",
     ];
-    let in_the_way = ["front", "lock", "log/conf", "reserve", "chunks/1"];
+    let in_the_way = [
+        "front",
+        "lock",
+        "log/conf",
+        "reserve",
+        "chunks/1",
+        "snapshots/2026-01.snapshot",
+    ];
     for name in beside.into_iter().chain(in_the_way) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("data").join(name);
