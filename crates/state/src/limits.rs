@@ -63,14 +63,16 @@ pub(crate) const RESULTS_LIGHT_BYTES_MAX: u64 = 512 * 1024;
 /// Bytes that a result takes beside its own.
 pub(crate) const RESULT_BYTES: u64 = 48;
 
-/// Bytes of results that a shard keeps for commands with ids, and sessions that have them. Certificates hold
+/// Bytes of results that a shard keeps for commands with ids. Certificates hold
 /// them, which have to fit into an argument. Tests get there sooner.
 pub(crate) const IDS_BYTES_MAX: u64 = if cfg!(test) {
     8 * 1024
 } else {
     4 * 1024 * 1024
 };
-pub(crate) const ID_SESSIONS_MAX: usize = 64;
+
+/// Sessions of them that a leader settles at once: its entry has to name them.
+pub(crate) const ID_SESSIONS_SETTLED_MAX: usize = SESSIONS_MAX / 4;
 
 /// Bytes of them in one session: what is forgotten together.
 pub(crate) const ID_SESSION_BYTES: u64 = IDS_BYTES_MAX / 8;

@@ -10,9 +10,9 @@
 use std::sync::Arc;
 
 use crate::entry::{Outcome, SessionMark};
-use crate::limits::{ID_SESSION_BYTES, ID_SESSIONS_MAX, IDS_BYTES_MAX, NUMBER_MAX};
+use crate::limits::{ID_SESSION_BYTES, ID_SESSIONS_SETTLED_MAX, IDS_BYTES_MAX, NUMBER_MAX};
 
-use super::{Session, Sessions};
+use super::Sessions;
 
 /// Ids of nodes have 52 bits.
 pub(super) const FIRST_NODE: u64 = 1 << 52;
@@ -81,26 +81,26 @@ impl Sessions {
         })
     }
 
-    /// The sessions whose ids are to be forgotten, for there are too many; not that of this node.
+    /// The sessions whose ids are to be forgotten, for they take too much; not that of this node. Their number does not
+    /// count: merges bring many small ones together.
     fn too_many(&self, but: u64) -> Vec<SessionMark> {
         let of_ids = self.by_node.range(FIRST_NODE..);
-        let mut live: Vec<(&u64, &Session)> = of_ids.filter(|(_, it)| it.settled == 0).collect();
-        let mut bytes: u64 = live.iter().map(|(_, it)| it.results.bytes()).sum();
-        let mut count = live.len();
+        let live = of_ids.filter(|(_, it)| it.settled == 0 && it.results.bytes() > 0);
+        let mut bytes: u64 = live.clone().map(|(_, it)| it.results.bytes()).sum();
         let mut over = Vec::new();
-        live.sort_unstable_by_key(|&(&node, session)| (session.heard_ms, node));
-        for (&node, session) in live {
-            if bytes <= IDS_BYTES_MAX && count <= ID_SESSIONS_MAX {
+        if bytes <= IDS_BYTES_MAX {
+            return over;
+        }
+        let mut others: Vec<_> = live.filter(|&(&node, _)| node != but).collect();
+        others.sort_unstable_by_key(|&(&node, session)| (session.heard_ms, node));
+        for (&node, session) in others.into_iter().take(ID_SESSIONS_SETTLED_MAX) {
+            over.push(SessionMark {
+                settled: NUMBER_MAX,
+                ..mark(node, session.incarnation)
+            });
+            bytes -= session.results.bytes();
+            if bytes <= IDS_BYTES_MAX {
                 break;
-            }
-            if node != but {
-                bytes -= session.results.bytes();
-                count -= 1;
-                let settled = NUMBER_MAX;
-                over.push(SessionMark {
-                    settled,
-                    ..mark(node, session.incarnation)
-                });
             }
         }
         over

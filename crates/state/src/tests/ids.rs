@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HASH_SPACE, HashRange, KeyspaceHasher};
 
-use crate::limits::{ID_SESSION_BYTES, ID_SESSIONS_MAX, IDS_BYTES_MAX, RESULT_BYTES};
+use crate::limits::{ID_SESSION_BYTES, IDS_BYTES_MAX, RESULT_BYTES};
 use crate::{
     Amount, Answer, Change, Command, Effect, Entry, IdStanding, Line, Outcome, Reply, Section,
     SessionMark, Shard, Step, Transfer,
@@ -138,7 +138,7 @@ fn the_latest_ids_are_remembered_and_no_more_than_have_room() {
 fn an_id_whose_command_was_to_run_again_holds_up_no_other() {
     let mut owner = Owner::new(5, Some(HashRange::FULL));
     // They ran on a version that the key does not have, and never come again.
-    for id in 0..ID_SESSIONS_MAX as u64 {
+    for id in 0..64 {
         let effect = owner.run(b"key", id, 9);
         assert_eq!(effect, Effect::Refused(vec![Answer::RunAgain]));
         for other in 1000 * (id + 1)..1000 * (id + 1) + 4 {
@@ -181,4 +181,19 @@ fn ids_go_with_their_keys_and_come_back_with_them() {
         assert_eq!(first.run(&low, id, 0), Effect::Taken);
     }
     assert_eq!(first.standing(&low, 1).over, []);
+}
+
+#[test]
+fn a_few_ids_outlast_many_splits_and_merges() {
+    const MOVES: u64 = 80;
+    const { assert!(MOVES <= REMEMBERED) };
+    let upper = HashRange::new(HASH_SPACE / 2, HASH_SPACE).unwrap();
+    let mut first = Owner::new(5, Some(HashRange::FULL));
+    for id in 0..MOVES {
+        assert_eq!(first.run(&key(id), id, 0), Effect::Taken);
+        let mut second = Owner::new(6 + id as u32, None);
+        transfer(2 * id + 1, &mut first, &mut second, upper);
+        transfer(2 * id + 2, &mut second, &mut first, upper);
+    }
+    assert!((0..MOVES).all(|id| first.knows(&key(id), id)));
 }
