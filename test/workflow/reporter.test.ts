@@ -18,6 +18,7 @@ class Node implements ReporterPorts {
 
   now = () => this.time;
   elapsed = () => this.time;
+  lastLoad = () => 0;
 
   schedule(delay: number, callback: () => void) {
     const timer = { at: this.time + delay, callback };
@@ -216,4 +217,22 @@ describe("the statistics reporter", () => {
     expect(node.reports.length).toBe(before);
     expect(node.timers).toEqual([]);
   });
+});
+
+test("the load for which a shard was split neither splits it again, nor lets it merge at once", async () => {
+  node.add("kv_0", { load: 400 });
+  node.reporter.start();
+  await node.pass(1);
+  node.change("kv_0", () => ({ end: 4, load: 100 }));
+  await node.pass(2 * INTERVAL);
+  expect(node.reports.map(({ shards }) => shards[0]?.load)).toEqual([400, 50, 0]);
+});
+
+test("a new leader goes by the former one's load until it has counted for a whole interval", async () => {
+  node.lastLoad = () => 40;
+  node.reporter.start();
+  await node.pass(INTERVAL - 10);
+  node.add("kv_0", { load: 1 });
+  await node.pass(INTERVAL + 20);
+  expect(node.reports.map(({ shards }) => shards[0]?.load)).toEqual([40, 0]);
 });

@@ -31,11 +31,12 @@ export class NodeReporterPorts implements ReporterPorts {
   takeFigures(): readonly ShardFigures[] {
     const figures: ShardFigures[] = [];
     for (const { keyspace, shard, replica } of this.keyspaces.shards()) {
+      // That of a follower would add up until it leads.
+      const load = shard.takeLoad();
       if (!replica.leading) continue;
       const { keys, size } = shard.statistics();
       const { start, end } = shard.range;
       const { name, group } = replica;
-      const load = shard.takeLoad();
       figures.push({ keyspace: keyspace.name, name, group, start, end, keys, size, load });
     }
     return figures;
@@ -43,6 +44,11 @@ export class NodeReporterPorts implements ReporterPorts {
 
   policy(keyspace: string): SplitMergePolicyFields | undefined {
     return this.ports.directory().keyspaces.get(keyspace)?.policy;
+  }
+
+  lastLoad({ keyspace, name }: ShardFigures): number {
+    const shards = this.ports.directory().keyspaces.get(keyspace)?.shards;
+    return shards?.find((shard) => shard.name === name)?.statistics?.load ?? 0;
   }
 
   async report(shards: readonly ReportedShard[]): Promise<readonly string[]> {

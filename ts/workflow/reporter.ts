@@ -20,6 +20,8 @@ export interface ReporterPorts extends Clock {
   takeFigures(): readonly ShardFigures[];
   /** The policy of a keyspace, when it is known here. */
   policy(keyspace: string): SplitMergePolicyFields | undefined;
+  /** The load that the directory has of a shard; 0 without any. */
+  lastLoad(shard: ShardFigures): number;
   /** Sends a report to the directory's leader; the names of the shards that were taken. */
   report(shards: readonly ReportedShard[]): Promise<readonly string[]>;
 }
@@ -33,6 +35,10 @@ interface Known {
   carried: number;
   /** Load of the interval before. */
   previous: number;
+  /** Was it counted for only a part of the present one? */
+  isPartial: boolean;
+  /** Where its range ended. */
+  end: number;
 }
 
 const NOTHING_TO_CANCEL: Cancel = () => undefined;
@@ -141,22 +147,38 @@ export class StatisticsReporter {
    * Load per interval. An early report knows the present interval only in part; the one before is
    * the better guess as long as it was higher.
    */
-  private loadOf(
-    { name, keyspace, keys, size, load }: ShardFigures,
-    elapsed: number | null,
-  ): number {
-    const known = this.shards.get(name) ?? { taken: null, over: false, carried: 0, previous: 0 };
-    this.shards.set(name, known);
-    const counted = known.carried + load;
-    const rate =
-      elapsed === null
-        ? Math.max(counted, known.previous)
-        : (counted * this.interval) / Math.max(elapsed, this.interval);
-    known.carried = elapsed === null ? counted : 0;
-    if (elapsed !== null) known.previous = rate;
+  private loadOf(shard: ShardFigures, elapsed: number | null): number {
+    const { keyspace, keys, size } = shard;
     const policy = this.ports.policy(keyspace);
+    const known = this.count(shard, policy?.maxLoadPerShard ?? 0);
+    let rate = Math.max(known.carried, known.previous);
+    if (elapsed !== null) {
+      const measured = (known.carried * this.interval) / Math.max(elapsed, this.interval);
+      rate = known.isPartial ? Math.max(measured, known.previous) : measured;
+      Object.assign(known, { carried: 0, previous: rate, isPartial: false });
+    }
     known.over = policy !== undefined && loadRatio(policy, { keys, size, load: rate }) > 1;
     return rate;
+  }
+
+  /**
+   * Adds a shard's load up. What it had under another leader, or with keys that it has lost, stands for it until it
+   * was measured anew: up to `most`, so that it is neither merged nor split for that.
+   */
+  private count(shard: ShardFigures, most: number): Known {
+    const { name, end, load } = shard;
+    const known = this.shards.get(name) ?? {
+      ...{ taken: null, over: false, carried: 0, end, isPartial: true },
+      previous: most && Math.min(this.ports.lastLoad(shard), most),
+    };
+    this.shards.set(name, known);
+    known.carried += load;
+    if (end < known.end) {
+      const previous = Math.min(Math.max(known.carried, known.previous), most);
+      Object.assign(known, { carried: 0, previous, isPartial: true });
+    }
+    known.end = end;
+    return known;
   }
 
   private isTaken(shard: ReportedShard): boolean {
