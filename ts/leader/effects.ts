@@ -79,7 +79,7 @@ export class Effects {
   /** How many may be called until then. Never fewer than come: they would fall behind. */
   private allowed = EFFECTS_CAUGHT_UP_MAX;
   private turn: NodeJS.Immediate | undefined;
-  /** Calls under way, also of what was forgotten since: on the same keys others wait for them. */
+  /** Calls under way, also of what was forgotten since, unless the observer has them: on the same keys others wait for them. */
   private readonly calls = new Map<KeyIdentity, Promise<unknown>>();
   /** Counts how often all was forgotten. */
   private epoch = 0;
@@ -264,13 +264,15 @@ export class Effects {
     const identity = keyIdentity(call.key as Key);
     const others = this.byKey.get(identity) as Effect[];
     this.running++;
-    await this.calls.get(identity)?.catch(() => undefined);
+    const calls = this.context.observer()?.effectsUnderWay ?? this.calls;
+    do await calls.get(identity)?.catch(() => undefined);
+    while (calls.has(identity) && epoch === this.epoch);
     if (epoch !== this.epoch) return;
     const observer = this.context.observer();
     // The log keeps them for the next such hook.
     if (observer?.effect === undefined) return this.stop();
     const calling = (async () => observer.effect?.(call))();
-    this.calls.set(identity, calling);
+    calls.set(identity, calling);
     try {
       await calling;
     } catch (error) {
@@ -278,7 +280,7 @@ export class Effects {
       if (epoch === this.epoch) this.repeat(effect, others);
       return;
     } finally {
-      if (this.calls.get(identity) === calling) this.calls.delete(identity);
+      if (calls.get(identity) === calling) calls.delete(identity);
     }
     if (epoch !== this.epoch) return;
     this.running--;

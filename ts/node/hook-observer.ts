@@ -5,17 +5,20 @@ import { callGroupHook, type GroupEvent, type GroupHearer } from "../core/group-
 import { tellHookFailure, watchHook } from "../core/hook-failures.ts";
 import type { LeaderHook } from "../shard/module.ts";
 import type { ShardObserver } from "../shard/observer.ts";
+import type { LocalKeyspace } from "./local-keyspace.ts";
 
 /** See the head of this file. */
 export class HookObserver implements ShardObserver, GroupHearer {
   readonly hook: LeaderHook;
+  readonly effectsUnderWay: Map<unknown, Promise<unknown>>;
   private readonly keyspace: string;
   private readonly shard: string;
   private readonly core: Core;
 
-  constructor(hook: LeaderHook, keyspace: string, shard: string, core: Core) {
+  constructor(hook: LeaderHook, keyspace: LocalKeyspace, shard: string, core: Core) {
     this.hook = hook;
-    this.keyspace = keyspace;
+    this.keyspace = keyspace.name;
+    this.effectsUnderWay = keyspace.effectsUnderWay;
     this.shard = shard;
     this.core = core;
   }

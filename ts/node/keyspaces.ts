@@ -75,6 +75,8 @@ export class LocalKeyspaces implements KeyspacesOfNode {
   private readonly localDirectory = new KnownState(
     () => new DataMachine(directoryModule, AS_IT_IS),
   );
+  /** Those of the directory when keyspaces followed it last. */
+  private workflows: DirectoryState["workflows"] | undefined;
 
   constructor(core: Core) {
     this.core = core;
@@ -309,6 +311,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const known = this.directory?.keyspaces;
     if (known === undefined) return;
     for (const keyspace of this.byName.values()) this.number(keyspace);
+    this.workflows = this.directory?.workflows;
     for (const entry of known.values()) {
       if (this.followed.has(entry)) continue;
       this.follow(entry);
@@ -358,7 +361,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
     const { news } = this.core;
     const hook = news.areCommandsTold(replica) ? keyspace?.hookOf(shard.group) : undefined;
     const observer =
-      hook === undefined ? null : new HookObserver(hook, shard.keyspace, replica.name, this.core);
+      keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core) : null;
     shard.observer = observer;
     const tell = (key: unknown, parts: string) => {
       const where = { keyspace: shard.keyspace, shard: replica.name };
@@ -393,7 +396,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   private number(keyspace: LocalKeyspace): void {
     const before = keyspace.number;
-    keyspace.follow(this.directory?.keyspaces.get(keyspace.name));
+    keyspace.follow(this.directory?.keyspaces.get(keyspace.name), this.workflows);
     if (keyspace.number === before) return;
     this.byNumber.delete(before);
     if (keyspace.number >= 0) this.byNumber.set(keyspace.number, keyspace);

@@ -3,7 +3,8 @@ import { type KeyspaceReplica, Queries } from "../client/queries.ts";
 import { type Key, keyIdentity, writeKey } from "../codec/key.ts";
 import { Writer } from "../codec/writer.ts";
 import type { Core } from "../core/core.ts";
-import type { KeyspaceEntry } from "../directory/state.ts";
+import type { DirectoryState, KeyspaceEntry } from "../directory/state.ts";
+import { isTransfer } from "../directory/workflow.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { Tidying } from "../host/tidying.ts";
 import { LedShard } from "../leader/led-shard.ts";
@@ -42,6 +43,8 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** What judges calls, where the module says which there are. */
   checks: ReturnType<typeof callChecks>;
   hook: LeaderHook | undefined;
+  /** See `ShardObserver`. */
+  effectsUnderWay = new Map<unknown, Promise<unknown>>();
   isChecked = false;
   expiry: Expiry | null = null;
   /**
@@ -58,7 +61,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** The groups of its shards. */
   private listed: ReadonlySet<number> = new Set();
   /** Those of the one that was last removed, which are here for a moment longer, and the hook that they had. */
-  private removed: { groups: ReadonlySet<number>; hook: LeaderHook | undefined } | undefined;
+  private removed: { groups: ReadonlySet<number | null>; hook: LeaderHook | undefined } | undefined;
   private readonly engine: NativeEngine;
   private readonly tidying: Tidying;
   private readonly writer = new Writer();
@@ -75,13 +78,18 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.queries = new Queries(core.host, core.engine, core.reads, this);
   }
 
-  /** Follows the directory. A keyspace that was registered again after its removal has another number. */
-  follow(entry: KeyspaceEntry | undefined): void {
+  /** Follows the directory, which had these `workflows` before. A keyspace that was registered again after its removal has another number. */
+  follow(entry: KeyspaceEntry | undefined, workflows?: DirectoryState["workflows"]): void {
     if (entry === this.entry) return;
     const { number = -1, shards = [] } = entry ?? {};
     if (this.number >= 0 && number !== this.number) {
       this.formerNumber = this.number;
-      this.removed = { groups: this.listed, hook: this.hook };
+      const moving = [...(workflows?.values() ?? [])]
+        .filter(isTransfer)
+        .filter(({ keyspace }) => keyspace === this.name)
+        .flatMap(({ sender, receiver }) => [sender.group, receiver.group]);
+      this.removed = { groups: new Set([...this.listed, ...moving]), hook: this.hook };
+      this.effectsUnderWay = new Map();
       this.isOfRemoved = true;
     }
     this.entry = entry;

@@ -46,6 +46,8 @@ export interface ShardObserver {
    * are not called, and only say what is to be told of.
    */
   readonly effect?: ((call: HookCall) => unknown) | undefined;
+  /** Such calls that are under way on this node, by their keys: a key that moves to another shard keeps its order. */
+  readonly effectsUnderWay?: Map<unknown, Promise<unknown>>;
   /** A query was answered from a key's value. Throws nothing. */
   answered?(value: unknown, size: number, key: unknown, argument: unknown, ret: unknown): void;
   /** `committed` threw. */

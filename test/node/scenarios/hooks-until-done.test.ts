@@ -181,3 +181,27 @@ it.each([
   isDown = false;
   await expect.poll(() => shown, { timeout: 10_000 }).toEqual(expected);
 });
+
+it("wait for a call under way on a key that a split has moved", async () => {
+  let finish = () => {};
+  const finished = new Promise<void>((resolve) => {
+    finish = resolve;
+  });
+  const begun: number[] = [];
+  const onCommandCommitted: Hook["onCommandCommitted"] = (_before, _size, _key, _arg, ret) => {
+    begun.push(ret as number);
+    return finished;
+  };
+  await using cluster = await createTestCluster({
+    nodes: 1,
+    start: openCounters({ untilDone: true, onCommandCommitted }),
+  });
+  const [{ kv }] = cluster.nodes as [TestNode];
+  const addToAll = () => Promise.all([..."abcdefghij"].map((key) => kv.command("kv", key, "add")));
+  await addToAll();
+  await cluster.split("kv");
+  await addToAll();
+  expect(begun).toHaveLength(10);
+  finish();
+  await eventually("the second calls", () => begun.filter((it) => it === 2).length === 10);
+});
