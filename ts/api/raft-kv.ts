@@ -107,6 +107,10 @@ export class RaftKVFunctions {
     raftOptions?: RaftOptions,
   ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
     const { service, fields } = await this.judge(name, module, hook, policy, raftOptions);
+    const { code } = this.lifecycle.keyspaces().get(name);
+    // Other code is not for the shards of a keyspace that is gone.
+    if (code && (code.module !== module || (hook && code.hook !== hook)))
+      await service.hearOfRemoval(name);
     await this.bind(name, module, hook, raftOptions);
     await service.registerIfMissing(name, fields, raftOptions);
     return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
@@ -191,7 +195,7 @@ export class RaftKVFunctions {
   /**
    * Changes how a keyspace's shards are set up while they serve: how many replicas each has, when a
    * command counts as stored, and when another one leads. New replicas are filled, and others removed, in
-   * the background and one at a time.
+   * the background and one at a time. A move from memory to the disks is waited for; if no shard arrives for 30 s it resolves with a `warning`.
    *
    * @throws `INVALID_OPTION`, `NO_SUCH_KEYSPACE`; `INVALID_ARGUMENT` during an upgrade of raft-kv
    */

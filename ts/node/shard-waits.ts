@@ -1,4 +1,4 @@
-/** What a program waits for when it opens a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
+/** What a program waits for when it opens or changes a keyspace. `known` gives the keyspace as it is by now, and throws if it is gone. */
 
 import { callError, OWN_CALL } from "../client/call.ts";
 import { Patience } from "../client/patience.ts";
@@ -95,4 +95,22 @@ export async function divided(core: Core, known: () => KeyspaceEntry): Promise<v
     if (shards.length > count) patience.renew();
     count = shards.length;
   }
+}
+
+/** Waits until a keyspace that is to leave memory has, as long as its shards keep arriving: with any of them all of it would be lost. */
+export async function onDisks(core: Core, known: () => KeyspaceEntry): Promise<void> {
+  const since = performance.now();
+  let before = Number.POSITIVE_INFINITY;
+  for (const patience = new Patience(GROUP_WAIT_MS_MAX); !patience.isOver(); ) {
+    const { shards, settings } = known();
+    const left = shards.filter(({ inMemory }) => inMemory).length;
+    if (left === 0 || settings.durability === "memory") return;
+    if (left < before) patience.renew();
+    before = left;
+    await pauseLonger(POLL_MS, since);
+    core.checkFollows();
+  }
+  const { name: keyspace } = known();
+  const message = `shards of keyspace ${keyspace} are still in memory: none of it is durable until they have moved`;
+  core.tell(new RaftKVError("TIMEOUT", message, { keyspace }));
 }

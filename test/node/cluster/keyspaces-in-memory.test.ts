@@ -128,7 +128,7 @@ it("are on no disk, and move between memory and disks while they serve", async (
   await node.kv.command("texts", "key", { set: "nobody finds this" });
   expect(bytesIn(dataDir).includes("nobody finds this")).toBe(false);
   await node.kv.setKeyspaceOptions("texts", { durability: "fsync" });
-  await eventually("the shard on the disk", async () => (await shardOf(node)) === "texts_0b");
+  expect(await shardOf(node)).toBe("texts_0b");
   expect(bytesIn(dataDir).includes("nobody finds this")).toBe(true);
   expect(await node.kv.query("texts", "key", "get")).toBe("nobody finds this");
   await node.close();

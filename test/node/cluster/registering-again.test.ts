@@ -6,7 +6,7 @@ import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
-import { eventually } from "../support/waiting.ts";
+import { eventually, sleep } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
 
@@ -70,4 +70,31 @@ it("a node that has only heard of the removal registers with the code that it gi
   });
   await other.kv.registerKeyspace("mails", module, null, POLICY);
   expect(bound[0]).toBe("new");
+});
+
+it.each([
+  ["on nodes that hear of it late", 3, 1],
+  ["amid its splits", 1, 16],
+])("hooks hear nothing of a keyspace that was removed %s", async (_how, count, shards) => {
+  const { nodes } = await startCluster(count);
+  const [{ kv: first }] = nodes as [RaftKVNode];
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  const foreign: number[] = [];
+  for (let round = 0; round < 20; round++) {
+    const onCommandCommitted = (_before: unknown, _size: number, key: string) => {
+      if (!key.startsWith(`${round} `)) foreign.push(round);
+      throw new Error("down");
+    };
+    const hook = { untilDone: true, onCommandCommitted };
+    await Promise.all(
+      nodes.map(({ kv }) => kv.openKeyspace("mails", moduleOf("mail"), hook, POLICY)),
+    );
+    await Promise.all(
+      Array.from({ length: 100 }, (_, at) => first.command("mails", `${round} ${at}`, null)),
+    );
+    await first.setKeyspacePolicy("mails", { minShards: shards, maxShards: shards });
+    await sleep(4 * round);
+    await nodes[round % count]?.kv.deregisterKeyspace("mails");
+  }
+  expect(foreign).toEqual([]);
 });
