@@ -1,4 +1,5 @@
 /** Workers whose way to their queue fails for a while. */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { RaftKVError } from "../../ts/index.ts";
 import { HELD, openPart } from "../../ts/parts/part.ts";
@@ -139,4 +140,16 @@ it("give the event loop its turns where the jobs at hand take longer than those 
   });
   await idle(near);
   expect(most).toBeLessThanOrEqual(4);
+});
+
+it("do jobs in the context in which they were started, not in that of some request", async () => {
+  const { near } = await start(() => undefined);
+  const context = new AsyncLocalStorage<string>();
+  onTestFinished(() => context.disable());
+  const seen: unknown[] = [];
+  await using _ = context.run("worker", () => near.work(() => void seen.push(context.getStore())));
+  await sleep(50);
+  await Promise.all(["ada", "bob"].map((user) => context.run(user, () => near.add(user))));
+  await idle(near);
+  expect(seen).toEqual(["worker", "worker"]);
 });

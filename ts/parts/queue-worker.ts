@@ -5,6 +5,7 @@
  * jobs that take no time it has some more at hand than it works on, or the way to the queue would set its
  * pace; those that it does not come to soon it gives back.
  */
+import { AsyncResource } from "node:async_hooks";
 import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import type { TakenJob } from "./queue-changes.ts";
 import { NewEnds } from "./queue-ends.ts";
@@ -81,7 +82,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** @internal made by `Queue.work` */
   constructor(ports: WorkerPorts, handler: JobHandler<Data>, concurrency: number) {
     this.ports = ports;
-    this.handler = handler;
+    // Else it would run in the context of whichever request has last added a job.
+    this.handler = AsyncResource.bind(handler);
     this.concurrency = concurrency;
     this.holdings = new Holdings(ports.lease, (tokens) => this.renew(tokens));
     const finish = () => {
