@@ -2,7 +2,14 @@
 import { once } from "node:events";
 import { expect, it, onTestFinished } from "vitest";
 import type { RaftKVFunctions } from "../../ts/index.ts";
-import { type Job, openCache, openLocks, openPart, openQueue } from "../../ts/parts/index.ts";
+import {
+  type Job,
+  openCache,
+  openLocks,
+  openPart,
+  openPresence,
+  openQueue,
+} from "../../ts/parts/index.ts";
 import { lockModule } from "../../ts/parts/lock-module.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
@@ -134,4 +141,11 @@ it("ends the runs of schedules that are done soon; others count as lost with the
   expect(signals.map(({ aborted }) => aborted).sort()).toEqual([false, false, true]);
   const outcomes = (await staying.list()).map(({ last }) => last?.outcome);
   expect(outcomes).toEqual([undefined, undefined, "done"]);
+});
+
+it("tells a room of a visit that was left just before", async () => {
+  const { goes, going, staying } = await start((kv) => openPresence("rooms", { kv, lease }));
+  void (await going.join("hall", "ada", {})).leave();
+  await goes.close();
+  expect(await staying.members("hall")).toEqual([]);
 });

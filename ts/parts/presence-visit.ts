@@ -17,13 +17,20 @@ export class Attendance {
   private readonly lease: number;
   private readonly send: (message: Message) => Promise<unknown>;
   private readonly ended: () => void;
+  private readonly delayClose: () => () => void;
   private readonly statements = new Map<number, { statement: Statement; saidAt: number }>();
   private readonly renewing: NodeJS.Timeout;
   private count = 0;
   private sent: Promise<unknown> = Promise.resolve();
   private next: Promise<void> | undefined;
 
-  constructor(lease: number, send: (message: Message) => Promise<unknown>, ended: () => void) {
+  constructor(
+    lease: number,
+    send: (message: Message) => Promise<unknown>,
+    ended: () => void,
+    delayClose: () => () => void,
+  ) {
+    this.delayClose = delayClose;
     this.lease = lease;
     this.send = send;
     this.ended = ended;
@@ -46,6 +53,18 @@ export class Attendance {
     if (this.statements.size > 0) return;
     clearInterval(this.renewing);
     this.ended();
+  }
+
+  /** Tells the room of a visit's end, also where the node is closed next. Never rejects. */
+  async tellEnd(): Promise<void> {
+    let done: (() => void) | undefined;
+    try {
+      done = this.delayClose();
+    } catch {
+      // It closes already, and takes commands as long as it waits for others.
+    }
+    await this.tell().catch(() => undefined);
+    done?.();
   }
 
   /** Tells the room how things stand. One message at a time is under way, and the next is for all who wait. */
@@ -109,7 +128,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     if (this.number === null) return;
     this.attendance.withdraw(this.number);
     this.number = null;
-    await this.attendance.tell().catch(() => undefined);
+    await this.attendance.tellEnd();
   }
 
   /** Ends the visit: for `await using`. */

@@ -122,7 +122,12 @@ export class Presence<Data extends object = Record<string, unknown>> {
 
   private attend(room: string): Attendance {
     const send = (message: Message) => this.keyspace.command(room, message);
-    const attendance = new Attendance(this.lease, send, () => this.rooms.delete(room));
+    const attendance = new Attendance(
+      this.lease,
+      send,
+      () => this.rooms.delete(room),
+      () => this.keyspace.delayClose(),
+    );
     this.rooms.set(room, attendance);
     return attendance;
   }
