@@ -106,3 +106,10 @@ test("without a logger, what an operator has to know goes to standard error, and
     vi.useRealTimers();
   }
 });
+
+test("a logger that rejects disturbs nothing", async () => {
+  const fail = () => Promise.reject(new Error("down"));
+  const log = new NodeLog({ debug: fail, info: fail, warn: fail, error: fail }, "info");
+  log.write("info", "said");
+  await vi.waitFor(() => expect(JSON.stringify(log.recent)).toMatch(/logger threw.*down/));
+});

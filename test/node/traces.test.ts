@@ -168,3 +168,11 @@ it("splits and leaders are told of on channels of their own", async () => {
   expect(told.split[0]).toMatchObject({ keyspace: "kv", from: "kv_0", to: "kv_67108864" });
   expect(told.leaderChange).toContainEqual({ group: "kv_0", node: expect.any(String) });
 });
+
+it("listeners that come are told of, as by any emitter", async () => {
+  const { events } = (await openNode()).kv;
+  const added: unknown[] = [];
+  (events as NodeJS.EventEmitter).on("newListener", (name) => added.push(name));
+  events.on("split", () => {});
+  expect(added).toEqual(["split"]);
+});

@@ -19,7 +19,7 @@ export interface RaftKVNode extends AsyncDisposable {
   close(): Promise<void>;
   /** Lets the open node hold the process alive, which is the default. */
   ref(): void;
-  /** Lets the process exit although the node is open. */
+  /** Lets the process exit although the node is open, also while calls are under way: these are never answered then. */
   unref(): void;
 }
 

@@ -65,9 +65,11 @@ export class RaftKVEventEmitter extends EventEmitter<RaftKVEvents> {
 
   /** @internal Each version of Node.js's types has another shape of it, which users have from there. */
   override emit<Name extends keyof RaftKVEvents>(name: Name, ...args: RaftKVEvents[Name]): boolean {
-    this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
-    const { [name]: heard } = CHANNELS;
-    if (heard.hasSubscribers) heard.publish(args[0]);
+    // Node.js has some of its own, such as "newListener".
+    if (Object.hasOwn(CHANNELS, name)) {
+      this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
+      CHANNELS[name].publish(args[0]);
+    }
     let called = false;
     for (const listener of this.rawListeners(name)) {
       called = true;

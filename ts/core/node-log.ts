@@ -1,4 +1,6 @@
 /** What a node says to the program's logger, and keeps for a system dump. */
+
+import { isPromise } from "node:util/types";
 import { RecentLines } from "../admin/recent.ts";
 import type { LogFields } from "../host/log-line.ts";
 import { HOOK_LINES_MAX, HOOK_LINES_SPAN_MS } from "../limits.ts";
@@ -61,11 +63,13 @@ export class NodeLog {
     this.recent.add(level, dumped === message ? text : textOf(dumped, fields));
     const { logger } = this;
     if (logger === null) return;
-    try {
-      if (isPino(logger)) logger[level](fields, message);
-      else logger[level](text);
-    } catch (error) {
+    const failed = (error: unknown) =>
       this.recent.add("warn", `the program's logger threw: ${describeThrown(error)}`);
+    try {
+      const given: unknown = isPino(logger) ? logger[level](fields, message) : logger[level](text);
+      if (isPromise(given)) given.catch(failed);
+    } catch (error) {
+      failed(error);
     }
   }
 }
