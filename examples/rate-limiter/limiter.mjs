@@ -20,7 +20,8 @@ export function rateLimiter({ rate, burst }) {
       : Math.min(burst, bucket.tokens + ((now - bucket.at) / 1000) * rate);
 
   return {
-    command(bucket, _size, _client, { cost }, { now }) {
+    command(bucket, _size, _client, { cost }, context) {
+      const { now } = context;
       const tokens = tokensAt(bucket, now);
       if (tokens < cost) {
         const retryAfter = Math.ceil((cost - tokens) / rate);
@@ -28,6 +29,8 @@ export function rateLimiter({ rate, burst }) {
         return [{ allowed: false, left: Math.floor(tokens), retryAfter }, 1, bucket, 1];
       }
       const left = tokens - cost;
+      // A bucket that is full again need not be kept.
+      context.endsAt = now + Math.ceil(((burst - left) / rate) * 1000);
       return [
         { allowed: true, left: Math.floor(left), retryAfter: 0 },
         1,

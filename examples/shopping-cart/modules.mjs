@@ -44,6 +44,7 @@ function change(stock, arg, now) {
       stock.left += arg.count;
       return true;
     case "reserve": {
+      if (!Number.isInteger(arg.count) || arg.count < 1) return false;
       // The same cart once more replaces its reservation: a repeated request changes nothing.
       const before = stock.reserved.get(arg.cart)?.count ?? 0;
       if (stock.left + before < arg.count) return false;
@@ -62,12 +63,12 @@ function change(stock, arg, now) {
   }
 }
 
-/** @type {import("raft-kv").ValuePerKey<Cart, string, { article: string, count: number } | "empty", number, "all", Cart>} */
+/** @type {import("raft-kv").ValuePerKey<Cart, string, { article: string, count: number } | { without: string[] }, number, "all", Cart>} */
 export const carts = {
   command(cart = new Map(), _size, _cart, arg) {
-    if (arg === "empty") return [0, 1, undefined, 0];
-    cart.set(arg.article, arg.count);
-    return [cart.size, 1, cart, cart.size];
+    if ("without" in arg) for (const article of arg.without) cart.delete(article);
+    else cart.set(arg.article, arg.count);
+    return [cart.size, 1, cart.size === 0 ? undefined : cart, cart.size];
   },
   query: (cart) => [cart, 1],
 };

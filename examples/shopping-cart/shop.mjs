@@ -38,7 +38,8 @@ export async function openShop(kv, { reservedForMs = 15 * 60_000 } = {}) {
       for (const article of wanted.keys()) {
         bought[article] = (await stock.command(article, { type: "sell", cart })).ok;
       }
-      await baskets.command(cart, "empty");
+      // What was put into it meanwhile stays.
+      await baskets.command(cart, { without: [...wanted.keys()] });
       return bought;
     },
 

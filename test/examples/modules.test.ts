@@ -45,6 +45,10 @@ it("reservations run out, are replaced, sold and released, and stock is conserve
   expect(lamp.command({ type: "sell", cart: "ada" }, 1_000)).toEqual({ ok: false, left: 3 });
   expect(lamp.command({ type: "sell", cart: "bob" }, 1_000)).toEqual({ ok: true, left: 3 });
   expect(lamp.command({ type: "release", cart: "bob" }, 1_000)).toEqual({ ok: false, left: 3 });
+  for (const count of [-5, Number.NaN]) {
+    const reserve = { type: "reserve", cart: "eve", count, forMs: 1 } as const;
+    expect(lamp.command(reserve, 1_000)).toEqual({ ok: false, left: 3 });
+  }
 });
 
 it("the top ten are those of all scores", () => {
