@@ -107,10 +107,6 @@ export class RaftKVFunctions {
     raftOptions?: RaftOptions,
   ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
     const { service, fields } = await this.judge(name, module, hook, policy, raftOptions);
-    const { code } = this.lifecycle.keyspaces().get(name);
-    // Other code is not for the shards of a keyspace that is gone.
-    if (code && (code.module !== module || (hook && code.hook !== hook)))
-      await service.hearOfRemoval(name);
     await this.bind(name, module, hook, raftOptions);
     await service.registerIfMissing(name, fields, raftOptions);
     return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;

@@ -143,7 +143,12 @@ export class KeyspaceService {
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
   ): Promise<void> {
-    await this.hearOfRemoval(name);
+    const known = this.entry(name);
+    if (known !== undefined) {
+      // Another node may have removed it. Where the directory does not answer its shards may serve all the same.
+      const latest = await this.ports.keyspace(name).catch(() => known);
+      if (latest?.number !== this.entry(name)?.number) await this.catchUp();
+    }
     if (this.entry(name) === undefined) {
       try {
         return await this.register(name, policy, options);
@@ -152,14 +157,6 @@ export class KeyspaceService {
       }
     }
     await this.served(name);
-  }
-
-  /** Another node may have removed a keyspace. Where the directory does not answer its shards may serve all the same. */
-  async hearOfRemoval(name: string): Promise<void> {
-    const known = this.entry(name);
-    if (known === undefined) return;
-    const latest = await this.ports.keyspace(name).catch(() => known);
-    if (latest?.number !== this.entry(name)?.number) await this.catchUp();
   }
 
   /** A node that gets its replica of the directory anew is answered before its own state has the keyspace. */
@@ -211,8 +208,12 @@ export class KeyspaceService {
     await this.directory({ type: "setKeyspaceOptions", name, options });
     // The options are set. Where the fleet does not answer this node, the directory's leader tells it.
     await this.shardOptions.align().catch(() => undefined);
-    if (options.durability !== undefined)
-      await onDisks(this.core, () => this.known(name)).catch(afterEffect);
+    if (options.durability === undefined) return;
+    await onDisks(
+      this.core,
+      () => this.known(name),
+      () => this.ports.directory(),
+    ).catch(afterEffect);
   }
 
   /** The names of a keyspace's shards, in ascending order of their ranges. */

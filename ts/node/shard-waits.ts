@@ -7,7 +7,7 @@ import { ReadAttempts } from "../client/read-attempts.ts";
 import { encodeValue } from "../codec/value.ts";
 import type { Core } from "../core/core.ts";
 import { isRuined } from "../core/group-absence.ts";
-import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
+import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { RaftKVError } from "../errors.ts";
 import { isLost } from "../fleet/lost.ts";
 import { groupById, isDrainedWithCode } from "../fleet/state.ts";
@@ -98,12 +98,17 @@ export async function divided(core: Core, known: () => KeyspaceEntry): Promise<v
 }
 
 /** Waits until a keyspace that is to leave memory has, as long as its shards keep arriving: with any of them all of it would be lost. */
-export async function onDisks(core: Core, known: () => KeyspaceEntry): Promise<void> {
+export async function onDisks(
+  core: Core,
+  known: () => KeyspaceEntry,
+  directory: () => DirectoryState,
+): Promise<void> {
   const since = performance.now();
   let before = Number.POSITIVE_INFINITY;
   for (const patience = new Patience(GROUP_WAIT_MS_MAX); !patience.isOver(); ) {
-    const { shards, settings } = known();
-    const left = shards.filter(({ inMemory }) => inMemory).length;
+    const { name, shards, settings } = known();
+    const coming = [...directory().workflows.values()].filter(({ keyspace }) => keyspace === name);
+    const left = [...shards, ...coming].filter((it) => "inMemory" in it && it.inMemory).length;
     if (left === 0 || settings.durability === "memory") return;
     if (left < before) patience.renew();
     before = left;

@@ -5,6 +5,7 @@ import { expect, it, vi } from "vitest";
 import { Confirmations } from "../../../ts/cluster/confirmations.ts";
 import type { NodeOptions, RaftKVError, RaftKVNode } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { coreOf } from "../support/checksums.ts";
 import { counterModule, mapModule, registerModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually, sleep } from "../support/waiting.ts";
@@ -153,4 +154,20 @@ it("gets a shard only once the fleet knows that its group was made", async () =>
   });
   await kv.openKeyspace("kv", counterModule, null, { maxShards: 1 }, MEMORY);
   expect(isHeard).toBe(true);
+});
+
+it("are back on the disks once a move into memory was taken back while it ran", async () => {
+  const node = await openNode({ dataDir: scratchDirectory() });
+  const texts = await node.kv.openKeyspace("texts", mapModule, null, { maxShards: 1 });
+  await Promise.all(Array.from({ length: 5_000 }, (_, at) => texts.command(at, { set: at })));
+  await node.kv.setKeyspaceOptions("texts", MEMORY);
+  await vi.waitUntil(() => coreOf(node).group("texts_0b"), {
+    interval: 1,
+    timeout: 20_000,
+  });
+  await node.kv.setKeyspaceOptions("texts", { durability: "fsync" });
+  for (let round = 0; round < 100; round++) {
+    await texts.command(0, { set: round });
+    expect(await shardOf(node)).toBe("texts_0");
+  }
 });

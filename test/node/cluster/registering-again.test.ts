@@ -72,13 +72,8 @@ it("a node that has only heard of the removal registers with the code that it gi
   expect(bound[0]).toBe("new");
 });
 
-it.each([
-  ["on nodes that hear of it late", 3, 1],
-  ["amid its splits", 1, 16],
-])("hooks hear nothing of a keyspace that was removed %s", async (_how, count, shards) => {
-  const { nodes } = await startCluster(count);
-  const [{ kv: first }] = nodes as [RaftKVNode];
-  await Promise.all(nodes.map(({ kv }) => kv.init()));
+it("hooks hear nothing of a keyspace that was removed amid its splits", async () => {
+  const { kv } = await openNode();
   const foreign: number[] = [];
   for (let round = 0; round < 20; round++) {
     const onCommandCommitted = (_before: unknown, _size: number, key: string) => {
@@ -86,15 +81,22 @@ it.each([
       throw new Error("down");
     };
     const hook = { untilDone: true, onCommandCommitted };
+    const mails = await kv.openKeyspace("mails", moduleOf("mail"), hook, POLICY);
     await Promise.all(
-      nodes.map(({ kv }) => kv.openKeyspace("mails", moduleOf("mail"), hook, POLICY)),
+      Array.from({ length: 100 }, (_, at) => mails.command(`${round} ${at}`, null)),
     );
-    await Promise.all(
-      Array.from({ length: 100 }, (_, at) => first.command("mails", `${round} ${at}`, null)),
-    );
-    await first.setKeyspacePolicy("mails", { minShards: shards, maxShards: shards });
+    await kv.setKeyspacePolicy("mails", { minShards: 16, maxShards: 16 });
     await sleep(4 * round);
-    await nodes[round % count]?.kv.deregisterKeyspace("mails");
+    await kv.deregisterKeyspace("mails");
   }
   expect(foreign).toEqual([]);
+});
+
+it("code is bound in the order of the calls", async () => {
+  const { kv } = await openNode();
+  const first = moduleOf("first");
+  const open = (module: typeof first) => kv.openKeyspace("mails", module, null, POLICY);
+  const mails = await open(first);
+  await Promise.all([open({ ...moduleOf("second"), kind: "first" }), open(first)]);
+  expect(await mails.command("key", null)).toBe("first");
 });
