@@ -385,8 +385,7 @@ function perhapsUnreached({ address }: JoinPorts): string {
   return `If the cluster's other nodes serve, they may not reach this one${where}`;
 }
 
-/** Has a node refused this one for good? */
-export function isMismatch(error: unknown): error is RaftKVError {
+function isMismatch(error: unknown): error is RaftKVError {
   return error instanceof RaftKVError && error.code === "CLUSTER_MISMATCH";
 }
 

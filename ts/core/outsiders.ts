@@ -8,7 +8,7 @@
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import type { Caller, CallMessage } from "../cluster/calls.ts";
-import { atEachSeed, isMismatch, type SeedStatus, seedCallTime } from "../cluster/joining.ts";
+import { atEachSeed, type SeedStatus, seedCallTime } from "../cluster/joining.ts";
 import { RaftKVError } from "../errors.ts";
 import { isText } from "../fleet/admission.ts";
 import { endsIn, type Gap, type Gaps, type LogEnd } from "../fleet/gaps.ts";
@@ -31,9 +31,6 @@ import { schedule } from "./schedule.ts";
 
 /** Type of the call by which nodes find their cluster and each other. */
 export const STATUS_CALL = "status";
-
-/** Stands for a node of another cluster. */
-const STRANGER = 0;
 
 /** What nodes of one cluster add to their status. Earlier releases do not. */
 interface Additions {
@@ -123,15 +120,8 @@ export class Outsiders {
     this.cancelCall = schedule(delayMs, () => {
       this.cancelCall = undefined;
       if (!this.haveSeedsLeft()) return;
-      for (const seed of settings.seeds) this.callSeed(seed);
+      for (const seed of settings.seeds) this.ask(seed, seedCallTime(settings)).catch(() => {});
       this.callSeedsThatLeft(Math.min(2 * delayMs, SEEDS_CALLED_MS_MAX));
-    });
-  }
-
-  private callSeed(seed: string): void {
-    if (this.atSeeds.get(seed) === STRANGER) return;
-    this.ask(seed, seedCallTime(this.core.settings)).catch((error: unknown) => {
-      if (isMismatch(error)) this.atSeeds.set(seed, STRANGER);
     });
   }
 
