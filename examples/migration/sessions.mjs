@@ -50,8 +50,7 @@ export function doubleSessions(from, to) {
   return {
     get: (id) => from.get(id),
     async set(id, session) {
-      await to.set(id, session);
-      await from.set(id, session);
+      await Promise.all([to.set(id, session), from.set(id, session)]);
     },
     async delete(id) {
       await Promise.all([to.delete(id), from.delete(id)]);
