@@ -2,6 +2,8 @@
 
 // Administration
 
+/** Bytes of the head of a request: the token of a watch grows with its shards. */
+export const ADMIN_HEAD_BYTES_MAX: number = 128 * 1024;
 /** Milliseconds that a node has to report to another that was asked about the cluster. */
 export const ADMIN_CALL_MS = 2_000;
 /** Milliseconds that a leader transfer, split or merge is waited for. */

@@ -59,3 +59,13 @@ it("are for those alone who may see keys and values, and refuse what is wrong", 
     expect((await ask(node, `/v1/watch${query}`, { headers })).json().error.code, query).toBe(code);
   }
 });
+
+it("have ids that do not grow with what was there, and go on behind long ones", async () => {
+  const node = await openWith({ token: TOKEN });
+  const set = "x".repeat(70_000);
+  await Promise.all(Array.from({ length: 40 }, (_, at) => node.kv.command("kv", at, { set })));
+  const { id = "" } = (await events(node, "keyspace=kv&present=true", 39)).at(-1) ?? {};
+  expect(id.length).toBeLessThan(250);
+  const long = Buffer.from(`${Buffer.from(id, "base64url")}`.padEnd(50_000)).toString("base64url");
+  expect(await events(node, "keyspace=kv", 1, long)).toMatchObject([{ data: { isPresent: true } }]);
+});

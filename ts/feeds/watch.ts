@@ -329,8 +329,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       }
       patience = undefined;
       const { group, page } = found;
-      const given = { group, index: page.index, start, end: start, heirs: new Set<number>() };
-      this.pages.push(given);
+      const given = this.pageFrom(start, group, page.index);
       this.cursors.get(group)?.show(page.index);
       const changes = page.items.filter((item) => item.kind === "changed");
       for (const [at, change] of changes.entries()) {
@@ -343,6 +342,21 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       given.end = this.presentFrom = page.next;
     }
     this.presentFrom = HASHES;
+  }
+
+  /** Notes a page of present values. Tokens name each, so one of the same state goes on from the last. */
+  private pageFrom(start: number, group: number, index: number): Given {
+    const last = this.pages.at(-1);
+    if (
+      last?.end === start &&
+      last.group === group &&
+      last.index === index &&
+      last.heirs.size === 0
+    )
+      return last;
+    const given = { group, index, start, end: start, heirs: new Set<number>() };
+    this.pages.push(given);
+    return given;
   }
 
   /** Those of the keys that are wanted; `null`: all. */

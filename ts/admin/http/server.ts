@@ -3,13 +3,20 @@
  * dashboard. It listens on this machine alone unless told otherwise, and holds no process alive.
  * Requests are bounded in size, time and number, connections in number.
  */
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import {
+  createServer,
+  type IncomingMessage,
+  maxHeaderSize,
+  type Server,
+  type ServerResponse,
+} from "node:http";
 import { createServer as createTlsServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { RaftKVError } from "../../errors.ts";
 import {
   ADMIN_BODY_BYTES_MAX,
   ADMIN_CONNECTIONS_MAX,
+  ADMIN_HEAD_BYTES_MAX,
   ADMIN_LOOK_MS,
   ADMIN_REQUEST_MS,
   ADMIN_REQUESTS_AT_ONCE_MAX,
@@ -24,6 +31,7 @@ import type { AdminRequest, Route } from "./route.ts";
 import type { AdminSettings } from "./settings.ts";
 
 const LIMITS = {
+  maxHeaderSize: Math.max(maxHeaderSize, ADMIN_HEAD_BYTES_MAX),
   headersTimeout: ADMIN_SILENCE_MS,
   requestTimeout: ADMIN_REQUEST_MS,
   connectionsCheckingInterval: ADMIN_LOOK_MS,
