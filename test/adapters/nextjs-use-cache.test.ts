@@ -121,3 +121,19 @@ it("refuses what cannot be meant", () => {
     expect.objectContaining({ code: "INVALID_OPTION" }),
   );
 });
+
+it("keeps nothing of old data, however many other keys were looked for while it was made", async () => {
+  const [a] = caches;
+  await a.updateTags(["chairs"]);
+  await a.get("price", []);
+  const old = entry("10", "lamps");
+  await a.updateTags(["lamps"]);
+  for (let round = 0; round < 20; round++)
+    await Promise.all(Array.from({ length: 500 }, (_, at) => a.get(`${round} ${at}`, [])));
+  await a.set("price", Promise.resolve(old));
+  expect(await a.get("price", [])).toBeUndefined();
+  await eventually("a new one", async () => {
+    await a.set("price", Promise.resolve(entry("11", "lamps")));
+    return a.get("price", []);
+  });
+});

@@ -44,17 +44,24 @@ interface Seen {
   readonly since: number;
 }
 
+function note(seen: Seen[], version: number): void {
+  if (seen.at(-1)?.version !== version)
+    seen.push({ version, since: performance.timeOrigin + performance.now() });
+  if (seen.length > VERSIONS_MAX) seen.splice(1, 1);
+}
+
 /** See the head of this file; it is kept in a keyspace of this name. @throws `INVALID_OPTION` */
 export function componentCache(name: string, options: PartOptions = {}): ComponentCache {
   const cache = new NextCache(name, options);
   const versions = new Map<string, Seen[]>();
+  /** Stands in for those of keys that were forgotten. */
+  const ofAnyKey: Seen[] = [];
   const underWay = new Map<string, Promise<unknown>>();
 
   function remember(key: string, version: number): void {
     const seen = versions.get(key) ?? [];
-    if (seen.at(-1)?.version !== version)
-      seen.push({ version, since: performance.timeOrigin + performance.now() });
-    if (seen.length > VERSIONS_MAX) seen.splice(1, 1);
+    note(seen, version);
+    note(ofAnyKey, version);
     versions.delete(key);
     versions.set(key, seen);
     const [oldest = key] = versions.keys();
@@ -66,7 +73,7 @@ export function componentCache(name: string, options: PartOptions = {}): Compone
     key: string,
     pending: Promise<ComponentEntry>,
   ): Promise<{ readonly storing?: Promise<void> }> {
-    const seen = [...(versions.get(key) ?? [])];
+    const seen = [...(versions.size < KEYS_MAX ? [] : ofAnyKey), ...(versions.get(key) ?? [])];
     const { value, ...entry } = await pending;
     // Next.js may call when all is made: other requests have looked for the key meanwhile.
     const version = (seen.findLast(({ since }) => since <= entry.timestamp) ?? seen[0])?.version;
