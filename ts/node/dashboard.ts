@@ -14,6 +14,7 @@ import type { GroupOfView, KeyspaceOfView, NodeOfView, NodeState } from "../dash
 import { DIRECTORY_NAME, type DirectoryState, type KeyspaceEntry } from "../directory/state.ts";
 import { type FleetGroup, isPartOf } from "../fleet/group.ts";
 import { FLEET_NAME, type FleetNode } from "../fleet/state.ts";
+import { majority } from "../fleet/targets.ts";
 import { DASHBOARD_GROUPS_MAX, DASHBOARD_KEYSPACES_MAX, DASHBOARD_SHARDS_MAX } from "../limits.ts";
 import { COMMAND_BUCKETS, type Histogram, QUERY_BUCKETS } from "../metrics/histogram.ts";
 import { residentBytes } from "../metrics/process-memory.ts";
@@ -238,7 +239,7 @@ function groupOf(
   const leader = (replica === undefined ? elsewhere.get(id) : replica.leader) ?? 0;
   const isHere = isPartOf(group, core.nodeId);
   const voters = membership?.voters ?? group.members;
-  const lacksMajority = 2 * voters.filter((node) => reached.has(node)).length <= voters.length;
+  const lacksMajority = voters.filter((node) => reached.has(node)).length < majority(voters.length);
   const names = (nodes: readonly number[] = []) => nodes.map((node) => core.nameOf(node));
   return {
     name,
