@@ -193,19 +193,24 @@ async fn its_log_has_an_end_and_the_others_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_group_is_no_faster_than_the_faster_of_its_followers() {
-    let (cluster, [leader, slow, other]) = three_small(8).await;
-    for place in [slow, other] {
-        dawdle(&cluster, place, true);
-    }
+    let (mut cluster, [leader, slow, other]) = three_small(8).await;
+    let host = cluster.node(slow).host.clone();
+    let applied = || host.view().requests(GROUP).len();
+    // While the other one answers, so that the backlog is the same on any disk.
+    host.pause(true);
     write(&cluster, leader, 1..100).await;
+    cluster.stop_node(other).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let applied = |place| cluster.node(place).host.view().requests(GROUP).len();
-    let before = applied(slow);
+    dawdle(&cluster, slow, true);
+    host.pause(false);
+    let before = applied();
     write(&cluster, leader, 100..130).await;
-    assert!(applied(slow) - before >= 30, "{}", applied(slow) - before);
+    assert!(applied() - before >= 30, "{}", applied() - before);
 
-    dawdle(&cluster, other, false);
-    let before = applied(slow);
+    cluster.start_node(other);
+    cluster.slot(other).await;
+    given(&cluster, other, 130).await;
+    let before = applied();
     write(&cluster, leader, 130..230).await;
-    assert!(applied(slow) - before < 100);
+    assert!(applied() - before < 100, "{}", applied() - before);
 }
