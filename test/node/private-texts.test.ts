@@ -1,6 +1,6 @@
 /** What the program's own code did wrong is told to the program, and to nobody else. */
 import { afterEach, expect, it } from "vitest";
-import type { Logger, RaftKVError } from "../../ts/index.ts";
+import type { Logger, RaftKVError, ValuePerKey } from "../../ts/index.ts";
 import { HOOK_LINES_MAX } from "../../ts/limits.ts";
 import { ODD_KEYS } from "../admin/support/odd-names.ts";
 import { makeEarlierShards } from "./support/earlier-shards.ts";
@@ -69,3 +69,32 @@ it("a dump has no key of a command that came out differently", async () => {
   expect(dump).not.toContain("key ordinary");
   expect(dump).not.toContain("came out differently");
 });
+
+it.each(["an alarm", "a command on all keys"])(
+  "%s that throws is the program's failure",
+  async (what) => {
+    const { logger, lines } = collecting();
+    const { kv, fleet } = await openNode({ logger });
+    const warned = new Promise((resolve) => kv.events.once("warning", resolve));
+    const thrown = new Error("no such card");
+    const fail = () => {
+      throw thrown;
+    };
+    const orders: ValuePerKey = {
+      command(before, _size, _key, _arg, context) {
+        if (what === "an alarm") context.alarms = { pay: context.now };
+        return before === undefined ? [null, 1, 1, 1] : fail();
+      },
+      query: fail,
+      alarm: fail,
+    };
+    const keyspace = await kv.openKeyspace("orders", orders, null, { maxShards: 1 });
+    await keyspace.command("a lamp", null);
+    if (what !== "an alarm") await keyspace.commandOnAllKeys(null);
+    expect(await warned).toMatchObject({ code: "COMMAND_FAILED", action: "fix", cause: thrown });
+    expect(lines.join()).toMatch(/a lamp.*no such card/);
+    const dump = JSON.stringify(await fleet.admin.sysdump());
+    expect(dump).toContain("COMMAND_FAILED (orders_0)");
+    expect(dump).not.toMatch(/no such card|a lamp/);
+  },
+);

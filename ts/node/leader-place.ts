@@ -1,6 +1,7 @@
 /** What the machines of shards and groups whose state the engine keeps need of this node. */
 import { asError } from "../client/failure.ts";
 import type { Core } from "../core/core.ts";
+import { RaftKVError } from "../errors.ts";
 import { sendWord } from "../feeds/word.ts";
 import {
   type FleetNode,
@@ -21,8 +22,11 @@ export function placeOfLeader(core: Core, group: string): LeaderPlace {
   const { engine, client } = core;
   const { node, incarnation } = engine.identity();
   const failed = (error: unknown) => {
-    core.warn(`commands of ${group} failed`, error);
-    if (asError(error).code === "DATA_CORRUPTED") void handOver(core, group);
+    const what = `commands of ${group} failed`;
+    const { code, message, cause } = asError(error);
+    if (code !== "COMMAND_FAILED") core.warn(what, error);
+    else core.tell(new RaftKVError(code, `${what}: ${message}`, { group, cause }));
+    if (code === "DATA_CORRUPTED") void handOver(core, group);
   };
   return {
     ...{ engine, node, incarnation, callers: client.here, heap: heapOf(core), failed },
