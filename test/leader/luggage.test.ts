@@ -32,7 +32,10 @@ async function open(
   const node = await openNode({ ...QUICK, logger: null });
   const keyspace = await node.kv.openKeyspace("bags", bags, hook, { maxShards: 1 });
   const warnings: string[] = [];
-  node.kv.events.on("warning", ({ message }) => void warnings.push(message));
+  node.kv.events.on(
+    "warning",
+    ({ action, message }) => void warnings.push(`${action}: ${message}`),
+  );
   const onAll = <T>(call: (key: number) => Promise<T>) =>
     Promise.all(Array.from({ length: KEYS }, (_, key) => call(key)));
   return {
@@ -63,7 +66,7 @@ it("does not begin to split while a hook is far behind, and does once it has cau
   });
   await commandAll({ bring: BALLAST });
   await split();
-  await warned(/given up in step begin: results of commands and calls of a hook/);
+  await warned(/^retry: .* given up in step begin: results of commands and calls of a hook/);
   expect(await sizes()).toEqual([1]);
   comeUp();
   await shardsServing(node, "bags", 2);

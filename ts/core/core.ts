@@ -324,10 +324,10 @@ export class Core implements CoreView, HostListener {
     await announceModules(this, modules, () => this.cluster.isLeaving);
   }
 
-  /** Tells the program about something that ended no call; not once all fails because the engine ends. */
-  warn(message: string, cause: unknown): void {
+  /** Tells the program about something that ended no call, with `shown` as the reason; not once all fails because the engine ends. */
+  warn(message: string, cause: unknown, shown: unknown = cause): void {
     if (this.engine.isEnding) return;
-    const reason = namedText(cause instanceof Error ? cause.message : String(cause), this.names);
+    const reason = namedText(shown instanceof Error ? shown.message : String(shown), this.names);
     this.tell(warningOf(`${message}: ${reason}`, cause, this.storageFailure === undefined));
   }
 

@@ -392,7 +392,7 @@ export class KeyspaceService {
   private tell(event: WorkflowEvent): void {
     const { events } = this.core;
     if (event.type === "warning") {
-      this.core.warn(event.message, event.keyspace);
+      this.core.warn(`keyspace ${event.keyspace}`, event.cause, event.message);
       return;
     }
     const { type, keyspace, sender, receiver, pauseMs } = event;

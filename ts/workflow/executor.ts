@@ -10,6 +10,7 @@
 import { nextDivided, nextStartAt } from "../directory/plan.ts";
 import type { ShardEntry } from "../directory/state.ts";
 import { isTransfer, type Workflow } from "../directory/workflow.ts";
+import { RaftKVError } from "../errors.ts";
 import {
   COPY_ATTEMPTS,
   GROUP_WAIT_MS_MAX,
@@ -246,12 +247,14 @@ export class WorkflowExecutor {
       throw new Waiting();
     }
     let command: Parameters<WorkflowPorts["command"]>[0];
+    let cause: unknown;
     try {
       const result = await task.steps.carryOut(workflow);
       command = { type: "advance", workflow: id, step, ...result, ...this.ownership() };
     } catch (error) {
       const reason = giveUpReason(workflow, task, this.ports.elapsed(), error);
       if (reason === null) throw error;
+      cause = error;
       command = { type: "fail", workflow: id, step, ...reason, ...this.ownership() };
     }
     if (!this.isCurrent(id, task)) return null;
@@ -260,19 +263,20 @@ export class WorkflowExecutor {
       throw new Error("a finished step was answered with something else");
     }
     const next = reply.workflow;
-    if (command.type !== "fail") this.tell(workflow, task, null);
-    else if (isGivenUp(workflow, next)) this.tell(workflow, task, command.reason);
+    if (command.type !== "fail") this.tell(workflow, task);
+    else if (isGivenUp(workflow, next))
+      this.warn(workflow, `was given up in step ${step}: ${command.reason}`, cause);
     if (next?.step === step) throw new Error(`the directory stays at the step ${step}`);
     return next;
   }
 
-  private tell(workflow: Workflow, task: Task, failure: string | null): void {
-    const { kind, keyspace, step } = workflow;
-    if (failure !== null) {
-      const message = `${kind} ${workflow.id} was given up in step ${step}: ${failure}`;
-      this.ports.emit({ type: "warning", keyspace, message });
-      return;
-    }
+  private warn({ kind, id, keyspace }: Workflow, what: string, error: unknown): void {
+    const cause = error instanceof CannotGoOn ? new RaftKVError("TIMEOUT", error.message) : error;
+    this.ports.emit({ type: "warning", keyspace, message: `${kind} ${id} ${what}`, cause });
+  }
+
+  private tell(workflow: Workflow, task: Task): void {
+    const { keyspace, step } = workflow;
     if (!isTransfer(workflow) || step !== "publish") return;
     const { start, end } = workflow;
     const [sender, receiver] = [workflow.sender.name, workflow.receiver.name];
@@ -288,9 +292,7 @@ export class WorkflowExecutor {
     const most = keysWait ? HAND_OVER_RETRY_MS_MAX : STEP_RETRY_MS_MAX;
     const delay = Math.min(STEP_RETRY_MS_MIN * 2 ** Math.min(task.attempts - 1, 16), most);
     if (workflow !== null && task.attempts === COPY_ATTEMPTS) {
-      const { kind, keyspace, step } = workflow;
-      const message = `${kind} ${id} is stuck in step ${step}: ${messageOf(error)}`;
-      this.ports.emit({ type: "warning", keyspace, message });
+      this.warn(workflow, `is stuck in step ${workflow.step}: ${messageOf(error)}`, error);
     }
     this.later(id, task, delay);
   }

@@ -83,6 +83,8 @@ export interface WorkflowWarning {
   readonly type: "warning";
   readonly keyspace: string;
   readonly message: string;
+  /** What the step failed with. */
+  readonly cause: unknown;
 }
 
 /** What the executor tells. */
