@@ -54,6 +54,16 @@ describe("history", () => {
     expect(history.marks).toEqual([]);
   });
 
+  test("a keyspace that is followed once another one is removed was not split for that", () => {
+    const history = new History();
+    const others = Array.from({ length: DASHBOARD_KEYSPACES_MAX }, (_, at) => ({
+      name: `${at}`,
+      shards: [],
+    }));
+    history.add(1, RATES, [...others, ...shardsAt(0, 64)]);
+    expect(history.add(2, RATES, [...others.slice(1), ...shardsAt(0, 64)])).toEqual([]);
+  });
+
   test("many shards share cells, and nothing of them gets lost", () => {
     const history = new History();
     const starts = Array.from({ length: 1000 }, (_, at) => at);

@@ -30,6 +30,8 @@ export class History {
   readonly marks: Mark[] = [];
   /** The borders of each keyspace's shards when it was last looked at. */
   private readonly borders = new Map<string, ReadonlySet<number>>();
+  /** The keyspaces that there were then, followed or not. */
+  private names: ReadonlySet<string> | undefined;
 
   /** Takes in how things are, lets go what is too old, and gives the marks that are new. */
   add(at: number, rates: Rates, keyspaces: readonly Sampled[]): Mark[] {
@@ -41,6 +43,9 @@ export class History {
     for (const name of this.borders.keys()) {
       if (!followed.some((one) => one.name === name)) this.borders.delete(name);
     }
+    this.names = new Set(
+      keyspaces.filter(({ shards }) => shards.length > 0).map(({ name }) => name),
+    );
     // A keyspace may be called `__proto__`, which cannot be assigned.
     const cells = Object.fromEntries(followed.map(({ name, shards }) => [name, cellsOf(shards)]));
     this.samples.push({ at, rates, cells });
@@ -56,7 +61,8 @@ export class History {
   private changes(at: number, keyspace: string, now: ReadonlySet<number>): Mark[] {
     if (now.size === 0) return [];
     // A keyspace that was not there before began with one shard; of the first look nothing is known.
-    const before = this.borders.get(keyspace) ?? (this.samples.length === 0 ? now : WHOLE);
+    const before =
+      this.borders.get(keyspace) ?? (this.names?.has(keyspace) === false ? WHOLE : now);
     this.borders.set(keyspace, now);
     const changes: Mark[] = [];
     for (const hash of now) {
