@@ -1,7 +1,8 @@
 /** `raft-kv backup`, `restore` and `recover`, as they are built. */
-import { readFileSync, truncateSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
+import { ClusterSource } from "../../ts/admin/backup/source.ts";
 import { ProgressBar } from "../../ts/cli/progress.ts";
 import { Screen } from "../../ts/cli/screen.ts";
 import type { BackupView, RaftKVNode } from "../../ts/index.ts";
@@ -9,7 +10,7 @@ import { allKnow, startCluster } from "../node/support/cluster.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
 import { addGroups, inPlace } from "../node/support/placement.ts";
-import { json, raftKv } from "./support.ts";
+import { json, raftKv, startRaftKv } from "./support.ts";
 
 const TOKEN = "a-token-that-is-long-enough";
 const LARGE = { map: new Map([["text", "x".repeat(2_000_000)]]) };
@@ -22,7 +23,7 @@ async function openNode() {
   await node.kv.openKeyspace("kv", mapModule, null, { maxShards: 4 });
   const RAFT_KV_CONNECT = node.fleet.adminAddress as string;
   const environment = { RAFT_KV_CONNECT, RAFT_KV_ADMIN_TOKEN: TOKEN };
-  return { node, run: (...args: string[]) => raftKv(args, environment) };
+  return { node, environment, run: (...args: string[]) => raftKv(args, environment) };
 }
 
 test("a backup is written, checked, and restored elsewhere", async () => {
@@ -145,3 +146,20 @@ test("a bar shows people how far work has come, and a file nothing", () => {
   new ProgressBar(new Screen(file, {}), false).update(0.5, "half");
   expect(written).toEqual([]);
 });
+
+test.skipIf(process.platform === "win32").each(["SIGINT", "SIGTERM"] as const)(
+  "a backup that %s ends leaves nothing behind, also while the node does not answer",
+  async (signal) => {
+    const around = scratchDirectory();
+    const { environment } = await openNode();
+    using next = vi
+      .spyOn(ClusterSource.prototype, "next")
+      .mockReturnValue(new Promise(() => undefined));
+    const running = startRaftKv(["backup", join(around, "backup")], environment);
+    await expect.poll(() => next.mock.calls.length).toBe(1);
+    expect(readdirSync(around)).toHaveLength(1);
+    running.process.kill(signal);
+    expect(await running.ended).toMatchObject({ signal, errors: "" });
+    expect(readdirSync(around)).toEqual([]);
+  },
+);

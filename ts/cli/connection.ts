@@ -57,8 +57,12 @@ export class Connection {
   }
 
   /** Has the node run a verb; what comes back is of the type that `RaftFleet.admin` says. */
-  call<T>(verb: string, given: Readonly<Record<string, unknown>> = {}): Promise<T> {
-    return this.run(verb, given, SILENCE_MS);
+  call<T>(
+    verb: string,
+    given: Readonly<Record<string, unknown>> = {},
+    signal?: AbortSignal,
+  ): Promise<T> {
+    return this.run(verb, given, SILENCE_MS, signal);
   }
 
   /** The same for a verb that only looks: a node that hangs is to be noticed soon. */
@@ -70,11 +74,13 @@ export class Connection {
     verb: string,
     given: Readonly<Record<string, unknown>>,
     silenceMs: number,
+    signal?: AbortSignal,
   ): Promise<T> {
     const { status, type, bytes } = await this.send(
       `/v1/${verb}`,
       JSON.stringify(given),
       silenceMs,
+      signal,
     );
     let answer: unknown;
     try {
@@ -132,6 +138,7 @@ export class Connection {
     path: string,
     body: string,
     silenceMs: number,
+    signal: AbortSignal | undefined,
   ): Promise<{ status: number; type: string | undefined; bytes: Buffer }> {
     const { host, port, tls } = this.settings;
     const headers = {
@@ -139,7 +146,16 @@ export class Connection {
       "content-length": Buffer.byteLength(body),
       ...this.access(),
     };
-    const options = { host, port, path, method: "POST", headers, timeout: silenceMs, ...tls };
+    const options = {
+      host,
+      port,
+      path,
+      method: "POST",
+      headers,
+      timeout: silenceMs,
+      signal,
+      ...tls,
+    };
     return new Promise((resolve, reject) => {
       const fail = (error: NodeJS.ErrnoException) => reject(this.failure(error));
       const asking = (tls === undefined ? request : tlsRequest)(options, (response) => {

@@ -28,3 +28,16 @@ export async function askedToEnd(): Promise<void> {
   await Promise.race([once(process, "SIGINT"), once(process, "SIGTERM"), once(unread, "abort")]);
   clearInterval(held);
 }
+
+/** Lets work tidy up before Ctrl-C or SIGTERM ends the process. A second one ends it at once. */
+export async function interruptible<T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  const ending = new AbortController();
+  const end = (name: NodeJS.Signals) => ending.abort(name);
+  process.once("SIGINT", end).once("SIGTERM", end);
+  try {
+    return await work(ending.signal);
+  } finally {
+    process.off("SIGINT", end).off("SIGTERM", end);
+    if (ending.signal.aborted) process.kill(process.pid, ending.signal.reason);
+  }
+}

@@ -17,11 +17,16 @@ interface TextPiece {
   readonly piece: { readonly count: number; readonly entries: string } | null;
 }
 
+/** How long it may take to let the node know of an interruption, in milliseconds. */
+const LAST_CALL_MS = 1_000;
+
 /** See the head of this file. */
 export class RemoteCluster implements BackupSource {
   private readonly server: Connection;
+  private readonly signal: AbortSignal | undefined;
 
-  constructor(server: Connection) {
+  constructor(server: Connection, signal?: AbortSignal) {
+    this.signal = signal;
     this.server = server;
   }
 
@@ -42,7 +47,8 @@ export class RemoteCluster implements BackupSource {
   }
 
   async close(reading: string): Promise<void> {
-    await this.call("backup/close", { reading });
+    const signal = this.signal?.aborted ? AbortSignal.timeout(LAST_CALL_MS) : this.signal;
+    await this.call("backup/close", { reading }, signal);
   }
 
   /** What a restore goes into. */
@@ -68,9 +74,13 @@ export class RemoteCluster implements BackupSource {
     };
   }
 
-  private async call<T>(verb: string, given: Readonly<Record<string, unknown>>): Promise<T> {
+  private async call<T>(
+    verb: string,
+    given: Readonly<Record<string, unknown>>,
+    signal = this.signal,
+  ): Promise<T> {
     try {
-      return await this.server.call<T>(verb, given);
+      return await this.server.call<T>(verb, given, signal);
     } catch (error) {
       throw error instanceof CallFailed ? typed(error) : error;
     }

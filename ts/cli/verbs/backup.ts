@@ -11,6 +11,7 @@ import type {
 } from "../../backup/types.ts";
 import { RaftKVError } from "../../errors.ts";
 import { CallFailed } from "../connection.ts";
+import { interruptible } from "../ending.ts";
 import { ProgressBar } from "../progress.ts";
 import { RemoteCluster } from "../remote.ts";
 import type { Column, Screen } from "../screen.ts";
@@ -66,7 +67,9 @@ export const backup: Verb = {
     const view =
       options.status === true
         ? await verifyBackup(directory, { onProgress })
-        : await saveBackup(new RemoteCluster(server), directory, how);
+        : await interruptible((signal) =>
+            saveBackup(new RemoteCluster(server, signal), directory, { ...how, signal }),
+          );
     if (json) screen.json(view);
     else show(screen, directory, view, options.status === true);
     return EXIT.good;
