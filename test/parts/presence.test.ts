@@ -1,6 +1,7 @@
 /** Who is there, as several processes say it and hear of it. */
 import { getEventListeners } from "node:events";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { Keyspace } from "../../ts/api/keyspace.ts";
 import type { CommandContext } from "../../ts/index.ts";
 import { openPresence, type Presence, type PresenceChange } from "../../ts/parts/index.ts";
 import {
@@ -310,6 +311,22 @@ it("adds one listener to a signal, however many rooms are watched with it", asyn
     expect(reason).toMatchObject({ code: "ABORTED" });
   }
   expect(getEventListeners(signal, "abort").length).toBe(0);
+});
+
+it("follows a room no longer once its watches are aborted, though nobody reads on", async () => {
+  const { kv } = await openNode();
+  const presence = await openPresence<Data>("rooms", { kv });
+  await presence.join("doc", "ada", {});
+  using watch = vi.spyOn(Keyspace.prototype, "watch");
+  const isFollowed = () => !watch.mock.lastCall?.[0]?.signal?.aborted;
+  const [one, other] = [new AbortController(), new AbortController()];
+  const first = presence.watch("doc", { signal: one.signal });
+  await Promise.all([first.next(), presence.watch("doc", { signal: other.signal }).next()]);
+  one.abort();
+  await expect(first.next()).rejects.toMatchObject({ code: "ABORTED" });
+  expect(isFollowed()).toBe(true);
+  other.abort();
+  expect(isFollowed()).toBe(false);
 });
 
 it("has the data that a process said last, also when its message before that was slow", () => {

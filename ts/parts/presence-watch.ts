@@ -29,19 +29,28 @@ export interface Reader {
   wake?: () => void;
 }
 
-/** Who waits with each signal. It would look through its listeners whenever one comes or goes: so it gets one for all. */
+/** Who watches with each signal. It would look through its listeners whenever one comes or goes: so it gets one for all. */
 const bySignal = new WeakMap<AbortSignal, Set<() => void>>();
 
 function wakeAborted(this: AbortSignal): void {
   for (const wake of bySignal.get(this) ?? []) wake();
 }
 
+/** Calls back when a signal is aborted; returns what takes that back. */
+function onAbort(signal: AbortSignal, wake: () => void): () => void {
+  const all = bySignal.get(signal) ?? new Set();
+  if (all.size === 0) signal.addEventListener("abort", wakeAborted, { once: true });
+  bySignal.set(signal, all.add(wake));
+  return () => {
+    all.delete(wake);
+    if (all.size === 0) signal.removeEventListener("abort", wakeAborted);
+  };
+}
+
 /** See the head of this file. Made by `Presence`. */
 export class RoomWatch {
-  /** Wakes those who have given all. An `EventEmitter` would search its listeners for each that goes. */
-  private readonly waiting = new Set<() => void>();
+  private readonly readers = new Set<Reader>();
   private readonly end: () => void;
-  private readers = 0;
   /** `null` until something was heard of the room. Data that did not change stay the same object. */
   private members: Members | null = null;
   /** What leads to `members` from earlier ones, as far as somebody has asked. */
@@ -62,7 +71,8 @@ export class RoomWatch {
   ): AsyncGenerator<PresenceChange<Data>, void, undefined> {
     const isLate = this.members !== null;
     let last: Members | null = null;
-    this.readers++;
+    this.readers.add(reader);
+    const forget = reader.signal && onAbort(reader.signal, () => this.leave(reader));
     try {
       for (;;) {
         if (reader.signal?.aborted)
@@ -71,7 +81,9 @@ export class RoomWatch {
         const { members } = this;
         if (members === null || members === last) {
           if (reader.isGone) return;
-          await this.news(reader);
+          await new Promise<void>((resolve) => {
+            reader.wake = resolve;
+          });
           continue;
         }
         if (last === null) {
@@ -86,27 +98,14 @@ export class RoomWatch {
         last = members;
       }
     } finally {
-      if (--this.readers === 0) this.end();
+      forget?.();
+      this.leave(reader);
     }
   }
 
-  /** Resolves when there is something new, or the watch is ended. */
-  private news(reader: Reader): Promise<void> {
-    const { signal } = reader;
-    return new Promise((resolve) => {
-      const others = (signal && bySignal.get(signal)) ?? new Set<() => void>();
-      const wake = () => {
-        this.waiting.delete(wake);
-        others.delete(wake);
-        if (others.size === 0) signal?.removeEventListener("abort", wakeAborted);
-        resolve();
-      };
-      this.waiting.add(wake);
-      reader.wake = wake;
-      if (signal === undefined) return;
-      if (others.size === 0) signal.addEventListener("abort", wakeAborted);
-      bySignal.set(signal, others.add(wake));
-    });
+  private leave(reader: Reader): void {
+    if (this.readers.delete(reader) && this.readers.size === 0) this.end();
+    reader.wake?.();
   }
 
   private async read(changes: Watch<string, Room>): Promise<void> {
@@ -118,7 +117,7 @@ export class RoomWatch {
     } catch (error) {
       this.failure = error;
       this.end();
-      for (const wake of this.waiting) wake();
+      for (const { wake } of this.readers) wake?.();
     }
   }
 
@@ -135,7 +134,7 @@ export class RoomWatch {
     if (!isNew) return;
     this.members = next;
     this.since = new WeakMap();
-    for (const wake of this.waiting) wake();
+    for (const { wake } of this.readers) wake?.();
   }
 }
 
