@@ -137,3 +137,15 @@ it("waits for an alarm by the shard's time where the leader's clock is behind th
   await vi.advanceTimersByTimeAsync(1_000);
   expect(asked.slice(1)).toEqual([1_200]);
 });
+
+it("is on time for an alarm that is set while it waits for a distant end", async () => {
+  const { it: all, asked } = endings(found(0, NOW + 60_000));
+  all.start();
+  await vi.advanceTimersByTimeAsync(150);
+  all.expect(NOW + 300, true);
+  await vi.advanceTimersByTimeAsync(100);
+  // One that is overdue puts nothing off.
+  all.expect(NOW, true);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(asked.slice(1)).toEqual([300]);
+});

@@ -52,6 +52,8 @@ export class Endings {
   /** How far the shard's time was ahead of this node's clock at the last look, in milliseconds. */
   private ahead = 0;
   private timer: NodeJS.Timeout | undefined;
+  /** When it fires, by `performance.now()`. */
+  private timerAt = 0;
   private isLooking = false;
   /** Are there alarms? They may not come late. */
   private areAlarms = false;
@@ -68,11 +70,12 @@ export class Endings {
 
   /** A life that ends then is committed, or an alarm; 0: anything may be due. */
   expect(due: number, isAlarm = false): void {
-    this.areAlarms ||= isAlarm;
     this.added++;
-    if (!this.isStarted || due >= this.next) return;
-    this.next = due;
-    if (!this.isLooking && this.timer === undefined) this.wait();
+    const isFirstAlarm = isAlarm && !this.areAlarms;
+    this.areAlarms ||= isAlarm;
+    if (!this.isStarted || (due >= this.next && !isFirstAlarm)) return;
+    this.next = Math.min(due, this.next);
+    if (!this.isLooking && (this.areAlarms || this.timer === undefined)) this.wait();
   }
 
   /** This node leads: whatever has ended is to go. */
@@ -102,6 +105,10 @@ export class Endings {
   private wait(least: number = ENDINGS_LOOK_MS_MIN): void {
     const left = this.next - this.context.engine.timeOfDay() - this.ahead;
     const time = Math.min(Math.max(left, least), ENDINGS_LOOK_MS_MAX);
+    const at = performance.now() + time;
+    if (this.timer !== undefined && this.timerAt <= at) return;
+    clearTimeout(this.timer);
+    this.timerAt = at;
     this.timer = setTimeout(() => {
       this.timer = undefined;
       void this.look();
