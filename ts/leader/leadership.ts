@@ -10,11 +10,12 @@ import { EncodedResult, Refusal, type Result } from "../machine/machine.ts";
 import { isFinal } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { CommandRunner } from "../shard/command.ts";
-import { type Expiry, endAfterUse } from "../shard/expiry.ts";
+import type { Expiry } from "../shard/expiry.ts";
 import type { HostedShard } from "../shard/hosted.ts";
 import type { ShardObserver } from "../shard/observer.ts";
 import type { ShardCommand, ShardReply } from "../shard/requests.ts";
 import { unreadable } from "../shard/unreadable.ts";
+import { AskedLives } from "./asked-lives.ts";
 import type { CommittedKey } from "./committed.ts";
 import type { Crowd } from "./crowd.ts";
 import { Endings } from "./endings.ts";
@@ -76,6 +77,7 @@ export interface LeadershipContext {
 export class Leadership {
   readonly clock: ShardClock;
   readonly intake: Intake;
+  readonly lives: AskedLives;
   private readonly context: LeadershipContext;
   private readonly lines: Lines;
   private readonly sweeps: Sweeps;
@@ -146,9 +148,11 @@ export class Leadership {
         context.failed(new RaftKVError("COMMAND_FAILED", what, { cause: thrown }));
       },
     });
+    const { lines, sweeps, clock } = this;
+    this.lives = new AskedLives({ shard, keys, lines, sweeps, clock });
     this.ringing = new Ringing({
       tick: () => this.clock.tick(),
-      ...{ keys, heap: context.heap, lines: this.lines, sweeps: this.sweeps },
+      ...{ keys, heap: context.heap, lines, sweeps },
       flush: () => this.writeNow(),
     });
   }
@@ -160,25 +164,6 @@ export class Leadership {
     // A value that is made anew takes more room than its bytes did.
     if (!isFresh) this.context.heap.trim();
     return committed;
-  }
-
-  /** The life of a value has ended that somebody wants to read: has the log say so. Whether it does. */
-  end(key: LiveKey): boolean {
-    // What is on its way may be what ends it.
-    if (this.isHolding || key.isClosed) return false;
-    this.clock.now();
-    this.lines.end(key);
-    return !key.isClosed;
-  }
-
-  /** A query was answered from a key's value at this time. Whether that lives longer for it. */
-  use(key: LiveKey, now: number): boolean {
-    const [wasUsed, ends] = [key.use !== null, endAfterUse(this.context.expiry(), key.ends, now)];
-    if (ends === key.ends) return false;
-    key.use = { endsBefore: key.ends, ends };
-    if (!this.isHolding) this.lines.prolong(key);
-    else if (!wasUsed) this.onceFree(() => key.holder && this.lines.prolong(key));
-    return true;
   }
 
   /** The shard may have keys whose life has ended, or is about to. */

@@ -397,7 +397,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     const { keyspace, module, observer, context, expiry } = this;
     const answer = answerMortalQuery(keyspace, module, this, found, argument, observer, context);
     if (expiry?.since === "use" && this.known !== null) {
-      if (this.leadership.use(key, this.now)) this.watchTurn();
+      if (this.leadership.lives.use(key, expiry, this.now)) this.watchTurn();
     }
     return answer;
   }
@@ -415,7 +415,7 @@ export class LedShard extends KeptMachine implements HostedShard {
     if (found.ends === 0 || found.ends > this.now) return found;
     // An alarm comes first, and may have it live on: only the leader knows.
     if (this.known === null) return key.dueAlarm(this.now) ? beingEnded() : undefined;
-    const isOver = this.leadership.end(key);
+    const isOver = this.leadership.lives.end(key);
     this.watchTurn();
     return isOver ? undefined : beingEnded();
   }
