@@ -1,7 +1,7 @@
 //! Keys whose life has ended, and those of which an alarm is due. The former are there until the log says that
 //! they go: the leader has it say so. What an alarm does to its key is the leader's as well.
 
-use raft_kv_routing::KeyHash;
+use raft_kv_routing::{HashRange, KeyHash};
 
 use crate::amount::Amount;
 use crate::entry::{Change, Commands, Line, Section};
@@ -44,7 +44,8 @@ impl Shard {
         let mut ended = Ended::default();
         let mut content = Vec::new();
         let (mut alarms, mut values_bytes) = (0, 0);
-        for record in self.table.due(self.range, now_ms) {
+        let parts = self.range.into_iter().flat_map(|own| turned(own, now_ms));
+        for record in parts.flat_map(|part| self.table.due(part, now_ms)) {
             values_bytes += record.value.length();
             let is_much = values_bytes >= ENDED_VALUES_BYTES.max(portion.bytes as usize);
             if !record.has_ended(now_ms) {
@@ -80,4 +81,13 @@ impl Shard {
         }
         self.damage.spares(ended)
     }
+}
+
+/// A range, begun at another place with each millisecond: where more is due than the leader gets done, alarms that come
+/// again would keep those behind them from ever having their turn.
+fn turned(range: HashRange, now_ms: u64) -> [Option<HashRange>; 2] {
+    const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
+    let share = now_ms.wrapping_mul(GOLDEN_RATIO) >> 32;
+    let from = range.start() + ((share * u64::from(range.width())) >> 32) as u32;
+    [(from, range.end()), (range.start(), from)].map(|(start, end)| HashRange::new(start, end).ok())
 }

@@ -81,6 +81,18 @@ fn more_go_at_a_time_where_that_is_wanted() {
 }
 
 #[test]
+fn each_has_its_turn_although_the_others_stay_due() {
+    let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+    set(&mut shard, 1, 0..3 * ENDED_TOGETHER, 50);
+    let unchanged = shard.clone();
+    for now_ms in 50..70 {
+        let ended = unchanged.ended(now_ms, false, Portion::default()).unwrap();
+        shard.apply(2, &entry(now_ms, &ended.sections)).unwrap();
+    }
+    assert_eq!(shard.tally().keys, 1);
+}
+
+#[test]
 fn a_bounded_number_goes_at_a_time_until_none_is_left() {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
     let count = 2 * ENDED_TOGETHER + 7;
