@@ -24,6 +24,7 @@ use crate::raft::{
     LogStore, MemberRecord, Raft, Removal, Replica, ReplicaParts, StateMachine, Vote, Ways, durable,
 };
 use crate::shards::descriptor::is_kept;
+use crate::world::blocking;
 
 /// Refuses what is no group's number.
 pub(super) fn check_group_number(group: u32) -> Result<(), EngineError> {
@@ -67,7 +68,9 @@ pub(crate) async fn create(
                 saved.map_err(|error| EngineError::StorageFailed(error.to_string()))?;
             }
             if is_kept(&descriptor) {
-                shared.journal.raise_format()?;
+                let journal = shared.journal.clone();
+                let raised = blocking(move || journal.raise_format()).await;
+                raised.map_err(|error| EngineError::StorageFailed(error.to_string()))??;
             }
             save_descriptor(&log, descriptor).await?;
             shared.returned.lock().remove(&id);
