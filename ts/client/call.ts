@@ -77,6 +77,9 @@ export const DEFAULT_CALL: CallSettings = {
 /** Those of raft-kv's own calls. */
 export const OWN_CALL: CallSettings = { ...DEFAULT_CALL, isOwn: true };
 
+/** Those on which the start of a program depends: they have half a minute, for elections on slow disks. */
+export const STARTING_CALL: CallSettings = { ...OWN_CALL, retry: 20 };
+
 /** How long a call waits for a leader in all, in milliseconds. */
 export function leaderLimit({ timeout, retry, retryInterval }: CallSettings): number {
   return timeout + retry * (retryInterval + timeout);

@@ -2,6 +2,7 @@
 import { Patience } from "../client/patience.ts";
 import { pause } from "../client/pause.ts";
 import { RaftKVError } from "../errors.ts";
+import type { FleetCommand } from "../fleet/commands.ts";
 import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../limits.ts";
 import type { CoreView } from "./core-view.ts";
 
@@ -31,4 +32,10 @@ export async function untilTakenIn(succeeds: () => Promise<boolean>): Promise<bo
 export function notTakenInAgain(): RaftKVError {
   const message = "the fleet has not taken this node in again yet; call again once it has";
   return new RaftKVError("TIMEOUT", message);
+}
+
+/** Does a program wait for this command as it starts? */
+export function isOfStart(command: FleetCommand): boolean {
+  if (command.type === "addGroup") return command.system === true;
+  return command.type === "bindModules" && command.modules.length > 0;
 }

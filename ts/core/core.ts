@@ -4,7 +4,7 @@
  */
 import { BackupReadings } from "../admin/backup/readings.ts";
 import { NodeReports } from "../admin/reports.ts";
-import { type CallSettings, OWN_CALL } from "../client/call.ts";
+import { type CallSettings, OWN_CALL, STARTING_CALL } from "../client/call.ts";
 import { Client } from "../client/client.ts";
 import { withOutcome } from "../client/failure.ts";
 import { groupRoute, NO_KEY } from "../client/outbox.ts";
@@ -36,7 +36,7 @@ import { STREAM_REFUSAL } from "../native/frames.ts";
 import { wantsKeptShards } from "../native/kept-shards.ts";
 import type { LogLevel } from "../options/logger.ts";
 import type { NodeSettings } from "../options/node-options.ts";
-import { announceModules } from "./announcing.ts";
+import { announceModules, isOfStart } from "./announcing.ts";
 import { ClusterOfNode } from "./cluster.ts";
 import { consoleLogger } from "./console-logger.ts";
 import type { CoreView } from "./core-view.ts";
@@ -301,7 +301,8 @@ export class Core implements CoreView, HostListener {
   /** Sends a command to the fleet. */
   async fleetRequest<C extends FleetCommand>(command: C): Promise<FleetReplies[C["type"]]> {
     if (command.type === "addGroup") await this.duties.placeable(command);
-    return (await this.command(FLEET_GROUP, command)) as FleetReplies[C["type"]];
+    const call = isOfStart(command) ? STARTING_CALL : OWN_CALL;
+    return (await this.command(FLEET_GROUP, command, call)) as FleetReplies[C["type"]];
   }
 
   /** Sends a command to the fleet; a refusal becomes an error. */

@@ -2,6 +2,7 @@
  * The keyspaces on this node: which code is bound to them, the replicas of their shards, and the
  * routes that the engine follows, kept as the directory says.
  */
+import { STARTING_CALL } from "../client/call.ts";
 import type { Core } from "../core/core.ts";
 import type { HostedGroup } from "../core/descriptor.ts";
 import type { KeyspacesOfNode } from "../core/ports.ts";
@@ -112,7 +113,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
         token: DIRECTORY_NAME,
       });
     }
-    const replica = await caughtUp(core);
+    const replica = await caughtUp(core, STARTING_CALL);
     this.directoryChanged();
     this.isJoined = true;
     return replica;

@@ -1,13 +1,13 @@
 /** What programs and operators ask for while nodes are away works, or fails with what is true. */
 import { afterEach, expect, it, vi } from "vitest";
-import { callError } from "../../../ts/client/call.ts";
+import { callError, DEFAULT_CALL_MS } from "../../../ts/client/call.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { coreOf } from "../support/checksums.ts";
 import { failure } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { groupsOf, leadsFleet, sumModule } from "../support/placement.ts";
-import { collect, eventually } from "../support/waiting.ts";
+import { collect, eventually, sleep } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 1 };
 const noLeader = () => callError("NO_LEADER", "not applied", {});
@@ -39,6 +39,16 @@ it("gives no new group a majority that needs a node which has just died", async 
   } finally {
     await cluster.close();
   }
+});
+
+it("opens a keyspace through an election that outlasts a call", async () => {
+  await using cluster = await createTestCluster();
+  await cluster.settled();
+  cluster.partition(...cluster.nodes.map((node) => [node]));
+  const healed = sleep(1.5 * DEFAULT_CALL_MS).then(() => cluster.heal());
+  const [{ kv }] = cluster.nodes as [TestNode];
+  const [counts] = await Promise.all([kv.openKeyspace("k", counterModule, null, POLICY), healed]);
+  expect(await counts.command("key", "add")).toBe(1);
 });
 
 it("is answered by another node however patient a call is", async () => {
