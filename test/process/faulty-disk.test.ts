@@ -367,3 +367,13 @@ describe.runIf(process.platform === "linux")("a node", () => {
     expect(Object.values(details)).toMatchObject([{ memory: { rss: expect.any(Number) } }]);
   });
 });
+
+it.runIf(process.platform === "linux")("elections end where all disks are slow", async () => {
+  const nodes = await counting(FaultyNode, 3, { minShards: 8, maxShards: 8 });
+  const report = await count(nodes[0], 20);
+  await Promise.all(nodes.map((node) => node.kill()));
+  for (const node of nodes) node.suffer("slow syncs");
+  await Promise.all(nodes.map((node) => node.activate()));
+  await Promise.all(nodes.map((node) => node.call("open", "counts", ONE_SHARD)));
+  await expectAll(nodes[0], report);
+});

@@ -243,6 +243,9 @@ pub const ELECTION_MARGIN: Duration = Duration::from_millis(20);
 /// Followers stand at random times within this part of the election timeout.
 pub const ELECTION_SPREAD_DIVISOR: u32 = 3;
 
+/// Flushes that an election takes behind a candidate's vote: a voter's and the winner's, each behind one that is under way.
+pub const ELECTION_FLUSHES: u32 = 4;
+
 /// Deadlines of followers are looked at this far apart at least: many that pass one after the other
 /// cost one wake-up of the node's timer.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(20);

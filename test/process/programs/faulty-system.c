@@ -1,7 +1,7 @@
 /*
  * Preloaded into a process, it has the system misbehave for as long as there is a file in the folder FAULTS:
  * with `stalled` no sync returns, and with `unreadable` reads fail of files whose path has the text in it.
- * With `stuck` such reads do not return, and with `slow` they take a tenth of a second.
+ * With `stuck` such reads do not return, and with `slow` they take a tenth of a second. With `slow syncs` each sync takes 0.4 s.
  *
  * Each name that ends in ".test" is this machine's, at the addresses in the file `addresses` if there is one.
  * With `slow names` a look for one takes five seconds, with
@@ -59,6 +59,7 @@ ssize_t pread64(int file, void *into, size_t bytes, off64_t from) {
 
 int fdatasync(int file) {
   while (has("stalled")) usleep(10000);
+  if (has("slow syncs")) usleep(400000);
   return syscall(SYS_fdatasync, file);
 }
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { ProcessNode } from "./cluster.ts";
 import { programPath, type Running, scratchDirectory, startCommand } from "./programs.ts";
 
-type DiskFault = "stalled" | "slow" | "stuck" | "unreadable";
+type DiskFault = "stalled" | "slow syncs" | "slow" | "stuck" | "unreadable";
 type Fault = DiskFault | `${"slow" | "stuck" | "failing"} names` | "no threads";
 
 /** See the head of this file. */

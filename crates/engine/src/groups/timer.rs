@@ -286,6 +286,7 @@ impl Timer {
         let due = self.take_due(now);
         let able = due
             .iter()
+            .filter(|group| !group.replica.hearing.is_voting())
             .filter(|group| !may_lack(group.replica.promised_log_end()));
         let elections = able.filter_map(|group| {
             let raft = group.raft()?.clone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::limits::ELECTION_SPREAD_DIVISOR;
+use crate::limits::{ELECTION_FLUSHES, ELECTION_SPREAD_DIVISOR};
 
 /// See the module.
 pub(crate) struct Hearing {
@@ -20,6 +20,8 @@ pub(crate) struct Hearing {
     patience: AtomicU64,
     /// Microseconds from `opened`, plus 1; 0 = never.
     last: AtomicU64,
+    /// Microseconds from `opened` until which an election may wait for disks.
+    voting: AtomicU64,
 }
 
 impl Hearing {
@@ -31,6 +33,7 @@ impl Hearing {
             election_timeout,
             patience: AtomicU64::new(election_timeout.as_micros() as u64),
             last: AtomicU64::new(0),
+            voting: AtomicU64::new(0),
         }
     }
 
@@ -58,6 +61,23 @@ impl Hearing {
         if let Some(heard) = (Instant::now() + grace).checked_sub(self.patience()) {
             self.at_least(heard);
         }
+    }
+
+    /// Awaits the write of a vote. Other disks are taken to be as slow: to stand before they are done would depose the winner.
+    pub(crate) async fn vote<T>(&self, saving: impl Future<Output = T>) -> T {
+        let begun = Instant::now();
+        self.voting.store(u64::MAX, Ordering::Relaxed);
+        let saved = saving.await;
+        let flush = begun.elapsed().min(self.election_timeout);
+        let until = self.opened.elapsed() + flush * ELECTION_FLUSHES;
+        self.voting
+            .store(until.as_micros() as u64, Ordering::Relaxed);
+        saved
+    }
+
+    /// Whether an election may still wait for disks.
+    pub(crate) fn is_voting(&self) -> bool {
+        (self.opened.elapsed().as_micros() as u64) < self.voting.load(Ordering::Relaxed)
     }
 
     /// When a leader was last heard.

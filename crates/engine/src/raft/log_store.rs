@@ -220,7 +220,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             self.replica.follow(vote);
         }
         let record = MemberRecord::new(*vote, self.replica.promised_log_end());
-        durable(|done| self.log.save_vote(record.encode(), done)).await?;
+        let saving = durable(|done| self.log.save_vote(record.encode(), done));
+        self.replica.hearing.vote(saving).await?;
         if leads {
             self.replica.lead(vote.leader_id().term);
         }
