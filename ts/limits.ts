@@ -281,6 +281,9 @@ export const FOLLOWERS_LOOK_MS = 50;
 export const MEMBERSHIP_RETRY_MS_MIN = 50;
 /** Milliseconds before a failed step towards a target is tried again, at most. */
 export const MEMBERSHIP_RETRY_MS_MAX = 2_000;
+/** Milliseconds for which a node that failed to take a group over is offered none: the first time, and at most. */
+export const HEIR_PAUSE_MS_MIN = 2_000;
+export const HEIR_PAUSE_MS_MAX = 120_000;
 /** Milliseconds after which a step towards a target no longer keeps another group waiting. */
 export const MEMBERSHIP_STEP_MS_MAX = 15_000;
 /**

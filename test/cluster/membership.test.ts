@@ -11,7 +11,7 @@ import {
   withGroup,
 } from "../../ts/fleet/state.ts";
 import { nextTargets } from "../../ts/fleet/targets.ts";
-import { MEMBERSHIP_INTERVAL_MS } from "../../ts/limits.ts";
+import { HEIR_PAUSE_MS_MAX, MEMBERSHIP_INTERVAL_MS } from "../../ts/limits.ts";
 import { Fleet } from "../fleet/harness.ts";
 import { Simulation } from "./simulation.ts";
 
@@ -116,6 +116,21 @@ describe("membership", () => {
     expect(counts.transfers).toBeGreaterThan(count);
     expect(counts.kept).toBeGreaterThan(0);
     expect(counts.lost).toBe(0);
+  });
+
+  test("a node that loses the elections it is handed gets few, and leads once it can", async () => {
+    const world = start(7, 3, 3);
+    await settle(world);
+    const { id, members } = world.fleet.groups.get("g2")!;
+    const [first, other] = members as [number, number];
+    const raft = world.rafts.get(id)!;
+    [world.loser, raft.leader, world.counts.transfers] = [first, other, 0];
+    world.node(other).worker.leaderChanged(id);
+    await world.run(HEIR_PAUSE_MS_MAX);
+    expect(world.counts.transfers).toBe(8);
+    world.loser = 0;
+    await world.run(HEIR_PAUSE_MS_MAX);
+    expect(raft.leader).toBe(first);
   });
 
   test("a thousand groups in order cost no call", async () => {

@@ -33,6 +33,7 @@ interface Raft {
   /** Up to where each member's log is the leader's. */
   readonly matching: Map<number, number>;
   busy: boolean;
+  term?: number;
 }
 
 interface SimulatedNode {
@@ -51,6 +52,8 @@ export class Simulation extends SeededTime {
   fleet: FleetState = fleetModule.init();
   /** Probability that a call fails, before or after it has an effect. */
   failing = 0;
+  /** Another one is elected whenever this node is handed a group. */
+  loser = 0;
   /** Calls of all workers. */
   calls = 0;
   readonly warnings: string[] = [];
@@ -202,7 +205,10 @@ export class Simulation extends SeededTime {
       await this.pause(6);
       const lost = this.random() < this.failing;
       if (lost || !mine()) throw new Error(`${name} of group ${group} was lost`);
-      if (name !== "confirm" && name !== "keep" && this.rafts.get(group)?.leader !== node.id) {
+      if (
+        !["confirm", "keep", "status"].includes(name) &&
+        this.rafts.get(group)?.leader !== node.id
+      ) {
         throw new Error("NO_LEADER");
       }
       const answer = await effect();
@@ -252,6 +258,7 @@ export class Simulation extends SeededTime {
   private lead(raft: Raft, node: number): void {
     const before = raft.leader;
     raft.leader = node;
+    raft.term = (raft.term ?? 1) + 1;
     raft.matching.set(node, raft.lastIndex);
     for (const id of [before, node]) {
       if (this.isAlive(id)) this.node(id).worker.leaderChanged(raft.id);
@@ -320,7 +327,7 @@ export class Simulation extends SeededTime {
     });
     return {
       role: raft.leader === node ? "leader" : voters.includes(node) ? "follower" : "learner",
-      term: 1,
+      term: raft.term ?? 1,
       leader: raft.leader,
       changing: raft.sets.length > 1,
       lastIndex: raft.lastIndex,
@@ -415,7 +422,8 @@ export class Simulation extends SeededTime {
     if (raft.leader !== node) throw new Error("NO_LEADER");
     if (!this.isAlive(to) || !this.isNear(raft, to)) throw new Error("TIMEOUT");
     this.counts.transfers++;
-    this.lead(raft, to);
+    const third = raft.sets.flat().find((one) => one !== node && one !== to) ?? node;
+    this.lead(raft, to === this.loser ? third : to);
   }
 
   // What has to hold

@@ -35,6 +35,8 @@ export type MembershipStep =
 
 /** What a step goes by. */
 export interface StepInput {
+  /** See `failed-heirs.ts`. */
+  readonly failedHeirs?: { has(node: number): boolean };
   /** This node, which leads the group. */
   readonly node: number;
   readonly fleet: FleetState;
@@ -263,7 +265,7 @@ function conclusion(now: Comparison): MembershipStep {
   if (isCut(node)) return { type: "wait", why: "no node that reaches all can lead" };
   const better = betterLeaders(now.input);
   if (better.length === 0) return { type: "done" };
-  const to = now.heirAmong(better);
+  const to = now.heirAmong(better.filter((one) => !now.input.failedHeirs?.has(one)));
   if (to !== undefined) return { type: "transfer", to };
   const why = better.some(now.input.reachable) ? "has not caught up" : "does not answer";
   return { type: "wait", why: `node ${better.join(" or ")}, which should lead, ${why}` };

@@ -20,6 +20,7 @@ import {
   MEMBERSHIP_STEP_MS_MAX,
 } from "../limits.ts";
 import type { GroupStatus, NativeEngine } from "../native/engine.ts";
+import { FailedHeirs } from "./failed-heirs.ts";
 import { betterLeaders, type MembershipStep, nextStep } from "./membership-steps.ts";
 
 /** Stops a timer that has not fired yet. */
@@ -82,6 +83,7 @@ export class GroupMembership {
   private readonly retries = new Map<number, Retry>();
   private readonly due = new Set<number>();
   private readonly running = new Set<number>();
+  private readonly failedHeirs = new FailedHeirs((...timer) => this.ports.schedule(...timer));
   private slots = MEMBERSHIP_GROUPS_AT_ONCE;
   private nodes: FleetState["nodes"] | undefined;
   private interval: Cancel | undefined;
@@ -226,7 +228,7 @@ export class GroupMembership {
         const fleet = ports.fleet();
         const { node, isCut, relieves } = ports;
         const tries = this.retries.get(id)?.tries;
-        const nodes = { node, reachable, isCut, relieves };
+        const nodes = { node, reachable, isCut, relieves, failedHeirs: this.failedHeirs };
         const step = nextStep({ fleet, group, status, confirmed, tries, ...nodes });
         if (step.type === "wait") return true;
         if (step.type === "done") {
@@ -240,7 +242,7 @@ export class GroupMembership {
           release();
         }
         if (step.type !== "transfer") await this.take(group, step);
-        else if (!(await this.handOver(id, step.to, step.abandons))) return true;
+        else if (!(await this.handOver(id, status.term, step.to, step.abandons))) return true;
         // It goes on with the next target, once that is here.
         if (step.type === "keep") return true;
       } finally {
@@ -251,11 +253,20 @@ export class GroupMembership {
   }
 
   /** False: the other one needs more time, and the group is led meanwhile. That is no failure. */
-  private handOver(id: number, to: number, abandons?: boolean): Promise<boolean> {
-    return this.ports.engine.transferLeader(id, to, abandons).then(
+  private async handOver(
+    id: number,
+    term: number,
+    to: number,
+    abandons?: boolean,
+  ): Promise<boolean> {
+    const { engine } = this.ports;
+    const hasMoved = await engine.transferLeader(id, to, abandons).then(
       () => true,
       () => false,
     );
+    const after = await engine.groupStatus(id).catch(() => undefined);
+    if (after?.leader && after.term > term) this.failedHeirs.elected(to, after.leader);
+    return hasMoved;
   }
 
   private async take(
