@@ -1,6 +1,7 @@
 /** Slow queries that a node answers for its own program leave its event loop to others too. */
 import { setImmediate as turn } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
+import type { SlowQueriesContext } from "../../ts/client/slow-queries.ts";
 import type { CallOptions, RaftKVNode } from "../../ts/index.ts";
 import { BURST_MS_MAX } from "../../ts/limits.ts";
 import { coreOf } from "../node/support/checksums.ts";
@@ -162,4 +163,15 @@ it("a node by itself answers all in the same tick", async () => {
   await turn();
   await burst(node, 500);
   expect(seen.mostInTurn).toBe(500);
+});
+
+it("stale ones wait for no majority at a leader without a lease", async () => {
+  const { leader, group } = await filled();
+  const { host, reads } = coreOf(leader);
+  vi.spyOn(host.replica(group)!, "canRead").mockReturnValue(false);
+  const { context } = reads.slow as unknown as { context: SlowQueriesContext };
+  const [waits, confirms] = [vi.spyOn(reads.slow, "take"), vi.spyOn(context, "isReadable")];
+  expect(await burst(leader, 500, { consistency: "stale" })).toEqual([1]);
+  expect(waits).toHaveBeenCalled();
+  expect(confirms.mock.calls.length).toBe(0);
 });

@@ -28,6 +28,8 @@ export interface SlowQueriesContext {
 interface Line {
   readonly queries: Set<(isReadable: boolean) => void>;
   readonly pace: LinePace;
+  /** How many of them need no majority. */
+  stale: number;
 }
 
 /** The settings with which a query goes on that has waited here. */
@@ -85,10 +87,12 @@ export class SlowQueries {
   ): Promise<T> {
     const { signal } = call;
     if (signal?.aborted) return Promise.reject(callError("ABORTED", "not applied", target));
-    const { queries } = this.lines.get(replica) ?? this.begin(replica);
+    const line = this.lines.get(replica) ?? this.begin(replica);
+    const stale = Number(call.consistency === "stale");
     return new Promise((resolve, reject) => {
       const leave = () => {
-        queries.delete(run);
+        line.queries.delete(run);
+        line.stale -= stale;
         this.waiting--;
         if (signal !== undefined) forgetAborted(signal, abort);
       };
@@ -105,25 +109,29 @@ export class SlowQueries {
           reject(error);
         }
       };
-      queries.add(run);
+      line.queries.add(run);
+      line.stale += stale;
       this.waiting++;
       if (signal !== undefined) onceAborted(signal, abort);
     });
   }
 
   private begin(replica: Replica): Line {
-    const line: Line = { queries: new Set(), pace: new LinePace() };
+    const line: Line = { queries: new Set(), pace: new LinePace(), stale: 0 };
     this.lines.set(replica, line);
     void this.workOff(replica, line);
     return line;
   }
 
-  private async workOff(replica: Replica, { queries, pace }: Line): Promise<void> {
+  private async workOff(replica: Replica, line: Line): Promise<void> {
+    const { queries, pace } = line;
     const slice = new Slice();
     do {
       slice.leave();
       await new Promise<void>((resolve) => this.atTurnEnd(resolve));
-      const isReadable = replica.canRead() || (await this.context.isReadable(replica));
+      const isReadable =
+        replica.canRead() ||
+        (line.stale < queries.size && (await this.context.isReadable(replica)));
       const runSome = () => {
         for (const run of queries) {
           pace.moved();
