@@ -1,6 +1,6 @@
 /** More reads than another node answers wait where they are made, and hold up no others. */
 import { setImmediate as turn } from "node:timers/promises";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import {
   type CallSettings,
   callError,
@@ -10,12 +10,16 @@ import {
 } from "../../ts/client/call.ts";
 import { CallClock } from "../../ts/client/call-clock.ts";
 import { commandError, queryError } from "../../ts/client/failure.ts";
+import { ReadWindows } from "../../ts/client/read-windows.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import {
+  READ_SILENCE_MS_MAX,
   READS_HELD_MANY,
+  READS_LAPSED_AT_ONCE,
   READS_PER_CALL_MAX,
   READS_WEIGHT_MAX,
   STACKS_PER_SECOND_MAX,
+  TIME_LIMIT_CHECK_MS,
 } from "../../ts/limits.ts";
 import { DataMachine } from "../../ts/machine/data-machine.ts";
 import { Refusal } from "../../ts/machine/machine.ts";
@@ -253,3 +257,38 @@ test.each([
   }
   expect(Error.stackTraceLimit).toBe(stackTraceLimit);
 });
+
+test.each([0, 2 * READ_SILENCE_MS_MAX])(
+  "patient reads, sent or not, leave a silent leader that is replaced after %i ms",
+  async (after) => {
+    const { two, read, pass } = await cluster();
+    const ends = read(2 * ROOM, PATIENT);
+    await pass();
+    await pass(after);
+    two.follow(GROUP, 2);
+    two.lease(GROUP, true);
+    for (let left = 40; left > 0; left--) await pass(READ_SILENCE_MS_MAX / 10);
+    expect(ends).toEqual({ ok: 2 * ROOM });
+  },
+);
+
+test.each([true, false])(
+  "very many stop waiting in several turns, with room: %s",
+  async (hasRoom) => {
+    vi.useFakeTimers({ toFake: ["setTimeout"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const windows = new ReadWindows(() => 0);
+    const window = windows.of(GROUP, DEFAULT_CALL, 3);
+    window.group.weigh(READS_WEIGHT_MAX);
+    const weight = windows.enter(window);
+    let lapsed = 0;
+    for (let left = 2.5 * READS_LAPSED_AT_ONCE; left > 0; left--)
+      windows.hold(window, { lapses: () => ++lapsed > 0, go: () => expect.unreachable() }, false);
+    if (hasRoom) windows.leave([{ window, weight }]);
+    else vi.advanceTimersByTime(TIME_LIMIT_CHECK_MS);
+    for (const turns of [1, 2, 2.5]) {
+      expect(lapsed).toBe(turns * READS_LAPSED_AT_ONCE);
+      await turn();
+    }
+  },
+);

@@ -239,6 +239,8 @@ test("a caller's signal ends a read, before and while it is asked", async () => 
   await expect(read(one, "value", aborted)).rejects.toMatchObject({ code: "ABORTED" });
   await read(one);
   three.state = "silent";
+  // Its attempt's timer would go off in a later test.
+  one.stopTime();
   const controller = new AbortController();
   const call = { ...DEFAULT_CALL, timeout: 100_000, signal: controller.signal };
   const asking = read(one, "value", call);

@@ -11,12 +11,16 @@ import {
   READ_WEIGHT_AT_FIRST,
   READ_WEIGHT_MIN,
   READS_HELD_MANY,
+  READS_LAPSED_AT_ONCE,
   READS_WEIGHT_MAX,
   TIME_LIMIT_CHECK_MS,
 } from "../limits.ts";
 import { Allowance } from "./allowance.ts";
 import type { CallSettings } from "./call.ts";
 import { LinePace } from "./line-pace.ts";
+
+/** Taken now: a test may fake timers. */
+const { setImmediate } = globalThis;
 
 /** Of how many answers the mean counts. */
 const ANSWERS_OF_LATE = 64;
@@ -72,6 +76,8 @@ export class ReadWindows {
   private weight = 0;
   private inUse = 0;
   private held = 0;
+  /** So many more may lapse before the event loop has its turn. */
+  private lapsesLeft = READS_LAPSED_AT_ONCE;
   private timer: NodeJS.Timeout | undefined;
 
   constructor(now: () => number) {
@@ -149,10 +155,10 @@ export class ReadWindows {
     if (line === undefined) return;
     for (const held of line.held) {
       for (const read of held) {
-        if (!this.hasRoom(window)) return;
+        if (!this.hasRoom(window) || this.lapsesLeft === 0) return;
         held.delete(read);
         this.held--;
-        if (read.lapses(now)) continue;
+        if (this.lapses(read, now)) continue;
         line.pace.moved();
         read.go(now);
       }
@@ -161,11 +167,24 @@ export class ReadWindows {
     this.full.delete(window);
   }
 
+  private lapses(read: Held, now: number): boolean {
+    if (!read.lapses(now)) return false;
+    if (--this.lapsesLeft > 0) return true;
+    setImmediate(() => {
+      this.lapsesLeft = READS_LAPSED_AT_ONCE;
+      this.sweep();
+    });
+    return true;
+  }
+
   private sweep(): void {
     const now = this.now();
     for (const window of this.full) {
       for (const held of window.line?.held ?? []) {
-        for (const read of held) if (read.lapses(now) && held.delete(read)) this.held--;
+        for (const read of held) {
+          if (this.lapsesLeft === 0) break;
+          if (this.lapses(read, now) && held.delete(read)) this.held--;
+        }
       }
       this.letGo(window, now);
     }
