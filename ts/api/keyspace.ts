@@ -157,7 +157,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * Runs a command on every key, hundreds of them at a time; what it returns is dropped. Keys on which it
    * throws stay as they are, and a `warning` event at their leader tells of it. A key that exists
    * throughout is met exactly once, also while shards split and merge. An error whose `outcome` is
-   * "unknown" may have come when some of the keys had been met.
+   * "unknown" may have come when some of the keys had been met. Await it before commands that are to follow it.
    */
   async commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
     const argument = copyValue(arg);
