@@ -20,10 +20,8 @@ export const READ_WEIGHT_PER_CALL: number = 1024 * 1024;
 export const READS_WEIGHT_MAX: number = 8 * 1024 * 1024;
 /** Where so many wait, no further one does that would not be in time: V8 would do little but look through them. */
 export const READS_HELD_MANY = 10_000;
-/** So many of them stop waiting in one turn of the event loop: each goes on to ask elsewhere. */
+/** So many reads stop waiting in one turn of the event loop: each goes on to ask anew. */
 export const READS_LAPSED_AT_ONCE = 1_000;
-/** Milliseconds of silence after which a read asks whether another node leads by now, however long its `timeout` is. */
-export const READ_SILENCE_MS_MAX = 2_000;
 /** A query that runs for so many milliseconds is a slow one: to have it wait costs a fraction of that. */
 export const SLOW_QUERY_MS = 0.05;
 /** Queries of this node's callers that wait for their turn here. */

@@ -10,10 +10,10 @@ import {
 } from "../../ts/client/call.ts";
 import { CallClock } from "../../ts/client/call-clock.ts";
 import { commandError, queryError } from "../../ts/client/failure.ts";
+import { Place, ReadLines } from "../../ts/client/read-lines.ts";
 import { ReadWindows } from "../../ts/client/read-windows.ts";
 import { encodeValue } from "../../ts/codec/value.ts";
 import {
-  READ_SILENCE_MS_MAX,
   READS_HELD_MANY,
   READS_LAPSED_AT_ONCE,
   READS_PER_CALL_MAX,
@@ -258,20 +258,6 @@ test.each([
   expect(Error.stackTraceLimit).toBe(stackTraceLimit);
 });
 
-test.each([0, 2 * READ_SILENCE_MS_MAX])(
-  "patient reads, sent or not, leave a silent leader that is replaced after %i ms",
-  async (after) => {
-    const { two, read, pass } = await cluster();
-    const ends = read(2 * ROOM, PATIENT);
-    await pass();
-    await pass(after);
-    two.follow(GROUP, 2);
-    two.lease(GROUP, true);
-    for (let left = 40; left > 0; left--) await pass(READ_SILENCE_MS_MAX / 10);
-    expect(ends).toEqual({ ok: 2 * ROOM });
-  },
-);
-
 test.each([true, false])(
   "very many stop waiting in several turns, with room: %s",
   async (hasRoom) => {
@@ -292,3 +278,18 @@ test.each([true, false])(
     }
   },
 );
+
+test("very many that waited for a leader go on in several turns", async () => {
+  const lines = new ReadLines({ onceLeaderChanged: () => () => undefined });
+  const places = Array.from({ length: 3 * READS_LAPSED_AT_ONCE }, () => new Place());
+  const awaited = { name: "leader", group: GROUP, interval: PATIENT.timeout };
+  let woken = 0;
+  const waits = places.map((place) =>
+    lines.wait(place, awaited, PATIENT.timeout, undefined).then(() => woken++),
+  );
+  const over = turn();
+  lines.leave(places[0]!);
+  await over;
+  expect(woken).toBe(READS_LAPSED_AT_ONCE);
+  await Promise.all(waits);
+});

@@ -6,7 +6,6 @@ import { Rows } from "../codec/encoder.ts";
 import { RaftKVError } from "../errors.ts";
 import {
   READ_BYTES_PER_CALL,
-  READ_SILENCE_MS_MAX,
   READ_WEIGHT_AT_FIRST,
   READ_WEIGHT_PER_CALL,
   READS_PER_CALL_MAX,
@@ -73,11 +72,6 @@ export interface Question {
   until: number;
   /** Will it be asked again? Then an answer counts beyond the time of an attempt. */
   readonly persists: boolean;
-}
-
-/** How long one attempt waits for a node, in milliseconds. Its answer still counts after that, if the read persists. */
-export function attemptMs({ call, persists }: Question): number {
-  return persists ? Math.min(call.timeout, READ_SILENCE_MS_MAX) : call.timeout;
 }
 
 interface Waiter {
@@ -164,7 +158,7 @@ export class ReadCalls {
     const lapses = (now: number) => {
       const movedAt = Math.max(since, window.heardAt);
       if (keepsTime) question.until = movedAt + left;
-      const isSilent = now - movedAt >= attemptMs(question);
+      const isSilent = now - movedAt >= call.timeout;
       if (isSilent || now >= question.until || call.signal?.aborted) resolve("no answer");
       else if (window.heardAt - since > allowance.at(now, call)) resolve("turned away");
       else return false;
@@ -178,7 +172,7 @@ export class ReadCalls {
     const { group, kind, request, call } = question;
     const { window } = waiter;
     const left = Math.ceil(question.until - now);
-    waiter.timeoutMs = Math.min(Math.ceil(attemptMs(question)), left);
+    waiter.timeoutMs = Math.min(Math.ceil(call.timeout), left);
     waiter.weight = this.windows.enter(window);
     const batch = this.batch(window.node, question.isPutOff ? group : null, laneOf(call, waiter));
     batch.reads.push([group, kind, request]);

@@ -4,8 +4,12 @@
  * a line ask for all, and when one gets further the others follow.
  */
 import type { Host } from "../host/host.ts";
+import { READS_LAPSED_AT_ONCE } from "../limits.ts";
 import { longer } from "./pause.ts";
 import { within } from "./within.ts";
+
+/** Taken now: a test may fake timers. */
+const { setImmediate } = globalThis;
 
 /** What a read waits for. */
 export interface WaitedFor {
@@ -80,7 +84,7 @@ export class ReadLines {
     const line = name === undefined ? undefined : this.lines.get(name);
     if (line === undefined) return;
     this.close(line);
-    for (const wake of line.waiting) wake();
+    wakeAll(Array.from(line.waiting));
   }
 
   private open(awaited: WaitedFor): Line {
@@ -111,4 +115,9 @@ export class ReadLines {
       stop?.();
     };
   }
+}
+
+function wakeAll(waiting: (() => void)[]): void {
+  for (const wake of waiting.splice(0, READS_LAPSED_AT_ONCE)) wake();
+  if (waiting.length > 0) setImmediate(wakeAll, waiting);
 }

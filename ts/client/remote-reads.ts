@@ -6,7 +6,6 @@ import type { LeaderHints } from "./leader-hints.ts";
 import type { Attempt, FirstAsked, Miss, ReadAttempts } from "./read-attempts.ts";
 import {
   type Asked,
-  attemptMs,
   type Question,
   READ_KIND,
   type ReadAnswer,
@@ -103,7 +102,7 @@ export class RemoteReads {
     late?: ReadAttempts,
     first?: FirstAsked,
   ): Promise<ReadAnswer | Miss> {
-    const { group, kind, until } = question;
+    const { group, kind, call, until } = question;
     const coming = late?.coming?.get(nameOf(node, group, kind));
     const asking =
       coming === undefined
@@ -111,8 +110,8 @@ export class RemoteReads {
           new Promise<Asked>((resolve, reject) =>
             this.calls.ask(node, question, now, resolve, reject),
           ))
-        : within(coming, Math.min(attemptMs(question), until - now), undefined, this.clock).then(
-            (come) => (come === ENDED ? { coming } : come),
+        : within(coming, Math.min(call.timeout, until - now), undefined, this.clock).then((come) =>
+            come === ENDED ? { coming } : come,
           );
     return asking.then(
       (answer) => {
