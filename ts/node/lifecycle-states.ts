@@ -1,5 +1,7 @@
 /** What a node can be between `activate` and `close`, see `lifecycle.ts`. */
 import type { AdminServer } from "../admin/http/server.ts";
+import { callError, DEFAULT_CALL_MS } from "../client/call.ts";
+import { ENDED, within } from "../client/within.ts";
 import type { Core } from "../core/core.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { Gateway } from "./cluster-client.ts";
@@ -22,6 +24,16 @@ export interface Activating {
   readonly cancel: AbortController;
   /** Why the node, which was active, is opened again by itself. */
   readonly failure: RaftKVError | undefined;
+}
+
+/** Waits for a step of an activation. Once that is cancelled it has the time of a call: only a node that is back can leave. */
+export async function untilCancelled(
+  { cancel }: Activating,
+  step: Promise<unknown>,
+): Promise<void> {
+  await within(step, undefined, cancel.signal);
+  if ((await within(step, DEFAULT_CALL_MS, undefined)) === ENDED)
+    throw callError("NO_LEADER", "unknown", {});
 }
 
 /** It serves. */

@@ -37,6 +37,7 @@ import { dashboardSource } from "./dashboard.ts";
 import { KeyspaceService } from "./keyspace-service.ts";
 import { LocalKeyspaces } from "./keyspaces.ts";
 import type { Activating, Active, Ended, Open, State } from "./lifecycle-states.ts";
+import { untilCancelled } from "./lifecycle-states.ts";
 import { type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
 import { Room } from "./room.ts";
@@ -392,7 +393,7 @@ export class NodeLifecycle implements AdministeredNode {
       await server?.close();
       this.state = { name: "inactive" };
       const message = `the node could not be opened again; activate it: ${asError(error).message}`;
-      if (!signal.aborted) core.tell(new RaftKVError("INTERNAL", message, { cause: error }));
+      if (!signal.aborted) core.tell(new RaftKVError("NOT_ACTIVE", message, { cause: error }));
     }
   }
 
@@ -400,9 +401,9 @@ export class NodeLifecycle implements AdministeredNode {
   private async enterAgain({ core, keyspaces, service }: Active, state: Activating) {
     const next = await this.enter(core.zone, core.settings, state);
     try {
-      await next.keyspaces.bindAll(keyspaces);
+      await untilCancelled(state, next.keyspaces.bindAll(keyspaces));
       const started = service && KeyspaceService.start(next.core, next.keyspaces);
-      await started;
+      if (started !== undefined) await untilCancelled(state, started);
       return { ...next, service: started };
     } catch (error) {
       await next.core.close();
