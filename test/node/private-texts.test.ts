@@ -89,12 +89,26 @@ it.each(["an alarm", "a command on all keys"])(
       alarm: fail,
     };
     const keyspace = await kv.openKeyspace("orders", orders, null, { maxShards: 1 });
-    await keyspace.command("a lamp", null);
-    if (what !== "an alarm") await keyspace.commandOnAllKeys(null);
+    for (let at = 0; at < 3 * HOOK_LINES_MAX; at++) {
+      await keyspace.command(`a lamp ${at}`, null);
+      if (what !== "an alarm") await keyspace.commandOnAllKeys(null);
+    }
+    await expect.poll(() => lines.join()).toContain('further="left out');
     expect(await warned).toMatchObject({ code: "COMMAND_FAILED", action: "fix", cause: thrown });
     expect(lines.join()).toMatch(/a lamp.*no such card/);
     const dump = JSON.stringify(await fleet.admin.sysdump());
-    expect(dump).toContain("COMMAND_FAILED (orders_0)");
+    expect(dump).toContain("COMMAND_FAILED (orders)");
     expect(dump).not.toMatch(/no such card|a lamp/);
   },
 );
+
+it("a dump has no name of a schedule whose work failed", async () => {
+  const { logger, lines } = collecting();
+  const { kv, fleet } = await openNode({ logger });
+  const jobs = await kv.openSchedules("jobs");
+  await jobs.run("bill a lamp", { every: 1_000 }, () => Promise.reject(new Error("no")));
+  await expect.poll(() => lines.join()).toContain("bill a lamp");
+  const dump = JSON.stringify(await fleet.admin.sysdump());
+  expect(dump).toContain("the work of a schedule failed");
+  expect(dump).not.toContain("a lamp");
+});

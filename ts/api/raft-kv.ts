@@ -153,6 +153,7 @@ export class RaftKVFunctions {
           `the work of schedule ${JSON.stringify(schedule)}`,
           error,
           { keyspace: name },
+          "the work of a schedule",
         ),
     });
   }

@@ -12,17 +12,23 @@ interface Told {
   readonly lines: NodeLog | undefined;
 }
 
-/** A hook threw, or its promise was rejected: each time an event, and some of the times a line. */
+/** A hook threw, or its promise was rejected: each time an event, and some of the times a line. A dump calls it `dumped`. */
 export function tellHookFailure(
-  { events, lines }: Told,
+  told: Told,
   hook: string,
   error: unknown,
   details: ErrorDetails,
+  dumped: string = hook,
 ): void {
   ignoreRejection(error);
   const message = `${hook} failed: ${describeThrown(error)}`;
   const warning = new RaftKVError("COMMAND_FAILED", message, { ...details, cause: error });
-  lines?.writeHookFailure(message, `${hook} failed; ${textWithoutData(warning)}`);
+  tellFailure(told, dumped, warning);
+}
+
+/** The same for any of the program's code that no caller waits for. `what` holds no key. */
+export function tellFailure({ events, lines }: Told, what: string, warning: RaftKVError): void {
+  lines?.writeHookFailure(warning.message, `${what} failed; ${textWithoutData(warning)}`);
   events.emit("warning", warning);
 }
 

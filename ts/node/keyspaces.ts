@@ -416,7 +416,7 @@ export class LocalKeyspaces implements KeyspacesOfNode {
       if (keyspace.expiry !== null) this.warnEndless(name);
       shard = machine;
     } else {
-      shard = new LedShard({ ...common, place: placeOfLeader(this.core, group.name) });
+      shard = new LedShard({ ...common, place: placeOfLeader(this.core, group.name, name) });
     }
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);

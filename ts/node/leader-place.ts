@@ -1,6 +1,7 @@
 /** What the machines of shards and groups whose state the engine keeps need of this node. */
 import { asError } from "../client/failure.ts";
 import type { Core } from "../core/core.ts";
+import { tellFailure } from "../core/hook-failures.ts";
 import { RaftKVError } from "../errors.ts";
 import { sendWord } from "../feeds/word.ts";
 import {
@@ -18,14 +19,19 @@ import { FEED_WAIT_MS } from "../limits.ts";
 import { sendResults } from "./large-calls.ts";
 
 /** Where the commands of a group run. */
-export function placeOfLeader(core: Core, group: string): LeaderPlace {
+export function placeOfLeader(core: Core, group: string, keyspace?: string): LeaderPlace {
   const { engine, client } = core;
   const { node, incarnation } = engine.identity();
   const failed = (error: unknown) => {
-    const what = `commands of ${group} failed`;
+    const what = `commands of ${group}`;
     const { code, message, cause } = asError(error);
-    if (code !== "COMMAND_FAILED") core.warn(what, error);
-    else core.tell(new RaftKVError(code, `${what}: ${message}`, { group, cause }));
+    if (code !== "COMMAND_FAILED") core.warn(`${what} failed`, error);
+    else
+      tellFailure(
+        core,
+        what,
+        new RaftKVError(code, `${what} failed: ${message}`, { keyspace, group, cause }),
+      );
     if (code === "DATA_CORRUPTED") void handOver(core, group);
   };
   return {
