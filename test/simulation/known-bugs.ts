@@ -167,7 +167,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
           },
       ),
     breach: /missed|lacks|took effect 0 times|and then undefined/,
-    seed: 1,
+    seed: 2,
   },
   {
     name: "a line is run on a value that is not committed",
@@ -193,7 +193,7 @@ const KEPT_BUGS: readonly KnownBug[] = [
     put: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     breach:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 4,
+    seed: 6,
   },
   {
     name: "a leader's host takes commands behind others that it was not given",
@@ -236,7 +236,7 @@ const ERRAND_BUGS: readonly KnownBug[] = [
     put: () => patch(Watch.prototype, "groups", byName),
     breach: /registrations .* are seen together/,
     errands: ["removals"],
-    seed: 6,
+    seed: 18,
   },
   {
     name: "shards keep the options that they were made with",
