@@ -127,7 +127,9 @@ it("a node without a logger tells standard error what it waits for", async () =>
     await eventually("a line on standard error", () =>
       warned.mock.calls.some(([text]) => line.test(text)),
     );
-    expect(warned.mock.calls.join()).toMatch(/the seed \S+ does not answer: .*refused/);
+    await expect
+      .poll(() => warned.mock.calls.join())
+      .toMatch(/the seed \S+ does not answer: .*refused/);
     await node.close();
     expect(await activated).toMatchObject({ code: "CLOSED" });
   } finally {
