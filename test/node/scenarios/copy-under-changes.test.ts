@@ -34,7 +34,10 @@ async function timesSent(behind: "first" | "last", way: (ask: Read) => Read): Pr
 }
 
 it("sends a key once that changes before the copy has come to it", async () => {
-  expect(await timesSent("first", (ask) => ask)).toBeLessThan(1.5);
+  // Behind slow commits chunks grow, and the first would have most keys.
+  const small = (ask: Read) => (read: ShardRead) =>
+    ask(read.type === "chunk" ? { ...read, bytes: 16 * 1024 } : read);
+  expect(await timesSent("first", small)).toBeLessThan(1.5);
 });
 
 it("does not copy the range again while keys wait, where answers with changes were lost", async () => {
