@@ -80,7 +80,7 @@ export class Node {
   }
 
   attach(group: number, build: (sessions: Sessions) => StateMachine): Replica {
-    const replica = this.host.attach(group, `group-${group}`, build);
+    const replica = this.made.open(group, `group-${group}`, build);
     replica.leaseSlot = this.slots.size;
     this.slots.set(group, replica.leaseSlot);
     return replica;

@@ -31,8 +31,8 @@ class Pair {
   private request = 0;
 
   constructor(wrong: number) {
-    this.leads = this.leader.host.attach(GROUP, "group", adder(0));
-    this.follows = this.follower.host.attach(GROUP, "group", adder(wrong));
+    this.leads = this.leader.open(GROUP, "group", adder(0));
+    this.follows = this.follower.open(GROUP, "group", adder(wrong));
     for (const { host } of [this.leader, this.follower]) host.receive(leaderIs(LEADER), false);
     this.leader.host.receive(events.leaderReady(GROUP), false);
   }

@@ -62,7 +62,7 @@ function batch(number: number, firstRequest: number, args: unknown[], retry = fa
 
 function leaderOf(machine: StateMachine) {
   const leader = hostOf(LEADER);
-  leader.host.attach(GROUP, "counter", () => machine);
+  leader.open(GROUP, "counter", () => machine);
   leader.host.receive(events.leader(GROUP, LEADER), false);
   leader.host.receive(events.leaderReady(GROUP), false);
   let index = 0;
@@ -92,7 +92,7 @@ test("a node without a replica is told what a replica of its own would have told
   expect(leader.seam.given.map(({ ticket }) => ticket)).toEqual([4]);
 
   const replica = hostOf(CALLER, 3);
-  replica.host.attach(GROUP, "counter", () => new DataMachine(counter));
+  replica.open(GROUP, "counter", () => new DataMachine(counter));
   replica.host.receive(events.entry(GROUP, 1, entry), false);
   const caller = toldBy(leader.seam.given[0]!.results);
   // What the code threw is for the moment of the answer: the replica has forgotten it since.
@@ -179,7 +179,7 @@ test("who waits for results of a replica that is gone is asked to come again", (
     [10, { code: "STALE" }],
     [11, { code: "STALE" }],
   ]);
-  leader.host.attach(GROUP, "counter", () => machine);
+  leader.open(GROUP, "counter", () => machine);
   leader.apply(batch(2, 20, ["open"]));
   expect(leader.seam.given).toHaveLength(2);
 });

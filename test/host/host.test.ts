@@ -14,7 +14,7 @@ const module = {
 
 function leading() {
   const made = hostOf(1);
-  const replica = made.host.attach(GROUP, "group", () => new DataMachine(module));
+  const replica = made.open(GROUP, "group", () => new DataMachine(module));
   made.host.receive(events.leader(GROUP, 1), false);
   made.host.receive(events.leaderReady(GROUP), false);
   return { ...made, replica };
@@ -90,10 +90,10 @@ test("a snapshot that is installed answers this node's callers whose commands it
   const foreign = { ...sent, node: 2, commands: [{ request: 1, argument: 8 }] };
   const entry = entryOf([{ ...sent, commands: [{ request: 5, argument: 7 }] }, foreign]);
   const leader = hostOf(3);
-  const from = leader.host.attach(GROUP, "group", () => new DataMachine(module));
+  const from = leader.open(GROUP, "group", () => new DataMachine(module));
   leader.host.receive(events.entry(GROUP, 1, entry), false);
-  const { host, settled } = hostOf(1);
-  host.attach(GROUP, "group", () => new DataMachine(module));
+  const { host, open, settled } = hostOf(1);
+  open(GROUP, "group", () => new DataMachine(module));
   const preamble = from.preamble();
   host.receive(event(EVENT_TYPE.installSnapshot, GROUP, []), false);
   host.receive(event(EVENT_TYPE.snapshotChunk, GROUP, [preamble.length], preamble), false);
@@ -132,8 +132,8 @@ test("waits for a leader end with the change, once, or when they are given up", 
 });
 
 test("a node whose storage failed leads nothing any more, and follows whom it followed", () => {
-  const { host, replica } = leading();
-  const followed = host.attach(GROUP + 1, "followed", () => new DataMachine(module));
+  const { host, open, replica } = leading();
+  const followed = open(GROUP + 1, "followed", () => new DataMachine(module));
   host.receive(events.leader(GROUP + 1, 5), false);
   let told = 0;
   host.onceLeaderChanged(GROUP, () => told++);
@@ -156,8 +156,8 @@ test("events about other nodes are told with all their fields", () => {
     peerChanged: note("peer"),
     streamRefused: note("refused"),
   };
-  const { host } = hostOf(1, 1, listener);
-  host.attach(GROUP, "group", () => new DataMachine(module));
+  const { host, open } = hostOf(1, 1, listener);
+  open(GROUP, "group", () => new DataMachine(module));
   const big = 2 ** 51 + 5;
   const text = new TextEncoder().encode("other café");
   const body = Uint8Array.from([1, 2, 3]);
@@ -191,10 +191,10 @@ test("a listener that throws at what another node sent ends nothing", () => {
 });
 
 test("what fails after entries were applied does not stop the entries of others", () => {
-  const { host } = hostOf(1);
+  const { host, open } = hostOf(1);
   const applied: number[] = [];
   for (const group of [GROUP, GROUP + 1]) {
-    const replica = host.attach(group, "group", () => new DataMachine(module));
+    const replica = open(group, "group", () => new DataMachine(module));
     replica.onApplied = () => {
       applied.push(group);
       throw new Error("defect");
@@ -203,4 +203,18 @@ test("what fails after entries were applied does not stop the entries of others"
   host.receive(events.entry(GROUP, 1, entryOf([])), false);
   host.receive(events.entry(GROUP + 1, 1, entryOf([])), false);
   expect(applied).toEqual([GROUP, GROUP + 1]);
+});
+
+test("a new replica gets nothing of its group's former opening", () => {
+  const { host, seam } = hostOf(1);
+  const replica = host.attach(GROUP, "group", () => new DataMachine(module));
+  const led = [
+    events.leader(GROUP, 1),
+    events.entry(GROUP, 7, entryOf([])),
+    events.leaderReady(GROUP),
+  ];
+  for (const former of led) host.receive(former, false);
+  expect([replica.leader, replica.applied, seam.ready]).toEqual([0, 0, []]);
+  for (const present of [events.bound(GROUP), ...led]) host.receive(present, false);
+  expect([replica.leader, replica.applied, seam.ready]).toEqual([1, 7, [1]]);
 });

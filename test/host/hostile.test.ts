@@ -29,14 +29,14 @@ function host() {
   const made = hostOf(1);
   const shards: ShardMachine[] = [];
   const range = { start: 0, end: HASH_END };
-  made.host.attach(SHARD, "shard", (retained) => {
+  made.open(SHARD, "shard", (retained) => {
     const options = { keyspace: "kv", group: SHARD, module: counter, index: new Map() };
     const shard = new ShardMachine({ ...options, range, retained });
     shards.push(shard);
     return shard;
   });
   const data = { init: () => 0, command: (n: number) => [n + 1, n + 1] as [number, number] };
-  made.host.attach(DATA, "data", () => new DataMachine({ ...data, query: (n: number) => n }));
+  made.open(DATA, "data", () => new DataMachine({ ...data, query: (n: number) => n }));
   for (const group of [SHARD, DATA]) {
     made.host.receive(events.leader(group, 1), false);
     made.host.receive(events.leaderReady(group), false);

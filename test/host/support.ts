@@ -105,6 +105,7 @@ export function entryOf(batches: readonly SentBatch[]): Uint8Array {
 
 /** The events of a host at work. */
 export const events = {
+  bound: (group: number) => event(EVENT_TYPE.bound, group, []),
   entry: (group: number, index: number, entry: Uint8Array) =>
     event(EVENT_TYPE.entry, group, [...long(index), ...long(1)], entry),
   leader: (group: number, node: number, term = 1) =>
@@ -167,5 +168,10 @@ export function hostOf(node: number, incarnation = 1, listener: Partial<HostList
       ...listener,
     },
   );
-  return { host, seam, settled, failures, logged };
+  const open: Host["attach"] = (group, name, build) => {
+    const replica = host.attach(group, name, build);
+    host.receive(events.bound(group), false);
+    return replica;
+  };
+  return { host, open, seam, settled, failures, logged };
 }

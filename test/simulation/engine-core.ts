@@ -84,6 +84,7 @@ export abstract class EngineCore {
   /** Refusals that the host has not heard of, as the keys of their commands. */
   protected readonly unheard: ReadonlySet<string>[] = [];
   protected queue: Buffer[] = [];
+  private isWoken = false;
   protected batches = 0;
   protected nextSlot = 0;
   readonly leaseClock = (): number =>
@@ -129,11 +130,13 @@ export abstract class EngineCore {
   push(frame: Buffer): void {
     if (!this.isRunning) return;
     this.queue.push(frame);
-    if (this.queue.length > 1) return;
+    if (this.isWoken) return;
+    this.isWoken = true;
     this.world.time.schedule(this.owner, this.world.time.between(0, 0.3), () => this.deliver());
   }
 
   protected deliver(): void {
+    this.isWoken = false;
     const queue = this.queue.splice(0);
     const length = queue.reduce((sum, frame) => sum + frame.length, 0);
     const bytes = Buffer.from(new ArrayBuffer(length));
@@ -384,6 +387,8 @@ export abstract class EngineCore {
       openedAt: this.world.groups.get(group)?.log.length ?? 0,
     };
     this.open.set(group, open);
+    // It goes along with the next event.
+    if (bound) this.queue.push(events.bound(group));
     return open;
   }
 

@@ -23,6 +23,7 @@ import type { HostListener } from "./listener.ts";
 import { readEngineLine } from "./log-line.ts";
 import { HostQuarantine, type QuarantineContext } from "./quarantine.ts";
 import { ReadRounds } from "./read-rounds.ts";
+import { tellRefused } from "./refused.ts";
 import { Replica, type SelfIdentity } from "./replica.ts";
 import { Snapshots } from "./snapshots.ts";
 import { Tidying } from "./tidying.ts";
@@ -36,6 +37,8 @@ const NOTHING = new Uint8Array(0);
 interface Hosted {
   readonly replica: Replica;
   readonly foreign: ForeignResults;
+  /** Has the event "bound" come? Those before it may be of a former opening of the group. */
+  isBound: boolean;
 }
 
 /** The replicas of this node, see the head of this file. */
@@ -89,7 +92,7 @@ export class Host {
       settle: (request, result) => this.listener.settled(request, result),
       ...{ self, leases, rounds, foreign, checks },
     });
-    this.replicas.set(group, { replica, foreign });
+    this.replicas.set(group, { replica, foreign, isBound: false });
     if (difference !== null) this.quarantine(replica, difference);
     return replica;
   }
@@ -257,7 +260,8 @@ export class Host {
     const rest = at + EVENT.rest;
     switch (type) {
       case EVENT_TYPE.commandsRefused:
-        this.refused(words, group, rest);
+        tellRefused(this.listener, group, words, rest);
+        this.engine.refusalHeard();
         return;
       case EVENT_TYPE.storageFailed:
         this.listener.storageFailed(words[rest] as number, readUtf8(from, rest + 1));
@@ -282,12 +286,14 @@ export class Host {
         return;
     }
     const hosted = this.replicas.get(group);
-    if (type === EVENT_TYPE.resultsWanted && hosted?.replica.whole !== true) {
+    if (type === EVENT_TYPE.resultsWanted && !(hosted?.isBound && hosted.replica.whole)) {
       this.nothing.wanted(readLong(words, rest), words, rest + 4);
       return;
     }
-    if (hosted === undefined) {
-      this.stepUnbound(group, type, from, rest);
+    if (!hosted?.isBound) {
+      if (type === EVENT_TYPE.run) this.engine.ran(readLong(words, rest), RAN.notRun, NOTHING);
+      else if (hosted === undefined) this.stepUnbound(group, type, from, rest);
+      else hosted.isBound = type === EVENT_TYPE.bound;
       return;
     }
     const { replica } = hosted;
@@ -302,8 +308,7 @@ export class Host {
 
   /** An event of a group that is open without its code, or was closed since. */
   private stepUnbound(group: number, type: number, from: Drained, rest: number): void {
-    if (type === EVENT_TYPE.run) this.engine.ran(readLong(from.words, rest), RAN.notRun, NOTHING);
-    else if (type === EVENT_TYPE.stateLost) this.listener.unboundLost?.(group);
+    if (type === EVENT_TYPE.stateLost) this.listener.unboundLost?.(group);
     else if (type === EVENT_TYPE.snapshotsFail) {
       const name = this.listener.unboundName?.(group);
       if (name !== undefined) this.snapshotsFail(group, name, from, rest);
@@ -482,17 +487,5 @@ export class Host {
         `results of group ${group} cannot be read: ${String(error)}`,
       );
     }
-  }
-
-  private refused(words: Int32Array, group: number, rest: number): void {
-    const reason = words[rest] as number;
-    const count = words[rest + 1] as number;
-    const requests = rest + 4;
-    const outcomes = requests + count * 2;
-    for (let at = 0; at < count; at++) {
-      const unknown = words[outcomes + at] === 1;
-      this.listener.refused(readLong(words, requests + at * 2), group, reason, unknown);
-    }
-    this.engine.refusalHeard();
   }
 }

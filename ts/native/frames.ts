@@ -68,6 +68,7 @@ export const EVENT_TYPE = {
   taken: 24,
   notTaken: 25,
   stateLost: 26,
+  bound: 27,
 } as const;
 
 /** Words of the event "run" behind its header. */

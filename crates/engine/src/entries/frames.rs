@@ -49,6 +49,7 @@ pub(crate) mod event_type {
     pub(crate) const TAKEN: u32 = 24;
     pub(crate) const NOT_TAKEN: u32 = 25;
     pub(crate) const STATE_LOST: u32 = 26;
+    pub(crate) const BOUND: u32 = 27;
 }
 
 /// Where a command is to go.

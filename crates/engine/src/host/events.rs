@@ -186,6 +186,10 @@ pub(crate) enum Event {
     MemberRemoved {
         group: u32,
     },
+    /// What follows of the group is for the code that the host has bound. What came before may be of a former opening.
+    Bound {
+        group: u32,
+    },
     /// What this node had of the group's state is damaged: the leader's is to take its place.
     StateLost {
         group: u32,
@@ -253,6 +257,7 @@ impl Event {
             | Event::SnapshotChunk { group, .. }
             | Event::SnapshotInstalled { group }
             | Event::StateLost { group }
+            | Event::Bound { group }
             | Event::ReadReady { group, .. }
             | Event::ResultsWanted { group, .. }
             | Event::SnapshotsFail { group, .. }
@@ -298,6 +303,7 @@ impl Event {
             Event::MemberRemoved { .. } => event_type::MEMBER_REMOVED,
             Event::GroupStopped { .. } => event_type::GROUP_STOPPED,
             Event::StateLost { .. } => event_type::STATE_LOST,
+            Event::Bound { .. } => event_type::BOUND,
             Event::Call { .. } => event_type::CALL,
             Event::PeerChanged { .. } => event_type::PEER_CHANGED,
             Event::StreamRefused { .. } => event_type::STREAM_REFUSED,
@@ -339,6 +345,7 @@ impl Event {
             | Event::SnapshotInstalled { .. }
             | Event::MemberRemoved { .. }
             | Event::StateLost { .. }
+            | Event::Bound { .. }
             | Event::GroupStopped { .. } => {}
             Event::ResultsWanted { ticket, entry, .. } => {
                 writer.number(*ticket);

@@ -81,7 +81,8 @@ pub(crate) async fn create(
         let stays = match (group.replica.is_bound(), opening.bound()) {
             (true, false) => true,
             (false, true) => false,
-            _ => !waits,
+            (true, true) => !waits && group.replica.bind(),
+            (false, false) => !waits,
         };
         if stays {
             return Ok(group.replica.lease.slot());
@@ -181,7 +182,7 @@ pub(crate) async fn bind(shared: Arc<Shared>, id: u32) -> Result<u32, EngineErro
         return Err(EngineError::NoSuchGroup(id));
     }
     if let Some(group) = shared.find(id) {
-        if group.replica.is_bound() || group.replica.bind() {
+        if group.replica.bind() {
             return Ok(group.replica.lease.slot());
         }
         // Opened anew, the group gives the host its snapshot and its entries from the beginning.
@@ -223,6 +224,9 @@ async fn open_held(
     }
     // The host starts this group anew; what a former opening left is of no use to it.
     shared.events.forget(id);
+    if opening.bound() {
+        shared.events.push(Event::Bound { group: id });
+    }
     let replica = Arc::new(Replica::new(ReplicaParts {
         id,
         node: shared.identity.node,

@@ -198,15 +198,17 @@ impl Replica {
     /// The host has the code from now on. `false`: the member has to be opened anew for that, as the host has missed
     /// more than who leads. Of a sound shard that is kept here and follows it has not.
     pub(crate) fn bind(&self) -> bool {
-        let (leader, term) = (self.leadership.leader(), self.leadership.term());
         let is_sound = self.shard.as_ref().is_some_and(KeptShard::is_here)
             && !self.snapshots.pauses.is_failing();
-        if !is_sound || leader == self.node || self.votes_alone() {
+        let follows = self.leadership.leader() != self.node && !self.votes_alone();
+        if !(self.is_bound() || (is_sound && follows)) {
             return false;
         }
+        let group = self.id;
+        self.events.push(Event::Bound { group });
         self.bound.store(true, Ordering::SeqCst);
+        let (leader, term) = (self.leadership.leader(), self.leadership.term());
         if leader != 0 {
-            let group = self.id;
             self.events.push(Event::LeaderChanged {
                 group,
                 leader,

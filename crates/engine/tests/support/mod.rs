@@ -345,7 +345,7 @@ fn handle(view: &mut View, event: &[u8]) -> Option<Answer> {
             return None;
         }
         // 22: a fault has ended the group here. A program's host would open it again.
-        20 | 22 => return None,
+        20 | 22 | 27 => return None,
         16 => {
             let end = 16 + word(event, 12) as usize;
             view.results.push(event[16..end].to_vec());
