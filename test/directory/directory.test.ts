@@ -37,6 +37,24 @@ describe("register and deregister", () => {
     expect(directory.running()).toEqual([]);
   });
 
+  test.each([
+    [16, 1],
+    [12, 2],
+  ])("%i minShards are as even as halves can be, however slow a split is", (minShards, ratio) => {
+    const directory = new Directory();
+    directory.open("kv", { minShards, maxShards: minShards });
+    for (;;) {
+      const next = nextDivided(directory.state, directory.now, INELIGIBLE_MS);
+      const latest = directory.running().at(-1);
+      if (next !== null) directory.send({ type: "split", shard: next.name });
+      else if (latest !== undefined) directory.finish(latest.id);
+      else break;
+    }
+    const widths = directory.shards().map(({ shard }) => shard.end - shard.start);
+    expect(widths).toHaveLength(minShards);
+    expect(Math.max(...widths) / Math.min(...widths)).toBe(ratio);
+  });
+
   test("a plan does not go through all workflows for each keyspace", () => {
     const directory = new Directory();
     for (let at = 0; at < 20; at++) directory.open(`open-${at}`);

@@ -18,6 +18,7 @@ import {
 import type { Ownership, Plan } from "./commands.ts";
 import {
   type DirectoryState,
+  HASH_SPACE,
   isToMove,
   type KeyspaceEntry,
   type ShardEntry,
@@ -127,7 +128,10 @@ export function nextDivided(
     const [widest] = shards
       .filter((shard) => shard.lock === null && !isToMove(keyspace, shard) && !rests(shard))
       .sort((a, b) => width(b) - width(a));
-    if (widest !== undefined && width(widest) >= 2) return widest;
+    if (widest === undefined || width(widest) < 2) continue;
+    // Halves below an even share wait for wider shards that are busy, or these would stay as wide as they are.
+    const isAmple = width(widest) / 2 >= HASH_SPACE / policy.minShards;
+    if (isAmple || shards.every((shard) => width(shard) <= width(widest))) return widest;
   }
   return null;
 }
