@@ -14,14 +14,15 @@ import type { GroupChange } from "../fleet/groups.ts";
 import { FLEET_GROUP, type FleetState, groupById, isForgotten, isRemoved } from "../fleet/state.ts";
 import type { Host } from "../host/host.ts";
 import type { Replica } from "../host/replica.ts";
-import { GROUP_WAIT_MS_MAX, GROUPS_LEFT_OVER_MAX } from "../limits.ts";
+import { GROUP_WAIT_MS_MAX } from "../limits.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import type { Sessions } from "../machine/sessions.ts";
 import type { NativeEngine } from "../native/engine.ts";
 import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.ts";
 import { addressesOf, Elsewhere } from "./elsewhere.ts";
+import { LeftOver } from "./left-over.ts";
 import { RepeatedLines } from "./line-limit.ts";
-import { isLeftOut, noLeader, removedEarly } from "./opening-errors.ts";
+import { isLeftOut, leftOut, noLeader, removedEarly } from "./opening-errors.ts";
 import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -69,11 +70,7 @@ export class LocalGroups {
   private readonly standIns: StandIns;
   private readonly removing = new Set<number>();
   private readonly elsewhere: Elsewhere;
-  /**
-   * How many groups left something in the engine since the fleet's state took the place of it. What
-   * a former process left goes with the first one.
-   */
-  private leftOver = GROUPS_LEFT_OVER_MAX - 1;
+  private readonly leftOver: LeftOver;
   private readonly awaitingOpen = new Waiters<Replica>();
   private readonly awaitingLeader = new Waiters<void>();
   private readonly warnings = new RepeatedLines(WARN_AGAIN_MS);
@@ -87,6 +84,7 @@ export class LocalGroups {
     this.node = node;
     this.context = context;
     this.elsewhere = new Elsewhere(engine, node);
+    this.leftOver = new LeftOver(engine);
     this.standIns = new StandIns(node, (id) => this.look(id));
     for (const { group, descriptor } of engine.storedGroups()) this.keep(group, descriptor);
   }
@@ -219,6 +217,8 @@ export class LocalGroups {
     this.stored.delete(group);
     this.following.delete(group);
     this.opened.delete(group);
+    // That may bind the next member, which then needs a replica from its first event on.
+    this.opening.delete(group);
     this.leftSomething();
     this.look(group);
     this.context.detached(group);
@@ -354,7 +354,8 @@ export class LocalGroups {
   /** Others serve this node's callers until the next try. */
   private notOpened({ id, name }: HostedGroup, error: unknown): void {
     const known = groupById(this.context.fleet(), id);
-    if (known?.state === "active" && this.stored.has(id) && !this.closed) this.lookElsewhere(known);
+    const isShut = this.stored.has(id) && this.host.replica(id) === undefined;
+    if (known?.state === "active" && isShut && !this.closed) this.lookElsewhere(known);
     this.failed(`open ${name}`, error);
   }
 
@@ -379,7 +380,9 @@ export class LocalGroups {
   }
 
   private start(group: HostedGroup): Promise<Replica> {
-    const opening = this.make(group).finally(() => this.opening.delete(group.id));
+    const opening = this.make(group).finally(() => {
+      if (this.opening.get(group.id) === opening) this.opening.delete(group.id);
+    });
     this.opening.set(group.id, opening);
     return opening;
   }
@@ -396,8 +399,8 @@ export class LocalGroups {
       const creates = known?.id === id && this.creates(known);
       // What a creator that was killed had begun is done again.
       replica.leaseSlot = creates ? await this.create(known) : await this.engine.bindGroup(id);
-      if (!this.stored.has(id))
-        throw new RaftKVError("NOT_FOUND", "the replica was removed meanwhile", { group: name });
+      const isReplaced = (this.host.replica(id) ?? replica) !== replica;
+      if (isReplaced || !this.stored.has(id)) throw leftOut(name);
       this.opened.add(id);
       this.following.delete(id);
       this.awaitingOpen.resolve(id, replica);
@@ -468,14 +471,8 @@ export class LocalGroups {
     }
   }
 
-  /** Now and then, the state of the fleet takes the place of what removed groups left here. */
   private leftSomething(): void {
-    this.leftOver++;
-    if (this.leftOver < GROUPS_LEFT_OVER_MAX) return;
-    this.leftOver = 0;
-    const { nextGroup, groups } = this.context.fleet();
-    const existing = [FLEET_GROUP, ...Array.from(groups.values(), ({ id }) => id)];
-    this.engine.forgetRemoved(nextGroup, existing).catch((error: unknown) => {
+    this.leftOver.add(this.context.fleet()).catch((error: unknown) => {
       if (!this.closed) this.context.warn("could not forget removed groups", error);
     });
   }

@@ -7,6 +7,11 @@ export function isLeftOut(error: unknown): boolean {
   return error instanceof RaftKVError && error.code === "NOT_FOUND";
 }
 
+/** It has heard so while it was being opened. */
+export function leftOut(group: string): RaftKVError {
+  return new RaftKVError("NOT_FOUND", "the replica was removed meanwhile", { group });
+}
+
 /** A group that was waited for is gone. */
 export function removedEarly(name: string): RaftKVError {
   return new RaftKVError("NOT_FOUND", `group ${name} was removed before it served`);

@@ -3,9 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { RangeTransfer } from "../../../ts/workflow/transfer.ts";
-import { events } from "../../host/support.ts";
 import { coreOf } from "../support/checksums.ts";
 import { startCluster } from "../support/cluster.ts";
 import { makeEarlierShards } from "../support/earlier-shards.ts";
@@ -360,21 +358,4 @@ it("a node without the code that alone holds a replica waits for a node that has
     await open(holder, 1, 1);
     await holder.fleet.bindGroupModule("sum", sumModule);
   }
-});
-
-it("a program that hears only behind its code that it was elected without it serves the shard", async () => {
-  await using alone = await createTestCluster({ nodes: 1 });
-  const [node] = alone.nodes as [TestNode];
-  await (await open(node)).command("key", { set: 1 });
-  await alone.kill(node);
-  await alone.restart(node);
-  const { engine, host } = coreOf(node);
-  await eventually("an election without code", () => host.unbound.led.size > 0);
-  vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
-    await engine.closeGroup(group);
-    await host.handled();
-    host.receive(events.leaderReady(group), false);
-    return engine.bindGroup(group);
-  });
-  expect(await (await open(node)).query("key", "get")).toBe(1);
 });

@@ -1,0 +1,51 @@
+/** The engine goes on while a program is busy, which then binds its code before it has heard of all. */
+import { expect, it, vi } from "vitest";
+import { EVENT_TYPE } from "../../../ts/native/frames.ts";
+import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { event, events } from "../../host/support.ts";
+import { coreOf } from "../support/checksums.ts";
+import { mapModule } from "../support/modules.ts";
+import { eventually } from "../support/waiting.ts";
+
+function open({ kv }: TestNode) {
+  return kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
+}
+
+/** The only node, which leads a shard with a key and has not bound its code. */
+async function restarted(cluster: TestCluster): Promise<TestNode> {
+  const [node] = cluster.nodes as [TestNode];
+  await (await open(node)).command("key", { set: 1 });
+  await eventually("a shard that the fleet knows of", () => coreOf(node).group("kv_0")?.created);
+  await cluster.kill(node);
+  await cluster.restart(node);
+  await eventually("an election without code", () => coreOf(node).host.unbound.led.size > 0);
+  return node;
+}
+
+it("a shard serves of whose election its program hears while it is opened anew", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const node = await restarted(cluster);
+  const { engine, host } = coreOf(node);
+  vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
+    await engine.closeGroup(group);
+    await host.handled();
+    host.receive(events.leaderReady(group), false);
+    return engine.bindGroup(group);
+  });
+  expect(await (await open(node)).query("key", "get")).toBe(1);
+});
+
+it("a shard serves whose member was removed and made again while its code is bound", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const node = await restarted(cluster);
+  const { engine, host } = coreOf(node);
+  vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
+    const { descriptor } = engine.storedGroups().find((it) => it.group === group)!;
+    await host.handled();
+    const bound = engine.bindGroup(group);
+    const wanted = event(EVENT_TYPE.memberWanted, group, [descriptor.length], descriptor);
+    host.receive(Uint8Array.of(...event(EVENT_TYPE.memberRemoved, group, []), ...wanted), false);
+    return bound;
+  });
+  expect(await (await open(node)).query("key", "get")).toBe(1);
+});
