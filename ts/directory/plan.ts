@@ -119,6 +119,7 @@ export function nextDivided(
   if (runningTransfers(state) >= TRANSFERS_AT_ONCE) return null;
   const rests = ({ changedBy, changedAt }: ShardEntry) =>
     changedBy === "attempt" && changedAt <= now && now < changedAt + ineligiblePeriod;
+  const isBusy = ({ lock }: ShardEntry) => lock !== null && state.workflows.has(lock);
   const width = ({ start, end }: ShardEntry) => end - start;
   for (const keyspace of state.keyspaces.values()) {
     const { shards, policy } = keyspace;
@@ -131,7 +132,7 @@ export function nextDivided(
     if (widest === undefined || width(widest) < 2) continue;
     // Halves below an even share wait for wider shards that are busy, or these would stay as wide as they are.
     const isAmple = width(widest) / 2 >= HASH_SPACE / policy.minShards;
-    if (isAmple || shards.every((shard) => width(shard) <= width(widest))) return widest;
+    if (isAmple || !shards.some((it) => width(it) > width(widest) && isBusy(it))) return widest;
   }
   return null;
 }
