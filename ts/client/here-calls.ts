@@ -5,7 +5,7 @@
 import { encodeHeld, holdValue, TOO_LARGE } from "../codec/value.ts";
 import { CommandId } from "../leader/command-id.ts";
 import type { LedShard } from "../leader/led-shard.ts";
-import { LiveKey } from "../leader/live-key.ts";
+import { LiveKey, NOT_FOUND_YET } from "../leader/live-key.ts";
 import { Call, type Callers, type ForgottenKey } from "../leader/tickets.ts";
 import {
   HELD_AMONG_MIN,
@@ -116,6 +116,7 @@ export class HereCalls implements Callers {
   /** What was sent on the key before may still be on its way. */
   private isNext(route: number, key: LiveKey): boolean {
     const { requests } = this;
+    if (key.openFrom === NOT_FOUND_YET) key.openFrom = this.openFrom(key.hash);
     const isAlone = key.openFrom <= requests.acknowledged() && requests.isThrough(key.lastSent);
     return isAlone && requests.inFlight < REQUESTS_IN_FLIGHT_MAX && this.context.isFree(route, key);
   }

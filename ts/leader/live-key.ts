@@ -16,6 +16,9 @@ import type { Change } from "./entry-writer.ts";
 import { ParticularKey } from "./particulars.ts";
 import type { Call } from "./tickets.ts";
 
+/** In place of `openFrom`: callers did not find the key when it came into use, so what they have sent since is not noted on it. */
+export const NOT_FOUND_YET = -1;
+
 /** Has keys in use. */
 export interface KeyHolder {
   /** Forgets a key on which nothing runs or waits. */

@@ -5,7 +5,7 @@ import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../sh
 import type { EntryImage } from "../shard/entry-bytes.ts";
 import { RecentEntries } from "../shard/recent.ts";
 import type { LiveHeap } from "./live-heap.ts";
-import { type KeyHolder, LiveKey } from "./live-key.ts";
+import { type KeyHolder, LiveKey, NOT_FOUND_YET } from "./live-key.ts";
 import type { Call, Callers, Ticket } from "./tickets.ts";
 
 /** Values with less are not worth counting. */
@@ -125,11 +125,12 @@ export class LiveKeys implements KeyHolder {
 
   /** Keeps a key that is not here. */
   add(key: LiveKey): void {
-    key.openFrom = this.callers.openFrom(key.hash);
     key.holder = this;
     key.epoch = this.epoch;
     this.hasAny = true;
-    this.hasStrays ||= !this.shard.owns(key.hash);
+    const isFound = this.shard.has(key);
+    key.openFrom = isFound ? this.callers.openFrom(key.hash) : NOT_FOUND_YET;
+    this.hasStrays ||= !isFound && !this.shard.owns(key.hash);
     link(this.index, key);
     key.slot = this.keys.push(key) - 1;
     this.heap.add(key);

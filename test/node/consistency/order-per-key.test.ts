@@ -1,10 +1,12 @@
 /** Commands on one key that were not awaited take effect in the order of the calls. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { Retries } from "../../../ts/client/retries.ts";
+import { RangeTransfer } from "../../../ts/workflow/transfer.ts";
 import { coreOf } from "../support/checksums.ts";
 import { sequenceModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
 import { sendSome } from "../support/sending.ts";
-import { sleep } from "../support/waiting.ts";
+import { eventually, sleep } from "../support/waiting.ts";
 
 const KEYS = 60;
 const ROUNDS_MIN = 150;
@@ -52,3 +54,36 @@ for (const place of ["memory", "disk"] as const) {
     }
   });
 }
+
+it("keeps it on keys that came into use at a new shard before the directory had that", async () => {
+  const node = await openNode();
+  const keyspace = await node.kv.registerKeyspace("seq", sequenceModule, null, { maxShards: 2 });
+  const keys = Array.from({ length: KEYS }, (_, key) => key);
+  const call = (key: number, number: number) => keyspace.command(key, number, { timeout: 60_000 });
+  const { handOver } = RangeTransfer.prototype;
+  let list: (() => void) | undefined;
+  using _ = vi.spyOn(RangeTransfer.prototype, "handOver").mockImplementation(async function (
+    this: RangeTransfer,
+  ) {
+    await handOver.call(this);
+    await new Promise<void>((resolve) => {
+      list = resolve;
+    });
+  });
+  const split = node.fleet.admin.split("seq_0");
+  await eventually("an open shard", () => list !== undefined);
+  await Promise.all(keys.map((key) => call(key, 0)));
+
+  // The second waits for the first until routes have changed, and is on its way when the third is called.
+  using held = vi.spyOn(Retries.prototype, "flush").mockReturnValue();
+  using again = vi.spyOn(Retries.prototype, "add");
+  const calls = keys.flatMap((key) => [call(key, 1).then(() => call(key, 3)), call(key, 2)]);
+  await eventually("commands that have moved", () => again.mock.calls.length > 0);
+  list?.();
+  await split;
+  held.mockRestore();
+  coreOf(node).client.flush();
+  await Promise.all(calls);
+  for (const key of keys)
+    expect(await keyspace.query(key, "get")).toEqual({ next: 4, firstWrong: null });
+});
