@@ -206,9 +206,9 @@ impl Replica {
         }
         let group = self.id;
         self.events.push(Event::Bound { group });
-        self.bound.store(true, Ordering::SeqCst);
+        let was_bound = self.bound.swap(true, Ordering::SeqCst);
         let (leader, term) = (self.leadership.leader(), self.leadership.term());
-        if leader != 0 {
+        if leader != 0 && !was_bound {
             self.events.push(Event::LeaderChanged {
                 group,
                 leader,
