@@ -22,7 +22,7 @@ import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.
 import { addressesOf, Elsewhere } from "./elsewhere.ts";
 import { LeftOver } from "./left-over.ts";
 import { RepeatedLines } from "./line-limit.ts";
-import { isLeftOut, leftOut, noLeader, removedEarly } from "./opening-errors.ts";
+import { errorOfCreation, isLeftOut, leftOut, noLeader, removedEarly } from "./opening-errors.ts";
 import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -168,17 +168,20 @@ export class LocalGroups {
    * Waits until this node's replica of a group is open. @throws `NO_LEADER` when the group's leader
    * made none in time
    */
-  open(group: FleetGroup): Promise<Replica> {
+  async open(group: FleetGroup): Promise<Replica> {
+    const replica = await this.openIfHere(group);
+    return replica ?? this.awaitingOpen.wait(group.id, GROUP_WAIT_MS_MAX, () => noLeader(group));
+  }
+
+  private async openIfHere(group: FleetGroup): Promise<Replica | undefined> {
     const { id } = group;
     const replica = this.host.replica(id);
-    if (replica !== undefined && this.opened.has(id)) return Promise.resolve(replica);
-    const next = () => this.awaitingOpen.wait(id, GROUP_WAIT_MS_MAX, () => noLeader(group));
+    if (replica !== undefined && this.opened.has(id)) return replica;
     const running = this.opening.get(id);
-    if (running === undefined && !this.stored.has(id) && !this.creates(group)) return next();
-    return (running ?? this.start(group)).catch((error: unknown) => {
+    if (running === undefined && !this.stored.has(id) && !this.creates(group)) return undefined;
+    return (running ?? this.start(group)).catch((error: unknown): undefined => {
       if (!isLeftOut(error) || this.closed || isRemoved(this.context.fleet(), id)) throw error;
       this.reconcileSoon();
-      return next();
     });
   }
 
@@ -188,11 +191,11 @@ export class LocalGroups {
    */
   async ready(group: FleetGroup): Promise<void> {
     const { id, name } = group;
-    const isUnknown = () =>
-      isInMemory(group) && groupById(this.context.fleet(), id)?.created === false;
+    const isCreated = () => groupById(this.context.fleet(), id)?.created;
+    const isUnknown = () => isInMemory(group) && isCreated() === false;
     // Without its code the replica here says nothing.
-    let isLed = this.isHere(group) ? (await this.open(group)).isServed : group.created;
-    for (; !isLed || isUnknown(); isLed = true) {
+    const replica = this.isHere(group) ? await this.openIfHere(group) : undefined;
+    for (let isLed = replica?.isServed ?? isCreated(); !isLed || isUnknown(); isLed = true) {
       if (isRemoved(this.context.fleet(), id)) throw removedEarly(name);
       await this.awaitingLeader.wait(id, GROUP_WAIT_MS_MAX, () => noLeader(group));
     }
@@ -388,7 +391,7 @@ export class LocalGroups {
   }
 
   private async make(group: HostedGroup): Promise<Replica> {
-    const { id, name, module } = group;
+    const { id, name, module, settings } = group;
     const build = this.builders.get(module);
     if (build === undefined) throw new Error(`the code of ${module} is not bound`);
     const replica = this.host.attach(id, name, (sessions) => build(group, sessions));
@@ -400,7 +403,8 @@ export class LocalGroups {
       // What a creator that was killed had begun is done again.
       replica.leaseSlot = creates ? await this.create(known) : await this.engine.bindGroup(id);
       const isReplaced = (this.host.replica(id) ?? replica) !== replica;
-      if (isReplaced || !this.stored.has(id)) throw leftOut(name);
+      if (isReplaced || !this.opening.has(id)) throw leftOut(name);
+      if (creates) this.store({ id, name, module, settings });
       this.opened.add(id);
       this.following.delete(id);
       this.awaitingOpen.resolve(id, replica);
@@ -411,12 +415,11 @@ export class LocalGroups {
     }
   }
 
-  private async create(group: FleetGroup): Promise<number> {
-    const { id, name, module, settings } = group;
-    this.begun.add(id);
-    const slot = await this.found(group, true);
-    this.store({ id, name, module, settings });
-    return slot;
+  private create(group: FleetGroup): Promise<number> {
+    this.begun.add(group.id);
+    return this.found(group, true).catch((error: unknown) => {
+      throw errorOfCreation(this.engine, group, error);
+    });
   }
 
   private found(group: FleetGroup, isBound: boolean): Promise<number> {

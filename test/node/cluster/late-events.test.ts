@@ -5,6 +5,7 @@ import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/
 import { event, events } from "../../host/support.ts";
 import { coreOf } from "../support/checksums.ts";
 import { mapModule } from "../support/modules.ts";
+import { sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 function open({ kv }: TestNode) {
@@ -49,3 +50,34 @@ it("a shard serves whose member was removed and made again while its code is bou
   });
   expect(await (await open(node)).query("key", "get")).toBe(1);
 });
+
+it.each(["before", "behind"])(
+  "a group is added whose creator is left out %s its creation",
+  async (when) => {
+    await using cluster = await createTestCluster({ nodes: 4 });
+    await cluster.settled();
+    await Promise.all(cluster.nodes.map(({ fleet }) => fleet.bindGroupModule("sum", sumModule)));
+    let creator: TestNode | undefined;
+    let isReady: Promise<void> | undefined;
+    for (const node of cluster.nodes) {
+      const core = coreOf(node);
+      const { engine } = core;
+      vi.spyOn(engine, "createGroupWith").mockImplementationOnce(async (group, ...rest) => {
+        const slot = await engine.createGroupWith(group, ...rest);
+        if (creator !== undefined) return slot;
+        creator = node;
+        const ready = core.groups.ready(core.group("sum")!);
+        await eventually("its members", () => core.group("sum")?.created);
+        await node.fleet.admin.drain(node.name, { wait: false });
+        await eventually("its removal", () => core.host.replica(group) === undefined);
+        isReady = ready;
+        return when === "before" ? engine.createGroupWith(group, ...rest) : slot;
+      });
+    }
+    await cluster.nodes[0]!.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+    await eventually("the engine's answer", () => isReady !== undefined);
+    await isReady;
+    const core = coreOf(creator!);
+    expect(core.groups.isOpen(core.group("sum")!.id)).toBe(false);
+  },
+);
