@@ -173,7 +173,8 @@ export class LocalGroups {
     return replica ?? this.awaitingOpen.wait(group.id, GROUP_WAIT_MS_MAX, () => noLeader(group));
   }
 
-  private async openIfHere(group: FleetGroup): Promise<Replica | undefined> {
+  /** The same without the wait for a leader to make one; `undefined`: there is none. */
+  async openIfHere(group: FleetGroup): Promise<Replica | undefined> {
     const { id } = group;
     const replica = this.host.replica(id);
     if (replica !== undefined && this.opened.has(id)) return replica;

@@ -73,9 +73,9 @@ it.each(["CLOSED", "NOT_FOUND"] as const)(
   async (code) => {
     const node = await openNode();
     const core = coreOf(node);
-    const { open } = core.groups;
-    vi.spyOn(core.groups, "open").mockImplementation(async (group) => {
-      const replica = await open.call(core.groups, group);
+    const { openIfHere } = core.groups;
+    vi.spyOn(core.groups, "openIfHere").mockImplementation(async (group) => {
+      const replica = (await openIfHere.call(core.groups, group))!;
       vi.spyOn(replica, "isServed", "get").mockReturnValue(false);
       if (code === "CLOSED") await node.close();
       else await node.fleet.removeConsensusGroup("sum");
