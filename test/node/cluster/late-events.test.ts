@@ -34,6 +34,7 @@ it("a shard serves of whose election its program hears while it is opened anew",
     return engine.bindGroup(group);
   });
   expect(await (await open(node)).query("key", "get")).toBe(1);
+  expect(engine.bindGroup).toHaveBeenCalled();
 });
 
 it("a shard serves whose member was removed and made again while its code is bound", async () => {
@@ -49,6 +50,7 @@ it("a shard serves whose member was removed and made again while its code is bou
     return bound;
   });
   expect(await (await open(node)).query("key", "get")).toBe(1);
+  expect(engine.bindGroup).toHaveBeenCalled();
 });
 
 it.each(["before", "behind"])(
