@@ -1,8 +1,7 @@
 /** The engine goes on while a program is busy, which then binds its code before it has heard of all. */
 import { expect, it, vi } from "vitest";
-import { EVENT_TYPE } from "../../../ts/native/frames.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
-import { event, events } from "../../host/support.ts";
+import { made } from "../../simulation/frames.ts";
 import { coreOf } from "../support/checksums.ts";
 import { mapModule } from "../support/modules.ts";
 import { sumModule } from "../support/placement.ts";
@@ -30,7 +29,7 @@ it("a shard serves of whose election its program hears while it is opened anew",
   vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
     await engine.closeGroup(group);
     await host.handled();
-    host.receive(events.leaderReady(group), false);
+    host.receive(made.leaderReady(group, 1), false);
     return engine.bindGroup(group);
   });
   expect(await (await open(node)).query("key", "get")).toBe(1);
@@ -45,8 +44,8 @@ it("a shard serves whose member was removed and made again while its code is bou
     const { descriptor } = engine.storedGroups().find((it) => it.group === group)!;
     await host.handled();
     const bound = engine.bindGroup(group);
-    const wanted = event(EVENT_TYPE.memberWanted, group, [descriptor.length], descriptor);
-    host.receive(Uint8Array.of(...event(EVENT_TYPE.memberRemoved, group, []), ...wanted), false);
+    const wanted = made.memberWanted(group, descriptor);
+    host.receive(Uint8Array.of(...made.memberRemoved(group), ...wanted), false);
     return bound;
   });
   expect(await (await open(node)).query("key", "get")).toBe(1);
