@@ -6,6 +6,8 @@ import { type ErrorCode, RaftKVError } from "../errors.ts";
  * `isStoring`: the node still takes commands.
  */
 export function warningOf(message: string, cause: unknown, isStoring: boolean): RaftKVError {
+  if (cause instanceof RaftKVError && cause.code === "DATA_CORRUPTED")
+    return new RaftKVError(cause.code, message, { cause });
   const isForeseen =
     cause instanceof RaftKVError && (cause.action === "retry" || cause.code.startsWith("STORAGE_"));
   if (!isForeseen) return new RaftKVError("INTERNAL", message, { cause });

@@ -381,11 +381,10 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   /** Replicas that run commands cannot refuse one: what is in their log has taken effect. */
   private warnEndless(keyspace: string): void {
-    this.core.warn(
+    const message =
       `values of keyspace ${JSON.stringify(keyspace)} get no end (context.endsAt, expiry) and live for ever ` +
-        "until it has changed over, which it does by itself once all nodes run this release",
-      keyspace,
-    );
+      "until it has changed over, which it does by itself once all nodes run this release";
+    this.core.tell(new RaftKVError("INVALID_MODULE", message, { keyspace }));
   }
 
   private setMissingLoad(name: string): void {

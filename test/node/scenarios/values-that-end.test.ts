@@ -254,7 +254,7 @@ it("is told of and lives for ever in a keyspace of an earlier release that has y
   makeEarlierShards(true);
   const told: string[] = [];
   const start = (node: TestNode) => {
-    node.kv.events.on("warning", ({ message }) => told.push(message));
+    node.kv.events.on("warning", ({ code, message }) => told.push(`${code}: ${message}`));
     return opening()(node);
   };
   await using cluster = await createTestCluster({ nodes: 1, start });
@@ -263,6 +263,6 @@ it("is told of and lives for ever in a keyspace of an earlier release that has y
   cluster.advanceTime(MINUTE_MS);
   expect(await get(node, "a")).toBe("1");
   expect(told).toEqual([
-    expect.stringMatching(/keyspace "texts" get no end .* until it has changed over/),
+    expect.stringMatching(/^INVALID_MODULE: .* "texts" get no end .* until it has changed over/),
   ]);
 });
