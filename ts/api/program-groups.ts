@@ -1,9 +1,7 @@
 /** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
 
-import { type CallSettings, callError } from "../client/call.ts";
+import type { CallSettings } from "../client/call.ts";
 import { withOutcome } from "../client/failure.ts";
-import { withinPatience } from "../client/patience.ts";
-import { ENDED } from "../client/within.ts";
 import { notTakenInAgain, untilTakenIn } from "../core/announcing.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
@@ -75,18 +73,6 @@ function takesNoGroups({ fleet, nodeId, cluster }: Core): boolean {
   return node?.state === "active" ? node.drained === true : cluster.isLeaving;
 }
 
-/** Resolves once this node's replica of a group is open. */
-export async function opened(core: Core, group: FleetGroup, call: CallSettings): Promise<void> {
-  const { id, name, module } = group;
-  if (!core.groups.isBound(module)) {
-    throw callError("MODULE_NOT_BOUND", "not applied", { group: name });
-  }
-  if (core.host.replica(id) !== undefined && core.groups.isOpen(id)) return;
-  const time = call.timeout + call.retry * call.retryInterval;
-  if ((await withinPatience(core.groups.open(group), time, call.signal)) !== ENDED) return;
-  throw callError(call.signal?.aborted ? "ABORTED" : "NO_LEADER", "not applied", { group: name });
-}
-
 /** Sends a command to a group. The client does not know it from a shard. */
 export function commandGroup(
   core: Core,
@@ -95,8 +81,11 @@ export function commandGroup(
   call: CallSettings,
 ): Promise<unknown> {
   return core.command(group.id, arg, call).catch((error: unknown) => {
-    const isGone = error instanceof RaftKVError && error.code === "NO_SUCH_SHARD";
-    throw isGone ? gone(core, group, error.outcome) : error;
+    if (!(error instanceof RaftKVError)) throw error;
+    if (error.code === "NO_SUCH_SHARD") throw gone(core, group, error.outcome);
+    const isAlone = error.code === "NO_LEADER" && !core.reads.isElsewhere(group.id);
+    const failure = isAlone ? core.groups.failures.get(group.id) : undefined;
+    throw failure === undefined ? error : withOutcome(failure, error.outcome ?? "unknown");
   });
 }
 

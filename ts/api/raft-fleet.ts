@@ -52,7 +52,6 @@ import {
   groupModule,
   isProgramGroup,
   notFound,
-  opened,
   readGroup,
 } from "./program-groups.ts";
 
@@ -288,12 +287,8 @@ export class RaftFleetFunctions {
       const core = await this.gatewayInTurn();
       const found = findGroup(core, group);
       if (call.id !== undefined && !needsNoCode(found)) throw noIdsYet({ group });
-      // A node that is to become a member goes on asking the others until it is one.
-      const isElsewhere = core.groups.isBound(found.module)
-        ? !core.groups.isHere(found) && core.reads.isElsewhere(found.id)
-        : mayBeServed(core, found);
-      if (!isElsewhere) await opened(core, found, call);
-      // Not awaited here: the client counts what fails from now on.
+      if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
+      // Not awaited: the client counts what fails from now on. It waits for a replica too, in call order.
       return commandGroup(core, found, taken, call);
     } catch (error) {
       return this.lifecycle.refuseCommand(error);

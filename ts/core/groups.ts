@@ -22,7 +22,7 @@ import { describedGroup, groupDescriptor, type HostedGroup } from "./descriptor.
 import { addressesOf, Elsewhere } from "./elsewhere.ts";
 import { LeftOver } from "./left-over.ts";
 import { RepeatedLines } from "./line-limit.ts";
-import { errorOfCreation, isLeftOut, leftOut, noLeader, removedEarly } from "./opening-errors.ts";
+import { isLeftOut, leftOut, noLeader, removedEarly } from "./opening-errors.ts";
 import { StandIns } from "./stand-ins.ts";
 import { Waiters } from "./waiters.ts";
 
@@ -52,6 +52,8 @@ const WARN_AGAIN_MS = 60_000;
 
 /** This node's groups, see the head of this file. */
 export class LocalGroups {
+  /** Why replicas could not be opened, until they are open or their groups are gone. */
+  readonly failures: Map<number, RaftKVError> = new Map();
   private readonly engine: NativeEngine;
   private readonly host: Host;
   private readonly node: number;
@@ -105,7 +107,7 @@ export class LocalGroups {
   }
 
   /** Does this node have a replica with the group's code, open or not, or make the first one? */
-  isHere(group: FleetGroup): boolean {
+  private isHere(group: FleetGroup): boolean {
     return this.isBound(group.module) && (this.stored.has(group.id) || this.creates(group));
   }
 
@@ -179,7 +181,8 @@ export class LocalGroups {
     const replica = this.host.replica(id);
     if (replica !== undefined && this.opened.has(id)) return replica;
     const running = this.opening.get(id);
-    if (running === undefined && !this.stored.has(id) && !this.creates(group)) return undefined;
+    const mayOpen = (this.stored.has(id) || this.creates(group)) && !this.removing.has(id);
+    if (running === undefined && !mayOpen) return undefined;
     return (running ?? this.start(group)).catch((error: unknown): undefined => {
       if (!isLeftOut(error) || this.closed || isRemoved(this.context.fleet(), id)) throw error;
       this.reconcileSoon();
@@ -289,6 +292,7 @@ export class LocalGroups {
 
   /** The fleet has forgotten a group. */
   private forget(id: number): void {
+    this.failures.delete(id);
     this.standIns.forget(id);
     this.elsewhere.forget(id);
     if (this.stored.has(id)) void this.discard(id);
@@ -402,25 +406,21 @@ export class LocalGroups {
       const known = this.context.fleet().groups.get(name);
       const creates = known?.id === id && this.creates(known);
       // What a creator that was killed had begun is done again.
-      replica.leaseSlot = creates ? await this.create(known) : await this.engine.bindGroup(id);
+      if (creates) this.begun.add(id);
+      replica.leaseSlot = creates ? await this.found(known, true) : await this.engine.bindGroup(id);
       const isReplaced = (this.host.replica(id) ?? replica) !== replica;
       if (isReplaced || !this.opening.has(id)) throw leftOut(name);
       if (creates) this.store({ id, name, module, settings });
       this.opened.add(id);
+      this.failures.delete(id);
       this.following.delete(id);
       this.awaitingOpen.resolve(id, replica);
       return replica;
     } catch (error) {
       if (this.host.replica(id) === replica) this.host.detach(id);
+      if (error instanceof RaftKVError && !isLeftOut(error)) this.failures.set(id, error);
       throw error;
     }
-  }
-
-  private create(group: FleetGroup): Promise<number> {
-    this.begun.add(group.id);
-    return this.found(group, true).catch((error: unknown) => {
-      throw errorOfCreation(this.engine, group, error);
-    });
   }
 
   private found(group: FleetGroup, isBound: boolean): Promise<number> {

@@ -1,7 +1,6 @@
 /** Why a replica of this node does not open. */
 import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
-import type { NativeEngine } from "../native/engine.ts";
 
 /** Has a replica just heard that it was left out, as while its node was away? Its group goes on. */
 export function isLeftOut(error: unknown): boolean {
@@ -11,16 +10,6 @@ export function isLeftOut(error: unknown): boolean {
 /** It has heard so while it was being opened. */
 export function leftOut(group: string): RaftKVError {
   return new RaftKVError("NOT_FOUND", "the replica was removed meanwhile", { group });
-}
-
-/** The engine refuses to create a group whose member here has come and gone before the program got to it. */
-export function errorOfCreation(
-  engine: NativeEngine,
-  { id, name }: FleetGroup,
-  error: unknown,
-): unknown {
-  const exists = error instanceof RaftKVError && error.code === "ALREADY_ADDED";
-  return exists && engine.storedGroups().every(({ group }) => group !== id) ? leftOut(name) : error;
 }
 
 /** A group that was waited for is gone. */

@@ -388,7 +388,7 @@ async fn what_removed_groups_left_is_forgotten_and_they_stay_gone() {
             let wanted = engine.answer_call(77, 1, wanted_of(group, 1000)).await;
             assert!(wanted.is_err(), "group {group}");
             let created = engine.create_group(group, machine()).await.unwrap_err();
-            assert_eq!(created.code(), "ALREADY_ADDED");
+            assert_eq!(created.code(), "NO_SUCH_GROUP");
             let answer = engine.deliver(77, group, candidate(9, 77, (9, 99))).await;
             let gone = Response::GroupRemoved { membership: None };
             assert_eq!(format!("{answer:?}"), format!("{gone:?}"));

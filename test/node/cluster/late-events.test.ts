@@ -1,5 +1,6 @@
 /** The engine goes on while a program is busy, which then binds its code before it has heard of all. */
 import { expect, it, vi } from "vitest";
+import { DIRECTORY_NAME } from "../../../ts/directory/state.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { made } from "../../simulation/frames.ts";
 import { coreOf } from "../support/checksums.ts";
@@ -53,13 +54,14 @@ it("a shard serves whose member was removed and made again while its code is bou
 });
 
 it.each(["before", "behind"])(
-  "a group is added whose creator is left out %s its creation",
+  "a group is added, and commanded in call order, whose creator is left out %s its creation",
   async (when) => {
     await using cluster = await createTestCluster({ nodes: 4 });
     await cluster.settled();
     await Promise.all(cluster.nodes.map(({ fleet }) => fleet.bindGroupModule("sum", sumModule)));
     let creator: TestNode | undefined;
     let isReady: Promise<void> | undefined;
+    let first: Promise<unknown> | undefined;
     for (const node of cluster.nodes) {
       const core = coreOf(node);
       const { engine } = core;
@@ -68,6 +70,7 @@ it.each(["before", "behind"])(
         if (creator !== undefined) return slot;
         creator = node;
         const ready = core.groups.ready(core.group("sum")!);
+        first = node.fleet.command("sum", "add", { timeout: 20_000 });
         await eventually("its members", () => core.group("sum")?.created);
         await node.fleet.admin.drain(node.name, { wait: false });
         await eventually("its removal", () => core.host.replica(group) === undefined);
@@ -80,5 +83,42 @@ it.each(["before", "behind"])(
     await isReady;
     const core = coreOf(creator!);
     expect(core.groups.isOpen(core.group("sum")!.id)).toBe(false);
+    expect(await creator!.fleet.command("sum", "add")).toBe(2);
+    expect(await first).toBe(1);
   },
 );
+
+it("commands on a group keep their order while its replica is opened", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const [node] = cluster.nodes as [TestNode];
+  await node.fleet.addConsensusGroup("sum", 1, { module: sumModule });
+  await eventually("a group that the fleet knows of", () => coreOf(node).group("sum")?.created);
+  const { engine, groups } = coreOf(node);
+  const { id } = coreOf(node).group("sum")!;
+  const sums: Promise<unknown>[] = [];
+  const add = async (times: number) => {
+    for (let time = 0; time < times; time++) await sums.push(node.fleet.command("sum", "add"));
+  };
+  vi.spyOn(engine, "bindGroup").mockImplementationOnce(async (group) => {
+    await add(1);
+    const slot = await engine.bindGroup(group);
+    void add(19);
+    return slot;
+  });
+  await groups.reopen(id, () => engine.closeGroup(id));
+  await eventually("all commands", () => sums.length === 20);
+  expect(await Promise.all(sums)).toEqual(sums.map((_, place) => place + 1));
+});
+
+it("who waits for a replica does not open it while what is stored of it is changed", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const core = coreOf(cluster.nodes[0]!);
+  const group = core.group(DIRECTORY_NAME)!;
+  let opening: Promise<unknown> | undefined;
+  await core.groups.reopen(group.id, async () => {
+    await core.engine.closeGroup(group.id);
+    opening = core.groups.open(group);
+    expect([...core.groups.openingGroups()]).toEqual([]);
+  });
+  expect(await opening).toBe(core.host.replica(group.id));
+});

@@ -297,14 +297,12 @@ it("leaves no timer that holds the process when a command has waited for its gro
   const again = newNode({ dataDir: coreOf(node).settings.dataDir });
   await node.close();
   await again.fleet.activate("zone");
-  const [set, cleared] = [vi.spyOn(globalThis, "setTimeout"), vi.spyOn(globalThis, "clearTimeout")];
+  const set = vi.spyOn(globalThis, "setTimeout");
   onTestFinished(() => void vi.restoreAllMocks());
   const bound = again.fleet.bindGroupModule("sum", sumModule);
   expect(await again.fleet.command("sum", "add", { timeout: 2 ** 31 - 1 })).toBe(1);
   await bound;
-  const long = set.mock.results.filter((_, at) => (set.mock.calls[at]?.[1] ?? 0) > 2 ** 22);
-  expect(long).not.toEqual([]);
-  for (const { value } of long) expect(cleared).toHaveBeenCalledWith(value);
+  expect(set.mock.calls.filter(([, delay = 0]) => delay > 2 ** 22)).toEqual([]);
 });
 
 it("lets a node join that has bound the code of a group with the longest name", async () => {

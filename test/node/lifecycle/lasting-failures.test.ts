@@ -32,6 +32,8 @@ it("warns once of a group that cannot be opened, and opens it when it can", asyn
   );
   await core.groups.reopen(id, () => core.engine.closeGroup(id));
   await eventually("further attempts", () => opening.mock.calls.length >= 3);
+  const failed = node.fleet.command("g", { write: 1 }, { retry: 0 });
+  await expect(failed).rejects.toMatchObject({ code: "STORAGE_FAILED", outcome: "not applied" });
   for (const way of ways) way.mockRestore();
   await node.fleet.command("g", { write: 1 }, { retry: 100 });
   expect(warnings).toEqual(["could not open g; trying again: too many open files"]);
@@ -77,4 +79,15 @@ it("joins a cluster although the fleet's group cannot be opened at first", async
   const second = await openNode({ listen: "127.0.0.1:0", seeds: [address] });
   expect(opening.mock.calls.length).toBeGreaterThan(1);
   expect(coreOf(second).fleet.nodes.size).toBe(2);
+});
+
+it("warns of damaged data by its own code", async () => {
+  const node = await openNode();
+  const warnings: RaftKVError[] = [];
+  node.kv.events.on("warning", (warning) => warnings.push(warning));
+  const failure = new RaftKVError("DATA_CORRUPTED", "a wrong checksum");
+  vi.spyOn(coreOf(node).engine, "bindGroup").mockRejectedValueOnce(failure);
+  await breakGroup(node, FLEET_NAME);
+  await eventually("a warning", () => warnings.length > 0);
+  expect(warnings).toMatchObject([{ code: "DATA_CORRUPTED", cause: failure }]);
 });

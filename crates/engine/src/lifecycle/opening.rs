@@ -52,14 +52,10 @@ pub(crate) async fn create(
         Some(_) => {}
         None => {
             let wanted = matches!(opening, Opening::Wanted);
-            let gone = shared.gone.contains(id);
-            if gone && wanted {
-                return Err(EngineError::NoSuchGroup(id));
-            }
-            let removal = removal_of(&log)?;
-            if !wanted && (gone || removal.is_some_and(|removal| !removal.may_begin())) {
+            let was_left_out = removal_of(&log)?.is_some_and(|removal| !removal.may_begin());
+            if shared.gone.contains(id) || (was_left_out && !wanted) {
                 // Its number is not used again, and members come back by their leader.
-                return Err(EngineError::AlreadyAdded(id));
+                return Err(EngineError::NoSuchGroup(id));
             }
             if log.state().vote.is_none() && wanted {
                 // Marks the member as one that waits for its leader, and never begins by itself.
