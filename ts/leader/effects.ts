@@ -93,6 +93,12 @@ export class Effects {
     return this.open + this.unread;
   }
 
+  /** How many the log keeps, also where no hook is there to be called. */
+  get kept(): number {
+    const { engine, group, told } = this.context;
+    return new UntoldPage(engine.untold(group, told.hookedUpTo, 0, 0, false)).count;
+  }
+
   /** What commands are told if there are too many. */
   get refusal(): Refusal | null {
     if (!this.fills(1)) return null;

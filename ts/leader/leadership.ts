@@ -309,7 +309,8 @@ export class Leadership {
   }
 
   get hookCallsWaiting(): number {
-    return this.lines.effects.waiting;
+    const { effects } = this.lines;
+    return this.context.shard.observer === null ? effects.kept : effects.waiting;
   }
 
   /** Resolves once the log has what this node's program has called here, and up to where the leader hook was told. */

@@ -193,14 +193,15 @@ export class LocalKeyspaces implements KeyspacesOfNode {
 
   hookCallsWaiting(): Map<string, number> {
     const waiting = new Map<string, number>();
-    for (const { keyspace, shard } of this.shards()) {
-      if (keyspace.hook?.untilDone !== true || !(shard instanceof LedShard)) continue;
-      waiting.set(keyspace.name, (waiting.get(keyspace.name) ?? 0) + shard.hookCallsWaiting);
-    }
-    for (const { name, machine } of this.core.host.all()) {
-      if (machine instanceof LedGroup && machine.hook?.untilDone === true) {
-        waiting.set(name, machine.hookCallsWaiting);
-      }
+    for (const { name: group, machine, leading } of this.core.host.all()) {
+      const isGroup = machine instanceof LedGroup;
+      if (!isGroup && !(machine instanceof LedShard)) continue;
+      const name = isGroup ? group : machine.keyspace;
+      const hook = isGroup ? machine.hook : this.byName.get(name)?.hook;
+      if (hook !== undefined && hook.untilDone !== true) continue;
+      // Those of a hook that was taken away wait for the next one.
+      const calls = leading ? machine.hookCallsWaiting : 0;
+      if (hook !== undefined || calls > 0) waiting.set(name, (waiting.get(name) ?? 0) + calls);
     }
     return waiting;
   }

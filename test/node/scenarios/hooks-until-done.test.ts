@@ -10,6 +10,7 @@ import {
 import { HOOK_TOLD_MS_MAX } from "../../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
+import { sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 const counter: ValuePerKey<number, string, "add", number, null, number> = {
@@ -204,4 +205,27 @@ it("wait for a call under way on a key that a split has moved", async () => {
   expect(begun).toHaveLength(10);
   finish();
   await eventually("the second calls", () => begun.filter((it) => it === 2).length === 10);
+});
+
+it("are counted, once, where a deployment has taken their hook away", async () => {
+  const onCommandCommitted = () => Promise.reject(new Error("the mail server is down"));
+  const hook = { onCommandCommitted, untilDone: true };
+  await using cluster = await createTestCluster({ start: openCounters(hook) });
+  const [{ kv, fleet }] = cluster.nodes as [TestNode];
+  const deploy = async (next: { onCommandCommitted(): unknown } | undefined) => {
+    for (const node of cluster.nodes) {
+      await node.kv.bindKeyspace("kv", { ...counter }, next);
+      await node.fleet.bindGroupModule("sum", { ...sumModule }, next);
+    }
+  };
+  await deploy(hook);
+  await fleet.addConsensusGroup("sum", 3, { module: sumModule, hook });
+  await cluster.settled();
+  for (const key of ["a", "b"]) await kv.command("kv", key, "add");
+  await fleet.command("sum", "add");
+  const waiting = async () => (await fleet.admin.status()).hookCallsWaiting;
+  await deploy(undefined);
+  await expect.poll(waiting, { timeout: 20_000 }).toEqual({ kv: 2, sum: 1 });
+  await deploy({ onCommandCommitted() {} });
+  await expect.poll(waiting, { timeout: 20_000 }).toEqual({});
 });
