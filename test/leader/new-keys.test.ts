@@ -45,6 +45,24 @@ it.each(WAYS)("runs at once beside one on another key, %s", async (_how, send) =
   expect(store.command).toHaveLastReturnedWith(expect.any(Promise));
 });
 
+it.each(["made here", "sent"])(
+  "is not passed by one that is %s, where its key is forgotten while it is held up",
+  async (way) => {
+    const { node, add, command } = await opened();
+    vi.spyOn(LedShard.prototype, "callHere").mockReturnValueOnce(undefined);
+    const first = add("held");
+    const { client } = coreOf(node);
+    const request = client.sent;
+    const [, key] = command.mock.lastCall!;
+    key.holder!.drop(key);
+    if (way === "sent") command.mockReturnValueOnce(null);
+    const second = add("held");
+    await add("other");
+    client.here.givenBack(request, false);
+    expect(await Promise.all([first, second])).toEqual([1, 2]);
+  },
+);
+
 it("runs at once beside one to a group", async () => {
   const { node, add, command } = await opened();
   const { group } = replicaOf(node, DIRECTORY_NAME)!;

@@ -144,11 +144,8 @@ export class Client {
       // A getter of another call's argument made this one; that argument's record is half written.
       return Promise.resolve().then(() => this.command(route, key, argument, call, known));
     }
-    if (known instanceof LiveKey && this.requests.isUnderWay(known.lastHere)) {
-      // This node runs it itself. Should another one lead by now, that would get this command first.
-      this.flush();
-      this.attempts.fence(known.lastHere);
-    }
+    if (known instanceof LiveKey) this.fenceHere(known.lastHere);
+    while (this.here.unkeyed.length > 0) this.fenceHere(this.here.unkeyed.pop() as number);
     const isFirst = this.gathering.add();
     const chunk = this.outbox.current ?? this.openChunk();
     this.encoding = true;
@@ -179,6 +176,13 @@ export class Client {
       this.flush();
     }
     return promise;
+  }
+
+  /** This node runs a request itself. Should another one lead by now, that would get later ones on its key first. */
+  private fenceHere(request: number): void {
+    if (!this.requests.isUnderWay(request)) return;
+    this.flush();
+    this.attempts.fence(request);
   }
 
   private addHere(call: Call, settings: CallSettings): Promise<unknown> {

@@ -22,7 +22,10 @@ import type { CallSettings } from "./call.ts";
 import type { Requests } from "./requests.ts";
 import { SentKeys } from "./sent-keys.ts";
 
-type Numbers = Pick<Requests<object>, "next" | "acknowledged" | "isThrough" | "inFlight">;
+type Numbers = Pick<
+  Requests<object>,
+  "next" | "acknowledged" | "isThrough" | "isUnderWay" | "inFlight"
+>;
 
 /** What they need of the client. */
 export interface HereContext {
@@ -39,6 +42,8 @@ export interface HereContext {
 
 /** See the head of this file. */
 export class HereCalls implements Callers {
+  /** Those whose keys were forgotten while they were held up: nothing that is sent may pass them. */
+  readonly unkeyed: number[] = [];
   private readonly sent = new SentKeys();
   /** The last request that was sent for the first time, on any key. */
   private lastOfAll = 0;
@@ -64,6 +69,9 @@ export class HereCalls implements Callers {
 
   forgot(key?: ForgottenKey): void {
     this.sent.note(key?.lastSent ?? this.lastOfAll, key?.hash);
+    if (key === undefined || !this.requests.isUnderWay(key.lastHere)) return;
+    this.sent.note(key.lastHere, key.hash);
+    this.unkeyed.push(key.lastHere);
   }
 
   acknowledged(): number {

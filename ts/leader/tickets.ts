@@ -22,6 +22,7 @@ const NOTHING = new Uint8Array(0);
 export interface ForgottenKey {
   readonly hash: number;
   readonly lastSent: number;
+  readonly lastHere: number;
 }
 
 /** The callers of this node, whose commands come without a ticket. */
@@ -30,7 +31,7 @@ export interface Callers {
   openFrom(hash: number): number;
   /** All requests below this number are settled. */
   acknowledged(): number;
-  /** A key is forgotten, and with it the last command that was sent on it. Without one: any keys may be. */
+  /** A key is forgotten, and with it the last commands that were made on it. Without one: any keys may be. */
   forgot(key?: ForgottenKey): void;
   settled(request: number, result: Result): void;
   /** A command has no outcome here, since this node does not lead; `unknown`: it may have had an effect. */
