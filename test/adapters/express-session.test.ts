@@ -339,3 +339,12 @@ it("stores a loaded session whole under another id, and still merges under its o
   }
   expect(await get("ada")).toMatchObject({ theme: "dark" });
 });
+
+it("keeps the later of two sessions that no request has loaded", async () => {
+  const [{ store }] = await start();
+  const set = (fields: object) =>
+    promisify(store.set.bind(store))("id", { cookie: {}, ...fields } as unknown as Data);
+  await set({ role: "user" });
+  await Promise.all([set({ role: "admin", since: 1 }), set({ role: "user" })]);
+  expect(await store.sessions.get("id")).toEqual({ cookie: expect.anything(), role: "user" });
+});

@@ -253,3 +253,11 @@ it("takes a lease that is longer than timers wait", async () => {
   expect(await caches[0].wrap("lamp", () => 1)).toBe(1);
   expect(warned).not.toHaveBeenCalled();
 });
+
+it("makes an entry missing by its tag whose setting was not awaited", async () => {
+  const { cluster, caches } = await start(1);
+  await using _ = cluster;
+  const [cache] = caches;
+  await Promise.all([cache.set("lamp", "old", { tags: ["lamps"] }), cache.invalidate("lamps")]);
+  expect(await cache.get("lamp")).toBeUndefined();
+});

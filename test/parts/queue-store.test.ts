@@ -141,3 +141,22 @@ it("warns of a page that the queue needs and nobody has, and not of one that was
   await keys.open().bring(second);
   expect(warn.mock.calls).toEqual([[expect.stringContaining("restore"), "RaftKV"]]);
 });
+
+it("gives room in call order, also to jobs that have yet to hear that there is none", async () => {
+  const keys = new Keys();
+  const large = (count: number) =>
+    Array.from({ length: count }, () => newJob("x".repeat(100_000), undefined));
+  const [late, paging] = [gate("add"), gate("write page")];
+  let adds = 0;
+  const store = keys.open((call) =>
+    call === "add" && ++adds === 2 ? late.way(call) : paging.way(call),
+  );
+  keys.command("queue", { type: "add", jobs: large(60), isAgain: true });
+  const added = [store.add(large(20)), store.add(large(1))];
+  await sleep(1);
+  added.push(store.add(large(1)));
+  late.open();
+  await sleep(1);
+  paging.open();
+  expect((await Promise.all(added)).map(([first]) => first)).toEqual([111, 131, 132]);
+});

@@ -291,3 +291,11 @@ it("answers with the id that a job had when it was added", async () => {
   options.id = job.id = "later";
   expect(await adding).toMatchObject([{ id: "a" }, [{ id: "b" }]]);
 });
+
+it("remove a job whose adding was not awaited", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue<string>("jobs", { kv });
+  const id = "report";
+  const calls = [queue.add("old", { id }), queue.remove(id), queue.add("new", { id })];
+  expect(await Promise.all(calls)).toEqual([{ id, added: true }, true, { id, added: true }]);
+});

@@ -65,6 +65,8 @@ export class SessionStore extends Store {
   private readonly disableTouch: boolean;
   /** What is stored, as far as the session of a request knows: as it was loaded, or saved last. */
   private readonly known = newNotes<Note>();
+  /** The last replacement of each session that is under way. */
+  private readonly replacing = new Map<string, Promise<unknown>>();
 
   /** @internal made by `openSessionStore`; `ttl` is in milliseconds */
   constructor(sessions: Sessions, ttl: number, disableTouch: boolean) {
@@ -162,8 +164,16 @@ export class SessionStore extends Store {
     return this.update(sid, changes, known.cookie, now.cookie, life);
   }
 
-  /** Data that no request has loaded takes the place of what is there. */
-  private async replace(sid: string, now: Known, life: Life): Promise<void> {
+  /** Data that no request has loaded takes the place of what is there: in call order, for that has to be read first. */
+  private replace(sid: string, now: Known, life: Life): Promise<void> {
+    const { replacing } = this;
+    const work = () => this.replaceNow(sid, now, life);
+    const own = replacing.get(sid)?.then(work, work) ?? work();
+    replacing.set(sid, own);
+    return own.finally(() => replacing.get(sid) === own && replacing.delete(sid));
+  }
+
+  private async replaceNow(sid: string, now: Known, life: Life): Promise<void> {
     if (await this.create(sid, now, life)) return;
     const there = await this.sessions.get(sid);
     if (there !== undefined) await this.write(sid, knownOf(sessionOf(there)), now, life);

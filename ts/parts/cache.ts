@@ -77,6 +77,8 @@ export class Cache {
   private readonly asked = new Map<string, Promise<Found | undefined>>();
   /** The last change of each key that is not sent yet. */
   private readonly unsent = new Map<string, Promise<CacheCommand>>();
+  /** By tags, what resolves once all who have asked for their versions so far have them. */
+  private readonly tagging = new Map<string, Promise<void>>();
 
   /** @internal made by `openCache` */
   constructor(keyspace: CacheKeyspace, lifetime: number, lease: number, most?: Amount) {
@@ -118,7 +120,10 @@ export class Cache {
 
   /** Makes all missing that has this tag, at once. @throws `INVALID_OPTION` */
   async invalidate(tag: string): Promise<void> {
-    await this.keyspace.command(["tag", checkText("tag", tag)], { type: "remove" });
+    // An earlier `set` would make the tag anew.
+    const tagging = this.tagging.get(checkText("tag", tag));
+    if (tagging !== undefined) await tagging;
+    await this.keyspace.command(["tag", tag], { type: "remove" });
   }
 
   /** Makes everything missing. What is set meanwhile may stay. */
@@ -297,16 +302,25 @@ export class Cache {
 
   /** The versions of tags, which are there for as long as an entry is to live. */
   private versions(tags: readonly string[], lifetime: number): Promise<Entry["tags"]> {
+    const { tagging } = this;
     const versions = tags.map(async (name) => {
-      const found = await this.tag(name);
-      if (found?.kept.type === "tag" && found.left >= lifetime + TAG_MS / 2) {
-        return [name, found.kept.version] as const;
-      }
-      const keeping = { lifetime: lifetime + TAG_MS, size: this.bound && 1 };
-      const needed = { type: "tag", version: randomUUID(), ...keeping } as const;
-      return [name, String(await this.keyspace.command(["tag", name], needed))] as const;
+      const version = this.version(name, lifetime);
+      const all = Promise.allSettled([tagging.get(name), version]).then(() => {
+        if (tagging.get(name) === all) tagging.delete(name);
+      });
+      tagging.set(name, all);
+      return [name, await version] as const;
     });
     return Promise.all(versions);
+  }
+
+  private async version(name: string, lifetime: number): Promise<string> {
+    const found = await this.tag(name);
+    if (found?.kept.type === "tag" && found.left >= lifetime + TAG_MS / 2)
+      return found.kept.version;
+    const keeping = { lifetime: lifetime + TAG_MS, size: this.bound && 1 };
+    const needed = { type: "tag", version: randomUUID(), ...keeping } as const;
+    return String(await this.keyspace.command(["tag", name], needed));
   }
 
   private judge(options: CacheEntryOptions = {}): EntrySettings {

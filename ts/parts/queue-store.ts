@@ -24,8 +24,10 @@ export class QueueStore {
   private quietUntil = 0;
   private silentUntil = 0;
   private hasTidied = false;
-  /** The last of those that wait for room. */
-  private line: Promise<unknown> | undefined;
+  /** Resolves once all calls of `add` so far are over. */
+  private added = Promise.resolve();
+  /** How many of them wait for room. */
+  private waiting = 0;
 
   constructor(keyspace: QueueKeyspace) {
     this.keyspace = keyspace;
@@ -48,20 +50,27 @@ export class QueueStore {
   }
 
   /** Adds jobs, and returns the number of each; see `add`. @throws `OVERLOADED`, and as `command` */
-  async add(jobs: readonly NewJob[]): Promise<readonly number[]> {
-    const numbers = this.line === undefined ? await this.put(jobs, false) : null;
+  add(jobs: readonly NewJob[]): Promise<readonly number[]> {
+    const { added } = this;
+    const own = this.addBehind(added, jobs);
+    const earlier = () => added;
+    this.added = own.then(earlier, earlier);
+    return own;
+  }
+
+  /** Those that came first get the room that there will be, whenever they hear that there is none. */
+  private async addBehind(
+    earlier: Promise<void>,
+    jobs: readonly NewJob[],
+  ): Promise<readonly number[]> {
+    const numbers = this.waiting === 0 ? await this.put(jobs, false) : null;
     if (numbers !== null) return numbers;
-    // Those that came first get the room that there will be.
-    const before = this.line;
-    const own = (async () => {
-      await before?.catch(() => {});
-      return this.putWithRoom(jobs);
-    })();
-    this.line = own;
+    this.waiting++;
     try {
-      return await own;
+      await earlier;
+      return await this.putWithRoom(jobs);
     } finally {
-      if (this.line === own) this.line = undefined;
+      this.waiting--;
     }
   }
 

@@ -219,6 +219,7 @@ export class Queue<Data = unknown> {
 
   /** Removes a job, dead or not, on which nobody works. Whether there was one; its id is free then. */
   async remove(id: string): Promise<boolean> {
+    this.flush();
     return this.store.remove(checkText("id", id));
   }
 
