@@ -121,6 +121,22 @@ test("a replica is not whole while a snapshot is being installed", () => {
   expect(replica.whole).toBe(true);
 });
 
+test("the engine hears of a snapshot that another one overtakes, or would wait for it for ever", () => {
+  const { host, seam } = leading();
+  host.receive(events.beginSnapshot(GROUP, 4), false);
+  host.receive(event(EVENT_TYPE.installSnapshot, GROUP, []), false);
+  expect(seam.snapshotsFailed).toEqual([4]);
+});
+
+test("it hears of those of a replica that is out of service as well", () => {
+  const { host, seam } = leading();
+  host.receive(events.beginSnapshot(GROUP, 4), false);
+  host.receive(events.entry(GROUP, 1, new Uint8Array(3)), false);
+  expect(host.replica(GROUP)).toBeUndefined();
+  host.receive(events.beginSnapshot(GROUP, 5), false);
+  expect(seam.snapshotsFailed).toEqual([4, 5]);
+});
+
 test("waits for a leader end with the change, once, or when they are given up", () => {
   const { host } = leading();
   let told = 0;

@@ -135,7 +135,8 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
     this.keepSnapshot(id, { index, pieces });
   }
 
-  failSnapshot(_group: number, _number: number, reason: string): void {
+  failSnapshot(group: number, number: number, reason: string): void {
+    if (this.open.get(group)?.writing?.number !== number) return;
     this.world.time.fail(new Error(`a snapshot failed: ${reason}`));
   }
 

@@ -309,7 +309,9 @@ export class Host {
   /** An event of a group that is open without its code, or was closed since. */
   private stepUnbound(group: number, type: number, from: Drained, rest: number): void {
     if (type === EVENT_TYPE.stateLost) this.listener.unboundLost?.(group);
-    else if (type === EVENT_TYPE.snapshotsFail) {
+    else if (type === EVENT_TYPE.beginSnapshot) {
+      this.engine.failSnapshot(group, readLong(from.words, rest), "the replica is out of service");
+    } else if (type === EVENT_TYPE.snapshotsFail) {
       const name = this.listener.unboundName?.(group);
       if (name !== undefined) this.snapshotsFail(group, name, from, rest);
     } else if (type === EVENT_TYPE.leaderReady) {
@@ -334,6 +336,7 @@ export class Host {
   /** A defect: this replica's state is no longer known to be right, so it must not answer. */
   private failed(replica: Replica, error: unknown): void {
     if (this.replica(replica.group) !== replica) return;
+    this.snapshots.fail(replica, "the replica is out of service");
     this.detach(replica.group);
     this.listener.replicaFailed(replica, error);
   }
@@ -391,7 +394,7 @@ export class Host {
         this.snapshots.begin(replica, readLong(words, rest));
         break;
       case EVENT_TYPE.installSnapshot:
-        this.snapshots.cancel(replica);
+        this.snapshots.fail(replica, "a newer one is installed");
         this.checks.cancel(replica);
         replica.reset();
         break;

@@ -49,7 +49,7 @@ export class Snapshots {
     }
   }
 
-  /** Ends the snapshot of a replica, if one is under way, without telling the engine. */
+  /** Ends the snapshot of a replica, if one is under way, without telling the engine: that waits for it until the group is closed. */
   cancel(replica: Replica): void {
     const at = this.tasks.findIndex((task) => task.replica === replica);
     if (at < 0) return;
