@@ -1,9 +1,11 @@
 /** Administration of a node by itself: splits and merges by hand, JSON in and out, wrong calls. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import type { Json } from "../../ts/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { counterModule, mapModule } from "../node/support/modules.ts";
 import { newNode, openNode } from "../node/support/nodes.ts";
+import { eventually } from "../node/support/waiting.ts";
 
 describe("splits and merges by hand", () => {
   test("are carried out to their end, and keep every key", async () => {
@@ -20,6 +22,21 @@ describe("splits and merges by hand", () => {
       to: "kv_33554432",
     });
     for (let at = 0; at < 50; at++) expect(await kv.query("kv", at, "get")).toBe(1);
+  });
+
+  test("are not said to have moved nothing where another one has undone them unseen", async () => {
+    const node = await openNode();
+    const { admin } = node.fleet;
+    await node.kv.registerKeyspace("kv", counterModule, null, { maxShards: 4 });
+    const core = coreOf(node);
+    const command = core.command.bind(core);
+    vi.spyOn(core, "command").mockImplementation(async (group, argument, call) => {
+      const reply = await command(group, argument, call);
+      if ((argument as { type: string }).type === "split")
+        await eventually("a merge", () => admin.merge("kv_67108864").then(Boolean, () => false));
+      return reply;
+    });
+    await expect(admin.split("kv_0")).rejects.toMatchObject({ outcome: "unknown" });
   });
 
   test("are refused with a code that says why", async () => {

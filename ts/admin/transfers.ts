@@ -47,6 +47,10 @@ async function carryOut(
   });
   findRegistered(ports, { name: keyspace, number: before }, type);
   if (!isDone(ports, workflow as TransferWorkflow)) {
+    if (type === "split" && last.reason === null && ports.directory().nextWorkflow > id + 1) {
+      const message = `the split of ${shard} was given up, or its halves were merged again since`;
+      throw new RaftKVError("SHARD_BUSY", message, { shard, outcome: "unknown" });
+    }
     const why = last.reason === null ? "" : `: ${last.reason}`;
     const message = `the ${type} of ${shard} was given up, and nothing was moved${why}`;
     throw new RaftKVError("SHARD_BUSY", message, { shard, outcome: "not applied" });
