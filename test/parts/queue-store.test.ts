@@ -1,6 +1,7 @@
 /** Pages that nobody needs are removed, and no others: whoever stands still, and whatever clocks do. */
+import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
-import { newJob } from "../../ts/parts/queue-job.ts";
+import { type JobOptions, newJob } from "../../ts/parts/queue-job.ts";
 import { type QueueCommand, type QueueQuery, queueModule } from "../../ts/parts/queue-module.ts";
 import { type QueueKeyspace, QueueStore } from "../../ts/parts/queue-store.ts";
 import { sleep } from "../node/support/waiting.ts";
@@ -11,6 +12,10 @@ const HOURS = 2 * 3_600_000;
 /** What a call of a process waits for on its way. */
 type Way = (call: QueueCommand["type"] | "keys") => unknown;
 
+function large(count: number, options?: JobOptions) {
+  return Array.from({ length: count }, () => newJob("x".repeat(100_000), options));
+}
+
 /** The keyspace of a queue that is to be relieved. */
 class Keys {
   now = START;
@@ -19,8 +24,7 @@ class Keys {
   readonly values = new Map<string, Parameters<typeof queueModule.query>[0]>();
 
   constructor() {
-    const jobs = Array.from({ length: 50 }, () => newJob("x".repeat(100_000), undefined));
-    this.command("queue", { type: "add", jobs, isAgain: true });
+    this.command("queue", { type: "add", jobs: large(50), isAgain: true });
   }
 
   /** The pages that the queue needs, and those that there are. */
@@ -144,8 +148,6 @@ it("warns of a page that the queue needs and nobody has, and not of one that was
 
 it("gives room in call order, also to jobs that have yet to hear that there is none", async () => {
   const keys = new Keys();
-  const large = (count: number) =>
-    Array.from({ length: count }, () => newJob("x".repeat(100_000), undefined));
   const [late, paging] = [gate("add"), gate("write page")];
   let adds = 0;
   const store = keys.open((call) =>
@@ -159,4 +161,27 @@ it("gives room in call order, also to jobs that have yet to hear that there is n
   await sleep(1);
   paging.open();
   expect((await Promise.all(added)).map(([first]) => first)).toEqual([111, 131, 132]);
+});
+
+it.each([
+  ["makes room", undefined, []],
+  ["stays full", { delay: HOURS }, ["OVERLOADED"]],
+])("catches up with jobs that keep coming, where a full queue %s", async (_how, options, codes) => {
+  const keys = new Keys();
+  keys.values.clear();
+  keys.command("queue", { type: "add", jobs: large(125, options), isAgain: true });
+  // Each command takes a turn, in which five further jobs come.
+  const store = keys.open(() => setImmediate());
+  const numbers: number[] = [];
+  const failures: string[] = [];
+  for (let call = 0; call < 1_000; call++) {
+    store.add([newJob("x".repeat(10_000), options)]).then(
+      ([number]) => (numbers[call] = number!),
+      ({ code }) => failures.push(code),
+    );
+    if (call % 5 === 0 && call > 20) await setImmediate();
+  }
+  expect(numbers.length + failures.length).toBeGreaterThan(950);
+  expect([...numbers]).toEqual(Array.from(numbers, (_, call) => 126 + call));
+  expect([...new Set(failures)]).toEqual(codes);
 });

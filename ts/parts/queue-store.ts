@@ -4,6 +4,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { type Keyspace, RaftKVError } from "../index.ts";
+import { Adds } from "./queue-adds.ts";
 import { type NewJob, readRecord } from "./queue-job.ts";
 import type { AddAnswer, QueueCommand, QueueQuery } from "./queue-module.ts";
 import type { NewPage, Page } from "./queue-pages.ts";
@@ -24,10 +25,11 @@ export class QueueStore {
   private quietUntil = 0;
   private silentUntil = 0;
   private hasTidied = false;
-  /** Resolves once all calls of `add` so far are over. */
-  private added = Promise.resolve();
-  /** How many of them wait for room. */
-  private waiting = 0;
+  private readonly adds = new Adds({
+    put: (jobs, isAgain) => this.put(jobs, isAgain),
+    relieve: () => this.relieve(),
+    noRoom: () => this.noRoom(),
+  });
 
   constructor(keyspace: QueueKeyspace) {
     this.keyspace = keyspace;
@@ -51,27 +53,7 @@ export class QueueStore {
 
   /** Adds jobs, and returns the number of each; see `add`. @throws `OVERLOADED`, and as `command` */
   add(jobs: readonly NewJob[]): Promise<readonly number[]> {
-    const { added } = this;
-    const own = this.addBehind(added, jobs);
-    const earlier = () => added;
-    this.added = own.then(earlier, earlier);
-    return own;
-  }
-
-  /** Those that came first get the room that there will be, whenever they hear that there is none. */
-  private async addBehind(
-    earlier: Promise<void>,
-    jobs: readonly NewJob[],
-  ): Promise<readonly number[]> {
-    const numbers = this.waiting === 0 ? await this.put(jobs, false) : null;
-    if (numbers !== null) return numbers;
-    this.waiting++;
-    try {
-      await earlier;
-      return await this.putWithRoom(jobs);
-    } finally {
-      this.waiting--;
-    }
+    return this.adds.add(jobs);
   }
 
   private async put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null> {
@@ -80,17 +62,12 @@ export class QueueStore {
     return numbers;
   }
 
-  private async putWithRoom(jobs: readonly NewJob[]): Promise<readonly number[]> {
-    for (;;) {
-      const numbers = await this.put(jobs, true);
-      if (numbers !== null) return numbers;
-      if (await this.relieve()) continue;
-      const message =
-        `The queue ${this.keyspace.name} has no room: too many of its jobs are active or dead, or have a delay, ` +
-        "priority or id. Wait until some are done, remove dead ones, or have several queues.";
-      const details = { outcome: "not applied", keyspace: this.keyspace.name } as const;
-      throw new RaftKVError("OVERLOADED", message, details);
-    }
+  private noRoom(): RaftKVError {
+    const message =
+      `The queue ${this.keyspace.name} has no room: too many of its jobs are active or dead, or have a delay, ` +
+      "priority or id. Wait until some are done, remove dead ones, or have several queues.";
+    const details = { outcome: "not applied", keyspace: this.keyspace.name } as const;
+    return new RaftKVError("OVERLOADED", message, details);
   }
 
   /** Writes all jobs into pages that can rest there. */
