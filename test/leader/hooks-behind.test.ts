@@ -3,6 +3,7 @@ import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../ts/codec/decoder.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
 import { HookMark } from "../../ts/leader/hook-mark.ts";
+import { UntoldPage } from "../../ts/leader/untold.ts";
 import { EFFECTS_READ_MAX, EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -178,4 +179,29 @@ it("works off over many turns what has piled up, and keeps pace with what comes"
   for (let round = 0; round < 40; round++)
     await times(5_000, (key) => keyspace.command(key, null, PATIENT));
   await eventually("later calls", () => told.all === PILED + 200_000);
+});
+
+it("makes no values for calls that wait behind one that fails", async () => {
+  const told: number[] = [];
+  const { keyspace } = await open((_before, _size, key) => {
+    told.push(key);
+    if (key === 0) throw new Error("down");
+  });
+  await keyspace.command(0, null);
+  await eventually("a failure", () => told.length > 0);
+  let made = 0;
+  const { calls } = UntoldPage.prototype;
+  using _ = vi.spyOn(UntoldPage.prototype, "calls").mockImplementation(function* (
+    this: UntoldPage,
+    ...given
+  ) {
+    for (const call of calls.apply(this, given)) {
+      if (call.left !== undefined) made++;
+      yield call;
+    }
+  });
+  await times(100, () => keyspace.command(0, null));
+  await keyspace.command(1, null);
+  await eventually("the other key", () => told.includes(1));
+  expect(made).toBeLessThanOrEqual(told.length);
 });

@@ -42,6 +42,13 @@ interface Effect {
   call: Untold | null;
   isDone: boolean;
   failures: number;
+  /** The one behind it on its key. */
+  next: Effect | null;
+}
+
+/** Is a call worth the heap's room behind this one, the last on its key? */
+function getsOn(last: Effect | undefined): boolean {
+  return last === undefined || (last.call !== null && last.failures === 0);
 }
 
 /** See the head of this file. */
@@ -52,8 +59,8 @@ export class Effects {
   /** How many were before them, and how many of the first of them have succeeded. */
   private noted = 0;
   private done = 0;
-  /** Those of each key that have not succeeded; the first is under way, waits to be, or comes again. */
-  private readonly byKey = new Map<KeyIdentity, Effect[]>();
+  /** The last of those of each key that have not succeeded; the first is under way, waits to be, or comes again. */
+  private readonly byKey = new Map<KeyIdentity, Effect>();
   /** Those that wait to be called: first `due` from its end, then `ready`. To shift a long array moves all of it. */
   private due: Effect[] = [];
   private ready: Effect[] = [];
@@ -207,9 +214,9 @@ export class Effects {
   }
 
   /** Large values take long: all of them are made twice for each call. */
-  private decode(page: UntoldPage): Untold[] {
+  private decode(page: UntoldPage, isWanted?: (key: Key) => boolean): Untold[] {
     const begun = performance.now();
-    const calls = [...page.calls()];
+    const calls = [...page.calls(isWanted)];
     this.spent += performance.now() - begun;
     this.awaitTurn();
     return calls;
@@ -218,25 +225,21 @@ export class Effects {
   private read(): boolean {
     const page = this.ask(this.all.length, READ_BYTES);
     if (page === null) return false;
-    const calls = this.decode(page);
+    const calls = this.decode(page, (key) => getsOn(this.byKey.get(keyIdentity(key))));
     const bytes = Math.ceil(page.length / calls.length);
     this.unread -= calls.length;
     this.open += calls.length;
     for (const call of calls) {
       const place = this.noted + this.all.length;
-      const effect = { index: call.index, place, bytes, call: null, isDone: false, failures: 0 };
+      const { index } = call;
+      const effect = { index, place, bytes, call: null, isDone: false, failures: 0, next: null };
       this.all.push(effect);
       const identity = keyIdentity(call.key as Key);
-      const others = this.byKey.get(identity);
-      const last = others?.at(-1);
-      if (last === undefined || (last.call !== null && last.failures === 0))
-        this.hold(effect, call);
-      if (others !== undefined) {
-        others.push(effect);
-        continue;
-      }
-      this.byKey.set(identity, [effect]);
-      this.ready.push(effect);
+      const last = this.byKey.get(identity);
+      this.byKey.set(identity, effect);
+      if (getsOn(last)) this.hold(effect, call);
+      if (last === undefined) this.ready.push(effect);
+      else last.next = effect;
     }
     return true;
   }
@@ -268,7 +271,6 @@ export class Effects {
     const { epoch } = this;
     const call = effect.call as Untold;
     const identity = keyIdentity(call.key as Key);
-    const others = this.byKey.get(identity) as Effect[];
     this.running++;
     const calls = this.context.observer()?.effectsUnderWay ?? this.calls;
     do await calls.get(identity)?.catch(() => undefined);
@@ -283,7 +285,7 @@ export class Effects {
       await calling;
     } catch (error) {
       observer.hookFailed(error);
-      if (epoch === this.epoch) this.repeat(effect, others);
+      if (epoch === this.epoch) this.repeat(effect);
       return;
     } finally {
       if (calls.get(identity) === calling) calls.delete(identity);
@@ -294,18 +296,17 @@ export class Effects {
     if (effect.failures > 0) this.failing--;
     this.release(effect);
     effect.isDone = true;
-    others.shift();
-    if (others[0] === undefined) this.byKey.delete(identity);
-    else this.ready.push(others[0]);
+    if (effect.next === null) this.byKey.delete(identity);
+    else this.ready.push(effect.next);
     this.advance();
   }
 
   /** What is on other keys goes on meanwhile: all those of its own make room. */
-  private repeat(effect: Effect, ofKey: readonly Effect[]): void {
+  private repeat(effect: Effect): void {
     const { epoch } = this;
     this.running--;
     if (effect.failures === 0) this.failing++;
-    for (let at = 0; ofKey[at]?.call; at++) this.release(ofKey[at] as Effect);
+    for (let each: Effect | null = effect; each?.call; each = each.next) this.release(each);
     const pause = Math.min(HOOK_RETRY_MS_MIN * 2 ** effect.failures++, HOOK_RETRY_MS_MAX);
     setTimeout(() => {
       if (epoch !== this.epoch) return;

@@ -88,25 +88,33 @@ export class UntoldPage {
     this.reader = new Reader(bytes, HEAD_BYTES);
   }
 
-  /** Those that are here. A view of a value in pieces changes with the next one, as in `shown.ts`. */
-  *calls(): Generator<Untold, void> {
+  /**
+   * Those that are here; without their values where their key is not wanted. A view of a value in pieces changes with
+   * the next one, as in `shown.ts`.
+   */
+  *calls(isWanted?: (key: Key) => boolean): Generator<Untold, void> {
     const { reader: r } = this;
     while (r.at < r.bytes.length) {
       const index = readLong(r);
       const key = readKey(new Reader(part(r)));
+      const skips = isWanted?.(key) === false;
       const encoded = part(r);
       const hasEnded = encoded.length === 0;
       const isAlarm = encoded[0] === TAG.alarms;
-      const argument = hasEnded ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
+      const argument =
+        hasEnded || skips ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
       const alarm = isAlarm ? String(argument) : null;
       let ret: unknown;
       if (readVarint(r) === 1) {
         // Failures are not told of: it is a result.
         readVarint(r);
-        ret = decodeValue(part(r));
+        const result = part(r);
+        if (!skips) ret = decodeValue(result);
       }
       const [before, sizeBefore, left, sizeAfter] =
-        r.bytes[r.at] === IN_PIECES ? this.follow(key) : [...readSized(r), ...readSized(r)];
+        r.bytes[r.at] === IN_PIECES
+          ? this.follow(key)
+          : [...readSized(r, skips), ...readSized(r, skips)];
       yield { index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
     }
   }
@@ -137,10 +145,11 @@ function readPieces(bytes: Uint8Array): Piece[] {
   return pieces;
 }
 
-function readSized(r: Reader): [value: unknown, size: number] {
+function readSized(r: Reader, skips: boolean): [value: unknown, size: number] {
   if (readVarint(r) === 0) return [undefined, 0];
   const size = readAmount(r);
-  return [valueIn(part(r)), size];
+  const value = part(r);
+  return [skips ? undefined : valueIn(value), size];
 }
 
 function part(r: Reader): Uint8Array {

@@ -120,3 +120,6 @@ pub(crate) const ENDED_BYTES: usize = 256 * 1024;
 
 /// The same of their values: all are read to be found, and come into memory for alarms, watches and the hook.
 pub(crate) const ENDED_VALUES_BYTES: usize = 4 * 1024 * 1024;
+
+/// A value for the hook that was made from so many commands is kept for the next one on its key.
+pub(crate) const BOOKMARKED_AFTER_COMMANDS: usize = 16;

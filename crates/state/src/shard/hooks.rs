@@ -18,6 +18,8 @@ use crate::entry::{Change, Line, Outcome, Pieces, check_key};
 use crate::limits::HOOKED_SPARE_BYTES;
 use crate::table::{Record, Value};
 
+use super::bookmarks::Bookmark;
+
 /// See the module. A clone takes no time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hooks {
@@ -62,7 +64,8 @@ pub(super) struct Hooked {
     /// By how many bytes it made the value shorter, as by removing it: these are kept for the hook alone.
     freed: usize,
     /// The one before it on the key, which may have been told of since.
-    earlier: Weak<Hooked>,
+    pub(super) earlier: Weak<Hooked>,
+    pub(super) bookmark: Bookmark,
 }
 
 /// What a command made of the value.
@@ -131,7 +134,7 @@ impl Left {
 
 /// What is kept of a key before a line on it that the hook is to be told of.
 #[derive(Debug)]
-pub(super) struct Before(Option<Held>);
+pub(super) struct Before(pub(super) Option<Held>);
 
 impl Before {
     pub(super) fn of(present: Option<&Record>) -> Self {
@@ -161,6 +164,7 @@ impl Hooks {
             gap: None,
             freed: 0,
             earlier: Weak::new(),
+            bookmark: Bookmark::default(),
         };
         self.runs_on(Arc::clone(&hooked.key), held);
         self.push(hooked);
@@ -329,21 +333,8 @@ impl Hooks {
 
     /// The value that a command ran on.
     pub(super) fn before(&self, hooked: &Hooked) -> Option<Held> {
-        if let Some(Before(held)) = &hooked.gap {
-            return held.clone();
-        }
-        let first = self.waiting.first()?.index;
-        // A clone may keep those alive that were told of.
-        let earlier = |hooked: &Hooked| hooked.earlier.upgrade().filter(|it| it.index >= first);
-        let builds_on = |it: &&Arc<Hooked>| {
-            it.gap.is_none() && matches!(it.left, Left::Same | Left::Pieces(false, ..))
-        };
-        let needed = std::iter::successors(earlier(hooked), |it| {
-            Some(it).filter(builds_on).and_then(|it| earlier(it))
-        });
-        let beginning = self.before.get(&hooked.key)?.held.clone();
-        let needed: Vec<_> = needed.collect();
-        needed.iter().rfold(beginning, |held, it| it.after(held))
+        let beginning = self.before.get(&hooked.key)?;
+        hooked.ran_on(self.waiting.first()?.index, beginning.held.as_ref())
     }
 }
 
@@ -483,6 +474,7 @@ impl Hooked {
             gap: None,
             freed: 0,
             earlier: Weak::new(),
+            bookmark: Bookmark::default(),
         })
     }
 }

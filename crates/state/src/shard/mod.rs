@@ -1,6 +1,7 @@
 //! The state of one shard: applies entries, and says what it holds.
 
 mod answer;
+mod bookmarks;
 mod ended;
 mod hooks;
 mod keys;

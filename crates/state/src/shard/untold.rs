@@ -51,15 +51,16 @@ impl Shard {
         let mut values: BTreeMap<&[u8], (Option<Held>, bool)> = BTreeMap::new();
         let mut view_bytes = 0;
         for hooked in behind.iter().skip(wanted.from) {
+            if out.len() - view_bytes >= wanted.bytes {
+                break;
+            }
             let (before, is_seen) = values
                 .remove(&*hooked.key)
                 .filter(|_| hooked.gap.is_none())
                 .unwrap_or_else(|| (self.hooks.before(hooked), false));
             let pieces = pieces_of(hooked, before.as_ref()).filter(|_| wanted.has_views);
             let needs_view = pieces.is_some() && !is_seen;
-            if out.len() - view_bytes >= wanted.bytes
-                || (needs_view && view_bytes > UNTOLD_VIEW_BYTES)
-            {
+            if needs_view && view_bytes > UNTOLD_VIEW_BYTES {
                 break;
             }
             put_number(&mut out, hooked.index);

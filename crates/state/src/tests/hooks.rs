@@ -210,6 +210,32 @@ proptest! {
         let later = expected.iter().filter(|(index, ..)| *index > 3).cloned();
         prop_assert_eq!(untold(&shard, 3), later.collect::<Vec<_>>());
     }
+
+    #[test]
+    fn a_long_line_has_the_same_values_wherever_it_was_read_before(
+        acts in vec(prop_oneof![1 => act(), 9 => (0..40_u64, any::<u8>()).prop_map(|(n, b)| Act::Piece(n, b))], 100),
+        reads in vec((0..100_usize, proptest::bool::weighted(0.05)), 40),
+    ) {
+        let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+        let (mut value, mut values) = (BTreeMap::new(), vec![None]);
+        for (index, act) in (1..).zip(acts) {
+            apply_act(&mut value, &act);
+            values.push(bytes(&value));
+            shard.apply(index, &entry(version(&shard, 0), 0, &[act], index)).unwrap();
+        }
+        let mut done = 0;
+        for (index, (at, is_told)) in (101..).zip(reads) {
+            let at = at.max(done);
+            let wanted = UntoldWanted { after: 0, from: at - done, bytes: 1, has_views: false };
+            let mut read = Vec::new();
+            read_untold(&shard.untold(wanted).commands, &mut read);
+            prop_assert_eq!((&read[0].4, &read[0].5), (&values[at], &values[at + 1]));
+            if is_told {
+                done = done.midpoint(at);
+                shard.apply(index, &section(Section::Told { index: done as u64 })).unwrap();
+            }
+        }
+    }
 }
 
 #[test]
