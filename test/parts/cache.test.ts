@@ -261,3 +261,18 @@ it("makes an entry missing by its tag whose setting was not awaited", async () =
   await Promise.all([cache.set("lamp", "old", { tags: ["lamps"] }), cache.invalidate("lamps")]);
   expect(await cache.get("lamp")).toBeUndefined();
 });
+
+it("answers all who wait where each result is out of date before it can be kept", async () => {
+  const { cluster, caches } = await start(1);
+  await using _ = cluster;
+  const [cache] = caches;
+  let computed = 0;
+  const compute = async () => {
+    await cache.invalidate("lamps");
+    return { number: ++computed };
+  };
+  const asking = Array.from({ length: 50 }, () => cache.wrap("lamp", compute, { tags: ["lamps"] }));
+  const answers = await Promise.all(asking);
+  expect(answers.map(({ number }) => number).sort()).toEqual([1, ...new Array(49).fill(2)]);
+  expect(new Set(answers).size).toBe(50);
+});

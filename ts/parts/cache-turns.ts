@@ -7,11 +7,16 @@
 export interface Turn {
   /** There is no entry yet: the call that has waited longest goes on, and the others wait for that one. */
   pass(): void;
-  /** All that wait look for themselves. */
-  end(): void;
+  /** All that wait look for themselves, or take what was computed. */
+  end(computed?: Computed): void;
 }
 
-type Line = Set<(turn: Turn | undefined) => void>;
+/** What a turn came to. */
+export interface Computed {
+  readonly value: unknown;
+}
+
+type Line = Set<(outcome: Turn | Computed | undefined) => void>;
 
 /** See the head of this file. */
 export class Turns {
@@ -26,18 +31,27 @@ export class Turns {
     return this.turnOf(key, line);
   }
 
-  /** Resolves once another look is worth it: with the turn, if that was passed on. */
-  wait(key: string): Promise<Turn | undefined> {
-    return new Promise((resolve) => this.lines.get(key)?.add(resolve) ?? resolve(undefined));
+  /**
+   * Resolves once another look is worth it: with the turn, if that was passed on. Who `hasWaited` for an earlier turn
+   * was there before this one began, and gets a copy of what it comes to, whether that can be kept or not.
+   */
+  wait(key: string, hasWaited: boolean): Promise<Turn | Computed | undefined> {
+    return new Promise((resolve) => {
+      const wake = (outcome: Turn | Computed | undefined) => {
+        if (outcome === undefined || "pass" in outcome) resolve(outcome);
+        else resolve(hasWaited ? copyOf(outcome) : undefined);
+      };
+      this.lines.get(key)?.add(wake) ?? resolve(undefined);
+    });
   }
 
   private turnOf(key: string, line: Line): Turn {
     let isOver = false;
-    const end = () => {
+    const end = (computed?: Computed) => {
       if (isOver) return;
       isOver = true;
       this.lines.delete(key);
-      for (const wake of line) wake(undefined);
+      for (const wake of line) wake(computed);
     };
     const pass = () => {
       const [next] = line;
@@ -47,5 +61,14 @@ export class Turns {
       next(this.turnOf(key, line));
     };
     return { pass, end };
+  }
+}
+
+function copyOf(computed: Computed): Computed | undefined {
+  try {
+    return structuredClone(computed);
+  } catch {
+    // Its own turn tells the caller what is wrong.
+    return undefined;
   }
 }

@@ -147,13 +147,15 @@ export class Cache {
     const settings = this.judge(options);
     let turn: Turn | undefined;
     try {
-      for (;;) {
+      for (let hasWaited = false; ; hasWaited = true) {
         const { entry, stale } = await this.look(key);
         if (entry !== undefined) return entry.value as Value;
         turn ??= this.turns.take(key);
         if (turn === undefined) {
           // What another call comes to may be out of date already: another look tells.
-          turn = await this.turns.wait(key);
+          const outcome = await this.turns.wait(key, hasWaited);
+          if (outcome !== undefined && "value" in outcome) return outcome.value as Value;
+          turn = outcome;
           continue;
         }
         const lease = await this.take(key, stale);
@@ -255,7 +257,7 @@ export class Cache {
         .command(key, { type: "fill", entry, lifetime, size })
         .catch(unlessPassing);
       done();
-      turn.end();
+      turn.end({ value });
       await this.wrote(tags, size);
       return value;
     } catch (error) {
