@@ -1,7 +1,7 @@
 /** The groups that programs have added: how a call finds one, and that it ends when the group is removed. */
 
 import type { CallSettings } from "../client/call.ts";
-import { withOutcome } from "../client/failure.ts";
+import { asError, withOutcome } from "../client/failure.ts";
 import { notTakenInAgain, untilTakenIn } from "../core/announcing.ts";
 import type { Core } from "../core/core.ts";
 import { RaftKVError } from "../errors.ts";
@@ -85,7 +85,7 @@ export function commandGroup(
     if (error.code === "NO_SUCH_SHARD") throw gone(core, group, error.outcome);
     const isAlone = error.code === "NO_LEADER" && !core.reads.isElsewhere(group.id);
     const failure = isAlone ? core.groups.failures.get(group.id) : undefined;
-    throw failure === undefined ? error : withOutcome(failure, error.outcome ?? "unknown");
+    throw failure === undefined ? error : withOutcome(asError(failure), error.outcome ?? "unknown");
   });
 }
 

@@ -52,8 +52,8 @@ const WARN_AGAIN_MS = 60_000;
 
 /** This node's groups, see the head of this file. */
 export class LocalGroups {
-  /** Why replicas could not be opened, until they are open or their groups are gone. */
-  readonly failures: Map<number, RaftKVError> = new Map();
+  /** Why replicas could not be opened, until they are open or gone. */
+  readonly failures: Map<number, unknown> = new Map();
   private readonly engine: NativeEngine;
   private readonly host: Host;
   private readonly node: number;
@@ -184,8 +184,9 @@ export class LocalGroups {
     const mayOpen = (this.stored.has(id) || this.creates(group)) && !this.removing.has(id);
     if (running === undefined && !mayOpen) return undefined;
     return (running ?? this.start(group)).catch((error: unknown): undefined => {
-      if (!isLeftOut(error) || this.closed || isRemoved(this.context.fleet(), id)) throw error;
+      if (this.closed || isRemoved(this.context.fleet(), id)) throw error;
       this.reconcileSoon();
+      if (!isLeftOut(error)) throw error;
     });
   }
 
@@ -224,6 +225,7 @@ export class LocalGroups {
     this.stored.delete(group);
     this.following.delete(group);
     this.opened.delete(group);
+    this.failures.delete(group);
     // That may bind the next member, which then needs a replica from its first event on.
     this.opening.delete(group);
     this.leftSomething();
@@ -364,6 +366,7 @@ export class LocalGroups {
     const known = groupById(this.context.fleet(), id);
     const isShut = this.stored.has(id) && this.host.replica(id) === undefined;
     if (known?.state === "active" && isShut && !this.closed) this.lookElsewhere(known);
+    if (!isLeftOut(error)) this.failures.set(id, error);
     this.failed(`open ${name}`, error);
   }
 
@@ -418,7 +421,6 @@ export class LocalGroups {
       return replica;
     } catch (error) {
       if (this.host.replica(id) === replica) this.host.detach(id);
-      if (error instanceof RaftKVError && !isLeftOut(error)) this.failures.set(id, error);
       throw error;
     }
   }
