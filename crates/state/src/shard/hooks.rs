@@ -14,11 +14,11 @@ use raft_kv_routing::{HashRange, KeyspaceHasher};
 
 use crate::amount::Amount;
 use crate::coding::{Malformed, Reader, put_bytes, put_number};
-use crate::entry::{Change, Line, Outcome, Pieces, check_key};
+use crate::entry::{Line, Outcome, Pieces, check_key};
 use crate::limits::HOOKED_SPARE_BYTES;
-use crate::table::{Record, Value};
+use crate::table::Value;
 
-use super::bookmarks::Bookmark;
+use super::hooked::{Before, Bookmark, Held, Hooked, Left};
 
 /// See the module. A clone takes no time.
 #[derive(Clone, Debug, Default)]
@@ -42,42 +42,6 @@ struct Beginning {
     last: Weak<Hooked>,
 }
 
-/// A key's value.
-#[derive(Clone, Debug)]
-pub(super) struct Held {
-    pub(super) value: Value,
-    pub(super) size: Amount,
-}
-
-/// A command that the hook is to be told of.
-#[derive(Debug)]
-pub(super) struct Hooked {
-    /// Index of the entry that brought it, or its key, to the shard.
-    pub(super) index: u64,
-    pub(super) key: Arc<[u8]>,
-    pub(super) argument: Arc<[u8]>,
-    /// `None` for one on all keys: what it gives is dropped.
-    outcome: Option<Outcome<Arc<[u8]>>>,
-    pub(super) left: Left,
-    /// What it ran on, if that is not what the one before it left.
-    pub(super) gap: Option<Before>,
-    /// By how many bytes it made the value shorter, as by removing it: these are kept for the hook alone.
-    freed: usize,
-    /// The one before it on the key, which may have been told of since.
-    pub(super) earlier: Weak<Hooked>,
-    pub(super) bookmark: Bookmark,
-}
-
-/// What a command made of the value.
-#[derive(Debug)]
-pub(super) enum Left {
-    Same,
-    Nothing,
-    Another(Held),
-    /// Whether all other pieces go, and the pieces as an entry has them.
-    Pieces(bool, Arc<[u8]>, Amount),
-}
-
 /// How far a snapshot has come with them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HookPart {
@@ -86,63 +50,6 @@ pub(crate) struct HookPart {
     commands: usize,
     /// Has it the gap before the next command?
     has_gap: bool,
-}
-
-impl Left {
-    fn of(change: &Change<'_>) -> Self {
-        match *change {
-            Change::Keep => Self::Same,
-            Change::Delete | Change::Expire => Self::Nothing,
-            Change::Set { value, size, .. } => Self::Another(Held {
-                value: Value::from(value),
-                size,
-            }),
-            Change::Part { pieces, size, .. } => {
-                Self::Pieces(pieces.is_whole, Arc::from(pieces.bytes()), size)
-            }
-        }
-    }
-
-    /// By how much that is shorter than a value of so many bytes, where it has nothing of that.
-    fn freed(&self, before: usize) -> usize {
-        match self {
-            Self::Nothing => before,
-            Self::Another(held) => before.saturating_sub(held.value.length()),
-            Self::Pieces(true, bytes, _) => before.saturating_sub(bytes.len()),
-            Self::Same | Self::Pieces(false, ..) => 0,
-        }
-    }
-
-    /// The value behind the command.
-    fn of_value(&self, before: Option<Held>) -> Option<Held> {
-        match self {
-            Self::Same => before,
-            Self::Nothing => None,
-            Self::Another(held) => Some(held.clone()),
-            Self::Pieces(is_whole, bytes, size) => {
-                let former = before.map(|held| held.value);
-                // They were read once.
-                let pieces = Pieces::new(*is_whole, bytes).ok()?;
-                Some(Held {
-                    value: Value::changed(former, pieces),
-                    size: *size,
-                })
-            }
-        }
-    }
-}
-
-/// What is kept of a key before a line on it that the hook is to be told of.
-#[derive(Debug)]
-pub(super) struct Before(pub(super) Option<Held>);
-
-impl Before {
-    pub(super) fn of(present: Option<&Record>) -> Self {
-        Self(present.map(|record| Held {
-            value: record.value.clone(),
-            size: record.size,
-        }))
-    }
 }
 
 impl Hooks {
@@ -386,12 +293,6 @@ impl Held {
 }
 
 impl Hooked {
-    /// The value behind it; `before` is what the one before it left.
-    pub(super) fn after(&self, before: Option<Held>) -> Option<Held> {
-        let gap = self.gap.as_ref().map(|Before(held)| held.clone());
-        self.left.of_value(gap.unwrap_or(before))
-    }
-
     /// About how much memory is kept for it.
     fn kept(&self) -> usize {
         self.bytes() + self.freed

@@ -8,7 +8,7 @@ use crate::limits::WARMED_KEYS;
 use crate::small_bytes::SmallBytes;
 use crate::table::{Record, Value};
 
-use super::hooks::Before;
+use super::hooked::Before;
 use super::{Answer, Changed, Effect, Shard};
 
 /// The highest request of each session in the line, and those that it goes on from, as far as they were

@@ -1,8 +1,8 @@
 //! The state of one shard: applies entries, and says what it holds.
 
 mod answer;
-mod bookmarks;
 mod ended;
+mod hooked;
 mod hooks;
 mod keys;
 mod lines;

@@ -8,7 +8,7 @@ use crate::entry::put_piece;
 use crate::limits::UNTOLD_VIEW_BYTES;
 
 use super::Shard;
-use super::hooks::{Held, Hooked, Left};
+use super::hooked::{Held, Hooked, Left};
 
 /// Stands where the mark of the value before would: the change is one of pieces.
 const IN_PIECES: u64 = 2;
