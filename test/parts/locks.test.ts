@@ -161,3 +161,41 @@ it("are not held for calls that have given up, where answers take more than half
   await expect(locks.tryAcquire("till")).rejects.toThrow("half the lease");
   await others.run("till", () => {}, { wait: 5_000 });
 });
+
+it("are not asked for by the next of a process while that has them", async () => {
+  const { kv } = await openNode();
+  const keyspace = await openPart("locks", lockModule, { kv });
+  const { mock } = vi.spyOn(keyspace, "command");
+  const locks = new Locks(keyspace, 3_600_000);
+  await Promise.all(
+    [0, 5, 0, 0, 5, 5].map((ms) => locks.run("till", () => (ms > 0 ? sleep(ms) : undefined))),
+  );
+  const asks = mock.calls.filter(([, command]) => "place" in command && command.place === "next");
+  expect(asks).toHaveLength(5);
+});
+
+it("are asked for by the next of a process together with their release", async () => {
+  const { kv } = await openNode();
+  const keyspace = await openPart("locks", lockModule, { kv });
+  const locks = new Locks(keyspace, 3_600_000);
+  const lock = await locks.acquire("till");
+  const next = locks.acquire("till");
+  expect(await locks.tryAcquire("till")).toBeNull();
+  const { mock } = vi.spyOn(keyspace, "command");
+  void lock.release();
+  expect(mock.calls.map(([, { type }]) => type)).toEqual(["end", "ask"]);
+  await (await next).release();
+});
+
+it("go to the next of a process that has lost them, and never releases them", async () => {
+  const { kv } = await openNode();
+  const keyspace = await openPart("locks", lockModule, { kv });
+  const send = keyspace.command.bind(keyspace);
+  vi.spyOn(keyspace, "command").mockImplementation((key, command) =>
+    command.type === "renew" ? new Promise(() => {}) : send(key, command),
+  );
+  const locks = new Locks(keyspace, 500);
+  const [first, second, last] = await Promise.all([1, 2, 3].map(() => locks.acquire("till")));
+  expect([first?.signal.aborted, second?.signal.aborted]).toEqual([true, true]);
+  await last?.release();
+});

@@ -10,6 +10,11 @@ export interface AcquireOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+interface Pause {
+  look(): void;
+  ask(): void;
+}
+
 /**
  * Who waits by which signal. It has one listener for all of them: Node.js warns of many, and each makes the
  * next one slower.
@@ -27,7 +32,8 @@ export class Waiter {
   private readonly timer: NodeJS.Timeout | undefined;
   private hasEnded = false;
   private isWoken = false;
-  private goOn: (() => void) | undefined;
+  private isFirst = false;
+  private paused: Pause | undefined;
 
   constructor(
     [id, key]: readonly [id: string, key: string],
@@ -77,25 +83,43 @@ export class Waiter {
     this.fail(new RaftKVError("CLOSED", message, { outcome: "not applied" }));
   }
 
-  /** Ends the present pause, or else the next one. */
+  /** Ends the present pause within this call, or else the next one. */
   wake(): void {
-    if (this.goOn === undefined) this.isWoken = true;
-    else this.goOn();
+    if (this.paused === undefined) this.isWoken = true;
+    else this.paused.ask();
   }
 
-  /** Resolves once woken; or settles as something else does, whose signal is aborted if it is woken before. */
-  async pause(until?: (signal: AbortSignal) => Promise<unknown>): Promise<void> {
-    try {
-      if (this.isWoken) return;
-      await new Promise((resolve, reject) => {
-        const other = until && new AbortController();
-        this.goOn = () => resolve(other?.abort("woken"));
-        if (other !== undefined) until?.(other.signal).then(resolve, reject);
-      });
-    } finally {
-      this.goOn = undefined;
-      this.isWoken = false;
-    }
+  /** It is the first of its process now. */
+  moveUp(): void {
+    this.isFirst = true;
+    this.paused?.look();
+  }
+
+  /** Asks once it is woken, or a look has resolved. Only the first of a process looks, until the signal is aborted. */
+  pause<Answer>(
+    look: (signal: AbortSignal) => Promise<void>,
+    ask: () => Promise<Answer>,
+  ): Promise<Answer> {
+    return new Promise((resolve) => {
+      let looking: AbortController | undefined;
+      const endWith = (outcome: () => Promise<Answer>) => {
+        if (this.paused !== paused) return;
+        this.paused = undefined;
+        this.isWoken = false;
+        looking?.abort("woken");
+        resolve(outcome());
+      };
+      const paused: Pause = {
+        ask: () => endWith(ask),
+        look: () => {
+          looking = new AbortController();
+          look(looking.signal).then(paused.ask, (error) => endWith(() => Promise.reject(error)));
+        },
+      };
+      this.paused = paused;
+      if (this.isWoken) paused.ask();
+      else if (this.isFirst) paused.look();
+    });
   }
 
   private end(): void {

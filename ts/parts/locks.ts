@@ -112,7 +112,7 @@ export class Locks {
   private async standInLine(key: string, waiter: Waiter): Promise<void> {
     const line = this.lines.get(key) ?? [];
     this.lines.set(key, line);
-    line.push(waiter);
+    if (line.push(waiter) === 1) waiter.moveUp();
     let leaving: Promise<void> | undefined;
     try {
       let answer = await this.ask(key, waiter.id, "last", () => waiter.isOver);
@@ -129,7 +129,7 @@ export class Locks {
     const wasFirst = line[0] === waiter;
     line.splice(line.indexOf(waiter), 1);
     if (line.length === 0) this.lines.delete(key);
-    else if (wasFirst) line[0]?.wake();
+    else if (wasFirst) line[0]?.moveUp();
     await leaving;
   }
 
@@ -142,16 +142,16 @@ export class Locks {
       if (answer) failingSince = undefined;
       return !answer;
     };
-    const turn = async (signal: AbortSignal) => {
+    const look = async (signal: AbortSignal) => {
       if (failingSince !== undefined) await beforeRetry();
+      else if (wait <= 0) return;
       await keyspace.waitFor(key, { process }, isTurn, { signal, interval: Number });
     };
+    const ask = async () =>
+      waiter.isOver ? 0 : this.ask(key, waiter.id, "next", () => waiter.isOver);
     while (!waiter.isOver) {
       try {
-        // Of all that wait here only the first looks; it is woken when others have gone.
-        if (line[0] !== waiter) await waiter.pause();
-        else if (wait > 0 || failingSince !== undefined) await waiter.pause(turn);
-        if (!waiter.isOver) return await this.ask(key, waiter.id, "next", () => waiter.isOver);
+        return await waiter.pause(look, ask);
       } catch (error) {
         failingSince ??= performance.now();
         if (!isPassing(error) || performance.now() - failingSince > this.lease) {
@@ -196,7 +196,7 @@ export class Locks {
     const until = performance.now() + this.lease;
     do {
       const ending = this.keyspace.command(key, { type: "end", id });
-      // What it asks now comes behind that.
+      // What it asks now comes behind that, and shares its way through the log.
       this.lines.get(key)?.[0]?.wake();
       try {
         await ending;
