@@ -11,6 +11,7 @@ import {
   openQueue,
 } from "../../ts/parts/index.ts";
 import { lockModule } from "../../ts/parts/lock-module.ts";
+import { openMessages } from "../../ts/parts/messages.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
@@ -148,4 +149,28 @@ it("tells a room of a visit that was left just before", async () => {
   void (await going.join("hall", "ada", {})).leave();
   await goes.close();
   expect(await staying.members("hall")).toEqual([]);
+});
+
+it("adds the jobs that were not awaited", async () => {
+  const { goes, going, staying } = await startQueue();
+  await Promise.all([going.add("first"), going.add("second"), goes.close()]);
+  expect(await staying.counts()).toMatchObject({ waiting: 2 });
+});
+
+it("makes the changes of a cache that were not awaited", async () => {
+  const { goes, going, staying } = await start((kv) => openCache("pages", { kv, lifetime: lease }));
+  const keys = ["kept", "deleted", "outdated"];
+  const sets = keys.map((key) => going.set(key, 1, { tags: [key] }));
+  await Promise.all([...sets, going.delete("deleted"), going.invalidate("outdated"), goes.close()]);
+  const found = await Promise.all(keys.map((key) => staying.get(key)));
+  expect(found).toEqual([1, undefined, undefined]);
+});
+
+it("sends the messages that were said just before", async () => {
+  const { goes, going, staying } = await start((kv) => openMessages("messages", { kv }));
+  const heard: number[] = [];
+  onTestFinished(staying.listen("news", (content) => heard.push(...content)));
+  going.send("news", Uint8Array.of(7));
+  await goes.close();
+  await eventually("the message", () => heard[0] === 7);
 });

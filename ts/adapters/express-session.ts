@@ -14,6 +14,7 @@ import { RaftKVError } from "../index.ts";
 import { checkOptions, checkSeconds, isPlain, rejecting, TIME_MS_MAX } from "../parts/given.ts";
 import { openSessions, type PartOptions, type Sessions } from "../parts/index.ts";
 import { newNotes } from "../parts/notes.ts";
+import { UnderWay } from "../parts/under-way.ts";
 
 /** What a store is opened with. */
 export interface SessionStoreOptions extends PartOptions {
@@ -66,7 +67,7 @@ export class SessionStore extends Store {
   /** What is stored, as far as the session of a request knows: as it was loaded, or saved last. */
   private readonly known = newNotes<Note>();
   /** The last replacement of each session that is under way. */
-  private readonly replacing = new Map<string, Promise<unknown>>();
+  private readonly replacing = new UnderWay();
 
   /** @internal made by `openSessionStore`; `ttl` is in milliseconds */
   constructor(sessions: Sessions, ttl: number, disableTouch: boolean) {
@@ -168,9 +169,9 @@ export class SessionStore extends Store {
   private replace(sid: string, now: Known, life: Life): Promise<void> {
     const { replacing } = this;
     const work = () => this.replaceNow(sid, now, life);
-    const own = replacing.get(sid)?.then(work, work) ?? work();
-    replacing.set(sid, own);
-    return own.finally(() => replacing.get(sid) === own && replacing.delete(sid));
+    const own = replacing.last(sid)?.then(work, work) ?? work();
+    replacing.add(sid, own);
+    return own;
   }
 
   private async replaceNow(sid: string, now: Known, life: Life): Promise<void> {

@@ -14,7 +14,8 @@ import {
 } from "./cache-module.ts";
 import { type Turn, Turns } from "./cache-turns.ts";
 import { checkOptions, checkText, checkTime, invalid, LEASE_MS_MAX } from "./given.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { beforeClose, openPart, type PartOptions } from "./part.ts";
+import { UnderWay } from "./under-way.ts";
 
 /** What a cache is opened with. */
 export interface CacheOptions extends PartOptions {
@@ -76,9 +77,9 @@ export class Cache {
   /** Queries of tags that are about to be made. */
   private readonly asked = new Map<string, Promise<Found | undefined>>();
   /** The last change of each key that is not sent yet. */
-  private readonly unsent = new Map<string, Promise<CacheCommand>>();
+  private readonly unsent = new UnderWay();
   /** By tags, what resolves once all who have asked for their versions so far have them. */
-  private readonly tagging = new Map<string, Promise<void>>();
+  private readonly tagging = new UnderWay();
 
   /** @internal made by `openCache` */
   constructor(keyspace: CacheKeyspace, lifetime: number, lease: number, most?: Amount) {
@@ -120,10 +121,10 @@ export class Cache {
 
   /** Makes all missing that has this tag, at once. @throws `INVALID_OPTION` */
   async invalidate(tag: string): Promise<void> {
+    const remove = () => this.keyspace.command(["tag", tag], { type: "remove" });
     // An earlier `set` would make the tag anew.
-    const tagging = this.tagging.get(checkText("tag", tag));
-    if (tagging !== undefined) await tagging;
-    await this.keyspace.command(["tag", tag], { type: "remove" });
+    const tagging = this.tagging.last(checkText("tag", tag));
+    await (tagging === undefined ? remove() : beforeClose(this.keyspace, tagging.then(remove)));
   }
 
   /** Makes everything missing. What is set meanwhile may stay. */
@@ -169,14 +170,12 @@ export class Cache {
 
   /** Sends the changes of a key in call order, also where one has to ask for its tags first. */
   private change(key: string, command: CacheCommand | Promise<CacheCommand>): Promise<unknown> {
-    const before = this.unsent.get(key);
+    const before = this.unsent.last(key);
     if (before === undefined && "type" in command) return this.keyspace.command(key, command);
     const ready = Promise.allSettled([before, command]).then(() => command);
-    this.unsent.set(key, ready);
-    const forget = () => this.unsent.get(key) === ready && this.unsent.delete(key);
     const sent = ready.then((known) => this.keyspace.command(key, known));
-    ready.then(forget, forget);
-    return sent;
+    this.unsent.add(key, ready);
+    return beforeClose(this.keyspace, sent);
   }
 
   /** An entry was written, which may have made its tags. */
@@ -307,10 +306,9 @@ export class Cache {
     const { tagging } = this;
     const versions = tags.map(async (name) => {
       const version = this.version(name, lifetime);
-      const all = Promise.allSettled([tagging.get(name), version]).then(() => {
-        if (tagging.get(name) === all) tagging.delete(name);
-      });
-      tagging.set(name, all);
+      // Without their outcomes: each would hold all before it.
+      const all = Promise.allSettled([tagging.last(name), version]).then(() => undefined);
+      tagging.add(name, all);
       return [name, await version] as const;
     });
     return Promise.all(versions);

@@ -8,7 +8,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../index.ts";
-import { type PartOptions, through } from "./part.ts";
+import { beforeClose, type PartOptions, through } from "./part.ts";
 
 type Message = readonly [topic: string, content: Uint8Array];
 type MessagesKeyspace = Keyspace<string, readonly Message[], null, null, null>;
@@ -75,7 +75,7 @@ export class Messages {
     this.last = [topic, content];
     this.waiting.push(this.last);
     this.waitingBytes += content.length;
-    if (!this.isSending) void this.sendAll();
+    if (!this.isSending) void beforeClose(this.keyspace, this.sendAll());
   }
 
   /** Resolves once all that was said so far is sent or lost. Not what is said later: that may never end. */

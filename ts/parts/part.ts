@@ -30,6 +30,20 @@ export function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
+/** Has a node that closes wait for a call whose command is yet to be made, as it does for commands. */
+export function beforeClose<T>(
+  keyspace: { delayClose(): () => void },
+  call: Promise<T>,
+): Promise<T> {
+  try {
+    const done = keyspace.delayClose();
+    call.then(done, done);
+  } catch {
+    // It closes already, and the call has what time is left.
+  }
+  return call;
+}
+
 /**
  * Opens the keyspace of a part, which nothing else may use. `known` are the options of the part itself.
  *

@@ -1,7 +1,7 @@
 /** Jobs that many processes work off: each is done once it was added, also when processes die. */
 import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid, isPlain, refused } from "./given.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { beforeClose, nextTurn, openPart, type PartOptions } from "./part.ts";
 import { DUPLICATE } from "./queue-changes.ts";
 import type { DeadRecord } from "./queue-dead.ts";
 import type { Job } from "./queue-held.ts";
@@ -108,14 +108,14 @@ export class Queue<Data = unknown> {
     const number = await new Promise<number>((resolve, reject) => {
       if (typeof record !== "string") {
         // If it cannot be copied, others are not to fail with it. Nor does it overtake them.
-        this.flush();
+        void this.flush();
         void this.send([{ job, resolve, reject }]);
         return;
       }
-      if (this.adding.length === 0) setImmediate(() => this.flush());
+      if (this.adding.length === 0) this.flushSoon();
       this.adding.push({ job, resolve, reject });
       this.addingBytes += bytesOf(record);
-      if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) this.flush();
+      if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) void this.flush();
     });
     return added(number, job);
   }
@@ -144,7 +144,7 @@ export class Queue<Data = unknown> {
       );
     }
     if (news.length === 0) return [];
-    this.flush();
+    void this.flush();
     const adding = this.store.add(news);
     this.wake();
     return (await adding).map((number, at) => added(number, news[at] as NewJob));
@@ -219,7 +219,7 @@ export class Queue<Data = unknown> {
 
   /** Removes a job, dead or not, on which nobody works. Whether there was one; its id is free then. */
   async remove(id: string): Promise<boolean> {
-    this.flush();
+    void this.flush();
     return this.store.remove(checkText("id", id));
   }
 
@@ -231,13 +231,18 @@ export class Queue<Data = unknown> {
     return this.store.skipMissing();
   }
 
+  private flushSoon(): void {
+    const sent = nextTurn().then(() => this.flush());
+    void beforeClose(this.store.keyspace, sent);
+  }
+
   /** Sends the jobs that came within this turn. */
-  private flush(): void {
+  private async flush(): Promise<void> {
     const { adding } = this;
     if (adding.length === 0) return;
     this.adding = [];
     this.addingBytes = 0;
-    void this.send(adding);
+    await this.send(adding);
   }
 
   private async send(adding: readonly Adding[]): Promise<void> {
