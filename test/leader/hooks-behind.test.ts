@@ -4,8 +4,9 @@ import { objectsDecoded } from "../../ts/codec/decoder.ts";
 import type { LeaderHook, ValuePerKey } from "../../ts/index.ts";
 import { HookMark } from "../../ts/leader/hook-mark.ts";
 import { UntoldPage } from "../../ts/leader/untold.ts";
-import { EFFECTS_READ_MAX, EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
+import { EFFECTS_READ_MAX, EFFECTS_SLICE_MS, EFFECTS_WAITING_MAX } from "../../ts/limits.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { coreOf } from "../node/support/checksums.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
@@ -204,4 +205,26 @@ it("makes no values for calls that wait behind one that fails", async () => {
   await keyspace.command(1, null);
   await eventually("the other key", () => told.includes(1));
   expect(made).toBeLessThanOrEqual(told.length);
+});
+
+it("lets the event loop turn while the engine is slow to give calls that have to wait", async () => {
+  const onCommandCommitted = () => {
+    throw new Error("down");
+  };
+  const { node, keyspace } = await open(onCommandCommitted);
+  await times(40, () => keyspace.command(0, new Uint8Array(300_000)));
+  const { engine } = coreOf(node);
+  const untold = engine.untold.bind(engine);
+  const pages = new CallCount();
+  using _ = vi.spyOn(engine, "untold").mockImplementation((group, upTo, from, bytes, ...rest) => {
+    if (bytes > 1) {
+      pages.add();
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2 * EFFECTS_SLICE_MS);
+    }
+    return untold(group, upTo, from, bytes, ...rest);
+  });
+  // For another hook all are read anew.
+  await node.kv.bindKeyspace("counts", counts, { untilDone: true, onCommandCommitted });
+  await eventually("all pages", () => pages.all >= 40);
+  expect(pages.mostInTurn).toBeLessThanOrEqual(2);
 });

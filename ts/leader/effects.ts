@@ -46,6 +46,12 @@ interface Effect {
   next: Effect | null;
 }
 
+/** Milliseconds that it took to read further calls, and those again whose turn has come: neither holds up the other. */
+interface Spent {
+  ahead: number;
+  again: number;
+}
+
 /** Is a call worth the heap's room behind this one, the last on its key? */
 function getsOn(last: Effect | undefined): boolean {
   return last === undefined || (last.call !== null && last.failures === 0);
@@ -81,8 +87,8 @@ export class Effects {
   private hashes: number | undefined;
   /** Is `advance` about to be called? */
   private isAwake = false;
-  /** Milliseconds that reading took since the event loop was last given a turn. */
-  private spent = 0;
+  /** Since the event loop was last given a turn. */
+  private readonly spent: Spent = { ahead: 0, again: 0 };
   /** How many may be called until then. Never fewer than come: they would fall behind. */
   private allowed = EFFECTS_CAUGHT_UP_MAX;
   private turn: NodeJS.Immediate | undefined;
@@ -180,9 +186,10 @@ export class Effects {
   /** Goes on with what has had to wait for the event loop's turn. */
   private awaitTurn(): void {
     this.turn ??= setImmediate(() => {
-      const [lackedTime, left] = [this.spent >= EFFECTS_SLICE_MS, this.allowed];
+      const { spent, allowed: left } = this;
+      const lackedTime = Math.max(spent.ahead, spent.again) >= EFFECTS_SLICE_MS;
       this.turn = undefined;
-      this.spent = 0;
+      [spent.ahead, spent.again] = [0, 0];
       this.allowed = Math.max(lackedTime ? left : 0, EFFECTS_CAUGHT_UP_MAX);
       if (!lackedTime && left > 0) return;
       this.awaitTurn();
@@ -192,7 +199,9 @@ export class Effects {
 
   private get mayRead(): boolean {
     const hasRoom = this.held + this.failing < EFFECTS_READ_MAX;
-    return hasRoom && this.heldBytes < EFFECTS_READ_BYTES_MAX && this.spent < EFFECTS_SLICE_MS;
+    return (
+      hasRoom && this.heldBytes < EFFECTS_READ_BYTES_MAX && this.spent.ahead < EFFECTS_SLICE_MS
+    );
   }
 
   /** Has the engine give some from a position on; `null`: all begins anew. */
@@ -213,19 +222,18 @@ export class Effects {
     return page;
   }
 
-  /** Large values take long: all of them are made twice for each call. */
-  private decode(page: UntoldPage, isWanted?: (key: Key) => boolean): Untold[] {
-    const begun = performance.now();
-    const calls = [...page.calls(isWanted)];
-    this.spent += performance.now() - begun;
+  /** Large values take long: the engine copies all of them twice for each call, and they are made as often. */
+  private spend(on: keyof Spent, begun: number): void {
+    this.spent[on] += performance.now() - begun;
     this.awaitTurn();
-    return calls;
   }
 
   private read(): boolean {
+    const begun = performance.now();
     const page = this.ask(this.all.length, READ_BYTES);
     if (page === null) return false;
-    const calls = this.decode(page, (key) => getsOn(this.byKey.get(keyIdentity(key))));
+    const calls = [...page.calls((key) => getsOn(this.byKey.get(keyIdentity(key))))];
+    this.spend("ahead", begun);
     const bytes = Math.ceil(page.length / calls.length);
     this.unread -= calls.length;
     this.open += calls.length;
@@ -248,9 +256,11 @@ export class Effects {
   private prepare(effect: Effect | undefined): boolean {
     if (effect === undefined || effect.call !== null) return effect !== undefined;
     const isFull = this.running > 0 && this.heldBytes > 2 * EFFECTS_READ_BYTES_MAX;
-    if (isFull || this.spent >= EFFECTS_SLICE_MS) return false;
+    if (isFull || this.spent.again >= EFFECTS_SLICE_MS) return false;
+    const begun = performance.now();
     const page = this.ask(effect.place - this.noted, 1);
-    const [call] = page === null ? [] : this.decode(page);
+    const [call] = page?.calls() ?? [];
+    this.spend("again", begun);
     if (call !== undefined) this.hold(effect, call);
     return call !== undefined;
   }
@@ -324,9 +334,9 @@ export class Effects {
     // Of the last entry there may be more.
     if (this.done === 0 || (next === undefined && this.unread > 0)) return;
     const upTo = next === undefined ? (all.at(-1) as Effect).index : next.index - 1;
+    if ((all[0] as Effect).index > upTo) return;
     let count = this.done;
-    while (count > 0 && (all[count - 1] as Effect).index > upTo) count--;
-    if (count === 0) return;
+    while ((all[count - 1] as Effect).index > upTo) count--;
     all.splice(0, count);
     this.noted += count;
     this.done -= count;
