@@ -14,6 +14,7 @@ export type {
 export type { GivenModule, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
 export type * from "./backup/types.ts";
 export type { Key, KeyRefusal } from "./codec/key.ts";
+export { copyValue } from "./codec/value.ts";
 export type {
   RaftKVEventEmitter,
   RaftKVEvents,

@@ -2,10 +2,12 @@
 import { expect, it, vi } from "vitest";
 import { Cache } from "../../ts/parts/cache.ts";
 import { cacheModule } from "../../ts/parts/cache-module.ts";
+import { Turns } from "../../ts/parts/cache-turns.ts";
 import { type CacheOptions, openCache } from "../../ts/parts/index.ts";
 import { openPart } from "../../ts/parts/part.ts";
 import { createTestCluster, type TestCluster } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { sleep } from "../node/support/waiting.ts";
 
 const LIFETIME = 3_600_000;
 
@@ -269,10 +271,51 @@ it("answers all who wait where each result is out of date before it can be kept"
   let computed = 0;
   const compute = async () => {
     await cache.invalidate("lamps");
-    return { number: ++computed };
+    return { number: ++computed, bytes: Buffer.from("lamp") };
   };
   const asking = Array.from({ length: 50 }, () => cache.wrap("lamp", compute, { tags: ["lamps"] }));
   const answers = await Promise.all(asking);
-  expect(answers.map(({ number }) => number).sort()).toEqual([1, ...new Array(49).fill(2)]);
+  expect(answers.map(({ number }) => number)).toEqual(new Array(50).fill(1));
   expect(new Set(answers).size).toBe(50);
+  expect(answers.filter(({ bytes }) => bytes.buffer.byteLength === 4)).toHaveLength(49);
+});
+
+it("gives what has lost its lease to those who asked before it was begun, and to no others", async () => {
+  const { cluster, caches } = await start(1, { lease: 1_500 });
+  await using _ = cluster;
+  const [cache] = caches;
+  const [first, second] = [held<string>(), held<string>()];
+  const asking = [first, second, second].map(({ compute }) => cache.wrap("lamp", compute));
+  await first.begun;
+  await cache.delete("lamp");
+  asking.push(cache.wrap("lamp", second.compute));
+  await second.begun;
+  first.end("old");
+  await asking[0];
+  await cache.delete("lamp");
+  second.end("new");
+  expect(await Promise.all(asking)).toEqual(["old", "new", "old", "new"]);
+});
+
+it("computes for itself, and keeps nothing, where one lease of others follows the next", async () => {
+  const { cluster, caches } = await start(1);
+  await using _ = cluster;
+  const [cache] = caches;
+  const other = await openPart("cache", cacheModule, { kv: cluster.nodes[0]!.kv });
+  const lease = (id: number) =>
+    other.command("lamp", { type: "lease", id: `${id}`, stale: null, lifetime: LIFETIME });
+  await lease(0);
+  let answer: string | undefined;
+  void cache.wrap("lamp", () => "own").then((value) => (answer = value));
+  for (let id = 1; id < 200 && answer === undefined; id++) {
+    await Promise.all([other.command("lamp", { type: "remove" }), lease(id), sleep(20)]);
+  }
+  expect([answer, await cache.get("lamp")]).toEqual(["own", undefined]);
+});
+
+it("has no more than 100,000 calls wait for one entry", () => {
+  const turns = new Turns();
+  turns.take("lamp");
+  for (let call = 0; call < 100_000; call++) void turns.wait("lamp", call);
+  expect(() => turns.wait("lamp", 0)).toThrow(expect.objectContaining({ code: "OVERLOADED" }));
 });

@@ -185,7 +185,7 @@ export function decodeMessage(bytes: Uint8Array): unknown {
   return readValue(reader);
 }
 
-/** A copy that shares nothing with the value; a primitive is its own copy. */
+/** A value as it would come back from the store: a copy that shares nothing with it. @throws `DATA_CLONE` */
 export function copyValue<T>(value: T): T {
   if (isPrimitive(value)) return value;
   return (copyPlain(value as object) ?? decodeValue(writtenValue(value).bytes)) as T;

@@ -3,7 +3,7 @@
  * the others wait for it.
  */
 import { randomUUID } from "node:crypto";
-import { RaftKVError } from "../index.ts";
+import { copyValue, RaftKVError } from "../index.ts";
 import { type Amount, CacheBound } from "./cache-bound.ts";
 import {
   type CacheCommand,
@@ -12,7 +12,7 @@ import {
   type Entry,
   type Found,
 } from "./cache-module.ts";
-import { type Turn, Turns } from "./cache-turns.ts";
+import { type Computed, type Turn, Turns } from "./cache-turns.ts";
 import { checkOptions, checkText, checkTime, invalid, LEASE_MS_MAX } from "./given.ts";
 import { beforeClose, openPart, type PartOptions } from "./part.ts";
 import { UnderWay } from "./under-way.ts";
@@ -60,6 +60,8 @@ const LEASE_MS = 10_000;
 const RENEWALS = 3;
 /** and for at most so many lengths: what never ends does not hold others up for ever. */
 const LEASES_MAX = 10;
+/** After so many leases of other processes that have left it nothing, a call waits for no further one. */
+const REFUSALS_MAX = 2;
 /** Tags live longer than what remembers them, by this or half of it: so few entries have to renew one. */
 const TAG_MS = 86_400_000;
 /** How often to look whether another process's lease has run out. */
@@ -136,7 +138,7 @@ export class Cache {
    * What a key has. If that is missing, one caller in the whole cluster computes it, and the others get what
    * it found. If its process dies, or `compute` throws, another one does it: an error is that caller's alone.
    *
-   * @throws `INVALID_OPTION`, `INVALID_ARGUMENT` beyond `maxBytes`, and what `compute` throws
+   * @throws `INVALID_OPTION`, `INVALID_ARGUMENT` beyond `maxBytes`, `OVERLOADED`, and what `compute` throws
    */
   async wrap<Value>(
     key: string,
@@ -146,20 +148,23 @@ export class Cache {
     checkText("key", key);
     if (typeof compute !== "function") throw invalid("What computes", compute, "a function");
     const settings = this.judge(options);
+    const calledAt = this.turns.moment();
     let turn: Turn | undefined;
+    let computed: Computed | undefined;
     try {
-      for (let hasWaited = false; ; hasWaited = true) {
+      for (let refusals = 0; ; ) {
         const { entry, stale } = await this.look(key);
         if (entry !== undefined) return entry.value as Value;
+        if (computed !== undefined) return copyValue(computed.value) as Value;
         turn ??= this.turns.take(key);
         if (turn === undefined) {
           // What another call comes to may be out of date already: another look tells.
-          const outcome = await this.turns.wait(key, hasWaited);
-          if (outcome !== undefined && "value" in outcome) return outcome.value as Value;
-          turn = outcome;
+          const outcome = await this.turns.wait(key, calledAt);
+          if (outcome !== undefined && "value" in outcome) computed = outcome;
+          else turn = outcome;
           continue;
         }
-        const lease = await this.take(key, stale);
+        const lease = await this.take(key, stale, refusals++ === REFUSALS_MAX);
         if (lease !== null) return await this.compute(key, lease, compute, settings, turn);
         await this.wait(key);
       }
@@ -222,8 +227,8 @@ export class Cache {
     return found;
   }
 
-  /** `null`: another process has the lease, or the entry is there by now. */
-  private async take(key: string, stale: string | null): Promise<Lease | null> {
+  /** `null`: another process has the lease, or the entry is there by now. Who `insists` gets one then that keeps nothing. */
+  private async take(key: string, stale: string | null, insists: boolean): Promise<Lease | null> {
     const { keyspace, lease: lifetime } = this;
     const id = randomUUID();
     // No caller waits for this: a lease that cannot be given back ends by itself.
@@ -231,7 +236,7 @@ export class Cache {
     const done: () => void = keyspace.delayClose({ stop: release });
     let isOwn: boolean | string = false;
     try {
-      isOwn = await keyspace.command(key, { type: "lease", id, stale, lifetime });
+      isOwn = (await keyspace.command(key, { type: "lease", id, stale, lifetime })) || insists;
       return isOwn ? { id, release, done } : null;
     } finally {
       if (!isOwn) done();
@@ -249,6 +254,7 @@ export class Cache {
     try {
       // Before: a tag that is made missing meanwhile may be about what is read now.
       const versions = await this.versions(tags, lifetime);
+      const begunAt = this.turns.moment();
       const value = await compute();
       const entry = entryOf(id, value, versions);
       const size = this.bound?.sizeOf(key, value);
@@ -256,7 +262,8 @@ export class Cache {
         .command(key, { type: "fill", entry, lifetime, size })
         .catch(unlessPassing);
       done();
-      turn.end({ value });
+      this.turns.share(key, begunAt, value);
+      turn.end();
       await this.wrote(tags, size);
       return value;
     } catch (error) {
@@ -295,9 +302,14 @@ export class Cache {
     return () => clearInterval(timer);
   }
 
-  /** Waits while another process has the lease. */
+  /** Waits until the lease is over that another process has now. */
   private async wait(key: string): Promise<void> {
-    const isOver = (found?: Found) => found?.kept.type !== "lease";
+    let id: string | undefined;
+    const isOver = (found?: Found) => {
+      if (found?.kept.type !== "lease") return true;
+      id ??= found.kept.id;
+      return found.kept.id !== id;
+    };
     await this.keyspace.waitFor(key, null, isOver, { interval: LOOK_MS });
   }
 
