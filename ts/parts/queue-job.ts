@@ -133,6 +133,11 @@ export function bytesOf(record: JobRecord): number {
   return typeof record === "string" ? Buffer.byteLength(record) : record.bytes;
 }
 
+/** The same for the records of jobs together. */
+export function bytesOfAll(jobs: readonly NewJob[]): number {
+  return jobs.reduce((sum: number, job) => sum + bytesOf(partsOf(job)[0]), 0);
+}
+
 /** What a record says. */
 export function readRecord(record: JobRecord): { data?: unknown; settings: Settings } {
   if (typeof record !== "string") return record;

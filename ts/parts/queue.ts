@@ -8,6 +8,7 @@ import type { Job } from "./queue-held.ts";
 import {
   type Backoff,
   bytesOf,
+  bytesOfAll,
   type JobOptions,
   type NewJob,
   newJob,
@@ -136,7 +137,7 @@ export class Queue<Data = unknown> {
         throw refused(`${what}: ${error.message}`);
       }
     });
-    const bytes = news.reduce((sum: number, job) => sum + bytesOf(partsOf(job)[0]), 0);
+    const bytes = bytesOfAll(news);
     if (news.length > MANY_JOBS_MAX || bytes > MANY_BYTES_MAX) {
       const most = `${MANY_JOBS_MAX} jobs of ${MANY_BYTES_MAX} bytes`;
       throw refused(
