@@ -303,6 +303,9 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     const fields = checkPolicy(policy);
     checkRaftOptions(raftOptions);
+    const bound = this.lifecycle.keyspaces().get(name).module;
+    if (bound !== undefined && bound.kind !== (module as ValuePerKey).kind)
+      await service.learnOfRemoval(name);
     return { service, fields };
   }
 

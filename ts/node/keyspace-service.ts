@@ -143,12 +143,7 @@ export class KeyspaceService {
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
   ): Promise<void> {
-    const known = this.entry(name);
-    if (known !== undefined) {
-      // Another node may have removed it. Where the directory does not answer its shards may serve all the same.
-      const latest = await this.ports.keyspace(name).catch(() => known);
-      if (latest?.number !== this.entry(name)?.number) await this.catchUp();
-    }
+    await this.learnOfRemoval(name);
     if (this.entry(name) === undefined) {
       try {
         return await this.register(name, policy, options);
@@ -157,6 +152,14 @@ export class KeyspaceService {
       }
     }
     await this.served(name);
+  }
+
+  /** Another node may have removed a keyspace. Where the directory does not answer its shards may serve all the same. */
+  async learnOfRemoval(name: string): Promise<void> {
+    const known = this.entry(name);
+    if (known === undefined) return;
+    const latest = await this.ports.keyspace(name).catch(() => known);
+    if (latest?.number !== this.entry(name)?.number) await this.catchUp();
   }
 
   /** A node that gets its replica of the directory anew is answered before its own state has the keyspace. */

@@ -46,20 +46,26 @@ it("a command on all keys meets those of a keyspace whose first shard is not kno
   expect(await counters.query("key", "get", PATIENT)).toBe(2);
 });
 
-it("opening registers a keyspace that another node has removed", async () => {
-  await using cluster = await createTestCluster({
-    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
-  });
-  const { leader, behind, cutOff } = await rolesIn(cluster);
-  await leader.kv.command("kv", "key", "add");
-  cutOff();
-  await leader.kv.deregisterKeyspace("kv");
+it.each([
+  ["the same", counterModule],
+  ["another", { ...counterModule, kind: "tallies" }],
+])(
+  "opening registers a keyspace that another node has removed, for %s kind",
+  async (_which, module) => {
+    await using cluster = await createTestCluster({
+      start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
+    });
+    const { leader, behind, cutOff } = await rolesIn(cluster);
+    await leader.kv.command("kv", "key", "add");
+    cutOff();
+    await leader.kv.deregisterKeyspace("kv");
 
-  const opened = behind.kv.openKeyspace("kv", counterModule, null, POLICY);
-  cluster.heal();
-  const counters = await opened;
-  expect(await counters.command("key", "add", PATIENT)).toBe(1);
-});
+    const opened = behind.kv.openKeyspace("kv", module, null, POLICY);
+    cluster.heal();
+    const counters = await opened;
+    expect(await counters.command("key", "add", PATIENT)).toBe(1);
+  },
+);
 
 it("opening a keyspace that is there writes nothing to the directory", async () => {
   await using cluster = await createTestCluster({
