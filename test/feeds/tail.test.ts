@@ -236,6 +236,18 @@ it("shares the reads of watches that go on from many old tokens, and holds up no
   expect(shard.reads).toBeLessThan(old.length);
 });
 
+it("reads what is old a few times, however far from one another those are who need it", async () => {
+  const shard = new Shard();
+  for (let entry = 0; entry < 1_000; entry++) shard.apply(entry % 7);
+  shard.apply(99);
+  const ports = shard.node();
+  const old = Array.from({ length: 100 }, (_, at) =>
+    collect(watch(ports, { keys: [99], from: tokenAt(990 - 10 * at) })),
+  );
+  while (old.some(({ values }) => values.length === 0)) await vi.advanceTimersByTimeAsync(50);
+  expect(shard.reads).toBeLessThan(100 * (FEED_LATE_READS_MAX + 2));
+});
+
 it("tells only those that changes are gone who have missed them", async () => {
   const shard = new Shard();
   const ports = shard.node();

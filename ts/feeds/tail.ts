@@ -123,7 +123,7 @@ export class Tail {
   private readonly cursors = new Map<Follower, Cursor>();
   /** Those who want all keys. */
   private readonly ofAll = new Set<Follower>();
-  /** Those who wait for something older than the recent spans, in the order in which they came. */
+  /** Those who wait for something older than the recent spans. */
   private readonly late = new Map<Follower, Cursor>();
   /** The entries behind which is being read for them. */
   private readonly lateReads = new Set<number>();
@@ -339,7 +339,8 @@ export class Tail {
     // Others get their turn, and a member that is behind the front gets time.
     await pause(LOOK_AGAIN_MS);
     this.lateReads.delete(from.after);
-    for (const cursor of this.late.values()) {
+    // Those that are furthest behind reach the others so, and share their reads from then on.
+    for (const cursor of [...this.late.values()].sort((a, b) => a.after - b.after)) {
       if (this.lateReads.size >= FEED_LATE_READS_MAX) break;
       this.catchUp(cursor);
     }
