@@ -5,7 +5,7 @@ import { type CacheKeyspace, cacheModule } from "../../ts/parts/cache-module.ts"
 import { type CacheOptions, openCache, openPart } from "../../ts/parts/index.ts";
 import { createTestCluster, type TestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
-import { sleep } from "../node/support/waiting.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 
 const lifetime = 3_600_000;
 const ALL = Number.POSITIVE_INFINITY;
@@ -230,4 +230,17 @@ it.each(["wrap", "set"])("counts the tags of a %s that fails", async (how) => {
   }
   const [shard] = await (await keyspaceOf(cluster)).shards();
   expect(shard?.keys).toBeLessThan(15);
+});
+
+it("has one process at a time visit many keys, and another in place of one that died", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const keyspace = await keyspaceOf(cluster);
+  await fill(await open(cluster.nodes[0]!, {}), keysOf("old", 3_000), 500);
+  await keyspace.command(["tag", ""], { type: "lease", id: "dead", stale: null, lifetime: 300 });
+  const visits = vi.spyOn(keyspace, "commandOnAllKeys");
+  const most = { entries: 2_000, bytes: ALL };
+  const caches = [1, 2, 3].map(() => new Cache(keyspace, lifetime, lifetime, most));
+  await Promise.all(caches.map((cache) => cache.set("new", 1)));
+  await eventually("room", async () => (await keyspace.shards())[0]!.keys <= most.entries);
+  expect(visits).toHaveBeenCalledTimes(1);
 });

@@ -11,8 +11,10 @@
  * - a look that fails, or removes nothing, holds nobody up for longer than it took;
  * - reads write nothing unless the cache is filling, and then once for each quarter of it that was written anew.
  */
+import { randomUUID } from "node:crypto";
 import { serialize } from "node:v8";
 import { RaftKVError } from "../index.ts";
+import { holdLease, leaseOver } from "./cache-leases.ts";
 import type { CacheKey, CacheKeyspace, Used } from "./cache-module.ts";
 import { walk } from "./walk.ts";
 
@@ -47,6 +49,12 @@ const SAMPLE_KEYS = 256;
 const AGED_SAMPLE_KEYS = 32;
 /** Beyond so many reads that are being noted, further ones do not count. */
 const NOTING_MAX = 1_000;
+/** Where there are more entries, room is made under a lease: by the name that no tag has, for so many milliseconds. */
+const ALONE_ENTRIES = 1_000;
+const TIDYING: CacheKey = ["tag", ""];
+const TIDYING_MS = 2_000;
+/** What others have done under so many leases in a row stands for a try of its own. */
+const REFUSALS_MAX = 3;
 
 /** See the head of this file. */
 export class CacheBound {
@@ -120,12 +128,32 @@ export class CacheBound {
         const tidied = () => {
           this.tidying = undefined;
         };
-        this.tidying = this.tidy(there).then(tidied, tidied);
+        this.tidying = this.tidyAlone(there).then(tidied, tidied);
         before = share;
       }
       if (share < FULL_SHARE) return Math.min(FULL_SHARE - share, WAIT_SHARE);
       this.room = 0;
       await Promise.race([this.tidying, new Promise((done) => setTimeout(done, LOOK_AGAIN_MS))]);
+    }
+  }
+
+  /** Processes that visit all keys at the same time hold one another up, and remove the same ones. */
+  private async tidyAlone(there: Amount, refusals = 0): Promise<void> {
+    if (there.entries <= ALONE_ENTRIES || this.shareOf(there) <= 1) return this.tidy(there);
+    if (refusals === REFUSALS_MAX) return;
+    const { keyspace } = this;
+    const id = randomUUID();
+    const lease = { type: "lease", id, stale: null, lifetime: TIDYING_MS } as const;
+    if (!(await keyspace.command(TIDYING, lease))) {
+      await leaseOver(keyspace, TIDYING);
+      return this.tidyAlone(await this.measure(), refusals + 1);
+    }
+    const stop = holdLease(keyspace, TIDYING, lease);
+    try {
+      await this.tidy(await this.measure());
+    } finally {
+      stop();
+      await keyspace.command(TIDYING, { type: "release", id });
     }
   }
 

@@ -5,6 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { copyValue, RaftKVError } from "../index.ts";
 import { type Amount, CacheBound } from "./cache-bound.ts";
+import { holdLease, leaseOver } from "./cache-leases.ts";
 import {
   type CacheCommand,
   type CacheKeyspace,
@@ -13,7 +14,7 @@ import {
   type Found,
 } from "./cache-module.ts";
 import { type Computed, type Turn, Turns } from "./cache-turns.ts";
-import { checkOptions, checkText, checkTime, invalid, LEASE_MS_MAX } from "./given.ts";
+import { checkOptions, checkText, checkTime, invalid } from "./given.ts";
 import { beforeClose, openPart, type PartOptions } from "./part.ts";
 import { UnderWay } from "./under-way.ts";
 
@@ -56,16 +57,10 @@ interface Lease {
 }
 
 const LEASE_MS = 10_000;
-/** A lease is renewed so many times within its length, */
-const RENEWALS = 3;
-/** and for at most so many lengths: what never ends does not hold others up for ever. */
-const LEASES_MAX = 10;
 /** After so many leases of other processes that have left it nothing, a call waits for no further one. */
 const REFUSALS_MAX = 2;
 /** Tags live longer than what remembers them, by this or half of it: so few entries have to renew one. */
 const TAG_MS = 86_400_000;
-/** How often to look whether another process's lease has run out. */
-const LOOK_MS = 200;
 /** What is wrong with a value that no cache can keep. */
 const UNFIT: ReadonlySet<string> = new Set(["DATA_CLONE", "INVALID_ARGUMENT"]);
 
@@ -166,7 +161,7 @@ export class Cache {
         }
         const lease = await this.take(key, stale, refusals++ === REFUSALS_MAX);
         if (lease !== null) return await this.compute(key, lease, compute, settings, turn);
-        await this.wait(key);
+        await leaseOver(this.keyspace, key);
       }
     } finally {
       turn?.end();
@@ -250,7 +245,7 @@ export class Cache {
     { lifetime, tags }: EntrySettings,
     turn: Turn,
   ): Promise<Value> {
-    const stop = this.hold(key, id, turn.pass);
+    const stop = holdLease(this.keyspace, key, { id, lifetime: this.lease }, turn.pass);
     try {
       // Before: a tag that is made missing meanwhile may be about what is read now.
       const versions = await this.versions(tags, lifetime);
@@ -274,43 +269,6 @@ export class Cache {
     } finally {
       stop();
     }
-  }
-
-  /** Renews a lease until it is stopped, or another process may have the next one. */
-  private hold(key: string, id: string, lost: () => void): () => void {
-    let renewals = RENEWALS * LEASES_MAX;
-    const end = () => {
-      clearInterval(timer);
-      lost();
-    };
-    const timer = setInterval(
-      () => {
-        if (renewals-- === 0) {
-          end();
-          return;
-        }
-        const renewing = this.keyspace.command(key, { type: "renew", id, lifetime: this.lease });
-        renewing.then(
-          (isOwn) => isOwn || end(),
-          () => undefined,
-        );
-      },
-      Math.min(this.lease / RENEWALS, LEASE_MS_MAX),
-    );
-    // A computation that nothing else keeps going is no reason for a process to stay.
-    timer.unref();
-    return () => clearInterval(timer);
-  }
-
-  /** Waits until the lease is over that another process has now. */
-  private async wait(key: string): Promise<void> {
-    let id: string | undefined;
-    const isOver = (found?: Found) => {
-      if (found?.kept.type !== "lease") return true;
-      id ??= found.kept.id;
-      return found.kept.id !== id;
-    };
-    await this.keyspace.waitFor(key, null, isOver, { interval: LOOK_MS });
   }
 
   /** The versions of tags, which are there for as long as an entry is to live. */
