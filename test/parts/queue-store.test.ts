@@ -2,7 +2,12 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
 import { type JobOptions, newJob } from "../../ts/parts/queue-job.ts";
-import { type QueueCommand, type QueueQuery, queueModule } from "../../ts/parts/queue-module.ts";
+import {
+  type QueueCommand,
+  type QueueQuery,
+  queueModule,
+  type WorkAnswer,
+} from "../../ts/parts/queue-module.ts";
 import { type QueueKeyspace, QueueStore } from "../../ts/parts/queue-store.ts";
 import { sleep } from "../node/support/waiting.ts";
 import { START } from "./kept-queue.ts";
@@ -184,4 +189,43 @@ it.each([
   expect(numbers.length + failures.length).toBeGreaterThan(950);
   expect([...numbers]).toEqual(Array.from(numbers, (_, call) => 126 + call));
   expect([...new Set(failures)]).toEqual(codes);
+});
+
+it("moves several pages of large jobs at a time, out and back, and keeps their order", async () => {
+  const keys = new Keys();
+  const store = keys.open();
+  await store.add(large(70));
+  await expectNeededAlone(keys);
+  expect(keys.pages[0].length).toBeGreaterThan(3);
+  const given: number[] = [];
+  const brought: number[] = [];
+  for (let done: [number, number][] = []; given.length < 120; ) {
+    const ends = { done, failed: [], back: [] };
+    const answer = await store.command<WorkAnswer>({ type: "work", ends, want: 10, lease: HOURS });
+    const { page, more = [], jobs, token } = answer;
+    done = jobs.map(([job]) => [job, token]);
+    given.push(...jobs.map(([job]) => job));
+    if (page === null) continue;
+    const before = keys.pages[0].length;
+    await store.bring(page, ...more);
+    brought.push(before - keys.pages[0].length);
+  }
+  expect(given).toEqual(Array.from(given, (_, at) => at + 1));
+  expect(brought[0]).toBeGreaterThan(3);
+  expect(keys.pages).toEqual([[], []]);
+});
+
+it("leaves the pages to a process that was faster", async () => {
+  const keys = new Keys();
+  const { way, open } = gate("release");
+  const calls = vi.fn(way);
+  const slow = keys.open(calls);
+  await slow.add(large(20));
+  await keys.open().makeRoom();
+  open();
+  await expectNeededAlone(keys);
+  calls.mockClear();
+  await slow.add(large(50));
+  await setImmediate();
+  expect(calls.mock.calls).toEqual([["add"]]);
 });

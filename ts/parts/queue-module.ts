@@ -25,7 +25,7 @@ import {
   isLarge,
   type NewPage,
   needsPage,
-  nextPage,
+  nextPages,
   type Page,
   type PageTask,
   pageNames,
@@ -171,7 +171,7 @@ export const queueModule: ValuePerKey<
     const state = value as QueueState;
     if (query === "wait") return [waitOf(state, now), 1];
     if (query === "counts") return [countsOf(state, now), 1];
-    if (query === "next page") return [nextPage(state), 1];
+    if (query === "next page") return [nextPages(state), 1];
     if (query === "pages") return [pageNames(state), 1];
     return [deadOf(state, query.dead), 1];
   },

@@ -31,10 +31,17 @@ export interface NewPage {
   readonly jobs: Page;
 }
 
+/** The first of the pages that could be written together. Earlier releases know of no others. */
+export interface NewPages extends NewPage {
+  readonly more?: readonly NewPage[];
+}
+
 /** What a process is to do about the first page. */
 export interface PageTask {
   /** It is to bring this one back. */
   readonly page: string | null;
+  /** And these behind it. */
+  readonly more?: readonly string[];
   /** There is no room for that: it is to write other jobs into pages, or there are none and it is to warn. */
   readonly noRoom?: "relieve" | "warn";
 }
@@ -47,6 +54,8 @@ const LARGE_BYTES = 6 * 1024 * 1024;
 const KEPT_BYTES = 3 * 1024 * 1024;
 const PAGE_BYTES = 512 * 1024;
 const PAGE_BYTES_MIN = 64 * 1024;
+/** Further pages move with the first while they have fewer jobs than this, or few large ones would wait for each commit. */
+const TOGETHER_JOBS = 2_500;
 /** A page that a queue has not heard of by then it never takes: earlier releases remove such pages by age. */
 const RELEASE_MS_MAX = 600_000;
 /** When so many numbers are left before the pages, the first one is to be brought back. */
@@ -65,12 +74,25 @@ export function isCrowded({ bytes }: QueueState): boolean {
 }
 
 /** The jobs of which a queue can be relieved next; `null`: it has none that are worth it. */
-export function nextPage(state: QueueState): NewPage | null {
+export function nextPages(state: QueueState): NewPages | null {
   const { head, stop, stopEnd, removals } = state;
-  const kept = Math.min(KEPT_BYTES, PAGE_BYTES + Math.max(0, LARGE_BYTES - activeBytes(state)));
-  const from = stop > 0 ? stopEnd : stretch(state, head, kept).to;
-  const { to, bytes, jobs } = stretch(state, from, PAGE_BYTES);
-  return bytes < PAGE_BYTES_MIN ? null : { from, to, removals, jobs };
+  const start = stop > 0 ? stopEnd : stretch(state, head, keptBytes(state)).to;
+  const pages: NewPage[] = [];
+  let left = Math.min(KEPT_BYTES, state.bytes - LARGE_BYTES);
+  let from = start;
+  do {
+    const { to, bytes, jobs } = stretch(state, from, PAGE_BYTES);
+    if (bytes < PAGE_BYTES_MIN) break;
+    pages.push({ from, to, removals, jobs });
+    left -= bytes;
+    from = to;
+  } while (left > 0 && from - start < TOGETHER_JOBS);
+  const [first, ...more] = pages;
+  return first === undefined ? null : { ...first, more };
+}
+
+function keptBytes(state: QueueState): number {
+  return Math.min(KEPT_BYTES, PAGE_BYTES + Math.max(0, LARGE_BYTES - activeBytes(state)));
 }
 
 /** The jobs from a number on that take so many bytes. */
@@ -122,13 +144,26 @@ export function pageTask(state: QueueState, now: number): PageTask {
   if (!needsPage(state, now)) return { page: null };
   if (isCrowded(state)) {
     state.crowdedUntil = now + BRINGS_MS;
-    if (nextPage(state) !== null) return { page: null, noRoom: "relieve" };
+    if (nextPages(state) !== null) return { page: null, noRoom: "relieve" };
     // Jobs that are worked on may yet make room.
     const isHalted = state.bytes - activeBytes(state) > CROWDED_BYTES;
     return isHalted ? { page: null, noRoom: "warn" } : { page: null };
   }
   state.bringingUntil = now + BRINGS_MS;
-  return { page: nameOf(state, state.pageFrom) };
+  return { page: nameOf(state, state.pageFrom), more: morePages(state) };
+}
+
+/** Those behind the first page for which there is room, and use soon. */
+function morePages(state: QueueState): string[] {
+  const { head, stop, bytes, pageFrom, pageNext } = state;
+  const room = Math.min(keptBytes(state), (head === stop ? BYTES_MAX : LARGE_BYTES) - bytes);
+  const end = Math.min(pageNext, pageFrom + Math.floor(room / PAGE_BYTES));
+  const names: string[] = [];
+  for (let place = pageFrom + 1; place < end; place++) {
+    if (startOf(state, place) - stop >= TOGETHER_JOBS) break;
+    names.push(nameOf(state, place) as string);
+  }
+  return names;
 }
 
 /** Takes the jobs of the first page back; `false`: that is another one by now, or there is no room. */
@@ -157,7 +192,7 @@ export function bring(state: QueueState, name: string, page: Page): boolean {
 export function pageOf(state: QueueState, job: number): string | null {
   if (state.stop === 0 || job < state.stop || job >= state.stopEnd) return null;
   let place = state.pageNext - 1;
-  while (Number.parseInt(state.entries.get(at(KIND.page, place)) as string, 10) > job) place--;
+  while (startOf(state, place) > job) place--;
   return nameOf(state, place);
 }
 
@@ -188,6 +223,10 @@ export function pageNames(state: QueueState): string[] {
 export function seal(state: QueueState): string[] {
   state.removals++;
   return pageNames(state);
+}
+
+function startOf({ entries }: QueueState, place: number): number {
+  return Number.parseInt(entries.get(at(KIND.page, place)) as string, 10);
 }
 
 function nameOf({ entries }: QueueState, place: number): string | null {

@@ -8,13 +8,13 @@ import { beforeClose } from "./part.ts";
 import { Adds } from "./queue-adds.ts";
 import { type NewJob, readRecord } from "./queue-job.ts";
 import type { AddAnswer, QueueCommand, QueueQuery } from "./queue-module.ts";
-import type { NewPage, Page } from "./queue-pages.ts";
+import type { NewPage, NewPages, Page } from "./queue-pages.ts";
 
 /** A queue's keyspace. */
 export type QueueKeyspace = Keyspace<string, QueueCommand, unknown, QueueQuery, unknown>;
 
 const KEY = "queue";
-/** After finding nothing of which it could relieve the queue it does not look again so soon. */
+/** After finding nothing of which it could relieve the queue, or that another process was faster, it does not look again so soon. */
 const QUIET_MS = 1_000;
 /** So often at most a process says that the queue halts. */
 const WARNS_MS = 60_000;
@@ -91,30 +91,39 @@ export class QueueStore {
     process.emitWarning(message, "RaftKV");
   }
 
-  /** Writes jobs that wait behind many others into a page; `false`: there are none. */
+  /** Writes jobs that wait behind many others into pages; `false`: there are none. */
   private relieve(): Promise<boolean> {
-    this.relieving ??= this.writePage().finally(() => {
+    this.relieving ??= this.writePages().finally(() => {
       this.relieving = undefined;
     });
     return this.relieving;
   }
 
-  private async writePage(): Promise<boolean> {
-    const next = await this.query<NewPage | null>("next page");
+  private async writePages(): Promise<boolean> {
+    const next = await this.query<NewPages | null>("next page");
     if (next === undefined || next === null) {
       this.quietUntil = performance.now() + QUIET_MS;
       return false;
     }
     if (!this.hasTidied) void this.tidy().catch(() => {});
     this.hasTidied = true;
-    const { jobs, ...page } = next;
+    const { more = [], ...first } = next;
+    const written = await Promise.all([first, ...more].map((page) => this.writePage(page)));
+    const releases = written.map(async (page) => {
+      // If nobody knows what became of this, the page has to stay.
+      const isReleased = await this.command<boolean>({ type: "release", ...page });
+      if (isReleased) return;
+      this.quietUntil = performance.now() + QUIET_MS;
+      await this.removePage(page.name);
+    });
+    await Promise.all(releases);
+    return true;
+  }
+
+  private async writePage({ jobs, ...page }: NewPage) {
     const name = randomUUID();
     const written = this.keyspace.command(keyOf(name), { type: "write page", jobs });
-    const writtenAt = (await written) as number;
-    // If nobody knows what became of this, the page has to stay.
-    const isReleased = await this.command<boolean>({ type: "release", name, page, writtenAt });
-    if (!isReleased) await this.removePage(name);
-    return true;
+    return { name, page, writtenAt: (await written) as number };
   }
 
   /**
@@ -134,9 +143,13 @@ export class QueueStore {
     for (const name of names) if (!known.has(name)) await this.removePage(name);
   }
 
-  /** Brings a page back. */
-  async bring(name: string): Promise<void> {
-    const jobs = await this.readPage(name);
+  /** Brings pages back, in their order. */
+  async bring(...names: string[]): Promise<void> {
+    const pages = await Promise.all(names.map((name) => this.readPage(name)));
+    await Promise.all(names.map((name, at) => this.bringPage(name, pages[at])));
+  }
+
+  private async bringPage(name: string, jobs: Page | undefined): Promise<void> {
     if (jobs !== undefined) {
       if (await this.command<boolean>({ type: "bring", name, jobs })) await this.removePage(name);
     } else if (await this.needs(name)) {

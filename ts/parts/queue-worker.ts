@@ -24,7 +24,7 @@ export interface WorkerPorts {
   /** Resolves once there may be work. */
   untilWork(signal: AbortSignal): Promise<void>;
   /** Brings jobs nearer that wait behind many others. */
-  bring(page: string): Promise<void>;
+  bring(...pages: string[]): Promise<void>;
   /** Makes room for these. */
   makeRoom(): Promise<void>;
   /** Tells people that there is none to be made. */
@@ -171,7 +171,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.asked -= want;
     if (answer !== undefined) {
       if (answer.jobs.length > 0) this.take(answer, askedAt);
-      if (answer.page !== null) void this.wakeAfter(this.ports.bring(answer.page));
+      const { page, more = [] } = answer;
+      if (page !== null) void this.wakeAfter(this.ports.bring(page, ...more));
       if (answer.noRoom === "relieve") void this.wakeAfter(this.ports.makeRoom());
       if (answer.noRoom === "warn") this.ports.warn();
       if (want > 0 && answer.jobs.length < want && answer.wait > 0 && wakes === this.wakes) {

@@ -170,7 +170,7 @@ export class Queue<Data = unknown> {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       untilWork: (signal: AbortSignal) => store.untilWork(signal),
-      bring: (page: string) => store.bring(page),
+      bring: (...pages: string[]) => store.bring(...pages),
       makeRoom: () => store.makeRoom(),
       warn: () => store.warn(),
       delayClose: (delay: DelayCloseOptions) => store.keyspace.delayClose(delay),
