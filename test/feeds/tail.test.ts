@@ -248,6 +248,19 @@ it("reads what is old a few times, however far from one another those are who ne
   expect(shard.reads).toBeLessThan(100 * (FEED_LATE_READS_MAX + 2));
 });
 
+it("brings those to the front who are behind, while others keep coming from further back", async () => {
+  const shard = new Shard();
+  for (let entry = 0; entry < 300; entry++) shard.apply(entry % 7);
+  shard.apply(99);
+  const ports = shard.node();
+  const all = [];
+  for (let at = 0; at < 500; at++) {
+    all.push(collect(watch(ports, { keys: [99], from: tokenAt(at % 20) })));
+    await vi.advanceTimersByTimeAsync(2);
+  }
+  expect(all.filter(({ values }) => values.length > 0).length).toBeGreaterThan(250);
+});
+
 it("tells only those that changes are gone who have missed them", async () => {
   const shard = new Shard();
   const ports = shard.node();

@@ -318,9 +318,11 @@ export class Tail {
 
   private async readLate(from: Reached): Promise<void> {
     const read = ++this.reads;
+    let reached: number | undefined;
     try {
       const { rewinds } = this;
       const span = await this.readSpan(from);
+      reached = span.to.after;
       if (span.batch.isGone) throw historyGone();
       this.heedRewind();
       for (const [follower, cursor] of [...this.late].filter(([, it]) => covers(span, it))) {
@@ -339,8 +341,9 @@ export class Tail {
     // Others get their turn, and a member that is behind the front gets time.
     await pause(LOOK_AGAIN_MS);
     this.lateReads.delete(from.after);
-    // Those that are furthest behind reach the others so, and share their reads from then on.
-    for (const cursor of [...this.late.values()].sort((a, b) => a.after - b.after)) {
+    // A read goes on to the front, and takes along whom it meets. A new one begins furthest behind, and so meets all.
+    const rank = ({ after }: Cursor) => (after === reached ? -1 : after);
+    for (const cursor of [...this.late.values()].sort((a, b) => rank(a) - rank(b))) {
       if (this.lateReads.size >= FEED_LATE_READS_MAX) break;
       this.catchUp(cursor);
     }
