@@ -81,6 +81,12 @@ function gate(held: Parameters<Way>[0]): { way: Way; open(): void } {
   return { way: (call) => call === held && opened, open };
 }
 
+/** Takes jobs, and says that those before are done. */
+function work(store: QueueStore, want: number, before?: WorkAnswer): Promise<WorkAnswer> {
+  const done = before?.jobs.map(([job]) => [job, before.token] as const) ?? [];
+  return store.command({ type: "work", ends: { done, failed: [], back: [] }, want, lease: HOURS });
+}
+
 async function expectNeededAlone(keys: Keys): Promise<void> {
   await sleep(10);
   const [needed, kept] = keys.pages;
@@ -199,11 +205,9 @@ it("moves several pages of large jobs at a time, out and back, and keeps their o
   expect(keys.pages[0].length).toBeGreaterThan(3);
   const given: number[] = [];
   const brought: number[] = [];
-  for (let done: [number, number][] = []; given.length < 120; ) {
-    const ends = { done, failed: [], back: [] };
-    const answer = await store.command<WorkAnswer>({ type: "work", ends, want: 10, lease: HOURS });
-    const { page, more = [], jobs, token } = answer;
-    done = jobs.map(([job]) => [job, token]);
+  for (let answer: WorkAnswer | undefined; given.length < 120; ) {
+    answer = await work(store, 10, answer);
+    const { page, more = [], jobs } = answer;
     given.push(...jobs.map(([job]) => job));
     if (page === null) continue;
     const before = keys.pages[0].length;
@@ -228,4 +232,17 @@ it("leaves the pages to a process that was faster", async () => {
   await slow.add(large(50));
   await setImmediate();
   expect(calls.mock.calls).toEqual([["add"]]);
+});
+
+it("leaves room for new jobs when it brings pages back to a queue that is nearly full", async () => {
+  const keys = new Keys();
+  const store = keys.open();
+  await store.add(large(50));
+  await store.makeRoom();
+  await store.add(large(90, { delay: HOURS }));
+  const all = await work(store, 100);
+  keys.now += 1_000;
+  const { page, more = [] } = await work(store, 100, all);
+  await store.bring(page!, ...more);
+  expect(await store.add(large(20))).toHaveLength(20);
 });

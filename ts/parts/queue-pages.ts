@@ -156,7 +156,11 @@ export function pageTask(state: QueueState, now: number): PageTask {
 /** Those behind the first page for which there is room, and use soon. */
 function morePages(state: QueueState): string[] {
   const { head, stop, bytes, pageFrom, pageNext } = state;
-  const room = Math.min(keptBytes(state), (head === stop ? BYTES_MAX : LARGE_BYTES) - bytes);
+  // What is brought back stays: most of the room is for new jobs, and for pages that end with a large one.
+  const room = Math.min(
+    keptBytes(state),
+    head === stop ? (BYTES_MAX - bytes) / 3 : LARGE_BYTES - bytes,
+  );
   const end = Math.min(pageNext, pageFrom + Math.floor(room / PAGE_BYTES));
   const names: string[] = [];
   for (let place = pageFrom + 1; place < end; place++) {
