@@ -1,8 +1,11 @@
 /** A node that closes leaves no lease to be waited for, and costs no job an attempt. No lease ends within these tests. */
 import { once } from "node:events";
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
+import { Keyspace } from "../../ts/api/keyspace.ts";
 import type { RaftKVFunctions } from "../../ts/index.ts";
+import { cacheModule } from "../../ts/parts/cache-module.ts";
 import {
+  Cache,
   type Job,
   openCache,
   openLocks,
@@ -173,4 +176,30 @@ it("sends the messages that were said just before", async () => {
   going.send("news", Uint8Array.of(7));
   await goes.close();
   await eventually("the message", () => heard[0] === 7);
+});
+
+it("does not wait for messages that are said later", async () => {
+  const { goes, going } = await start((kv) => openMessages("messages", { kv }));
+  const { prototype } = Keyspace;
+  const { command } = prototype;
+  let commands = 0;
+  using sent = vi.spyOn(prototype, "command").mockImplementation(function (this: never, ...given) {
+    if (++commands < 20) going.send("news", Uint8Array.of(8));
+    return command.apply(this, given);
+  });
+  going.send("news", Uint8Array.of(7));
+  await goes.close();
+  expect(sent.mock.settledResults.filter(({ type }) => type === "fulfilled").length).toBeLessThan(
+    10,
+  );
+});
+
+it("leaves it to others to make room in a cache", async () => {
+  const { goes, going, staying } = await start((kv) => openPart("pages", cacheModule, { kv }));
+  const visits = vi.spyOn(going, "commandOnAllKeys").mockImplementation(never);
+  const cache = new Cache(going, lease, lease, { entries: 1_000, bytes: Number.POSITIVE_INFINITY });
+  for (let key = 0; key < 1_200; key++) cache.set(`${key}`, key).catch(() => {});
+  await eventually("a visit", () => visits.mock.calls.length > 0);
+  await goes.close();
+  expect(await staying.query(["tag", ""], null)).toBeUndefined();
 });

@@ -11,10 +11,9 @@
  * - a look that fails, or removes nothing, holds nobody up for longer than it took;
  * - reads write nothing unless the cache is filling, and then once for each quarter of it that was written anew.
  */
-import { randomUUID } from "node:crypto";
 import { serialize } from "node:v8";
 import { RaftKVError } from "../index.ts";
-import { holdLease, leaseOver } from "./cache-leases.ts";
+import { leaseOver, takeLease } from "./cache-leases.ts";
 import type { CacheKey, CacheKeyspace, Used } from "./cache-module.ts";
 import { walk } from "./walk.ts";
 
@@ -142,18 +141,17 @@ export class CacheBound {
     if (there.entries <= ALONE_ENTRIES || this.shareOf(there) <= 1) return this.tidy(there);
     if (refusals === REFUSALS_MAX) return;
     const { keyspace } = this;
-    const id = randomUUID();
-    const lease = { type: "lease", id, stale: null, lifetime: TIDYING_MS } as const;
-    if (!(await keyspace.command(TIDYING, lease))) {
+    const lease = await takeLease(keyspace, TIDYING, { lifetime: TIDYING_MS });
+    if (lease === null) {
       await leaseOver(keyspace, TIDYING);
       return this.tidyAlone(await this.measure(), refusals + 1);
     }
-    const stop = holdLease(keyspace, TIDYING, lease);
+    const stop = lease.hold();
     try {
       await this.tidy(await this.measure());
     } finally {
       stop();
-      await keyspace.command(TIDYING, { type: "release", id });
+      lease.release();
     }
   }
 

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { copyValue, RaftKVError } from "../index.ts";
 import { type Amount, CacheBound } from "./cache-bound.ts";
-import { holdLease, leaseOver } from "./cache-leases.ts";
+import { type Lease, leaseOver, takeLease } from "./cache-leases.ts";
 import {
   type CacheCommand,
   type CacheKeyspace,
@@ -47,13 +47,6 @@ export interface CacheEntryOptions {
 interface EntrySettings {
   readonly lifetime: number;
   readonly tags: readonly string[];
-}
-
-/** That this process computes an entry. Its node does not close before `release` or `done`. */
-interface Lease {
-  readonly id: string;
-  release(): void;
-  done(): void;
 }
 
 const LEASE_MS = 10_000;
@@ -159,7 +152,8 @@ export class Cache {
           else turn = outcome;
           continue;
         }
-        const lease = await this.take(key, stale, refusals++ === REFUSALS_MAX);
+        const wanted = { stale, lifetime: this.lease, insists: refusals++ === REFUSALS_MAX };
+        const lease = await takeLease(this.keyspace, key, wanted);
         if (lease !== null) return await this.compute(key, lease, compute, settings, turn);
         await leaseOver(this.keyspace, key);
       }
@@ -222,30 +216,14 @@ export class Cache {
     return found;
   }
 
-  /** `null`: another process has the lease, or the entry is there by now. Who `insists` gets one then that keeps nothing. */
-  private async take(key: string, stale: string | null, insists: boolean): Promise<Lease | null> {
-    const { keyspace, lease: lifetime } = this;
-    const id = randomUUID();
-    // No caller waits for this: a lease that cannot be given back ends by itself.
-    const release = () => void keyspace.command(key, { type: "release", id }).then(done, done);
-    const done: () => void = keyspace.delayClose({ stop: release });
-    let isOwn: boolean | string = false;
-    try {
-      isOwn = (await keyspace.command(key, { type: "lease", id, stale, lifetime })) || insists;
-      return isOwn ? { id, release, done } : null;
-    } finally {
-      if (!isOwn) done();
-    }
-  }
-
   private async compute<Value>(
     key: string,
-    { id, release, done }: Lease,
+    { id, hold, release, done }: Lease,
     compute: () => Value | Promise<Value>,
     { lifetime, tags }: EntrySettings,
     turn: Turn,
   ): Promise<Value> {
-    const stop = holdLease(this.keyspace, key, { id, lifetime: this.lease }, turn.pass);
+    const stop = hold(turn.pass);
     try {
       // Before: a tag that is made missing meanwhile may be about what is read now.
       const versions = await this.versions(tags, lifetime);

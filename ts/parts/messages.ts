@@ -75,7 +75,7 @@ export class Messages {
     this.last = [topic, content];
     this.waiting.push(this.last);
     this.waitingBytes += content.length;
-    if (!this.isSending) void beforeClose(this.keyspace, this.sendAll());
+    if (!this.isSending) void beforeClose(this.keyspace, this.sendAll(), () => this.sent());
   }
 
   /** Resolves once all that was said so far is sent or lost. Not what is said later: that may never end. */

@@ -1,5 +1,6 @@
 /** What all parts share: the keyspace that each keeps its data in, and how far a lease is trusted. */
 import {
+  type DelayCloseOptions,
   type Keyspace,
   type Policy,
   RaftKV,
@@ -30,13 +31,14 @@ export function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
-/** Has a node that closes wait for a call whose command is yet to be made, as it does for commands. */
+/** Has a node that closes wait for a call whose command is yet to be made, as it does for commands; or only for a `part` of it. */
 export function beforeClose<T>(
-  keyspace: { delayClose(): () => void },
+  keyspace: { delayClose(options: DelayCloseOptions): () => void },
   call: Promise<T>,
+  part?: () => Promise<void>,
 ): Promise<T> {
   try {
-    const done = keyspace.delayClose();
+    const done: () => void = keyspace.delayClose({ finish: () => part?.().then(done) });
     call.then(done, done);
   } catch {
     // It closes already, and the call has what time is left.
