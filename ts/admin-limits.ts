@@ -49,7 +49,7 @@ export const ADMIN_LOOK_MS = 500;
 export const BACKUP_PIECE_BYTES = 128 * 1024;
 /** Bytes of pieces that share a call, a write or a read: in a busy service each of these waits for a turn of the event loop. */
 export const BACKUP_BATCH_BYTES = 1024 * 1024;
-/** Milliseconds that a call with several pieces is to take at most: on a thin line others wait behind it. */
+/** Milliseconds that a call with several pieces is to take at most, beside its way: on a thin line others wait behind it. */
 export const BACKUP_BATCH_MS = 100;
 /** Bytes of a backup that are flushed at a time: a log on the same disk waits for each flush. */
 export const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;

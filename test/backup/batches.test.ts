@@ -49,9 +49,11 @@ async function askedOver(
 }
 
 test("a node that is far or busy is asked for many at a time, one behind a thin line for few", async () => {
-  expect(await askedOver(() => 40)).toEqual([1, 2, 4, 8, 8, 8, 2]);
+  for (const wait of [40, 200]) expect(await askedOver(() => wait)).toEqual([1, 2, 4, 8, 8, 8, 2]);
   expect(Math.max(...(await askedOver((pieces) => 10 * pieces)))).toBe(2);
-  expect(Math.max(...(await askedOver((pieces) => 200 * pieces)))).toBe(1);
+  const thin = await askedOver((pieces) => 200 * pieces);
+  // Only a try tells such a line from a long one.
+  expect(thin.filter((pieces) => pieces > 1)).toEqual([2, 2]);
 });
 
 test("a range that breaks off leaves nothing of what was written, or of what was still to be", async () => {

@@ -4,11 +4,12 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { RaftKVError } from "../errors.ts";
-import { BACKUP_ATTEMPTS, BACKUP_BATCH_MS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
+import { BACKUP_ATTEMPTS, BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
 import type { HashRange } from "../shard/status.ts";
 import { chosen, endedBy } from "./choice.ts";
 import { cutTo } from "./cutting.ts";
 import { lostShards, saveLost } from "./lost.ts";
+import { PiecePace } from "./piece-pace.ts";
 import type { BackupSource, EntriesPiece, OpenedRange, Registration } from "./ports.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
@@ -87,26 +88,20 @@ async function saveRange(
   }
 }
 
-/**
- * A call asks for as many pieces as would come in twice the time of a single one: many where that time is a wait for the other
- * node, few where it is the line's.
- */
 async function* piecesOf(
   source: BackupSource,
   { reading }: OpenedRange,
   tell: () => void,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntriesPiece, void, undefined> {
-  let [wanted, allowedMs] = [1, 0];
+  const pace = new PiecePace();
   signal?.throwIfAborted();
   for (;;) {
     const begun = performance.now();
-    const next = await source.next(reading, wanted);
+    const next = await source.next(reading, pace.wanted);
     if (next === null) return;
-    const took = Math.max(1, performance.now() - begun);
     const pieces = [next, ...(next.further ?? [])];
-    if (pieces.length === 1) allowedMs = Math.min(2 * took, BACKUP_BATCH_MS);
-    wanted = Math.max(1, Math.round((pieces.length * allowedMs) / took));
+    pace.came(pieces.length, Math.max(1, performance.now() - begun));
     for (const piece of pieces) {
       yield piece;
       tell();

@@ -1,0 +1,29 @@
+/**
+ * How many pieces a call asks for: as many as would come in twice the time of a single one. These are many where that time is
+ * a wait for the other node, and few where it is the line's.
+ */
+import { BACKUP_BATCH_MS } from "../limits.ts";
+
+/** What further pieces may add to a call, roughly. */
+const FURTHER_MS: number = BACKUP_BATCH_MS / 2;
+/** Where a single piece is slow, two are tried once in so many calls. */
+const TRY_EVERY = 16;
+
+/** See the head of this file. */
+export class PiecePace {
+  wanted = 1;
+  private singleMs = 0;
+  private singles = 0;
+
+  /** A call has brought so many pieces, in so many milliseconds. */
+  came(pieces: number, took: number): void {
+    if (pieces === 1) {
+      this.singleMs = took;
+      this.wanted = took <= FURTHER_MS || this.singles++ % TRY_EVERY === 0 ? 2 : 1;
+      return;
+    }
+    const eachMs = Math.max(0, took - this.singleMs) / (pieces - 1);
+    const further = Math.round(Math.min(this.singleMs, FURTHER_MS) / eachMs);
+    this.wanted = Math.min(1 + further, 2 * pieces);
+  }
+}
