@@ -1,5 +1,5 @@
 /** What operators are told of nodes that are gone. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { RaftKVNode } from "../../ts/index.ts";
 import { coreOf } from "../node/support/checksums.ts";
 import { allKnow, QUICK_CLUSTER, startCluster } from "../node/support/cluster.ts";
@@ -46,4 +46,19 @@ test("a shard has no leader once that is out of reach, though no other can be el
   await missed(follower, leader);
   expect(await follower.fleet.admin.shards("kv")).toMatchObject([{ leader: null }]);
   cutOff(follower, []);
+});
+
+test("no other node may stop while one catches up, however little it lacks of each group", async () => {
+  const { nodes } = await startCluster(3, {});
+  await allKnow(nodes, 3);
+  await inPlace(nodes);
+  const [other, back] = nodes as [RaftKVNode, RaftKVNode];
+  const ask = async ({ fleet }: RaftKVNode) => other.fleet.admin.safeToStop(await fleet.nodeName());
+  const { engine } = coreOf(back);
+  const counted = { ...engine.statistics(), groupsCatchingUp: 1 };
+  const behind = vi.spyOn(engine, "statistics").mockReturnValue(counted);
+  await eventually("that it may stop itself", async () => (await ask(back)).safe);
+  expect(await ask(other)).toMatchObject({ safe: false });
+  behind.mockRestore();
+  await eventually("that another may", async () => (await ask(other)).safe);
 });

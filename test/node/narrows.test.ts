@@ -54,6 +54,33 @@ it("keeps the log that grows while a member is sent the snapshot", async () => {
   expect(told().match(/was sent a snapshot group=kv_0/g)).toHaveLength(1);
 });
 
+it("has others lead all that a node would, for as long as it catches up", async () => {
+  // No ping is late.
+  const patient = { heartbeatInterval: 3_000, electionTimeout: 15_000 };
+  const { first, second, last, narrows, agree, comeBack } = await withNarrows(patient);
+  const name = await last.fleet.nodeName();
+  const openOther = ({ kv }: typeof last) =>
+    kv.openKeyspace("other", letters, null, { maxShards: 1 });
+  for (const node of [first, second, last]) await openOther(node);
+  await first.fleet.admin.transferLeader("other_0", name);
+  await agree();
+  await last.close();
+  await write(first, [0, 96], "a");
+  narrows.allow(0);
+  const isBack = vi.fn();
+  void comeBack().then(openOther).then(isBack);
+  await narrows.trickle(() => isBack.mock.calls.length > 0);
+  const leads = async () => (await first.fleet.whereisLeader("other_0")) === name;
+  let ledAt = performance.now();
+  const passed = await narrows.trickle(async (bytes) => {
+    if (await leads()) ledAt = performance.now();
+    return performance.now() - ledAt > 5_000 || bytes > 80 * MIB;
+  });
+  expect(passed).toBeLessThan(80 * MIB);
+  await agree();
+  await eventually("its lead", leads);
+});
+
 it("keeps no endless log for a member that takes less than is written", async () => {
   const { first, last, narrows, agree, logBytes } = await withNarrows();
   await agree();

@@ -15,7 +15,7 @@ import { ADMIN_DRAIN_MS } from "../limits.ts";
 import { mendingNeeds } from "./damage.ts";
 import { findGroup, findNode } from "./finding.ts";
 import type { AdminPorts } from "./ports.ts";
-import type { Quorum } from "./reports.ts";
+import type { Quorum, ReportsByNode } from "./reports.ts";
 import type { DrainView, SafetyView, TransferredLeader } from "./types.ts";
 import { until } from "./waiting.ts";
 
@@ -143,7 +143,7 @@ export async function safeToStop(ports: AdminPorts, nodeName: string): Promise<S
   for (const group of groups) {
     const mayLead = (node: number) => canLead(ports.fleet(), group, node);
     const reason =
-      whyNot(id, quorums.get(group.id), (node) => !gone.has(node), mayLead) ??
+      whyNot(id, quorums.get(group.id), (node) => !gone.has(node), mayLead, reports) ??
       mendingNeeds(ports, reports, group, id);
     if (reason !== null) reasons.push({ group: group.name, reason });
   }
@@ -156,6 +156,7 @@ function whyNot(
   quorum: Quorum | undefined,
   answers: (node: number) => boolean,
   mayLead: (node: number) => boolean,
+  reports: ReportsByNode,
 ): string | null {
   if (quorum === undefined) return "no node leads it at present";
   if (quorum.changing) return "its voters are being changed";
@@ -163,7 +164,8 @@ function whyNot(
   if (voters.every((voter) => voter.node !== node)) return null;
   if (voters.length === 1) return "the node holds its only replica";
   const able = voters.filter((voter) => voter.node !== node && answers(voter.node));
-  const ready = able.filter(({ caughtUp }) => caughtUp).length;
+  // What a node lacks of all its groups comes by one line.
+  const ready = able.filter((it) => it.caughtUp && !reports.get(it.node)?.isCatchingUp).length;
   const needed = majority(voters.length);
   const isLastWithCode = mayLead(node) && !able.some((voter) => mayLead(voter.node));
   if (ready >= needed) return isLastWithCode ? "no other voter that answers has its code" : null;

@@ -43,6 +43,8 @@ export interface NodeReport {
   readonly requestsInFlight: number;
   /** What is wrong there although it serves, a sentence each; older nodes do not say. */
   readonly problems?: readonly string[];
+  /** Has it yet to get what it missed before its start? Older nodes do not say. */
+  readonly isCatchingUp?: boolean;
   /** By groups, what is damaged there and not mended yet; older nodes do not say. */
   readonly damaged?: ReadonlyMap<number, "snapshot" | "state">;
   /** By keyspaces and groups, calls of hooks that are repeated until they succeed; older nodes do not say. */
@@ -231,6 +233,7 @@ export class NodeReports {
     return {
       leads,
       damaged,
+      isCatchingUp: counted.groupsCatchingUp > 0,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
       memoryBytes: residentBytes(),

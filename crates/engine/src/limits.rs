@@ -172,7 +172,10 @@ pub const LINK_LATE_MIN: Duration = Duration::from_millis(250);
 /// A node is slow once so many looks have found a late answer; two that find none make up for one.
 pub const LINK_SLOW_LOOKS: u32 = 4;
 
-/// How long it counts as slow from then on: a line is no wider for being empty.
+/// A node that catches up for longer than this has no room on its line or disk for callers.
+pub const CATCHING_UP_BORNE_FOR: Duration = Duration::from_secs(4);
+
+/// How long a slow node counts as such from then on: a line is no wider for being empty.
 pub const LINK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
 
 /// Before a node that is far asks again who is nearer.
@@ -293,6 +296,9 @@ pub const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 
 /// Entries that a learner may be behind and still count as caught up.
 pub const LEARNER_LAG_MAX: u64 = 64;
+
+/// The same in bytes of those that are committed.
+pub const LEARNER_LAG_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// How old the state of a member may be that counts as level with its group: callers would wait so long if it led.
 pub const LEVEL_LAG_MAX: Duration = Duration::from_millis(250);

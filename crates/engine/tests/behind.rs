@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_kv_engine::EngineOptions;
+use raft_kv_engine::{Engine, EngineOptions};
 
 use crate::support::cluster::{Cluster, GROUP, until};
 use crate::support::frames::frame;
@@ -61,6 +61,12 @@ async fn leave_behind(cluster: &Cluster, leader: usize, slow: usize) {
     dawdle(cluster, slow, true);
     write(cluster, leader, 1..ENTRIES).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
+}
+
+async fn has_caught_up(leader: &Engine, node: u64) -> bool {
+    let status = leader.group_status(GROUP).await;
+    let mut members = status.unwrap().members.into_iter();
+    members.any(|it| it.member.node == node && it.caught_up)
 }
 
 async fn term(cluster: &Cluster, place: usize) -> u64 {
@@ -135,11 +141,7 @@ async fn one_that_lacks_only_the_entries_of_the_last_moments_has_caught_up() {
     cluster.create(&[0, 1, 2]).await;
     let leader = cluster.leader(&[0, 1, 2]).await;
     let far = cluster.ids[(leader + 1) % 3];
-    let has_caught_up = async || {
-        let status = cluster.node(leader).engine.group_status(GROUP).await;
-        let mut members = status.unwrap().members.into_iter();
-        members.any(|it| it.member.node == far && it.caught_up)
-    };
+    let has_caught_up = || has_caught_up(&cluster.node(leader).engine, far);
     // Those moments count from its answer to a request that told of a commit.
     write(&cluster, leader, 0..2).await;
     until("level", || async {
@@ -213,4 +215,20 @@ async fn a_group_is_no_faster_than_the_faster_of_its_followers() {
     let before = applied();
     write(&cluster, leader, 130..230).await;
     assert!(applied() - before < 100, "{}", applied() - before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_lacks_a_few_large_entries_has_not_caught_up() {
+    let (cluster, [leader, away, _]) = three(9).await;
+    cluster.node(away).engine.pause_timer(true);
+    let (engine, away) = (&cluster.node(leader).engine, cluster.ids[away]);
+    cluster.router.hold_requests(away, true);
+    for request in 1..6 {
+        let large = frame(GROUP, request, 1, 2 * 1024 * 1024);
+        engine.submit(&large, 0).unwrap();
+        given(&cluster, leader, request + 1).await;
+    }
+    until("behind", || async { !has_caught_up(engine, away).await }).await;
+    cluster.router.hold_requests(away, false);
+    until("level", || has_caught_up(engine, away)).await;
 }

@@ -228,7 +228,7 @@ impl Engine {
         EngineStatistics {
             groups: shared.group_count() as u64,
             groups_catching_up: (all.iter())
-                .filter(|it| it.replica.is_catching_up() && shared.returned.lock().contains(&it.id))
+                .filter(|it| shared.catches_up(&it.replica))
                 .count() as u64,
             groups_damaged: all.iter().filter_map(|it| it.replica.damaged()).count() as u64,
             lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),

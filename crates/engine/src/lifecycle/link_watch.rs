@@ -8,19 +8,25 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::lifecycle::handing_over::{Why, offer};
-use crate::limits::{FAR_OFFER_PAUSE, LINK_LATE_MIN, LINK_LOOK_INTERVAL};
+use crate::limits::{CATCHING_UP_BORNE_FOR, FAR_OFFER_PAUSE, LINK_LATE_MIN, LINK_LOOK_INTERVAL};
 use crate::node::Shared;
 
 /// See the module. Runs until the node closes.
 pub(crate) async fn watch_links(shared: Weak<Shared>) {
     let mut next_offer = Instant::now();
+    let mut level_at = Instant::now();
     loop {
         sleep(LINK_LOOK_INTERVAL).await;
         let open = shared.upgrade();
         let Some(shared) = open.filter(|it| !it.closing.load(Ordering::SeqCst)) else {
             return;
         };
-        if !finds_slow(&shared) || Instant::now() < next_offer {
+        if !is_sent_arrears(&shared) {
+            level_at = Instant::now();
+        }
+        let is_full = level_at.elapsed() > CATCHING_UP_BORNE_FOR;
+        shared.distances.lock().is_full = is_full;
+        if !(finds_slow(&shared) || is_full) || Instant::now() < next_offer {
             continue;
         }
         let mut far = shared.all();
@@ -30,6 +36,12 @@ pub(crate) async fn watch_links(shared: Weak<Shared>) {
             next_offer = Instant::now() + FAR_OFFER_PAUSE;
         }
     }
+}
+
+/// Whether this node gets what it missed before its start. A group without a leader has no lag, and is sent nothing.
+fn is_sent_arrears(shared: &Shared) -> bool {
+    let all = shared.all();
+    (all.iter()).any(|it| shared.catches_up(&it.replica) && !it.replica.lag().is_zero())
 }
 
 /// Takes a look: whether any node is slow.

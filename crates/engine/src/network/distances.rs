@@ -12,7 +12,11 @@ use crate::limits::{LINK_DISTRUSTED_FOR, LINK_SLOW_LOOKS};
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct Distances(FxHashMap<u64, Link>);
+pub(crate) struct Distances {
+    links: FxHashMap<u64, Link>,
+    /// Whether this node's own line is full of what it has missed. Pings pass that by, and commands do not.
+    pub(crate) is_full: bool,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
@@ -26,7 +30,7 @@ impl Distances {
     /// Takes in what has come since the last look. An answer that takes `late` is so.
     pub(crate) fn look(&mut self, all: &[RoundTrips], late: Duration, now: Instant) {
         let next = |trips: &RoundTrips| {
-            let mut link = self.0.get(&trips.node).copied().unwrap_or_default();
+            let mut link = self.links.get(&trips.node).copied().unwrap_or_default();
             link.is_up = trips.up;
             link.slow_until.take_if(|until| *until <= now);
             match trips.longest {
@@ -37,25 +41,25 @@ impl Distances {
             }
             (trips.node, link)
         };
-        self.0 = all.iter().map(next).collect();
+        self.links = all.iter().map(next).collect();
     }
 
     /// Whether any node is slow.
     pub(crate) fn has_slow(&self) -> bool {
-        self.0.values().any(Link::is_slow)
+        self.links.values().any(Link::is_slow)
     }
 
     /// Whether most of those are that answer: then it is down to this one's network.
     pub(crate) fn are_most_slow(&self) -> bool {
-        let quick = self.0.values().filter(|it| it.is_quick()).count();
-        self.0.values().filter(|it| it.is_slow()).count() > quick
+        let quick = self.links.values().filter(|it| it.is_quick()).count();
+        self.links.values().filter(|it| it.is_slow()).count() > quick
     }
 
-    /// Whether this node needs a slow one for a majority of some voters.
+    /// Whether this node needs a slow one for a majority of some voters, or its own line is full.
     pub(crate) fn is_far(&self, voters: &[u64]) -> bool {
-        let others = || voters.iter().filter_map(|voter| self.0.get(voter));
+        let others = || voters.iter().filter_map(|voter| self.links.get(voter));
         let missing = others().filter(|it| !it.is_quick()).count();
-        others().any(Link::is_slow) && 2 * missing >= voters.len()
+        self.is_full || (others().any(Link::is_slow) && 2 * missing >= voters.len())
     }
 }
 

@@ -192,6 +192,11 @@ impl Shared {
         Duration::from_millis(self.options.election_timeout_ms)
     }
 
+    /// Whether a member is from before this process, and has yet to catch up.
+    pub(crate) fn catches_up(&self, replica: &Replica) -> bool {
+        replica.is_catching_up() && self.returned.lock().contains(&replica.id)
+    }
+
     /// Whether this node reaches the majority of a group only slowly.
     pub(crate) fn is_far(&self, replica: &Replica) -> bool {
         let sets = replica.members.lock().voter_sets();

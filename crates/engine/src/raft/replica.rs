@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
-use crate::limits::{LEARNER_LAG_MAX, LEVEL_LAG_MAX};
+use crate::limits::{LEARNER_LAG_BYTES_MAX, LEARNER_LAG_MAX, LEVEL_LAG_MAX};
 use crate::network::{self, Invitation, Member};
 use crate::raft::backlog::Backlog;
 use crate::raft::catching_up::CatchingUp;
@@ -282,16 +282,24 @@ impl Replica {
         look(self.followers.lock().entry(node).or_default())
     }
 
-    /// Whether a member whose log matches so far has nearly all of this leader's: it lacks few entries, or only those of
+    /// Whether a member whose log matches so far has nearly all of this leader's: it lacks little, or only the entries of
     /// the last moments. To one that is far away many are on their way all the time.
     pub(crate) fn is_near(&self, node: u64, matching: Option<u64>) -> bool {
-        let last = self.log.state().next_index.saturating_sub(1);
         let lately = self
             .lease
             .now()
             .saturating_sub(self.hearing.election_timeout / 2);
         let complete = self.follower(node, |it| it.complete);
-        matching.is_some_and(|index| index + LEARNER_LAG_MAX >= last || complete >= Some(lately))
+        matching.is_some_and(|index| complete >= Some(lately) || self.has_little_from(index + 1))
+    }
+
+    /// Whether the entries from this one on are few and small, and no snapshot stands for them.
+    fn has_little_from(&self, next: u64) -> bool {
+        let state = self.log.state();
+        let committed = next..self.given.load(Ordering::SeqCst) + 1;
+        next >= state.first_index
+            && next + LEARNER_LAG_MAX >= state.next_index
+            && !self.log.has_more_than(LEARNER_LAG_BYTES_MAX, committed)
     }
 
     /// Whether this member follows that leader, and has everything up to `last`.
