@@ -1,5 +1,6 @@
 /** The visits that one process has to a room: their data, and that they go on, are told again and again. */
 import { randomUUID } from "node:crypto";
+import { beforeClose } from "./part.ts";
 import { copyOfData } from "./presence-data.ts";
 import type { Message, Statement } from "./presence-module.ts";
 
@@ -57,14 +58,7 @@ export class Attendance {
 
   /** Tells the room of a visit's end, also where the node is closed next. Never rejects. */
   async tellEnd(): Promise<void> {
-    let done: (() => void) | undefined;
-    try {
-      done = this.delayClose();
-    } catch {
-      // It closes already, and takes commands as long as it waits for others.
-    }
-    await this.tell().catch(() => undefined);
-    done?.();
+    await beforeClose({ delayClose: this.delayClose }, this.tell()).catch(() => undefined);
   }
 
   /** Tells the room how things stand. One message at a time is under way, and the next is for all who wait. */

@@ -116,7 +116,7 @@ export class Adds {
     const calls: Call[] = [];
     let bytes = 0;
     for (const call of this.open) {
-      bytes += bytesOfAll(call.jobs);
+      bytes += call.heldBytes || bytesOfAll(call.jobs);
       if (calls.length === TOGETHER_CALLS_MAX || (calls.length > 0 && bytes > bytesMax)) break;
       calls.push(call);
     }

@@ -182,9 +182,9 @@ export function bring(state: QueueState, name: string, page: Page): boolean {
   }
   entries.delete(at(KIND.page, state.pageFrom++));
   state.bringingUntil = 0;
-  const next = entries.get(at(KIND.page, state.pageFrom)) as string | undefined;
-  state.stop = next === undefined ? 0 : Number.parseInt(next, 10);
-  if (next === undefined) {
+  const wasLast = state.pageFrom === state.pageNext;
+  state.stop = wasLast ? 0 : startOf(state, state.pageFrom);
+  if (wasLast) {
     // Only now is it known how many were in pages that were given up.
     state.jobs -= state.paged;
     state.paged = 0;
