@@ -1,8 +1,9 @@
 /** A node that closes leaves no lease to be waited for, and costs no job an attempt. No lease ends within these tests. */
 import { once } from "node:events";
-import { expect, it, onTestFinished, vi } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { Keyspace } from "../../ts/api/keyspace.ts";
 import type { RaftKVFunctions } from "../../ts/index.ts";
+import { CloseDelays } from "../../ts/node/close-delays.ts";
 import { cacheModule } from "../../ts/parts/cache-module.ts";
 import {
   Cache,
@@ -12,9 +13,13 @@ import {
   openPart,
   openPresence,
   openQueue,
+  openSessions,
 } from "../../ts/parts/index.ts";
 import { lockModule } from "../../ts/parts/lock-module.ts";
 import { openMessages } from "../../ts/parts/messages.ts";
+import { NextCache } from "../../ts/parts/next-cache.ts";
+import type { QueueStore } from "../../ts/parts/queue-store.ts";
+import { openValues } from "../../ts/parts/values.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
@@ -167,6 +172,104 @@ it("makes the changes of a cache that were not awaited", async () => {
   await Promise.all([...sets, going.delete("deleted"), going.invalidate("outdated"), goes.close()]);
   const found = await Promise.all(keys.map((key) => staying.get(key)));
   expect(found).toEqual([1, undefined, undefined]);
+});
+
+const openAll = async (kv: RaftKVFunctions) => {
+  const pages = new NextCache("pages", { kv });
+  await pages.revalidate([]);
+  return {
+    pages,
+    own: await openPart("own", cacheModule, { kv }),
+    cache: await openCache("cache", { kv, lifetime: lease }),
+    sessions: await openSessions("sessions", { kv, lifetime: lease }),
+    values: await openValues("values", { kv }),
+    rooms: await openPresence("rooms", { kv, lease }),
+    queue: await openQueue<string>("jobs", { kv, lease }),
+  };
+};
+type Parts = Awaited<ReturnType<typeof openAll>>;
+
+/** Each prepares a call of several steps, and gives that with a look whether all of it was done. */
+type Prepared = [call: () => Promise<unknown>, isDone: (staying: Parts) => Promise<boolean>];
+const STEPWISE: Record<string, (going: Parts) => Promise<Prepared>> = {
+  "clear of a cache": async ({ cache }) => {
+    await cache.set("key", 1);
+    return [() => cache.clear(), async (it) => (await it.cache.get("key")) === undefined];
+  },
+  "set with tags": async ({ cache }) => [
+    () => cache.set("key", 1, { tags: ["tag"] }),
+    async (it) => (await it.cache.get("key")) === 1,
+  ],
+  "clear of sessions": async ({ sessions }) => {
+    const id = await sessions.create({});
+    return [() => sessions.clear(), async (it) => (await it.sessions.get(id)) === undefined];
+  },
+  "clear of some values": async ({ values }) => {
+    await values.set("a:key", 1, undefined);
+    return [() => values.clear("a:"), async (it) => (await it.values.get("a:key")) === undefined];
+  },
+  "set of Next.js": async ({ pages }) => {
+    const page = { content: Uint8Array.of(1), tags: [], version: undefined, expire: undefined };
+    return [() => pages.set("/", page), async (it) => "content" in (await it.pages.get("/", []))];
+  },
+  "update of a visit": async ({ rooms }) => {
+    const visit = await rooms.join("hall", "ada", {});
+    const call = () => visit.update({ isAway: true });
+    return [call, async (it) => (await it.rooms.members("hall"))[0]?.data.isAway === true];
+  },
+  "add of a job": async ({ queue }) => [
+    () => queue.add("job"),
+    async (it) => (await it.queue.counts()).waiting === 1,
+  ],
+  "remove of a job in a page": async ({ queue }) => {
+    const jobs = Array(2_000).fill({ data: "x".repeat(1_000) });
+    for (let turn = 0; turn < 6; turn++) await queue.addMany(jobs);
+    await (queue as unknown as { store: QueueStore }).store.makeRoom();
+    return [() => queue.remove("6000"), async (it) => (await it.queue.counts()).waiting === 11_999];
+  },
+};
+
+describe.each(Object.entries(STEPWISE))("%s", (_name, prepare) => {
+  it("is done although it was not awaited", async () => {
+    const { goes, going, staying } = await start(openAll);
+    const [call, isDone] = await prepare(going);
+    await Promise.all([call(), goes.close()]);
+    expect(await isDone(staying)).toBe(true);
+  });
+
+  it("is done although it was the last deed of work that the node waited for", async () => {
+    const { goes, going, staying } = await start(openAll);
+    const [call, isDone] = await prepare(going);
+    const done = going.own.delayClose();
+    const closing = goes.close();
+    await sleep(1);
+    const called = call();
+    done();
+    await Promise.all([called, closing]);
+    expect(await isDone(staying)).toBe(true);
+  });
+});
+
+it("is delayed once for a batch of jobs", async () => {
+  const { going } = await startQueue();
+  using delays = vi.spyOn(CloseDelays.prototype, "follow");
+  await Promise.all([going.add("first"), going.add("second")]);
+  expect(delays).toHaveBeenCalledOnce();
+});
+
+it("sends the last message of work that it waits for, also behind another one", async () => {
+  const { goes, going, staying } = await start((kv) => openMessages("messages", { kv }));
+  const heard: number[] = [];
+  onTestFinished(staying.listen("news", (content) => heard.push(...content)));
+  const done = (await openPart("own", cacheModule, { kv: goes.kv })).delayClose();
+  const closing = goes.close();
+  for (const news of [7, 8]) {
+    going.send("news", Uint8Array.of(news));
+    await null;
+  }
+  done();
+  await closing;
+  await eventually("the messages", () => heard.join() === "7,8", 2_000);
 });
 
 it("sends the messages that were said just before", async () => {

@@ -81,7 +81,7 @@ it("waits for the messages that were said, and not for later ones that fail in t
     await new Promise((resolve) => setImmediate(resolve));
     throw new RaftKVError("CLOSED", "the node is closing");
   };
-  const messages = new Messages({ command } as never);
+  const messages = new Messages({ command, beforeClose: (call: unknown) => call } as never);
   await messages.sent();
   messages.send("topic", new Uint8Array(1));
   await messages.sent();

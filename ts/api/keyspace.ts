@@ -158,8 +158,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * throws stay as they are, and a `warning` event at their leader tells of it. A key that exists
    * throughout is met exactly once, also while shards split and merge. An error whose `outcome` is
    * "unknown" may have come when some of the keys had been met. Await it before commands that are to follow it.
+   * A node that closes gives it a second.
    */
-  async commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
+  commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
+    return this.beforeClose(this.sendToAll(arg, options));
+  }
+
+  private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<void> {
     const argument = copyValue(arg);
     const service = await this.lifecycle.service();
     this.find().checks?.commands.check(argument);
@@ -175,6 +180,19 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    */
   delayClose(options: DelayCloseOptions = {}): () => void {
     return this.lifecycle.delays.add(options);
+  }
+
+  /**
+   * Has the node's `close` wait, within the same second, for a call of several steps that is under way; settles as that does.
+   * It is not refused while `close` waits, and counts as long as work from before `close` goes on.
+   *
+   * @throws `INVALID_ARGUMENT`, and as `call`
+   */
+  beforeClose<T>(call: PromiseLike<T>): Promise<T> {
+    if (typeof call?.then === "function")
+      return this.lifecycle.delays.follow(Promise.resolve(call));
+    const message = "beforeClose takes the promise of a call that is under way";
+    return refuse(new RaftKVError("INVALID_ARGUMENT", message));
   }
 
   /** The keyspace on the active node, once it can be called. */

@@ -262,7 +262,11 @@ export class RaftKVFunctions {
    *
    * @throws `NO_SUCH_SHARD` as `listKeysInShard`, and as `command`
    */
-  async commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+  commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+    return this.lifecycle.delays.follow(this.sendToShard(shard, arg, options));
+  }
+
+  private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
     const argument = copyValue(arg);
     const service = await this.lifecycle.service();
     await service.commandOnAllKeys(shard, argument, resolveCallOptions(options));

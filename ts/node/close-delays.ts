@@ -2,13 +2,15 @@
  * Work for which a node waits before it closes, so that other processes need not wait for its leases.
  *
  * Promises: without such work nothing is waited for, and with it no longer than a second, whatever it does. Each
- * function of it is called once at most, and none after it is done.
+ * function of it is called once at most, and none after it is done. Calls that are made meanwhile are waited for as
+ * well, but only those that come before that work is done: steady ones do not keep the node.
  */
 import { tellHookFailure, watchHook } from "../core/hook-failures.ts";
 import { RaftKVError } from "../errors.ts";
 import { CLOSE_FINISH_MS, CLOSE_STOP_MS } from "../limits.ts";
 import { checkOptions, invalidOption, judged } from "../option-values.ts";
 import type { Gateway } from "./cluster-client.ts";
+import type { Active } from "./lifecycle-states.ts";
 
 /** How work is told that its node is about to close. Commands and queries are still taken then. */
 export interface DelayCloseOptions {
@@ -27,8 +29,10 @@ const { setTimeout, clearTimeout } = globalThis;
 /** See the head of this file. */
 export class CloseDelays {
   /** What takes the program's calls while work is waited for. */
-  gateway: Gateway | undefined;
+  gateway: Active | Gateway | undefined;
   private readonly delays = new Set<DelayCloseOptions>();
+  /** The calls that have come while it waited. */
+  private readonly later = new Set<object>();
   private goOn: (() => void) | undefined;
 
   /** Returns what says that the work is done. @throws `INVALID_OPTION`; `CLOSED` while others are waited for */
@@ -37,10 +41,13 @@ export class CloseDelays {
     if (this.gateway !== undefined) {
       throw new RaftKVError("CLOSED", "the node is closing", { outcome: "not applied" });
     }
-    this.delays.add(delay);
-    return () => {
-      if (this.delays.delete(delay) && this.delays.size === 0) this.goOn?.();
-    };
+    return this.enter(this.delays, delay);
+  }
+
+  /** Waits for a call that is under way, and settles as that does. */
+  follow<T>(call: Promise<T>): Promise<T> {
+    if (this.gateway === undefined) return call.finally(this.enter(this.delays, {}));
+    return this.delays.size === 0 ? call : call.finally(this.enter(this.later, {}));
   }
 
   /** Closes a node once all work is done, or its time is over. */
@@ -51,7 +58,19 @@ export class CloseDelays {
   /** No work is told or waited for, as in a process that dies. */
   forget(): void {
     this.delays.clear();
+    this.later.clear();
     this.goOn?.();
+  }
+
+  private get isDone(): boolean {
+    return this.delays.size + this.later.size === 0;
+  }
+
+  private enter(among: Set<object>, work: object): () => void {
+    among.add(work);
+    return () => {
+      if (among.delete(work) && this.isDone) this.goOn?.();
+    };
   }
 
   private async end(gateway: Gateway): Promise<void> {
@@ -67,9 +86,9 @@ export class CloseDelays {
           failed(error);
         }
       }
-      if (this.delays.size > 0) await this.wait(STEP_MS[step]);
+      if (!this.isDone) await this.wait(STEP_MS[step]);
     }
-    this.delays.clear();
+    this.forget();
     this.gateway = undefined;
   }
 

@@ -250,10 +250,11 @@ export class NodeLifecycle implements AdministeredNode {
     return active.service;
   }
 
-  /** The node's keyspace service. @throws `NOT_ACTIVE` before `init` */
+  /** The node's keyspace service, also while `close` waits for work. @throws `NOT_ACTIVE` before `init` */
   async service(): Promise<KeyspaceService> {
     await turnDue();
-    const { service } = this.active();
+    const { gateway } = this.delays;
+    const { service } = gateway !== undefined && "service" in gateway ? gateway : this.active();
     if (service === undefined) {
       throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
     }

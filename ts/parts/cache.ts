@@ -15,7 +15,7 @@ import {
 } from "./cache-module.ts";
 import { type Computed, type Turn, Turns } from "./cache-turns.ts";
 import { checkOptions, checkText, checkTime, invalid } from "./given.ts";
-import { beforeClose, openPart, type PartOptions } from "./part.ts";
+import { openPart, type PartOptions } from "./part.ts";
 import { UnderWay } from "./under-way.ts";
 
 /** What a cache is opened with. */
@@ -114,7 +114,7 @@ export class Cache {
     const remove = () => this.keyspace.command(["tag", tag], { type: "remove" });
     // An earlier `set` would make the tag anew.
     const tagging = this.tagging.last(checkText("tag", tag));
-    await (tagging === undefined ? remove() : beforeClose(this.keyspace, tagging.then(remove)));
+    await (tagging === undefined ? remove() : this.keyspace.beforeClose(tagging.then(remove)));
   }
 
   /** Makes everything missing. What is set meanwhile may stay. */
@@ -169,7 +169,7 @@ export class Cache {
     const ready = Promise.allSettled([before, command]).then(() => command);
     const sent = ready.then((known) => this.keyspace.command(key, known));
     this.unsent.add(key, ready);
-    return beforeClose(this.keyspace, sent);
+    return this.keyspace.beforeClose(sent);
   }
 
   /** An entry was written, which may have made its tags. */

@@ -8,7 +8,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../index.ts";
-import { beforeClose, type PartOptions, through } from "./part.ts";
+import { type PartOptions, through } from "./part.ts";
 
 type Message = readonly [topic: string, content: Uint8Array];
 type MessagesKeyspace = Keyspace<string, readonly Message[], null, null, null>;
@@ -41,11 +41,10 @@ export class Messages {
   private readonly listeners = new Map<string, Set<Listener>>();
   private waiting: Message[] = [];
   private waitingBytes = 0;
-  private isSending = false;
-  /** The last that was said, until it is sent or lost. */
-  private last: Message | undefined;
-  /** Who waits for that to happen to a message. */
-  private readonly awaited = new Map<Message, (() => void)[]>();
+  /** Resolves once all that was said is sent or lost. */
+  private last: Promise<void> = Promise.resolve();
+  /** Has that yet to begin? Then it takes along what is said now. */
+  private isDue = false;
   private isFailing = false;
   /** Has the watch go on that rests because nobody listens. */
   private resume: (() => void) | undefined;
@@ -72,19 +71,18 @@ export class Messages {
       const message = "More messages wait than can be sent: send fewer, or smaller ones.";
       throw this.lost(new RaftKVError("OVERLOADED", message, { outcome: "not applied" }));
     }
-    this.last = [topic, content];
-    this.waiting.push(this.last);
+    this.waiting.push([topic, content]);
     this.waitingBytes += content.length;
-    if (!this.isSending) void beforeClose(this.keyspace, this.sendAll(), () => this.sent());
+    if (this.isDue) return;
+    this.isDue = true;
+    // What is said in one turn goes together.
+    this.last = this.last.then(() => this.sendWaiting());
+    void this.keyspace.beforeClose(this.last);
   }
 
   /** Resolves once all that was said so far is sent or lost. Not what is said later: that may never end. */
-  async sent(): Promise<void> {
-    const { last, awaited } = this;
-    if (last === undefined) return;
-    await new Promise<void>((resolve) =>
-      awaited.set(last, [...(awaited.get(last) ?? []), resolve]),
-    );
+  sent(): Promise<void> {
+    return this.last;
   }
 
   /** Begins to hear messages; resolves once none is missed any more. @throws as `command` */
@@ -94,27 +92,18 @@ export class Messages {
     await new Promise<void>((begun, failed) => void this.follow(begun, failed));
   }
 
-  private async sendAll(): Promise<void> {
-    this.isSending = true;
-    // What is said in one turn goes together.
-    await Promise.resolve();
-    while (this.waiting.length > 0) {
+  private async sendWaiting(): Promise<void> {
+    this.isDue = false;
+    for (let left = this.waiting.length; left > 0; ) {
       const batch = this.nextBatch();
+      left -= batch.length;
       try {
         await this.keyspace.command(this.sender, batch);
         this.isFailing = false;
       } catch (error) {
         this.lost(error);
       }
-      if (this.awaited.size > 0) for (const message of batch) this.over(message);
     }
-    this.last = undefined;
-    this.isSending = false;
-  }
-
-  private over(message: Message): void {
-    for (const resolve of this.awaited.get(message) ?? []) resolve();
-    this.awaited.delete(message);
   }
 
   /** Warns of the first loss since messages last went out. socket.io keeps what is thrown to itself. */

@@ -103,8 +103,15 @@ export class NextCache {
     await this.write((keyspace) => keyspace.command(MARKS, { type: "mark", tags, ...after }));
   }
 
+  private write(work: (keyspace: NextCacheKeyspace) => Promise<unknown>): Promise<void> {
+    const written = this.withKeyspace(work);
+    return this.keyspace?.beforeClose(written) ?? written;
+  }
+
   /** Does something with the keyspace, and once more if that has to be opened again. */
-  private async write(work: (keyspace: NextCacheKeyspace) => Promise<unknown>): Promise<void> {
+  private async withKeyspace(
+    work: (keyspace: NextCacheKeyspace) => Promise<unknown>,
+  ): Promise<void> {
     try {
       await work(await this.opening());
     } catch (error) {

@@ -1,6 +1,5 @@
 /** What all parts share: the keyspace that each keeps its data in, and how far a lease is trusted. */
 import {
-  type DelayCloseOptions,
   type Keyspace,
   type Policy,
   RaftKV,
@@ -29,21 +28,6 @@ const { setImmediate } = globalThis;
 /** Resolves in the event loop's next turn. What a part answers by itself waits for it: a program may ask in a loop. */
 export function nextTurn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
-}
-
-/** Has a node that closes wait for a call whose command is yet to be made, as it does for commands; or only for a `part` of it. */
-export function beforeClose<T>(
-  keyspace: { delayClose(options: DelayCloseOptions): () => void },
-  call: Promise<T>,
-  part?: () => Promise<void>,
-): Promise<T> {
-  try {
-    const done: () => void = keyspace.delayClose({ finish: () => part?.().then(done) });
-    call.then(done, done);
-  } catch {
-    // It closes already, and the call has what time is left.
-  }
-  return call;
 }
 
 /**

@@ -1,6 +1,5 @@
 /** The visits that one process has to a room: their data, and that they go on, are told again and again. */
 import { randomUUID } from "node:crypto";
-import { beforeClose } from "./part.ts";
 import { copyOfData } from "./presence-data.ts";
 import type { Message, Statement } from "./presence-module.ts";
 
@@ -18,7 +17,7 @@ export class Attendance {
   private readonly lease: number;
   private readonly send: (message: Message) => Promise<unknown>;
   private readonly ended: () => void;
-  private readonly delayClose: () => () => void;
+  private readonly beforeClose: (told: Promise<void>) => Promise<void>;
   private readonly statements = new Map<number, { statement: Statement; saidAt: number }>();
   private readonly renewing: NodeJS.Timeout;
   private count = 0;
@@ -29,9 +28,9 @@ export class Attendance {
     lease: number,
     send: (message: Message) => Promise<unknown>,
     ended: () => void,
-    delayClose: () => () => void,
+    beforeClose: (told: Promise<void>) => Promise<void>,
   ) {
-    this.delayClose = delayClose;
+    this.beforeClose = beforeClose;
     this.lease = lease;
     this.send = send;
     this.ended = ended;
@@ -56,9 +55,9 @@ export class Attendance {
     this.ended();
   }
 
-  /** Tells the room of a visit's end, also where the node is closed next. Never rejects. */
-  async tellEnd(): Promise<void> {
-    await beforeClose({ delayClose: this.delayClose }, this.tell()).catch(() => undefined);
+  /** Tells the room of a visit's change or end, also where the node is closed next. */
+  tellChange(): Promise<void> {
+    return this.beforeClose(this.tell());
   }
 
   /** Tells the room how things stand. One message at a time is under way, and the next is for all who wait. */
@@ -114,7 +113,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     if (this.number === null) return;
     this.said = data;
     this.number = this.attendance.state(this.id, data, this.number);
-    await this.attendance.tell();
+    await this.attendance.tellChange();
   }
 
   /** Ends the visit; resolves once the room knows. If it is out of reach, it finds out when the lease is over. */
@@ -122,7 +121,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     if (this.number === null) return;
     this.attendance.withdraw(this.number);
     this.number = null;
-    await this.attendance.tellEnd();
+    await this.attendance.tellChange().catch(() => undefined);
   }
 
   /** Ends the visit: for `await using`. */

@@ -126,7 +126,7 @@ export class Presence<Data extends object = Record<string, unknown>> {
       this.lease,
       send,
       () => this.rooms.delete(room),
-      () => this.keyspace.delayClose(),
+      (told) => this.keyspace.beforeClose(told),
     );
     this.rooms.set(room, attendance);
     return attendance;

@@ -4,7 +4,6 @@
  */
 import { randomUUID } from "node:crypto";
 import { type Keyspace, RaftKVError } from "../index.ts";
-import { beforeClose } from "./part.ts";
 import { Adds } from "./queue-adds.ts";
 import { type NewJob, readRecord } from "./queue-job.ts";
 import type { AddAnswer, QueueCommand, QueueQuery } from "./queue-module.ts";
@@ -54,7 +53,7 @@ export class QueueStore {
 
   /** Adds jobs, and returns the number of each; see `add`. @throws `OVERLOADED`, and as `command` */
   add(jobs: readonly NewJob[]): Promise<readonly number[]> {
-    return beforeClose(this.keyspace, this.adds.add(jobs));
+    return this.adds.add(jobs);
   }
 
   private async put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null> {

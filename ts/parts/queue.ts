@@ -1,7 +1,7 @@
 /** Jobs that many processes work off: each is done once it was added, also when processes die. */
 import { type DelayCloseOptions, RaftKVError } from "../index.ts";
 import { checkLease, checkOptions, checkText, invalid, isPlain, refused } from "./given.ts";
-import { beforeClose, nextTurn, openPart, type PartOptions } from "./part.ts";
+import { nextTurn, openPart, type PartOptions } from "./part.ts";
 import { DUPLICATE } from "./queue-changes.ts";
 import type { DeadRecord } from "./queue-dead.ts";
 import type { Job } from "./queue-held.ts";
@@ -89,6 +89,8 @@ export class Queue<Data = unknown> {
   /** Jobs that go with the next command. */
   private adding: Adding[] = [];
   private addingBytes = 0;
+  /** Tells a node that closes when these are added. */
+  private whenAdded: ((sent: Promise<void>) => void) | undefined;
 
   /** @internal made by `openQueue` */
   constructor(name: string, store: QueueStore, lease: number) {
@@ -109,14 +111,14 @@ export class Queue<Data = unknown> {
     const number = await new Promise<number>((resolve, reject) => {
       if (typeof record !== "string") {
         // If it cannot be copied, others are not to fail with it. Nor does it overtake them.
-        void this.flush();
-        void this.send([{ job, resolve, reject }]);
+        this.flush();
+        void this.store.keyspace.beforeClose(this.send([{ job, resolve, reject }]));
         return;
       }
       if (this.adding.length === 0) this.flushSoon();
       this.adding.push({ job, resolve, reject });
       this.addingBytes += bytesOf(record);
-      if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) void this.flush();
+      if (this.adding.length >= JOBS_MAX || this.addingBytes >= BYTES_MAX) this.flush();
     });
     return added(number, job);
   }
@@ -145,8 +147,8 @@ export class Queue<Data = unknown> {
       );
     }
     if (news.length === 0) return [];
-    void this.flush();
-    const adding = this.store.add(news);
+    this.flush();
+    const adding = this.store.keyspace.beforeClose(this.store.add(news));
     this.wake();
     return (await adding).map((number, at) => added(number, news[at] as NewJob));
   }
@@ -220,8 +222,8 @@ export class Queue<Data = unknown> {
 
   /** Removes a job, dead or not, on which nobody works. Whether there was one; its id is free then. */
   async remove(id: string): Promise<boolean> {
-    void this.flush();
-    return this.store.remove(checkText("id", id));
+    this.flush();
+    return this.store.keyspace.beforeClose(this.store.remove(checkText("id", id)));
   }
 
   /**
@@ -229,21 +231,25 @@ export class Queue<Data = unknown> {
    * Returns how many keys were missing. Call it only once the restore is over.
    */
   skipMissing(): Promise<number> {
-    return this.store.skipMissing();
+    return this.store.keyspace.beforeClose(this.store.skipMissing());
   }
 
   private flushSoon(): void {
-    const sent = nextTurn().then(() => this.flush());
-    void beforeClose(this.store.keyspace, sent);
+    const sent = new Promise<void>((resolve) => {
+      this.whenAdded = resolve;
+    });
+    void this.store.keyspace.beforeClose(sent);
+    void nextTurn().then(() => this.flush());
   }
 
   /** Sends the jobs that came within this turn. */
-  private async flush(): Promise<void> {
-    const { adding } = this;
+  private flush(): void {
+    const { adding, whenAdded } = this;
     if (adding.length === 0) return;
     this.adding = [];
     this.addingBytes = 0;
-    await this.send(adding);
+    const sent = this.send(adding);
+    whenAdded?.(sent);
   }
 
   private async send(adding: readonly Adding[]): Promise<void> {

@@ -53,11 +53,12 @@ export class Values {
   }
 
   /** Removes the values of all keys that begin so. */
-  async clear(start: string): Promise<void> {
-    if (start === "") {
-      await this.keyspace.commandOnAllKeys("remove");
-      return;
-    }
+  clear(start: string): Promise<void> {
+    if (start === "") return this.keyspace.commandOnAllKeys("remove");
+    return this.keyspace.beforeClose(this.removeEach(start));
+  }
+
+  private async removeEach(start: string): Promise<void> {
     const removed = walk(this.keys(start), (key) => this.remove(key));
     while (!(await removed.next()).done);
   }

@@ -1,5 +1,6 @@
 /** Work that delays the closing of its node. */
 import { expect, it, vi } from "vitest";
+import { CloseDelays } from "../../../ts/node/close-delays.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 
@@ -47,11 +48,48 @@ it("is told once and given up, if it fails, waits for the closing, or timers are
   expect(heard).toEqual(["finish", "stop"]);
 });
 
+it("is joined by calls while it goes on, and these by no further ones", async () => {
+  const node = await openNode();
+  const keyspace = await open(node);
+  await keyspace.command("key", "first");
+  const done = keyspace.delayClose();
+  const closing = node.close();
+  const steps = async () => {
+    await keyspace.command("key", "second");
+    void keyspace.beforeClose(new Promise(() => {}));
+    await node.kv.commandOnAllKeysInShard("k_0", "last");
+    return [(await keyspace.keys().next()).value, await keyspace.query("key", null)];
+  };
+  using waits = vi.spyOn(CloseDelays.prototype as unknown as { wait(): unknown }, "wait");
+  const called = keyspace.beforeClose(steps());
+  done();
+  expect(await called).toEqual(["key", "last"]);
+  await closing;
+  expect(waits).toHaveBeenCalledOnce();
+});
+
+it("gives a call that never ends its second once, and passes on what one throws", async () => {
+  const node = await openNode();
+  const keyspace = await open(node);
+  await expect(keyspace.beforeClose(Promise.reject(Error("own")))).rejects.toThrow("own");
+  const done = keyspace.delayClose();
+  const closing = node.close();
+  void keyspace.beforeClose(new Promise(() => {}));
+  done();
+  await closing;
+  await node.fleet.activate("zone");
+  using waits = vi.spyOn(CloseDelays.prototype as unknown as { wait(): unknown }, "wait");
+  await node.close();
+  expect(waits).not.toHaveBeenCalled();
+});
+
 it("is refused with what is no function", async () => {
   const keyspace = await open(await openNode());
   for (const given of [null, () => {}, { stop: 1 }]) {
     const refusal = expect.objectContaining({ code: "INVALID_OPTION" });
     expect(() => keyspace.delayClose(given as never)).toThrow(refusal);
+    const call = keyspace.beforeClose(given as never);
+    await expect(call).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   }
 });
 
