@@ -125,7 +125,12 @@ export class RaftKVFunctions {
     checkKeyspaceName(name);
     checkModule(module, hook);
     checkRaftOptions(options);
-    await inTurn(() => this.bind(name, module, hook, options));
+    await inTurn(async () => {
+      // Before `init` there is no directory to ask.
+      if (this.hasOtherKind(name, module) && this.lifecycle.keyspaces().isJoined)
+        await (await this.lifecycle.service()).learnOfRemoval(name);
+      await this.bind(name, module, hook, options);
+    });
     return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
 
@@ -307,10 +312,14 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     const fields = checkPolicy(policy);
     checkRaftOptions(raftOptions);
-    const bound = this.lifecycle.keyspaces().get(name).module;
-    if (bound !== undefined && bound.kind !== (module as ValuePerKey).kind)
-      await service.learnOfRemoval(name);
+    if (this.hasOtherKind(name, module)) await service.learnOfRemoval(name);
     return { service, fields };
+  }
+
+  /** Then the module is refused, unless the keyspace was removed. */
+  private hasOtherKind(name: string, module: unknown): boolean {
+    const bound = this.lifecycle.keyspaces().get(name).module;
+    return bound !== undefined && bound.kind !== (module as ValuePerKey).kind;
   }
 
   private async bind(

@@ -67,6 +67,24 @@ it.each([
   },
 );
 
+it("binding takes another kind only once another node has removed the keyspace", async () => {
+  await using cluster = await createTestCluster({
+    start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
+  });
+  const { leader, behind, cutOff } = await rolesIn(cluster);
+  const tallies = { ...counterModule, kind: "tallies" };
+  const refusal = { code: "INVALID_MODULE" };
+  await expect(behind.kv.bindKeyspace("kv", tallies)).rejects.toMatchObject(refusal);
+  cutOff();
+  await leader.kv.deregisterKeyspace("kv");
+
+  const bound = behind.kv.bindKeyspace("kv", tallies);
+  cluster.heal();
+  const counters = await bound;
+  await behind.kv.registerKeyspace("kv", tallies, null, POLICY);
+  expect(await counters.command("key", "add", PATIENT)).toBe(1);
+});
+
 it("opening a keyspace that is there writes nothing to the directory", async () => {
   await using cluster = await createTestCluster({
     start: ({ kv }) => kv.openKeyspace("kv", counterModule, null, POLICY),
