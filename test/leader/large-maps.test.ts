@@ -192,3 +192,40 @@ it("gives its place to a copy of what a command returns, never to that itself", 
   });
   expect(empty.fields.size).toBe(0);
 });
+
+const MARKS: Record<string, (map: Map<number, number>) => unknown> = {
+  "a property": (map) => Object.assign(map, { note: 1, [Symbol.iterator]: null }),
+  "one that hides a function": (map) => Object.assign(map, { keys: null, has: null }),
+  "one that cannot be deleted": (map) => Object.defineProperty(map, "size", { value: 0 }),
+  "a lock": Object.freeze,
+  "another prototype": (map) => Object.setPrototypeOf(map, Map.prototype),
+};
+
+it.each(Object.entries(MARKS))("keeps no mark of a call that threw: %s", async (_name, mark) => {
+  const { kv } = await openNode();
+  const look = (map: Map<number, number>) =>
+    [Reflect.ownKeys(map).length, Object.isExtensible(map), map.size, map.get(0)] as const;
+  const fail = (map: Map<number, number>) => {
+    mark(map);
+    throw new Error("on purpose");
+  };
+  const tallies: ValuePerKey<Map<number, number>, number, boolean, unknown, boolean, unknown> = {
+    command(before, _size, _key, fails) {
+      const map = before ?? new Map(Array.from({ length: 2 * ENTRIES }, (_, at) => [at, 0]));
+      map.set(0, (map.get(0) as number) + 1);
+      return [fails ? fail(map) : look(map), 1, map, 1];
+    },
+    query: (map, _size, _key, fails) => [fails ? fail(map) : look(map), 1],
+  };
+  const keyspace = await kv.openKeyspace("tallies", tallies, null, { maxShards: 1 });
+  const unmarked = (tally: number) => [0, true, 2 * ENTRIES, tally];
+  for (const tally of [1, 2]) expect(await keyspace.command(0, false)).toEqual(unmarked(tally));
+  await expect(keyspace.command(0, true)).rejects.toMatchObject({ code: "COMMAND_FAILED" });
+  expect(await keyspace.query(0, false)).toEqual(unmarked(2));
+  expect(await keyspace.command(0, false)).toEqual(unmarked(3));
+  await expect(keyspace.query(0, true)).rejects.toMatchObject({ code: "QUERY_FAILED" });
+  expect(await keyspace.query(0, false)).toEqual(unmarked(3));
+  // What the engine has comes back behind a failure.
+  const calls = [false, true, false].map((fails) => keyspace.command(0, fails).catch(() => null));
+  expect(await Promise.all(calls)).toEqual([unmarked(4), null, unmarked(5)]);
+});

@@ -267,6 +267,7 @@ export class PartedValue {
 
   /** Makes the value again what it was when it was last captured, or read. */
   revert(): unknown {
+    this.unmark();
     for (const map of this.maps) WatchedMap.touchUnnoted(map);
     const former = this.former(() => true);
     for (const [at, map] of this.maps.entries()) {
@@ -298,8 +299,13 @@ export class PartedValue {
       // What cannot be encoded was not there before.
       return false;
     }
+    this.unmark();
     this.readRest();
     return true;
+  }
+
+  private unmark(): void {
+    for (const [at, map] of this.maps.entries()) this.maps[at] = WatchedMap.unmarked(map);
   }
 
   private areStored(entries: readonly [WatchedMap, unknown][]): boolean {

@@ -94,7 +94,7 @@ export class MapNotes {
 
 /** See the head of this file. */
 export class WatchedMap extends Map<unknown, unknown> {
-  readonly #notes = new MapNotes();
+  #notes = new MapNotes();
 
   /** What is noted of a Map. */
   static notesOf(map: WatchedMap): MapNotes {
@@ -139,6 +139,18 @@ export class WatchedMap extends Map<unknown, unknown> {
       notes.touch(key);
       notes.numbers.delete(key);
     }
+  }
+
+  /** A Map without what a program has done to the object itself, which nothing notes. Where that cannot be undone it is another one. */
+  static unmarked(map: WatchedMap): WatchedMap {
+    const isOpen = Object.isExtensible(map) && Reflect.setPrototypeOf(map, WatchedMap.prototype);
+    if (isOpen && Reflect.ownKeys(map).every((name) => Reflect.deleteProperty(map, name)))
+      return map;
+    const other = new WatchedMap();
+    other.#notes = map.#notes;
+    for (const [key, value] of Map.prototype.entries.call(map))
+      Map.prototype.set.call(other, key, value);
+    return other;
   }
 
   /** Puts the entries in the order of their numbers. */
