@@ -6,7 +6,12 @@ import type { BackupSource } from "../../ts/backup/ports.ts";
 import { verifyBackup } from "../../ts/backup/reader.ts";
 import { saveBackup } from "../../ts/backup/save.ts";
 import { RaftKVError } from "../../ts/errors.ts";
-import { BACKUP_BATCH_BYTES, BACKUP_PIECE_BYTES, HASH_END } from "../../ts/limits.ts";
+import {
+  BACKUP_BATCH_BYTES,
+  BACKUP_CALL_MS,
+  BACKUP_PIECE_BYTES,
+  HASH_END,
+} from "../../ts/limits.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";
@@ -54,6 +59,20 @@ test("a node that is far or busy is asked for many at a time, one behind a thin 
   const thin = await askedOver((pieces) => 200 * pieces);
   // Only a try tells such a line from a long one.
   expect(thin.filter((pieces) => pieces > 1)).toEqual([2, 2]);
+});
+
+test("one slow piece does not make a thin line pass for a long one", async () => {
+  const asked = await askedOver((pieces, left) => (left === PIECES - 1 ? 2_000 : 200 * pieces));
+  expect(Math.max(...asked.slice(3))).toBeLessThanOrEqual(2);
+});
+
+test("a line that has time for one piece only is not tried with two", async () => {
+  const asked = await askedOver((pieces) => {
+    const took = 0.6 * BACKUP_CALL_MS * pieces;
+    if (took > BACKUP_CALL_MS) throw new RaftKVError("TIMEOUT", "the node does not answer");
+    return took;
+  });
+  expect(asked).toHaveLength(PIECES);
 });
 
 test("a range that breaks off leaves nothing of what was written, or of what was still to be", async () => {
