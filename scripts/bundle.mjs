@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { createRequire } from "node:module";
 import { basename, dirname, join, relative, resolve } from "node:path";
-import { build } from "esbuild";
+import { build, transform } from "esbuild";
 import { forget, onceFor } from "./sources.mjs";
 import { ROOT, ScriptError, tool } from "./steps.mjs";
 import { writeTemplates } from "./templates.mjs";
@@ -84,6 +84,7 @@ export async function bundlePrograms() {
     banner: { js: `${STRICT}\n${REQUIRE_BUILTIN}\n${MODULE_URL}` },
   });
   guardBuiltins("implementation");
+  await keepConstants("implementation");
   copyFileSync(join(ROOT, "node_modules/croner/LICENSE"), join(DIST, "croner.LICENSE"));
   for (const entry of Object.keys(ENTRIES)) writeReexports(entry);
   await bundleAdapters();
@@ -174,6 +175,18 @@ function guardBuiltins(file) {
     'requireBuiltin("$1", () => require("$1"))',
   );
   writeFileSync(path, guarded);
+}
+
+/**
+ * Makes classes and constants `const` again, which esbuild has made variables: V8 then compiles their values into
+ * the code that uses them. Their names begin with a capital.
+ * @param {string} file
+ */
+async function keepConstants(file) {
+  const path = join(DIST, `${file}.cjs`);
+  const kept = readFileSync(path, "utf8").replaceAll(/^var (?=[A-Z][\w$]{2,} = )/gm, "const ");
+  await transform(kept, { logOverride: { "assign-to-constant": "error" } });
+  writeFileSync(path, kept);
 }
 
 function adapters() {
