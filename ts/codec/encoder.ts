@@ -7,10 +7,11 @@ import { types } from "node:util";
 import { PARTED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
 import { ForeignRegExp } from "./foreign-regexp.ts";
 import { kindOf, type ObjectKind, objectKind, SPECIAL_OBJECTS } from "./kind.ts";
+import { writeName } from "./names.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
 import { TAG } from "./tags.ts";
-import { writeText } from "./text.ts";
+import { PART_LENGTH_MIN, writeText } from "./text.ts";
 import { bytesIn, errorKind, getter, viewKind } from "./views.ts";
 import { type Writer, writeByte, writeBytes, writeVarint } from "./writer.ts";
 
@@ -129,7 +130,7 @@ function encodeProperties(
       // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
       if (!Object.prototype.hasOwnProperty.call(value, name)) continue;
       const part = value[name];
-      writeText(w, name);
+      writeName(w, name);
       encode(w, part, e, depth + 1);
     }
   } else {
@@ -304,6 +305,9 @@ function writeView(w: Writer, view: ArrayBufferView): void {
   writeRaw(w, bytesIn(view));
 }
 
+/** The keys of a Map with no more entries are likely to be those of others too. */
+const NAMED_ENTRIES_MAX = 16;
+
 let largeMaps = 0;
 
 /** How many Maps were written so far that have enough entries to be kept in pieces. */
@@ -328,7 +332,9 @@ function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: num
     const key = parts[2 * i];
     const value = parts[2 * i + 1];
     if (e.dropped === null) {
-      encode(w, key, e, depth + 1);
+      const isName = size <= NAMED_ENTRIES_MAX && typeof key === "string";
+      if (isName && key.length < PART_LENGTH_MIN) writeName(w, key);
+      else encode(w, key, e, depth + 1);
       encode(w, value, e, depth + 1);
     } else {
       encodeAt(w, key, `<key ${i}>`, e, depth + 1);

@@ -32,10 +32,8 @@ export function writeNumber(w: Writer, value: number): void {
     bytes[at++] = integer >> 8;
   } else {
     bytes[at++] = TAG.int32;
-    bytes[at++] = integer;
-    bytes[at++] = integer >> 8;
-    bytes[at++] = integer >> 16;
-    bytes[at++] = integer >> 24;
+    w.view.setInt32(at, integer, true);
+    at += 4;
   }
   w.length = at;
 }
@@ -43,11 +41,8 @@ export function writeNumber(w: Writer, value: number): void {
 /** Writes the eight bytes of a double, without a tag. NaN has one form. */
 export function writeFloat64(w: Writer, value: number): void {
   w.reserve(8);
-  float[0] = Number.isNaN(value) ? Number.NaN : value;
-  const bytes = w.bytes;
-  let at = w.length;
-  for (let i = 0; i < 8; i++) bytes[at++] = floatBytes[i] as number;
-  w.length = at;
+  w.view.setFloat64(w.length, Number.isNaN(value) ? Number.NaN : value, true);
+  w.length += 8;
 }
 
 /** Reads eight bytes of a double. */

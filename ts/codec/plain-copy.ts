@@ -120,7 +120,9 @@ export function copyOfCopy(value: object): object {
   const copy: Record<string, unknown> = { ...value };
   for (const name in copy) {
     const part = copy[name];
-    if (!isPrimitive(part) && Object.hasOwn(copy, name)) copy[name] = copyOfPart(part);
+    // biome-ignore lint/suspicious/noPrototypeBuiltins: as in `Copying`
+    if (!isPrimitive(part) && Object.prototype.hasOwnProperty.call(copy, name))
+      copy[name] = copyOfPart(part);
   }
   return copy;
 }

@@ -27,28 +27,38 @@ export function writeText(w: Writer, text: string): void {
     return;
   }
   w.reserve(length + 1);
-  const bytes = w.bytes;
   const start = w.length;
-  bytes[start] = SHORT_TEXT | length;
-  let at = start + 1;
-  if (length >= NATIVE_FROM) {
-    if (ABOVE_LATIN1.test(text)) {
-      writeWideText(w, text);
-      return;
-    }
-    w.text.write(text, at, length, "latin1");
-    w.length = at + length;
-    return;
+  w.bytes[start] = SHORT_TEXT | length;
+  if (length < NATIVE_FROM ? putLatin1(w.view, start + 1, text) : putNatively(w, start + 1, text))
+    w.length = start + 1 + length;
+  else writeWideText(w, text);
+}
+
+/** Puts a byte for each character, four at a time; `false`: one of them has no room in a byte. */
+export function putLatin1(view: DataView, start: number, text: string): boolean {
+  const { length } = text;
+  let all = 0;
+  let at = 0;
+  for (; at + 4 <= length; at += 4) {
+    const a = text.charCodeAt(at);
+    const b = text.charCodeAt(at + 1);
+    const c = text.charCodeAt(at + 2);
+    const d = text.charCodeAt(at + 3);
+    all |= a | b | c | d;
+    view.setInt32(start + at, a | (b << 8) | (c << 16) | (d << 24), true);
   }
-  for (let i = 0; i < length; i++) {
-    const code = text.charCodeAt(i);
-    if (code > 0xff) {
-      writeWideText(w, text);
-      return;
-    }
-    bytes[at++] = code;
+  for (; at < length; at++) {
+    const code = text.charCodeAt(at);
+    all |= code;
+    view.setUint8(start + at, code);
   }
-  w.length = at;
+  return all <= 0xff;
+}
+
+function putNatively(w: Writer, start: number, text: string): boolean {
+  if (ABOVE_LATIN1.test(text)) return false;
+  w.text.write(text, start, text.length, "latin1");
+  return true;
 }
 
 function writeLongText(w: Writer, text: string): void {
@@ -108,7 +118,7 @@ function writeWideText(w: Writer, text: string): void {
 }
 
 /** V8 copies shorter parts of a text. */
-const PART_LENGTH_MIN = 13;
+export const PART_LENGTH_MIN = 13;
 
 /**
  * The same value for who keeps it. A text may be a part that was cut from a long one, a request's body for one, and

@@ -11,6 +11,8 @@ export class Writer {
   bytes: Uint8Array;
   /** The same memory as 32-bit words; replaced along with `bytes`. */
   words: Int32Array;
+  /** The same memory for numbers at any byte; replaced along with `bytes`. */
+  view: DataView;
   /** The same memory as a Buffer, whose methods copy text natively; replaced along with `bytes`. */
   text: Buffer;
   /** Number of bytes written. */
@@ -20,6 +22,7 @@ export class Writer {
     const memory = new ArrayBuffer(Math.max(64, (initialBytes + 3) & ~3));
     this.bytes = new Uint8Array(memory);
     this.words = new Int32Array(memory);
+    this.view = new DataView(memory);
     this.text = Buffer.from(memory);
     this.length = 0;
   }
@@ -53,6 +56,7 @@ export class Writer {
     bytes.set(this.bytes.subarray(0, this.length));
     this.bytes = bytes;
     this.words = new Int32Array(memory);
+    this.view = new DataView(memory);
     this.text = Buffer.from(memory);
   }
 }
