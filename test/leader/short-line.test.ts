@@ -1,7 +1,7 @@
 /** Lines that are written in one go have the bytes that their parts have one by one. */
 import fc from "fast-check";
 import { expect, it } from "vitest";
-import { keyIdentity } from "../../ts/codec/key.ts";
+import { type Key, keyIdentity } from "../../ts/codec/key.ts";
 import { encodeValue, isPrimitive } from "../../ts/codec/value.ts";
 import { Writer, writeByte, writeVarint } from "../../ts/codec/writer.ts";
 import { writeShortLine } from "../../ts/leader/short-line.ts";
@@ -25,14 +25,19 @@ const result = fc.oneof(
   ),
   fc.constant(new Refusal("COMMAND_FAILED", "it threw")),
 );
-const long = fc.oneof(fc.nat(300), fc.maxSafeNat());
+/** Around each number that takes a byte more. */
+const edge = fc
+  .tuple(fc.integer({ min: 1, max: 7 }), fc.integer({ min: -1, max: 1 }))
+  .map(([bytes, beside]) => 2 ** (7 * bytes) + beside);
+const long = fc.oneof(fc.nat(300), fc.nat(2 ** 29), fc.maxSafeNat(), edge);
 const amount = fc.oneof({ weight: 6, arbitrary: fc.nat(260) }, fc.constant(0.5));
 
 it("has the bytes of a line that is written part by part", () => {
   let short = 0;
   const line = fc.record({
     ...{ key: text, version: long, request: long, position: fc.nat(300) },
-    ...{ load: amount, size: amount, value, result, isSet: fc.boolean(), isEncoded: fc.boolean() },
+    ...{ load: amount, size: amount, value, result, isEncoded: fc.boolean() },
+    what: fc.constantFrom("value" as const, "end" as const, "nothing" as const),
     endsAfter: long,
   });
   fc.assert(
@@ -45,7 +50,7 @@ it("has the bytes of a line that is written part by part", () => {
         ...it,
       };
       const encoded = it.isEncoded ? encodeValue(it.value) : null;
-      if (!writeShortLine(written, 3, it.isSet, key, { ...it, sender }, encoded)) {
+      if (!writeShortLine(written, 3, it.what, key, { ...it, sender }, encoded)) {
         expect(written.length).toBe(1);
         return;
       }
@@ -54,11 +59,13 @@ it("has the bytes of a line that is written part by part", () => {
       writeSized(content, encodeValue(it.key));
       writeLong(content, it.version);
       writeAmount(content, it.load);
-      if (it.isSet) {
+      if (it.what !== "nothing") {
         writeAmount(content, it.size);
         writeLong(content, it.endsAfter);
-        writeSizedValue(content, it.value);
       }
+      if (it.what === "value") writeSizedValue(content, it.value);
+      // Other pieces stay, and none is named.
+      if (it.what === "end") for (const byte of [0, 0]) writeByte(content, byte);
       writeVarint(content, it.position);
       writeLong(content, it.request);
       writeOutcome(content, it.result);
@@ -71,4 +78,28 @@ it("has the bytes of a line that is written part by part", () => {
     { numRuns: 3000 },
   );
   expect(short).toBeGreaterThan(1000);
+});
+
+it("leaves a key that is no text, or begins as such one does", () => {
+  const sender = {
+    node: 1,
+    incarnation: 1,
+    settled: 0,
+    lastBatch: 0,
+    position: 0,
+    withdrawn: null,
+  };
+  const isShort = (key: Key) => {
+    const line = {
+      identity: keyIdentity(key),
+      version: 1,
+      load: 1,
+      value: 1,
+      size: 1,
+      endsAfter: 0,
+    };
+    return writeShortLine(new Writer(), 3, "value", line, { sender, request: 1, result: 1 }, null);
+  };
+  expect([["a"], Uint8Array.of(1), 7, "\0", "\0a"].filter(isShort)).toEqual([]);
+  expect(["", "a", "a\0"].every(isShort)).toBe(true);
 });

@@ -96,11 +96,14 @@ export class EntryWriter {
   /** Adds the line of one command, if it is the usual one. */
   addShortLine(
     key: ChangedKey,
-    change: Exclude<Change, "part" | "renew">,
+    change: Exclude<Change, "part">,
     outcome: Outcome,
     content: Uint8Array | null,
   ): boolean {
-    return writeShortLine(this.entry, LINE[change], change === "set", key, outcome, content);
+    const { entry } = this;
+    if (change === "set") return writeShortLine(entry, LINE.set, "value", key, outcome, content);
+    const what = change === "renew" ? "end" : "nothing";
+    return writeShortLine(entry, LINE[change], what, key, outcome, null);
   }
 
   /** Adds a line. `content`: `null` for the key's value as it is. */

@@ -130,7 +130,7 @@ function writeWhole(
   content: Uint8Array | null,
 ): void {
   const { first } = key;
-  const isUsual = key.count === 1 && first !== null && !first.isSwept && change !== "renew";
+  const isUsual = key.count === 1 && first !== null && !first.isSwept;
   if (isUsual && writer.addShortLine(key, change, first, content)) return;
   writer.addLine(key, change, toldOf(key.line), content);
 }
