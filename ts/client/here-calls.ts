@@ -24,7 +24,7 @@ import { SentKeys } from "./sent-keys.ts";
 
 type Numbers = Pick<
   Requests<object>,
-  "next" | "acknowledged" | "isThrough" | "isUnderWay" | "inFlight"
+  "next" | "acknowledged" | "areSettledBelow" | "isThrough" | "isUnderWay" | "inFlight"
 >;
 
 /** What they need of the client. */
@@ -125,7 +125,7 @@ export class HereCalls implements Callers {
   private isNext(route: number, key: LiveKey): boolean {
     const { requests } = this;
     if (key.openFrom === NOT_FOUND_YET) key.openFrom = this.openFrom(key.hash);
-    const isAlone = key.openFrom <= requests.acknowledged() && requests.isThrough(key.lastSent);
+    const isAlone = requests.areSettledBelow(key.openFrom) && requests.isThrough(key.lastSent);
     return isAlone && requests.inFlight < REQUESTS_IN_FLIGHT_MAX && this.context.isFree(route, key);
   }
 }

@@ -85,7 +85,13 @@ export class Requests<S> {
 
   /** Is it certain that neither a request nor an earlier one on its key is on its way? */
   isThrough(request: number): boolean {
+    if (request < this.lowest) return true;
     return request > this.lastFailed ? !this.isUnderWay(request) : request < this.acknowledged();
+  }
+
+  /** Are all below a number settled? */
+  areSettledBelow(request: number): boolean {
+    return request <= this.lowest || request <= this.acknowledged();
   }
 
   /** The lowest number that may still be in the ring. */

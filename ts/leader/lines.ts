@@ -110,9 +110,9 @@ export class Lines {
     }
     // The shard may own the key since a moment: a command that it did not, and was sent, comes first.
     if (this.sent.length > 0) this.flush();
-    if (key.first !== null && (isLate(key, call) || this.running.isHeardOtherwise(key)))
-      key.isClosed = true;
-    this.prepare(key);
+    if (!key.isClosed && key.first !== null)
+      key.isClosed = isLate(key, call) || this.running.isHeardOtherwise(key);
+    if (!key.isClosed) this.prepare(key);
     if (key.isClosed) this.wait(key, call);
     else this.run(key, call);
   }
@@ -129,7 +129,7 @@ export class Lines {
 
   /** Finds what is committed of a key, unless that is known or has no room, and has happen what is due of it. */
   private prepare(key: LiveKey): void {
-    if (!key.isClosed && !key.isOpen && !this.admission.admits(key)) key.isClosed = true;
+    if (!key.isOpen && !this.admission.admits(key)) key.isClosed = true;
     const isNew = !key.isClosed && key.first === null && !key.isFresh;
     if (isNew && !this.values.renew(key)) {
       const committed = this.lookups.find(key);
@@ -269,7 +269,7 @@ export class Lines {
 
   private heard({ sender }: Call): void {
     const { senders } = this;
-    if (senders.at(-1) !== sender && !senders.includes(sender)) senders.push(sender);
+    if (senders[0] !== sender && !senders.includes(sender)) senders.push(sender);
   }
 
   /** Tells the hook of what it has not been told of, up to an entry. */

@@ -34,8 +34,10 @@ export function standingOf({ remaining, retryAfter, resetAt }: Figures): LimitSt
 export function briefly(figures: Figures): string | LimitStanding {
   const { remaining, retryAfter, resetAt } = figures;
   if (!(retryAfter < HALF * HALF && resetAt < HALF * HALF)) return standingOf(figures);
-  const [wait, waitHigh] = [retryAfter & (HALF - 1), (retryAfter / HALF) | 0];
-  const [reset, resetHigh] = [resetAt & (HALF - 1), (resetAt / HALF) | 0];
+  const wait = retryAfter & (HALF - 1);
+  const waitHigh = (retryAfter / HALF) | 0;
+  const reset = resetAt & (HALF - 1);
+  const resetHigh = (resetAt / HALF) | 0;
   // biome-ignore format: a row for each number
   return String.fromCharCode(
     wait & 255, (wait >> 8) & 255, wait >> 16, waitHigh & 255, (waitHigh >> 8) & 255, waitHigh >> 16,

@@ -203,7 +203,9 @@ function changeOf(
   if (options !== undefined) checkOptions(options, ["lifetime", "left"]);
   const lifetime =
     options?.lifetime === undefined ? usual : checkTime("lifetime", options.lifetime);
-  const change = { type, fields: checkFields(fields), lifetime };
+  const given = checkFields(fields);
+  const change =
+    lifetime === undefined ? { type, fields: given } : { type, fields: given, lifetime };
   return options?.left === undefined
     ? change
     : { left: checkTime("time left", options.left), ...change };
