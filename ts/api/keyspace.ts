@@ -9,7 +9,7 @@ import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
 import { LiveKey } from "../leader/live-key.ts";
-import type { DelayCloseOptions } from "../node/close-delays.ts";
+import { checkCall, type DelayCloseOptions } from "../node/close-delays.ts";
 import { feedPorts, refusingPorts } from "../node/feed-ports.ts";
 import type { NodeLifecycle } from "../node/lifecycle.ts";
 import type { LocalKeyspace } from "../node/local-keyspace.ts";
@@ -189,10 +189,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * @throws `INVALID_ARGUMENT`, and as `call`
    */
   beforeClose<T>(call: PromiseLike<T>): Promise<T> {
-    if (typeof call?.then === "function")
-      return this.lifecycle.delays.follow(Promise.resolve(call));
-    const message = "beforeClose takes the promise of a call that is under way";
-    return refuse(new RaftKVError("INVALID_ARGUMENT", message));
+    try {
+      return this.lifecycle.delays.follow(checkCall(call));
+    } catch (error) {
+      return refuse(error);
+    }
   }
 
   /** The keyspace on the active node, once it can be called. */

@@ -100,6 +100,15 @@ export class CloseDelays {
   }
 }
 
+/** What `beforeClose` is given, as a promise. @throws `INVALID_ARGUMENT` */
+export function checkCall<T>(call: PromiseLike<T>): Promise<T> {
+  return judged("INVALID_ARGUMENT", "The argument of beforeClose", () => {
+    if (typeof call?.then === "function") return Promise.resolve(call);
+    const message = "beforeClose takes the promise of a call that is under way";
+    throw new RaftKVError("INVALID_ARGUMENT", message);
+  });
+}
+
 function checkDelay(given: DelayCloseOptions): DelayCloseOptions {
   return judged("INVALID_OPTION", "The options of delayClose", () => {
     checkOptions("option of delayClose", given, STEPS);

@@ -99,7 +99,7 @@ const method =
   (...args: never[]) =>
     (node[part] as unknown as Record<string, (...args: never[]) => unknown>)[called]?.(...args);
 const ofKeyspace =
-  (called: "command" | "query" | "commandOnAllKeys") =>
+  (called: "command" | "query" | "commandOnAllKeys" | "beforeClose") =>
   (...args: never[]) => {
     const used = called === "commandOnAllKeys" ? other : keyspace;
     return (used[called] as (...args: never[]) => unknown).apply(used, args);
@@ -201,6 +201,10 @@ const cases: Record<string, Case> = {
   "Keyspace.command": { call: ofKeyspace("command"), args: [key, command, options] },
   "Keyspace.query": { call: ofKeyspace("query"), args: [key, value, options] },
   "Keyspace.commandOnAllKeys": { call: ofKeyspace("commandOnAllKeys"), args: [command, options] },
+  "Keyspace.beforeClose": {
+    call: ofKeyspace("beforeClose"),
+    args: [{ good: Promise.resolve(), codes: ["INVALID_ARGUMENT"], takes: ["promise"] }],
+  },
 };
 
 describe("wrong arguments", () => {
