@@ -170,7 +170,7 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_KEYSPACE`
    */
   async deregisterKeyspace(name: string): Promise<void> {
-    const service = await this.lifecycle.service();
+    const service = await this.serviceToChange();
     checkKeyspaceName(name);
     await service.deregister(name);
   }
@@ -189,7 +189,7 @@ export class RaftKVFunctions {
 
   /** Replaces a keyspace's policy. @throws `INVALID_POLICY`, `NO_SUCH_KEYSPACE` */
   async setKeyspacePolicy(name: string, policy: Policy): Promise<void> {
-    const service = await this.lifecycle.service();
+    const service = await this.serviceToChange();
     checkKeyspaceName(name);
     await service.setPolicy(name, checkPolicy(policy));
   }
@@ -202,7 +202,7 @@ export class RaftKVFunctions {
    * @throws `INVALID_OPTION`, `NO_SUCH_KEYSPACE`; `INVALID_ARGUMENT` during an upgrade of raft-kv
    */
   async setKeyspaceOptions(name: string, options: GroupOptions): Promise<void> {
-    const service = await this.lifecycle.service();
+    const service = await this.serviceToChange();
     checkKeyspaceName(name);
     await service.setOptions(name, checkGroupOptions(options));
   }
@@ -297,6 +297,13 @@ export class RaftKVFunctions {
     // Callers may bring any names.
     if (this.lifecycle.isRegistered(name)) this.opened.set(name, keyspace);
     return keyspace;
+  }
+
+  /** While `close` waits for other work no keyspace is changed: that would be cut off halfway. */
+  private async serviceToChange() {
+    const service = await this.lifecycle.service();
+    this.lifecycle.core();
+    return service;
   }
 
   /** Judges what a keyspace is registered with. */

@@ -83,6 +83,21 @@ it("gives a call that never ends its second once, and passes on what one throws"
   expect(waits).not.toHaveBeenCalled();
 });
 
+it("lets no change of a keyspace begin, which nothing would wait for", async () => {
+  const node = await openNode({ dataDir: scratchDirectory() });
+  const done = (await open(node)).delayClose();
+  const closing = node.close();
+  const changes = await Promise.allSettled([
+    node.kv.setKeyspacePolicy("k", { maxShards: 2 }),
+    node.kv.setKeyspaceOptions("k", { replicas: 1 }),
+    node.kv.deregisterKeyspace("k"),
+  ]);
+  done();
+  await closing;
+  const refused = { status: "rejected", reason: { code: "CLOSED", outcome: "not applied" } };
+  expect(changes).toMatchObject([refused, refused, refused]);
+});
+
 it("is refused with what is no function", async () => {
   const keyspace = await open(await openNode());
   for (const given of [null, () => {}, { stop: 1 }]) {
