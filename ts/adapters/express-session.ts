@@ -145,13 +145,21 @@ export class SessionStore extends Store {
     if (note !== undefined && note.sid !== sid) return this.write(sid, undefined, now, life);
     // A request may save several times without waiting: each time what has changed since.
     const before = note?.known;
-    const saved = onceKnown(before, (known) => this.write(sid, known, now, life));
+    const saved = this.onceKnown(before, (known) => this.write(sid, known, now, life));
     const known = saved.then(
       () => now,
       () => before,
     );
     this.known.set(session, { sid, known });
     return saved;
+  }
+
+  /** Does something with what is known of a session: at once, unless that is being saved. */
+  private onceKnown(
+    known: Known | undefined | Promise<Known | undefined>,
+    work: (known: Known | undefined) => Promise<unknown>,
+  ): Promise<unknown> {
+    return known instanceof Promise ? this.sessions.beforeClose(known.then(work)) : work(known);
   }
 
   private write(sid: string, known: Known | undefined, now: Known, life: Life): Promise<unknown> {
@@ -171,7 +179,7 @@ export class SessionStore extends Store {
     const work = () => this.replaceNow(sid, now, life);
     const own = replacing.last(sid)?.then(work, work) ?? work();
     replacing.add(sid, own);
-    return own;
+    return this.sessions.beforeClose(own);
   }
 
   private async replaceNow(sid: string, now: Known, life: Life): Promise<void> {
@@ -183,7 +191,7 @@ export class SessionStore extends Store {
   private keep(sid: string, session: SessionData): Promise<unknown> {
     const cookie = cookieOf(session);
     const note = this.known.get(session);
-    return onceKnown(note?.sid === sid ? note.known : undefined, (known) => {
+    return this.onceKnown(note?.sid === sid ? note.known : undefined, (known) => {
       const life = this.lifeOf(session);
       if (life.left <= 0) return this.sessions.destroy(sid);
       return this.update(sid, undefined, known?.cookie, cookie, life);
@@ -235,14 +243,6 @@ export async function openSessionStore(
   const lifetime = checkSeconds("ttl", ttl);
   const sessions = await openSessions(name, { ...others, lifetime });
   return new SessionStore(sessions, lifetime, disableTouch);
-}
-
-/** Does something with what is known of a session: at once, unless that is being saved. */
-function onceKnown(
-  known: Known | undefined | Promise<Known | undefined>,
-  work: (known: Known | undefined) => Promise<unknown>,
-): Promise<unknown> {
-  return known instanceof Promise ? known.then(work) : work(known);
 }
 
 function timeOf(date: Date | string): number {

@@ -98,7 +98,7 @@ export function componentCache(name: string, options: PartOptions = {}): Compone
       return { ...entry, revalidate, value: new Blob([bytes]).stream() };
     },
     async set(key, pending) {
-      const kept = keep(key, pending);
+      const kept = cache.beforeClose(keep(key, pending));
       const ended = kept.catch(() => undefined);
       underWay.set(key, ended);
       await ended;

@@ -103,9 +103,13 @@ export class NextCache {
     await this.write((keyspace) => keyspace.command(MARKS, { type: "mark", tags, ...after }));
   }
 
+  /** As `Keyspace.beforeClose`, once the keyspace is open. */
+  beforeClose<T>(call: Promise<T>): Promise<T> {
+    return this.keyspace?.beforeClose(call) ?? call;
+  }
+
   private write(work: (keyspace: NextCacheKeyspace) => Promise<unknown>): Promise<void> {
-    const written = this.withKeyspace(work);
-    return this.keyspace?.beforeClose(written) ?? written;
+    return this.beforeClose(this.withKeyspace(work));
   }
 
   /** Does something with the keyspace, and once more if that has to be opened again. */

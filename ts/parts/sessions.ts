@@ -180,6 +180,11 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
   all(): AsyncGenerator<[id: string, fields: Fields], void, undefined> {
     return walk(this.keyspace.keys(), (id) => this.get(id));
   }
+
+  /** @internal for calls of several steps, see `Keyspace.beforeClose` */
+  beforeClose<T>(call: Promise<T>): Promise<T> {
+    return this.keyspace.beforeClose(call);
+  }
 }
 
 /** Opens sessions; they are kept in a keyspace of this name. @throws as `openKeyspace` */

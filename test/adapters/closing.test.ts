@@ -1,0 +1,64 @@
+/** Calls of adapters that take several steps are done, although their node closes and nobody has awaited them. */
+import { promisify } from "node:util";
+import type { SessionData } from "express-session";
+import { expect, it, onTestFinished } from "vitest";
+import { openSessionStore, type SessionStore } from "../../ts/adapters/express-session.ts";
+import { componentCache } from "../../ts/adapters/nextjs-use-cache.ts";
+import type { RaftKVFunctions } from "../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
+import { nothingUnhandled } from "../node/support/unhandled.ts";
+import { eventually } from "../node/support/waiting.ts";
+
+nothingUnhandled();
+
+/** An adapter on the node that `goes`, and on one that stays. */
+async function start<Adapter>(open: (kv: RaftKVFunctions) => Promise<Adapter>) {
+  const cluster = await createTestCluster({ nodes: 3, start: ({ kv }) => open(kv) });
+  onTestFinished(() => cluster.close());
+  const [goes, stays] = cluster.nodes as [TestNode, TestNode];
+  return { goes, going: await open(goes.kv), staying: await open(stays.kv) };
+}
+
+const sessionOf = (user: string) => ({ cookie: {}, user }) as unknown as SessionData;
+const set = (store: SessionStore, session: SessionData) =>
+  promisify(store.set.bind(store))("id", session);
+
+async function startSessions() {
+  const started = await start((kv) => openSessionStore("sessions", { kv }));
+  const { going } = started;
+  await set(going, sessionOf("ada"));
+  return { ...started, loaded: (await promisify(going.get.bind(going))("id")) as SessionData };
+}
+
+it("replaces a session that no request has loaded", async () => {
+  const { goes, going, staying } = await startSessions();
+  await Promise.all([set(going, sessionOf("bob")), set(going, sessionOf("eve")), goes.close()]);
+  expect(await staying.sessions.get("id")).toMatchObject({ user: "eve" });
+});
+
+it("saves a session behind an earlier save", async () => {
+  const { goes, going, staying, loaded } = await startSessions();
+  const saves = ["bob", "eve"].map((user) => set(going, Object.assign(loaded, { user })));
+  await Promise.all([...saves, goes.close()]);
+  expect(await staying.sessions.get("id")).toMatchObject({ user: "eve" });
+});
+
+it("touches a session behind a save", async () => {
+  const { goes, going, staying, loaded } = await startSessions();
+  const saved = set(going, loaded);
+  loaded.cookie.path = "/shop";
+  await Promise.all([saved, promisify(going.touch.bind(going))("id", loaded), goes.close()]);
+  expect(await staying.sessions.get("id")).toMatchObject({ cookie: { path: "/shop" } });
+});
+
+it("keeps a component of Next.js that has yet to be read", async () => {
+  const { goes, going, staying } = await start(async (kv) => {
+    const cache = componentCache("components", { kv });
+    await cache.updateTags([]);
+    return cache;
+  });
+  const times = { stale: 30, timestamp: Date.now(), expire: 3600, revalidate: 60 };
+  const entry = { value: new Blob(["10"]).stream(), tags: [], ...times };
+  await Promise.all([going.set("price", Promise.resolve(entry)), goes.close()]);
+  await eventually("the component", () => staying.get("price", []), 5_000);
+});
