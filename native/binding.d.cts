@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (03110b0c31bd1c11) by `npm run build`. Private.
+// Generated from crates/addon/src (a7e8bb91b8f648eb) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -519,6 +519,8 @@ export interface NativeStatistics {
   groupsInDoubt: number
   /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
   groupsCatchingUp: number
+  /** Those of them that no leader has sent anything for long. */
+  groupsStranded: number
   /** Open groups whose member here is damaged, and not mended yet. */
   groupsDamaged: number
   /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */

@@ -379,6 +379,7 @@ export class SimulatedEngine extends KeptEngine implements NativeEngine {
   statistics(): EngineStatistics {
     return {
       ...{ groups: this.open.size, groupsLeftOver: 0, groupsInDoubt: 0, groupsCatchingUp: 0 },
+      groupsStranded: 0,
       ...{ lagSeconds: 0, isDiskSlow: false, isNetworkSlow: false, snapshots: 0, groupsDamaged: 0 },
       ...{ commands: 0, entriesProposed: 0, entriesApplied: 0, commandsRefused: 0 },
       ...{ pendingCommands: 0, pendingBytes: 0, eventBytes: 0, shardBytes: 0 },

@@ -43,7 +43,7 @@ export interface NodeReport {
   readonly requestsInFlight: number;
   /** What is wrong there although it serves, a sentence each; older nodes do not say. */
   readonly problems?: readonly string[];
-  /** Has it yet to get what it missed before its start? Older nodes do not say. */
+  /** Is it being sent what it missed before its start, or about to be? Older nodes do not say. */
   readonly isCatchingUp?: boolean;
   /** By groups, what is damaged there and not mended yet; older nodes do not say. */
   readonly damaged?: ReadonlyMap<number, "snapshot" | "state">;
@@ -233,7 +233,7 @@ export class NodeReports {
     return {
       leads,
       damaged,
-      isCatchingUp: counted.groupsCatchingUp > 0,
+      isCatchingUp: counted.groupsCatchingUp > counted.groupsStranded,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
       memoryBytes: residentBytes(),

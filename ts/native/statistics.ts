@@ -10,6 +10,8 @@ export interface EngineStatistics {
   readonly groupsInDoubt: number;
   /** Open groups whose member here has yet to get, or to apply, what it missed before this process began. */
   readonly groupsCatchingUp: number;
+  /** Those of them that no leader has sent anything for long. */
+  readonly groupsStranded: number;
   /** Open groups whose member here is damaged, and not mended yet. */
   readonly groupsDamaged: number;
   /** How old the state is, at most, of the member that has fallen furthest behind since it was level. */

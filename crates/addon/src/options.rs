@@ -119,6 +119,8 @@ pub struct NativeStatistics {
     pub groups_in_doubt: f64,
     /// Open groups whose member here has yet to get, or to apply, what it missed before this process began.
     pub groups_catching_up: f64,
+    /// Those of them that no leader has sent anything for long.
+    pub groups_stranded: f64,
     /// Open groups whose member here is damaged, and not mended yet.
     pub groups_damaged: f64,
     /// How old the state is, at most, of the member that has fallen furthest behind since it was level.
@@ -165,6 +167,7 @@ impl From<EngineStatistics> for NativeStatistics {
             groups_left_over: statistics.groups_left_over as f64,
             groups_in_doubt: statistics.groups_in_doubt as f64,
             groups_catching_up: statistics.groups_catching_up as f64,
+            groups_stranded: statistics.groups_stranded as f64,
             groups_damaged: statistics.groups_damaged as f64,
             lag_seconds: statistics.lag.as_secs_f64(),
             is_disk_slow: statistics.is_disk_slow,

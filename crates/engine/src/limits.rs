@@ -175,6 +175,9 @@ pub const LINK_SLOW_LOOKS: u32 = 4;
 /// A node that catches up for longer than this has no room on its line or disk for callers.
 pub const CATCHING_UP_BORNE_FOR: Duration = Duration::from_secs(4);
 
+/// Silence of leaders, beyond an election timeout, after which a member gets nothing. On a full line heartbeats are seconds late.
+pub const STRANDED_AFTER: Duration = Duration::from_secs(10);
+
 /// How long a slow node counts as such from then on: a line is no wider for being empty.
 pub const LINK_DISTRUSTED_FOR: Duration = Duration::from_secs(30);
 

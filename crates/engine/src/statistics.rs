@@ -16,6 +16,8 @@ pub struct EngineStatistics {
     pub groups_in_doubt: u64,
     /// Open groups whose member here has yet to get, or to apply, what it missed before this process began.
     pub groups_catching_up: u64,
+    /// Those of them that no leader has sent anything for long.
+    pub groups_stranded: u64,
     /// Open groups whose member here is damaged, and not mended yet.
     pub groups_damaged: u64,
     /// How old the state is, at most, of the member that has fallen furthest behind since it was level.

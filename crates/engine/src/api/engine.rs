@@ -225,11 +225,11 @@ impl Engine {
     pub fn statistics(&self) -> EngineStatistics {
         let (shared, all) = (&self.0, self.0.all());
         let level = all.iter().filter(|it| it.replica.has_caught_up());
+        let behind = shared.catching_up();
         EngineStatistics {
             groups: shared.group_count() as u64,
-            groups_catching_up: (all.iter())
-                .filter(|it| shared.catches_up(&it.replica))
-                .count() as u64,
+            groups_catching_up: behind.len() as u64,
+            groups_stranded: behind.iter().filter(|it| it.replica.is_stranded()).count() as u64,
             groups_damaged: all.iter().filter_map(|it| it.replica.damaged()).count() as u64,
             lag: level.map(|it| it.replica.lag()).max().unwrap_or_default(),
             is_disk_slow: *shared.disk.lock() >= DiskState::Slow,

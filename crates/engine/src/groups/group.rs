@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::entries::Flight;
 use crate::groups::queue::CommandQueue;
@@ -61,6 +62,7 @@ impl Group {
     pub(crate) fn set_raft(&self, raft: Raft) {
         // A group is opened once, under the lock of its number.
         drop(self.raft.set(raft));
+        self.replica.hearing.end_silence(Instant::now());
         self.replica.runs.store(true, Ordering::SeqCst);
     }
 

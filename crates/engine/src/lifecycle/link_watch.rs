@@ -38,10 +38,10 @@ pub(crate) async fn watch_links(shared: Weak<Shared>) {
     }
 }
 
-/// Whether this node gets what it missed before its start. A group without a leader has no lag, and is sent nothing.
+/// Whether this node gets what it missed before its start. A member that has heard no leader yet has no lag.
 fn is_sent_arrears(shared: &Shared) -> bool {
-    let all = shared.all();
-    (all.iter()).any(|it| shared.catches_up(&it.replica) && !it.replica.lag().is_zero())
+    let behind = shared.catching_up();
+    (behind.iter()).any(|it| !it.replica.lag().is_zero() && !it.replica.is_stranded())
 }
 
 /// Takes a look: whether any node is slow.

@@ -192,9 +192,11 @@ impl Shared {
         Duration::from_millis(self.options.election_timeout_ms)
     }
 
-    /// Whether a member is from before this process, and has yet to catch up.
-    pub(crate) fn catches_up(&self, replica: &Replica) -> bool {
-        replica.is_catching_up() && self.returned.lock().contains(&replica.id)
+    /// The open groups whose member is from before this process, and has yet to catch up.
+    pub(crate) fn catching_up(&self) -> Vec<Arc<Group>> {
+        let mut groups = self.all();
+        groups.retain(|it| it.replica.is_catching_up() && self.returned.lock().contains(&it.id));
+        groups
     }
 
     /// Whether this node reaches the majority of a group only slowly.

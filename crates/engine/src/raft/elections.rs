@@ -51,7 +51,9 @@ impl Replica {
         if vote.term < known_term {
             return;
         }
-        self.hearing.at_least(Instant::now());
+        let now = Instant::now();
+        self.hearing.at_least(now);
+        self.hearing.end_silence(now);
         // A member that was opened anew has the vote already, and is not told of it again.
         if vote.committed && vote.term == known_term && self.leadership.leader() == 0 {
             self.tell_leader(vote.node, vote.term);

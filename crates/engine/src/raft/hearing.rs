@@ -22,6 +22,8 @@ pub(crate) struct Hearing {
     last: AtomicU64,
     /// Microseconds from `opened` until which an election may wait for disks.
     voting: AtomicU64,
+    /// Microseconds from `opened` at which a silence began. Unlike `last`, elections do not move it.
+    silent_from: AtomicU64,
 }
 
 impl Hearing {
@@ -34,6 +36,7 @@ impl Hearing {
             patience: AtomicU64::new(election_timeout.as_micros() as u64),
             last: AtomicU64::new(0),
             voting: AtomicU64::new(0),
+            silent_from: AtomicU64::new(0),
         }
     }
 
@@ -53,6 +56,18 @@ impl Hearing {
     pub(crate) fn at_least(&self, at: Instant) {
         let since = at.saturating_duration_since(self.opened).as_micros() as u64;
         self.last.fetch_max(since + 1, Ordering::Relaxed);
+    }
+
+    /// A leader has sent something, or can from now on.
+    pub(crate) fn end_silence(&self, now: Instant) {
+        let since = now.saturating_duration_since(self.opened).as_micros() as u64;
+        self.silent_from.fetch_max(since, Ordering::Relaxed);
+    }
+
+    /// How long ago that was.
+    pub(crate) fn silence(&self) -> Duration {
+        let from = Duration::from_micros(self.silent_from.load(Ordering::Relaxed));
+        self.opened.elapsed().saturating_sub(from)
     }
 
     /// Another node stands or was elected: it gets some time before this one stands against it.

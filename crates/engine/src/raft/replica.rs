@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::entries::Stamper;
 use crate::host::{Event, EventQueue, Lease};
-use crate::limits::{LEARNER_LAG_BYTES_MAX, LEARNER_LAG_MAX, LEVEL_LAG_MAX};
+use crate::limits::{LEARNER_LAG_BYTES_MAX, LEARNER_LAG_MAX, LEVEL_LAG_MAX, STRANDED_AFTER};
 use crate::network::{self, Invitation, Member};
 use crate::raft::backlog::Backlog;
 use crate::raft::catching_up::CatchingUp;
@@ -259,6 +259,12 @@ impl Replica {
     pub(crate) fn is_catching_up(&self) -> bool {
         let is_alone = self.runs.load(Ordering::SeqCst) && !self.has_others();
         self.applies() && !is_alone && !self.has_caught_up()
+    }
+
+    /// Whether no leader has sent it anything for long: what it lacks takes no room on the line, and may never come.
+    pub(crate) fn is_stranded(&self) -> bool {
+        let borne = self.hearing.election_timeout + STRANDED_AFTER;
+        self.runs.load(Ordering::SeqCst) && self.hearing.silence() > borne
     }
 
     fn progress<T>(&self, look: impl FnOnce(&mut CatchingUp, u64, Instant) -> T) -> T {

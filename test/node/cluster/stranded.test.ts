@@ -1,0 +1,68 @@
+/** A node that comes back, and cannot catch up in one group because that has no majority. */
+import { expect, it, vi } from "vitest";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import { coreOf } from "../support/checksums.ts";
+import { allKnow, freeAddresses } from "../support/cluster.ts";
+import { letters, write } from "../support/letters.ts";
+import { Narrows } from "../support/narrows.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
+import { inPlace } from "../support/placement.ts";
+import { eventually } from "../support/waiting.ts";
+
+/** Five nodes, each behind narrows. All have the shard of "all"; that of "kv" has one that is away, and its `peers`. */
+async function withOneAway(replicas: number) {
+  const listens = await freeAddresses(5);
+  const lines = await Promise.all(listens.map((listen) => Narrows.before(listen)));
+  const seeds = lines.map(({ address }) => address);
+  const directories = seeds.map(() => scratchDirectory());
+  const open = async (at: number) => {
+    const node = await openNode({
+      ...{ seeds, listen: listens[at], advertise: seeds[at], dataDir: directories[at] },
+      ...{ heartbeatInterval: 500, electionTimeout: 2_000, balancingInterval: 50 },
+      durability: "buffered",
+    });
+    await node.kv.openKeyspace("all", letters, null, { maxShards: 1 }, { replicas: 5 });
+    return node;
+  };
+  const nodes = await Promise.all(seeds.map((_, at) => open(at)));
+  await allKnow(nodes, 5);
+  for (const { kv } of nodes) {
+    await kv.openKeyspace("kv", letters, null, { maxShards: 1 }, { replicas });
+  }
+  await inPlace(nodes);
+  const holds = (node: RaftKVNode) =>
+    coreOf(node).group("kv_0")?.members.includes(coreOf(node).nodeId);
+  const [away, ...peers] = nodes.filter(holds) as [RaftKVNode, ...RaftKVNode[]];
+  const [name, at] = [await away.fleet.nodeName(), nodes.indexOf(away)];
+  await away.close();
+  const other = nodes.find((node) => node !== away && !peers.includes(node)) as RaftKVNode;
+  return { name, peers, other, narrows: lines[at] as Narrows, comeBack: () => open(at) };
+}
+
+it("is handed other groups again once nothing more comes of the one in which it is behind", async () => {
+  const { name, peers, other, narrows, comeBack } = await withOneAway(3);
+  await write(other, [0, 64], "a");
+  narrows.allow(0);
+  const isBack = vi.fn();
+  const back = comeBack().finally(isBack);
+  await narrows.trickle(() => isBack.mock.calls.length > 0);
+  const since = performance.now();
+  await narrows.trickle(() => performance.now() - since > 14_000);
+  // However long a snapshot takes, its leader is heard.
+  const { engine } = coreOf(await back);
+  expect(engine.statistics()).toMatchObject({ groupsCatchingUp: 1, groupsStranded: 0 });
+  await Promise.all(peers.map((node) => node.close()));
+  narrows.allow(Number.POSITIVE_INFINITY);
+  await expect(other.fleet.admin.transferLeader("all_0", name)).resolves.toBeDefined();
+  expect(engine.statistics()).toMatchObject({ groupsCatchingUp: 1, groupsStranded: 1 });
+});
+
+it("is counted on in other groups, though it never hears of a leader of one", async () => {
+  const { peers, other, comeBack } = await withOneAway(2);
+  await Promise.all(peers.map((node) => node.close()));
+  const back = await comeBack();
+  const name = await other.fleet.nodeName();
+  await expect.poll(async () => (await other.fleet.admin.safeToStop(name)).reasons).toEqual([]);
+  expect((await back.fleet.readiness()).reasons.join()).toMatch(/1 groups of this node catch up/);
+  await eventually("another that is ready", async () => (await other.fleet.readiness()).ready);
+});
