@@ -135,6 +135,21 @@ async fn one_that_comes_back_is_counted_until_it_has_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn one_that_has_been_level_is_not_counted_when_it_is_opened_anew() {
+    let (mut cluster, [_, away, _]) = three(10).await;
+    cluster.stop_node(away).await;
+    cluster.start_node(away);
+    cluster.slot(away).await;
+    let engine = &cluster.node(away).engine;
+    let counted = || engine.statistics().groups_catching_up;
+    until("level", || async { counted() == 0 }).await;
+    cluster.router.hold_requests(cluster.ids[away], true);
+    engine.close_group(GROUP).await.unwrap();
+    cluster.slot(away).await;
+    assert_eq!(counted(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn one_that_lacks_only_the_entries_of_the_last_moments_has_caught_up() {
     // So that many entries are such, also on busy cores.
     let cluster = Cluster::start(3, 5, |options| options.election_timeout_ms = 20_000);

@@ -131,6 +131,7 @@ pub(crate) async fn delete(
     id: u32,
     removal: Removal,
 ) -> Result<(), EngineError> {
+    shared.returned.lock().remove(&id);
     let log = shared.log(id);
     let state = log.state();
     let failed = |error: std::io::Error| shared.not_stored(error);

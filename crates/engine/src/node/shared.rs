@@ -63,7 +63,7 @@ pub(crate) struct Shared {
     pub(crate) clock: LeaseClock,
     /// Groups that this process had open, and until when their members give no votes.
     pub(crate) opened: Mutex<FxHashMap<u32, Instant>>,
-    /// Groups whose member here is from before this process: they have had one less until it has caught up.
+    /// Groups whose member here is from before this process, until it has caught up: they have one less so long.
     pub(crate) returned: Mutex<FxHashSet<u32>>,
     /// The election timeouts of groups that have one of their own.
     own_timeouts: Mutex<FxHashMap<u32, Duration>>,
@@ -192,11 +192,16 @@ impl Shared {
         Duration::from_millis(self.options.election_timeout_ms)
     }
 
-    /// The open groups whose member is from before this process, and has yet to catch up.
+    /// The open groups whose member is from before this process, and has yet to catch up. One that has is not looked at again.
     pub(crate) fn catching_up(&self) -> Vec<Arc<Group>> {
-        let mut groups = self.all();
-        groups.retain(|it| it.replica.is_catching_up() && self.returned.lock().contains(&it.id));
-        groups
+        let returned: Vec<u32> = self.returned.lock().iter().copied().collect();
+        let open = returned.into_iter().filter_map(|id| self.find(id));
+        let (behind, rest): (Vec<_>, Vec<_>) = open.partition(|it| it.replica.is_catching_up());
+        // One that waits for its code has all of it ahead.
+        for level in rest.iter().filter(|it| it.replica.has_caught_up()) {
+            self.returned.lock().remove(&level.id);
+        }
+        behind
     }
 
     /// Whether this node reaches the majority of a group only slowly.
