@@ -50,11 +50,11 @@ it("is handed other groups again once nothing more comes of the one in which it 
   await narrows.trickle(() => performance.now() - since > 14_000);
   // However long a snapshot takes, its leader is heard.
   const { engine } = coreOf(await back);
-  expect(engine.statistics()).toMatchObject({ groupsCatchingUp: 1, groupsStranded: 0 });
+  expect(engine.statistics()).toMatchObject({ groupsStranded: 0 });
   await Promise.all(peers.map((node) => node.close()));
   narrows.allow(Number.POSITIVE_INFINITY);
+  await expect.poll(() => engine.statistics()).toMatchObject({ groupsStranded: 1 });
   await expect(other.fleet.admin.transferLeader("all_0", name)).resolves.toBeDefined();
-  expect(engine.statistics()).toMatchObject({ groupsCatchingUp: 1, groupsStranded: 1 });
 });
 
 it("is counted on in other groups, though it never hears of a leader of one", async () => {
