@@ -65,6 +65,9 @@ export class Encoding {
   }
 }
 
+/** So many names of an object, or keys of a Map that has no more, are likely to be those of others too. */
+const NAMES_MAX = 16;
+
 let objects = 0;
 
 /** How many objects were written so far, counted as `objectsDecoded` does. */
@@ -126,11 +129,13 @@ function encodeProperties(
   depth: number,
 ): void {
   if (e.dropped === null) {
+    let count = 0;
     for (const name in value) {
       // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
       if (!Object.prototype.hasOwnProperty.call(value, name)) continue;
       const part = value[name];
-      writeName(w, name);
+      if (++count <= NAMES_MAX) writeName(w, name);
+      else writeText(w, name);
       encode(w, part, e, depth + 1);
     }
   } else {
@@ -305,9 +310,6 @@ function writeView(w: Writer, view: ArrayBufferView): void {
   writeRaw(w, bytesIn(view));
 }
 
-/** The keys of a Map with no more entries are likely to be those of others too. */
-const NAMED_ENTRIES_MAX = 16;
-
 let largeMaps = 0;
 
 /** How many Maps were written so far that have enough entries to be kept in pieces. */
@@ -332,7 +334,7 @@ function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: num
     const key = parts[2 * i];
     const value = parts[2 * i + 1];
     if (e.dropped === null) {
-      const isName = size <= NAMED_ENTRIES_MAX && typeof key === "string";
+      const isName = size <= NAMES_MAX && typeof key === "string";
       if (isName && key.length < PART_LENGTH_MIN) writeName(w, key);
       else encode(w, key, e, depth + 1);
       encode(w, value, e, depth + 1);

@@ -11,9 +11,12 @@ const SLOT_WORDS = 8;
 const LENGTH_MAX = 4 * SLOT_WORDS - 1;
 /** Shorter ones are written sooner than they are found. */
 const LENGTH_MIN = 3;
+/** One of so many that are not found is kept: names of an object that serves as a table mostly do not come again. */
+const KEPT_EVERY = 16;
 
 const NAMES: string[] = new Array<string>(SLOTS).fill("");
 const WORDS = new Int32Array(SLOTS * SLOT_WORDS);
+let missed = 0;
 
 /** As `writeText`. The name is kept, so it must not be a part of a long text: see `toKeep`. */
 export function writeName(w: Writer, name: string): void {
@@ -25,7 +28,9 @@ export function writeName(w: Writer, name: string): void {
   const slot = (length * 61 + name.charCodeAt(0) * 17 + name.charCodeAt(length - 1)) & (SLOTS - 1);
   w.reserve(4 * (SLOT_WORDS + 1));
   if (NAMES[slot] !== name) {
-    writeAndKeep(w, name, slot);
+    missed = (missed + 1) % KEPT_EVERY;
+    if (missed === 0) writeAndKeep(w, name, slot);
+    else writeText(w, name);
     return;
   }
   const { view, length: start } = w;
