@@ -185,6 +185,7 @@ function guardBuiltins(file) {
 async function keepConstants(file) {
   const path = join(DIST, `${file}.cjs`);
   const kept = readFileSync(path, "utf8").replaceAll(/^var (?=[A-Z][\w$]{2,} = )/gm, "const ");
+  // Only a check: the build fails where one of them is assigned to.
   await transform(kept, { logOverride: { "assign-to-constant": "error" } });
   writeFileSync(path, kept);
 }
