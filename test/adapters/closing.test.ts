@@ -4,6 +4,10 @@ import type { SessionData } from "express-session";
 import { expect, it, onTestFinished } from "vitest";
 import { openSessionStore, type SessionStore } from "../../ts/adapters/express-session.ts";
 import { componentCache } from "../../ts/adapters/nextjs-use-cache.ts";
+import {
+  openRateLimiterClient,
+  RateLimiterRaftKV,
+} from "../../ts/adapters/rate-limiter-flexible.ts";
 import type { RaftKVFunctions } from "../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../ts/testing/index.ts";
 import { nothingUnhandled } from "../node/support/unhandled.ts";
@@ -61,4 +65,14 @@ it("keeps a component of Next.js that has yet to be read", async () => {
   const entry = { value: new Blob(["10"]).stream(), tags: [], ...times };
   await Promise.all([going.set("price", Promise.resolve(entry)), goes.close()]);
   await eventually("the component", () => staying.get("price", []), 5_000);
+});
+
+it("blocks a key that has taken too many points of rate-limiter-flexible", async () => {
+  const { goes, going, staying } = await start(async (kv) => {
+    const storeClient = await openRateLimiterClient("limits", { kv });
+    return new RateLimiterRaftKV({ storeClient, points: 1, duration: 60, blockDuration: 3_600 });
+  });
+  const [refused] = await Promise.all([going.consume("ada", 2).catch((it) => it), goes.close()]);
+  expect(refused).toMatchObject({ consumedPoints: 2, msBeforeNext: 3_600_000 });
+  expect((await staying.get("ada"))?.msBeforeNext).toBeGreaterThan(60_000);
 });

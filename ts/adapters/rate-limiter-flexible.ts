@@ -99,6 +99,14 @@ export class RateLimiterRaftKV extends Abstract {
     this.keyspace = RateLimiterClient.keyspaceOf(options.storeClient);
   }
 
+  /** As with any limiter of the package. To block a key is a second command, for which a node that closes waits. */
+  override consume(
+    ...given: Parameters<RateLimiterStoreAbstract["consume"]>
+  ): Promise<RateLimiterRes> {
+    const taken = super.consume(...given);
+    return this.blockDuration > 0 ? this.keyspace.beforeClose(taken) : taken;
+  }
+
   /** @internal called by the package: adds points, or replaces what is there */
   async _upsert(
     key: string,
