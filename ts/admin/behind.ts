@@ -3,9 +3,14 @@ import { REPLICA_LAG_SECONDS_MAX } from "../limits.ts";
 import type { EngineStatistics } from "../native/engine.ts";
 
 /** That it has yet to catch up since its start, if it has. */
-export function catchingUp({ groupsCatchingUp: groups }: EngineStatistics): string[] {
-  if (groups === 0) return [];
-  return [`${groups} groups of this node catch up on what it missed: stop no other node yet`];
+export function catchingUp({ groupsCatchingUp, groupsStranded }: EngineStatistics): string[] {
+  const said = [
+    [groupsCatchingUp - groupsStranded, "catch up on what it missed: stop no other node yet"],
+    [groupsStranded, "hear of no leader since its start: bring their other nodes back"],
+  ] as const;
+  return said.flatMap(([groups, what]) =>
+    groups > 0 ? `${groups} groups of this node ${what}` : [],
+  );
 }
 
 /** That it, its disk or its network has fallen behind since, if so. */

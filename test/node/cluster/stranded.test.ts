@@ -63,6 +63,8 @@ it("is counted on in other groups, though it never hears of a leader of one", as
   const back = await comeBack();
   const name = await other.fleet.nodeName();
   await expect.poll(async () => (await other.fleet.admin.safeToStop(name)).reasons).toEqual([]);
-  expect((await back.fleet.readiness()).reasons.join()).toMatch(/1 groups of this node catch up/);
+  const reasons = (await back.fleet.readiness()).reasons.join();
+  expect(reasons).toMatch(/1 groups of this node hear of no leader/);
+  expect(reasons).not.toMatch(/stop no other node/);
   await eventually("another that is ready", async () => (await other.fleet.readiness()).ready);
 });
