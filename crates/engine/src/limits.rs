@@ -129,6 +129,9 @@ pub const ENTRIES_KEPT_BELOW_SNAPSHOT: u64 = 16;
 pub const FEED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 pub const FEED_BYTES_MIN: u64 = 256 * 1024;
 
+/// What a shard keeps at least while so much for each would take more than the memory for shards has.
+pub const FEED_BYTES_SCARCE: u64 = 32 * 1024;
+
 /// Bytes of entries that one message to another member carries.
 pub const REPLICATION_BYTES_MAX: u64 = 128 * 1024;
 

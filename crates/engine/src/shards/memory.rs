@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{
-    EXHAUSTED_BYTES_MIN, EXHAUSTED_TIMES, FEED_BYTES_MAX, FEED_BYTES_MIN, FETCHES_AT_ONCE_MAX,
-    KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART, PAGES_AT_ONCE_MAX,
+    EXHAUSTED_BYTES_MIN, EXHAUSTED_TIMES, FEED_BYTES_MAX, FEED_BYTES_MIN, FEED_BYTES_SCARCE,
+    FETCHES_AT_ONCE_MAX, KEYS_ROOM_BYTES_MIN, KEYS_ROOM_PART, PAGES_AT_ONCE_MAX,
 };
 use crate::shards::disk_reads::DiskReads;
 use crate::shards::loans::Loans;
@@ -84,10 +84,15 @@ impl Memory {
     }
 
     fn keys_room(&self) -> u64 {
-        let half = self.limit / 2;
-        let least = KEYS_ROOM_BYTES_MIN.clamp(self.limit / KEYS_ROOM_PART, half);
-        half.saturating_sub(self.upkeep.load(Ordering::Relaxed))
-            .max(least)
+        self.left_by_upkeep().max(self.keys_room_min())
+    }
+
+    fn left_by_upkeep(&self) -> u64 {
+        (self.limit / 2).saturating_sub(self.upkeep.load(Ordering::Relaxed))
+    }
+
+    fn keys_room_min(&self) -> u64 {
+        KEYS_ROOM_BYTES_MIN.clamp(self.limit / KEYS_ROOM_PART, self.limit / 2)
     }
 
     /// Whether so little is left for that, that entries are to wait.
@@ -122,10 +127,14 @@ impl Memory {
         self.is_short() && bytes.saturating_mul(shards) >= self.used()
     }
 
-    /// How much of it the latest changes of one shard may take.
+    /// How much of it the latest changes of one shard may take. Of all upkeep they alone can give way.
     pub(super) fn feed_share(&self) -> u64 {
         let shards = self.shards.load(Ordering::Relaxed).max(1);
-        (FEED_BYTES_MAX / shards).max(FEED_BYTES_MIN)
+        let least = match self.left_by_upkeep() < self.keys_room_min() {
+            true => FEED_BYTES_SCARCE,
+            false => FEED_BYTES_MIN,
+        };
+        (FEED_BYTES_MAX / shards).max(least)
     }
 
     pub(super) fn opened(&self) {

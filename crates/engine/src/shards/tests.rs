@@ -123,6 +123,20 @@ fn what_shards_take_anyway_leaves_some_memory_for_changes_and_slows_nobody_down(
 }
 
 #[test]
+fn the_latest_changes_of_many_shards_give_way_while_memory_has_no_room_for_them() {
+    for (shards, usual_kib, scarce_kib) in [(64, 512, 512), (512, 256, 64), (4_096, 256, 32)] {
+        let memory = Memory::new(512 << 20);
+        (0..shards).for_each(|_| memory.opened());
+        memory.upkeep_changed(0, 192 << 20);
+        assert_eq!(memory.feed_share(), usual_kib << 10);
+        memory.upkeep_changed(0, 1);
+        assert_eq!(memory.feed_share(), scarce_kib << 10);
+        memory.upkeep_changed(1, 0);
+        assert_eq!(memory.feed_share(), usual_kib << 10);
+    }
+}
+
+#[test]
 fn a_descriptor_says_whose_the_state_is() {
     let range = |descriptor: &[u8]| {
         KeptShard::of(descriptor, true, &memory()).map(|it| it.state.lock().shard.range())
