@@ -143,6 +143,12 @@ impl Walk {
                     let is_within = span.base < range.end() && range.start() < span.end();
                     if is_within && self.only.may_be_in(branch, at) {
                         let node = branch.children[at].clone();
+                        // Who looks for the ends of lives leaves most leaves out.
+                        if let Node::Branch(below) = &node
+                            && !matches!(self.only, Only::Due { .. })
+                        {
+                            below.warm(|record| self.only.has(record));
+                        }
                         self.levels.push(Level {
                             node,
                             span,

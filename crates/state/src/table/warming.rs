@@ -1,4 +1,4 @@
-//! Has the processor fetch what the changes of some keys are going to touch.
+//! Has the processor fetch what the changes of some keys are going to touch, or what a walk comes to next.
 //!
 //! The way to a record leads through five places or more, each named by the one before, and few of them are in a
 //! cache. One key after the other, the processor waits for each. Here all keys take each step together, and it waits
@@ -11,9 +11,9 @@ use raft_kv_routing::KeyHash;
 
 use crate::limits::WARMED_KEYS;
 
-use super::Table;
-use super::node::Node;
+use super::node::{Branch, Node};
 use super::span::Span;
+use super::{Record, Table};
 
 /// So many records on either side of the place where one is to be expected are fetched with it.
 const NEIGHBOURS: usize = 2;
@@ -45,6 +45,25 @@ impl Table {
         }
         ways.iter().for_each(|way| sum ^= way.leaf());
         ways.iter().for_each(|way| sum ^= way.records());
+        black_box(sum);
+    }
+}
+
+impl Branch {
+    /// Looks at the records of its leaves, and at the values of those that are wanted.
+    pub(super) fn warm(&self, is_wanted: impl Fn(&Record) -> bool) {
+        let leaves = self.children.iter().filter_map(|child| match child {
+            Node::Leaf(records) => Some(&records[..]),
+            _ => None,
+        });
+        let mut sum = leaves.clone().map(<[_]>::len).sum::<usize>() as u64;
+        let records = leaves.flatten();
+        records.clone().for_each(|record| sum ^= record.version);
+        for record in records.filter(|record| is_wanted(record)) {
+            let bytes = record.value.whole().unwrap_or_default();
+            let ends = bytes.first().zip(bytes.last());
+            sum ^= ends.map_or(0, |(first, last)| u64::from(first ^ last));
+        }
         black_box(sum);
     }
 }
