@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (a7e8bb91b8f648eb) by `npm run build`. Private.
+// Generated from crates/addon/src (2b9cc36d0498ac87) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -139,7 +139,7 @@ export declare class NativeEngine {
    * entry that is applied; a query does that for a moment. A value that is large, or in pieces, gets a buffer of its own.
    */
   recordFinder(isQuery: boolean): (group: number, bytes: Uint8Array, keyLength: number) => number | Buffer
-  /** Gives `start`, `end`, `time` and `applied` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key. */
+  /** Gives `start`, `end`, `time`, `applied`, `keys` and `size` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key. */
   reachFinder(): (group: number, bytes: Uint8Array, keyLength: number) => boolean
   /** Listens for other nodes, and resolves to the address at which they reach this one. */
   listen(options: NativeListenOptions): Promise<string>

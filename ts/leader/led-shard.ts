@@ -224,7 +224,7 @@ export class LedShard extends KeptMachine implements HostedShard {
   }
 
   statistics(): StatisticsReply {
-    const { keys, size } = this.engine.shardStanding(this.group) ?? NO_STANDING;
+    const { keys, size } = this.reach;
     return { type: "statistics", keys, size, load: this.load };
   }
 

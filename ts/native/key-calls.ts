@@ -63,6 +63,8 @@ export class KeyCalls {
       end: view.getFloat64(8, true),
       time: view.getFloat64(16, true),
       applied: view.getFloat64(24, true),
+      keys: view.getFloat64(32, true),
+      size: view.getFloat64(40, true),
     };
   }
 

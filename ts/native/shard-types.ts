@@ -46,8 +46,11 @@ export interface KeptShardStanding {
   readonly time: number;
 }
 
-/** What a query needs of that. */
-export type ShardReach = Pick<KeptShardStanding, "start" | "end" | "time" | "applied">;
+/** What is often needed of that. */
+export type ShardReach = Pick<
+  KeptShardStanding,
+  "start" | "end" | "time" | "applied" | "keys" | "size"
+>;
 
 /** So many keys of which something is due are wanted at once, with so many bytes of values, if that is more than usual. */
 export type Portion = readonly [keys: number, bytes: number];

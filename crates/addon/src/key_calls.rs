@@ -55,7 +55,7 @@ impl NativeEngine {
         })
     }
 
-    /// Gives `start`, `end`, `time` and `applied` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key.
+    /// Gives `start`, `end`, `time`, `applied`, `keys` and `size` of what `shardStanding` does, as little-endian doubles; false for null. It needs no key.
     #[napi(
         catch_unwind,
         ts_return_type = "(group: number, bytes: Uint8Array, keyLength: number) => boolean"
@@ -70,6 +70,8 @@ impl NativeEngine {
                 it.end.into(),
                 it.now_ms as f64,
                 it.applied as f64,
+                it.keys as f64,
+                it.size,
             ];
             put_numbers(numbers.map(f64::to_le_bytes).as_flattened(), bytes)
         })
