@@ -6,7 +6,7 @@ import type { EngineStatistics } from "../native/engine.ts";
 export function catchingUp({ groupsCatchingUp, groupsStranded }: EngineStatistics): string[] {
   const said = [
     [groupsCatchingUp - groupsStranded, "catch up on what it missed: stop no other node yet"],
-    [groupsStranded, "hear of no leader since its start: bring their other nodes back"],
+    [groupsStranded, "hear of no leader, and cannot catch up: bring their other nodes back"],
   ] as const;
   return said.flatMap(([groups, what]) =>
     groups > 0 ? `${groups} groups of this node ${what}` : [],
