@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { type Session, type SessionData, Store } from "express-session";
 import { RaftKVError } from "../index.ts";
-import { openSessions, type PartOptions, type Sessions } from "../parts/index.ts";
+import { type LocalReadsOptions, openSessions, type Sessions } from "../parts/index.ts";
 import { createMetadataSlot } from "../parts/metadata-slot.ts";
 import { PendingByKey } from "../parts/pending-by-key.ts";
 import {
@@ -15,7 +15,7 @@ import {
 } from "../parts/validation.ts";
 
 /** Options of {@link openSessionStore}. */
-export interface SessionStoreOptions extends PartOptions {
+export interface SessionStoreOptions extends LocalReadsOptions {
   /** The TTL in seconds for sessions whose cookie has no `maxAge`. Default: one day. */
   readonly ttl?: number | undefined;
   /** If `true`, requests that change nothing do not restart the TTL. Default: `false`. */
@@ -294,7 +294,7 @@ export async function openSessionStore(
   name: string,
   options: SessionStoreOptions = {},
 ): Promise<SessionStore> {
-  checkOptions(options, ["kv", "policy", "ttl", "disableTouch"]);
+  checkOptions(options, ["kv", "policy", "ttl", "disableTouch", "localReads"]);
   const { ttl = DAY_S, disableTouch = false, ...others } = options;
   const lifetime = checkSeconds("ttl", ttl);
   const sessions = await openSessions(name, { ...others, lifetime });

@@ -1,6 +1,6 @@
 /** `raft-kv/keyv`: a store for keyv 5 and 6, and for packages built on it such as cache-manager. */
 import { EventEmitter } from "node:events";
-import type { PartOptions } from "../parts/index.ts";
+import type { LocalReadsOptions } from "../parts/index.ts";
 import { checkArguments, checkDuration, TIME_MS_MAX } from "../parts/validation.ts";
 import { openValues, type Values } from "../parts/values.ts";
 import { mapInBatches } from "../parts/walk.ts";
@@ -122,7 +122,10 @@ export class KeyvStore extends EventEmitter {
  * const cache = new Keyv({ store: await openKeyvStore("cache") });
  * ```
  */
-export async function openKeyvStore(name: string, options: PartOptions = {}): Promise<KeyvStore> {
+export async function openKeyvStore(
+  name: string,
+  options: LocalReadsOptions = {},
+): Promise<KeyvStore> {
   return new KeyvStore(await openValues(name, options));
 }
 

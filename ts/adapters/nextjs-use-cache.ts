@@ -1,6 +1,6 @@
 /** `raft-kv/nextjs-use-cache`: a handler for the `"use cache"` directive of Next.js. */
 import { deserialize, serialize } from "node:v8";
-import type { PartOptions } from "../parts/index.ts";
+import type { LocalReadsOptions } from "../parts/index.ts";
 import { NextCache, waitBriefly } from "../parts/nextjs/cache.ts";
 
 /** The cached result of a component or function. Times are in seconds, except `timestamp`. */
@@ -58,7 +58,7 @@ function recordVersion(seen: SeenVersion[], version: number): void {
  * export default componentCache("components");
  * ```
  */
-export function componentCache(name: string, options: PartOptions = {}): ComponentCache {
+export function componentCache(name: string, options: LocalReadsOptions = {}): ComponentCache {
   const cache = new NextCache(name, options);
   const versions = new Map<string, SeenVersion[]>();
   /** The fallback for keys evicted from `versions`. */

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { deserialize, serialize } from "node:v8";
-import type { PartOptions } from "../parts/index.ts";
+import type { LocalReadsOptions } from "../parts/index.ts";
 import { NextCache } from "../parts/nextjs/cache.ts";
 
 /** The context that Next.js passes to the handler's constructor. */
@@ -62,7 +62,7 @@ const TAGS_HEADER = "x-next-cache-tags";
  */
 export function pageCache(
   name: string,
-  options: PartOptions = {},
+  options: LocalReadsOptions = {},
 ): new (
   context: PageCacheContext,
 ) => PageCache {

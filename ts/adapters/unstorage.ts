@@ -1,11 +1,11 @@
 /** `raft-kv/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import type { Driver, StorageMeta, StorageValue } from "unstorage";
-import type { PartOptions } from "../parts/index.ts";
+import type { LocalReadsOptions } from "../parts/index.ts";
 import { checkOptions, checkSeconds } from "../parts/validation.ts";
 import { openValues, type Values } from "../parts/values.ts";
 
 /** Options of {@link openUnstorageDriver}. */
-export interface UnstorageDriverOptions extends PartOptions {
+export interface UnstorageDriverOptions extends LocalReadsOptions {
   /** The default TTL of items, in seconds. Default: no expiry. */
   readonly ttl?: number | undefined;
 }
@@ -96,7 +96,7 @@ export async function openUnstorageDriver(
   name: string,
   options: UnstorageDriverOptions = {},
 ): Promise<UnstorageDriver> {
-  checkOptions(options, ["kv", "policy", "ttl"]);
+  checkOptions(options, ["kv", "policy", "ttl", "localReads"]);
   lifetimeOf(options.ttl);
   const values = await openValues(name, options, ["ttl"]);
   return new UnstorageDriver(values, options.ttl);

@@ -19,7 +19,12 @@ import {
   type CommandOptions,
   resolveCallOptions,
 } from "../options/call-options.ts";
-import { checkKeyspaceName, checkModule, checkPolicy } from "../options/checks.ts";
+import {
+  checkKeyspaceName,
+  checkModule,
+  checkModuleVersion,
+  checkPolicy,
+} from "../options/checks.ts";
 import type { CalledAs } from "../options/define-value.ts";
 import {
   checkGroupOptions,
@@ -84,7 +89,7 @@ export class RaftKVFunctions {
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
    * @param policy - When shards split and merge.
-   * @param raftOptions - Replica count, durability and default TTL.
+   * @param raftOptions - Replica count, durability, default TTL and local reads.
    * @returns A typed handle, once the keyspace can serve.
    * @throws `ALREADY_REGISTERED` if the name is taken.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
@@ -127,13 +132,13 @@ export class RaftKVFunctions {
    * `null` hook changes nothing.
    *
    * On a client, `module` supplies only types: the members must have bound it, or the call rejects
-   * with `MODULE_NOT_BOUND`. A client can pass neither a hook nor `expiry`.
+   * with `MODULE_NOT_BOUND`. A client cannot pass a hook, `expiry` or `localReads: false`.
    *
    * @param name - Letters, digits, `_`, `.` and `-`.
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
    * @param policy - When shards split and merge.
-   * @param raftOptions - Replica count, durability and default TTL.
+   * @param raftOptions - Replica count, durability, default TTL and local reads.
    * @returns A typed handle to the keyspace.
    * @throws `NO_LEADER` if no shard can serve.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
@@ -175,7 +180,7 @@ export class RaftKVFunctions {
    * @param name - The keyspace, which need not exist yet.
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
-   * @param options - Only `checkDeterminism` and `expiry` apply.
+   * @param options - Only `checkDeterminism`, `expiry` and `localReads` apply.
    * @returns A typed handle to the keyspace.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
    */
@@ -510,8 +515,9 @@ export class RaftKVFunctions {
     former: "replaced" | "stays" = "replaced",
   ): Promise<void> {
     const keyspaces = this.lifecycle.keyspaces();
-    const { checkDeterminism: isChecked = false, expiry = null } = options ?? {};
+    const { checkDeterminism: isChecked = false, expiry = null, localReads } = options ?? {};
+    if (localReads === true) checkModuleVersion(module as ValuePerKey);
     const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };
-    await keyspaces.bind(name, { ...code, isChecked, expiry }, former);
+    await keyspaces.bind(name, { ...code, isChecked, expiry, localReads }, former);
   }
 }

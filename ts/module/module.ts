@@ -87,6 +87,14 @@ export interface ValuePerKey<
    * commands or queries that the previous version does not understand.
    */
   readonly builtInVersion?: number | undefined;
+  /** @internal The default of `localReads`, which also applies where a member hosts the module. */
+  readonly readsLocally?: boolean | undefined;
+  /**
+   * With `localReads`, a follower answers queries only while its module has the same version as the
+   * leader's. Change it when a release changes the results of queries. Default: a hash of the
+   * source text of the module's functions, which does not cover the functions that they call.
+   */
+  readonly version?: string | number | undefined;
   /**
    * Set to `false` to keep the object that a command returns as the key's value, instead of copying
    * it for the next call. The object must be plain data that no other key or variable references.

@@ -64,6 +64,17 @@ export function checkModule(module: unknown, hook: unknown): void {
   });
 }
 
+/**
+ * Validates a module's `version`. Only `localReads` uses it, and a module without that option may
+ * have a member of this name for its own purposes. @throws `INVALID_MODULE`
+ */
+export function checkModuleVersion(module: object): void {
+  const version: unknown = Reflect.get(module, "version");
+  if (version === undefined || typeof version === "string" || Number.isFinite(version)) return;
+  const message = `version of a ValuePerKey module is ${describeInput(version)}, but has to be a string or a number.`;
+  throw new RaftKVError("INVALID_MODULE", message);
+}
+
 function checkFlag(name: "untilDone" | "copies", subject: string, owner: unknown): void {
   const value: unknown = Reflect.get(owner as object, name);
   if (value === undefined || typeof value === "boolean") return;

@@ -109,6 +109,8 @@ export function defineValue<Value, Key, Commands, Queries>(functions: {
   readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
   /** See `ValuePerKey.copies`. */
   readonly copies?: boolean | undefined;
+  /** See `ValuePerKey.version`. */
+  readonly version?: string | number | undefined;
 }): ValuePerKey<
   Value,
   Key,
@@ -157,12 +159,15 @@ class NamedModule implements ValuePerKey {
   readonly queries: Functions<QueryOutcome<unknown>>;
   readonly alarm?: NonNullable<ValuePerKey["alarm"]>;
   readonly copies: boolean | undefined;
+  readonly version: ValuePerKey["version"];
 
   constructor(given: unknown) {
-    const { commands, queries, alarm, copies } = Object(given) as Readonly<Record<string, unknown>>;
+    const members = Object(given) as Readonly<Record<string, unknown>>;
+    const { commands, queries, alarm, copies, version } = members;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
     this.copies = copies as boolean | undefined;
+    this.version = version as ValuePerKey["version"];
     if (alarm === undefined) return;
     if (typeof alarm !== "function") {
       const message = `The alarm passed to defineValue must be a function, not ${describeInput(alarm)}.`;

@@ -13,7 +13,7 @@ import type { Expiry } from "../module/expiry.ts";
 import { checkNames, checkOptions, invalidOption, isRecord, validateInput } from "../validation.ts";
 import { checkReplicas } from "./checks.ts";
 
-/** Replication and TTL options of a keyspace. */
+/** Replication, TTL and read options of a keyspace. */
 export interface RaftOptions extends GroupOverrides {
   /** Replicas per shard, capped by the number of nodes. Default 3. */
   readonly replicas?: number;
@@ -29,6 +29,13 @@ export interface RaftOptions extends GroupOverrides {
    * values do not expire.
    */
   readonly expiry?: Expiry;
+  /**
+   * Lets followers answer linearizable queries from their own replica, under a read lease. Writes
+   * then wait for every lease holder, and a holder that fails delays them once, by about 300 ms.
+   * Like the module, it is not stored with the keyspace, so pass the same on every member. Default:
+   * true for the store, caches and sessions, and false for other modules.
+   */
+  readonly localReads?: boolean | undefined;
 }
 
 /** The configuration of a consensus group. */
@@ -82,10 +89,13 @@ export function checkRaftOptions(options: unknown): void {
       ...OVERRIDE_NAMES,
       "checkDeterminism",
       "expiry",
+      "localReads",
     ]);
-    const { checkDeterminism } = options;
-    if (checkDeterminism !== undefined && typeof checkDeterminism !== "boolean") {
-      throw invalidOption("checkDeterminism", checkDeterminism, "true or false");
+    for (const name of ["checkDeterminism", "localReads"]) {
+      const flag = options[name];
+      if (flag !== undefined && typeof flag !== "boolean") {
+        throw invalidOption(name, flag, "true or false");
+      }
     }
     if (options.replicas !== undefined) checkReplicas(options.replicas, "INVALID_OPTION");
     checkOverrides(options);

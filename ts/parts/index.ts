@@ -3,7 +3,7 @@ export * from "./cache/cache.ts";
 export { Counters, openCounters } from "./counters.ts";
 export { Leaderboards, openLeaderboards, type Place } from "./leaderboard/leaderboards.ts";
 export * from "./lock/locks.ts";
-export { openPart, type PartOptions } from "./part.ts";
+export { type LocalReadsOptions, openPart, type PartOptions } from "./part.ts";
 export * from "./presence/presence.ts";
 export * from "./queue/queue.ts";
 export * from "./rate-limit/limiter.ts";

@@ -17,6 +17,15 @@ export interface PartOptions {
   readonly policy?: Policy;
 }
 
+/** Options of the parts whose reads any replica can answer: stores, caches and sessions. */
+export interface LocalReadsOptions extends PartOptions {
+  /**
+   * Whether followers answer reads from their own replica. They stay linearizable, but a follower
+   * that fails delays writes once, by about 300 ms. Pass the same on every member. Default: true.
+   */
+  readonly localReads?: boolean | undefined;
+}
+
 /** Without a renewal, a signal aborts after this fraction of the lease, leaving time to stop. */
 export const LEASE_SAFE_RATIO = 0.75;
 
@@ -39,19 +48,20 @@ export function nextTurn(): Promise<void> {
  * @param name - The name of a keyspace that nothing else uses.
  * @param module - The part's module.
  * @param options - The node to use and the sharding policy.
- * @param known - The names of additional options that the part accepts.
+ * @param known - The names of additional options that the part accepts. If they include
+ *   `localReads`, that option is passed to `openKeyspace`.
  * @returns The keyspace.
  * @throws `INVALID_OPTION` if an option is invalid, and the errors of `openKeyspace`.
  */
 export async function openPart<Value, K, Command, Ret, Query, QueryRet>(
   name: string,
   module: ValuePerKey<Value, K, Command, Ret, Query, QueryRet>,
-  options: PartOptions,
+  options: LocalReadsOptions,
   known: readonly string[] = [],
 ): Promise<Keyspace<K, Command, Ret, Query, QueryRet>> {
   checkOptions(options, ["kv", "policy", ...known]);
-  const { policy = POLICY } = options;
-  return withKv(options, (kv) => kv.openKeyspace(name, module, null, policy));
+  const { policy = POLICY, localReads } = options;
+  return withKv(options, (kv) => kv.openKeyspace(name, module, null, policy, { localReads }));
 }
 
 /** Runs `work` with the `kv` that the options select. */

@@ -1,7 +1,7 @@
 /** User sessions and their module. */
 import { randomBytes } from "node:crypto";
 import { type Keyspace, RaftKVError, type ValuePerKey } from "../core-api.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { type LocalReadsOptions, openPart } from "./part.ts";
 import {
   checkArguments,
   checkDuration,
@@ -15,7 +15,7 @@ import {
 import { walk } from "./walk.ts";
 
 /** Options of {@link openSessions}. */
-export interface SessionsOptions extends PartOptions {
+export interface SessionsOptions extends LocalReadsOptions {
   /** The TTL in milliseconds, restarted by `create`, `update` and `touch`. */
   readonly lifetime: number;
   /**
@@ -70,6 +70,7 @@ export const sessionsModule: ValuePerKey<
 > = {
   kind: "sessions",
   builtInVersion: 1,
+  readsLocally: true,
   copies: false,
   command(before, _size, _id, change, context) {
     if (change.type !== "update" && change.type !== "create" && change.type !== "destroy") {
@@ -275,7 +276,7 @@ export async function openSessions<Fields extends object = Record<string, unknow
   name: string,
   options: SessionsOptions,
 ): Promise<Sessions<Fields>> {
-  const own = ["lifetime", "mark"];
+  const own = ["lifetime", "mark", "localReads"];
   checkOptions(options, ["kv", "policy", ...own]);
   const lifetime = checkDuration("lifetime", options.lifetime);
   const mark = checkDuration("mark", options.mark ?? TOMBSTONE_MS, 0);

@@ -1,6 +1,6 @@
 /** The store behind the keyv and unstorage adapters. */
 import type { Keyspace, ValuePerKey } from "../core-api.ts";
-import { openPart, type PartOptions } from "./part.ts";
+import { type LocalReadsOptions, openPart } from "./part.ts";
 import { unknownRequest } from "./validation.ts";
 import { walk } from "./walk.ts";
 
@@ -14,6 +14,7 @@ type ValuesKeyspace = Keyspace<string, Change, boolean, Query, unknown>;
 export const valuesModule: ValuePerKey<unknown, string, Change, boolean, Query, unknown> = {
   kind: "values of a store",
   builtInVersion: 1,
+  readsLocally: true,
   command(before, _size, _key, change, context) {
     if (change === "remove") return [before !== undefined, 1, undefined, 0];
     if (typeof change !== "object" || !("value" in change)) {
@@ -23,11 +24,10 @@ export const valuesModule: ValuePerKey<unknown, string, Change, boolean, Query, 
     context.endsAt = lifetime === undefined ? undefined : context.now + lifetime;
     return [true, 1, value, 1];
   },
-  query(value, _size, _key, query, { now, endsAt = Number.POSITIVE_INFINITY }) {
-    if (query !== "value" && query !== "left") {
-      throw unknownRequest("query", '"value" or "left"');
-    }
-    return [query === "value" ? value : endsAt - now, 1];
+  query(value, _size, _key, query, context) {
+    if (query === "value") return [value, 1];
+    if (query === "left") return [(context.endsAt ?? Infinity) - context.now, 1];
+    throw unknownRequest("query", '"value" or "left"');
   },
 };
 
@@ -87,8 +87,8 @@ export class Values {
 /** Opens a store in the named keyspace. @throws The errors of `openPart`. */
 export async function openValues(
   name: string,
-  options: PartOptions,
+  options: LocalReadsOptions,
   known: readonly string[] = [],
 ): Promise<Values> {
-  return new Values(await openPart(name, valuesModule, options, known));
+  return new Values(await openPart(name, valuesModule, options, ["localReads", ...known]));
 }

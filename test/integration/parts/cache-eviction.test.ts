@@ -86,7 +86,7 @@ it("retains read entries with their tags and TTLs, and evicts unused tags", asyn
   for (const key of read) await cache.set(key, key, { tags: ["read"] });
   for (const key of unread) await cache.set(key, key, { tags: [key] });
   const keyspace = await keyspaceOf(cluster);
-  const before = await keyspace.query("read 0", null);
+  const before = await keyspace.query("read 0", "use");
   for (let round = 0; round < 100; round++) {
     await sleep(2);
     await fill(cache, keysOf(`other ${round}`, 10));
@@ -94,7 +94,7 @@ it("retains read entries with their tags and TTLs, and evicts unused tags", asyn
   }
   expect(await present(cache, unread)).toEqual([]);
   expect(await keyspace.query(["tag", "unread 0"], null)).toBeUndefined();
-  expect((await keyspace.query("read 0", null))!.left).toBeLessThanOrEqual(before!.left - 200);
+  expect((await keyspace.query("read 0", "use"))!.left).toBeLessThanOrEqual(before!.left! - 200);
 });
 
 it("records reads only when nearly full, and once per entry", async () => {

@@ -138,4 +138,8 @@ export function checkClientBinding(keyspace: string, hook: unknown, options?: Ra
     const message = `members apply the default TTL: omit expiry on a client, and pass it where the members open keyspace ${keyspace}`;
     throw new RaftKVError("INVALID_OPTION", message, { keyspace });
   }
+  if (options?.localReads === false) {
+    const message = `members decide on local reads: omit localReads on a client, and pass it where the members open keyspace ${keyspace}`;
+    throw new RaftKVError("INVALID_OPTION", message, { keyspace });
+  }
 }

@@ -25,6 +25,8 @@ export interface BoundCode {
   readonly isChecked: boolean;
   /** The default TTL. */
   readonly expiry: Expiry | null;
+  /** Whether followers may answer queries. If absent, the module decides. */
+  readonly localReads?: boolean | undefined;
 }
 
 /** A keyspace that the application has bound or called on this node. */
@@ -47,6 +49,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   hookCallsInFlight = new Map<unknown, Promise<unknown>>();
   isChecked = false;
   expiry: Expiry | null = null;
+  private localReads: boolean | undefined;
   /**
    * Whether this application removed the keyspace after binding it. The module still serves if
    * another node registers the name again, as it does on all other nodes, but the next local
@@ -156,25 +159,28 @@ export class LocalKeyspace implements KeyspaceReplica {
 
   /** The current binding, unless the application has since removed the keyspace. */
   get code(): BoundCode | undefined {
-    const { module, hook = null, isChecked, expiry } = this;
+    const { module, hook = null, isChecked, expiry, localReads } = this;
     return module === undefined || this.isOutdated
       ? undefined
-      : { module, hook, isChecked, expiry };
+      : { module, hook, isChecked, expiry, localReads };
   }
 
   /**
    * Applies a binding and returns whether anything changed. Binding the same module alone keeps the
    * hook and options, because code that only needs a handle does that.
    */
-  take({ module, hook, isChecked, expiry }: BoundCode): boolean {
+  take({ module, hook, isChecked, expiry, localReads }: BoundCode): boolean {
     this.predatesRemoval = false;
     const isSame = module === this.module && !this.isOutdated;
     const nextHook = hook ?? (isSame ? this.hook : undefined);
     const nextChecked = isChecked || (isSame && this.isChecked);
     const nextExpiry = expiry ?? (isSame ? this.expiry : null);
-    const isOther = nextHook !== this.hook || nextExpiry !== this.expiry;
+    const nextLocalReads = localReads ?? (isSame ? this.localReads : undefined);
+    const isOther =
+      nextHook !== this.hook || nextExpiry !== this.expiry || nextLocalReads !== this.localReads;
     if (isSame && !isOther && nextChecked === this.isChecked) return false;
     this.expiry = nextExpiry;
+    this.localReads = nextLocalReads;
     this.module = module;
     this.checks = callChecks(module);
     this.hook = nextHook;

@@ -1,7 +1,7 @@
 /** A shared cache with TTLs, tags and stampede protection. */
 import { randomUUID } from "node:crypto";
 import { copyValue, RaftKVError } from "../../core-api.ts";
-import { openPart, type PartOptions } from "../part.ts";
+import { type LocalReadsOptions, openPart } from "../part.ts";
 import { PendingByKey } from "../pending-by-key.ts";
 import {
   checkArguments,
@@ -22,7 +22,7 @@ import {
 import { type Computed, SingleFlight, type Turn } from "./single-flight.ts";
 
 /** Options of {@link openCache}. */
-export interface CacheOptions extends PartOptions {
+export interface CacheOptions extends LocalReadsOptions {
   /** The default TTL of entries, in milliseconds. */
   readonly lifetime: number;
   /**
@@ -70,8 +70,11 @@ export class Cache {
   private readonly lease: number;
   private readonly evictor: CacheEvictor | undefined;
   private readonly singleFlight = new SingleFlight();
-  /** Tag queries that have not been sent yet. */
-  private readonly tagQueries = new Map<string, Promise<CacheLookup | undefined>>();
+  /** Tag queries that have not been sent yet, by query and tag. */
+  private readonly tagQueries = {
+    version: new Map<string, Promise<CacheLookup | undefined>>(),
+    use: new Map<string, Promise<CacheLookup | undefined>>(),
+  };
   /** The last unsent write of each key. */
   private readonly unsent = new PendingByKey();
   /** Per tag, resolves when all version lookups started so far have finished. */
@@ -244,7 +247,7 @@ export class Cache {
     if (kept?.type !== "entry") return { stale: null };
     const versions = await Promise.all(
       kept.tags.map(async ([name, version]) => {
-        const tag = (await this.tag(name))?.kept;
+        const tag = (await this.tag(name, "version"))?.kept;
         return tag?.type === "tag" && tag.version === version;
       }),
     );
@@ -254,16 +257,17 @@ export class Cache {
   }
 
   /** Reads a tag. Calls share a query only until it is sent, or they could miss an invalidation. */
-  private tag(name: string): Promise<CacheLookup | undefined> {
-    let found = this.tagQueries.get(name);
+  private tag(name: string, query: "version" | "use"): Promise<CacheLookup | undefined> {
+    const unsent = this.tagQueries[query];
+    let found = unsent.get(name);
     if (found === undefined) {
       found = Promise.resolve().then(async () => {
-        this.tagQueries.delete(name);
-        const tag = await this.keyspace.query(["tag", name], null);
+        unsent.delete(name);
+        const tag = await this.keyspace.query(["tag", name], query);
         if (tag?.kept.type === "tag") this.evictor?.recordRead(["tag", name], tag.kept);
         return tag;
       });
-      this.tagQueries.set(name, found);
+      unsent.set(name, found);
     }
     return found;
   }
@@ -315,8 +319,8 @@ export class Cache {
   }
 
   private async version(name: string, lifetime: number): Promise<string> {
-    const found = await this.tag(name);
-    if (found?.kept.type === "tag" && found.left >= lifetime + TAG_MS / 2)
+    const found = await this.tag(name, "use");
+    if (found?.kept.type === "tag" && (found.left ?? 0) >= lifetime + TAG_MS / 2)
       return found.kept.version;
     const retention = { lifetime: lifetime + TAG_MS, size: this.evictor && 1 };
     const needed = { type: "tag", version: randomUUID(), ...retention } as const;
@@ -346,7 +350,7 @@ export class Cache {
  * ```
  */
 export async function openCache(name: string, options: CacheOptions): Promise<Cache> {
-  const own = ["lifetime", "lease", "maxEntries", "maxBytes"];
+  const own = ["lifetime", "lease", "maxEntries", "maxBytes", "localReads"];
   checkOptions(options, ["kv", "policy", ...own]);
   const lifetime = checkDuration("lifetime", options.lifetime);
   const lease = checkDuration("lease", options.lease ?? LEASE_MS);

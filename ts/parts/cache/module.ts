@@ -71,16 +71,20 @@ export type CacheCommand =
   /** Removes the record unless it is a tag. Tags are left to expire. */
   | { readonly type: "clear" };
 
-/** A query result: the record and its remaining TTL in milliseconds. */
+/** A query result. */
 export interface CacheLookup {
   readonly kept: CacheRecord;
-  readonly left: number;
+  /** The remaining TTL in milliseconds, returned by the `"use"` query. */
+  readonly left?: number;
   /** The record's size, returned by the `"use"` query. */
   readonly size?: number;
 }
 
-/** `"use"` omits the entry's value. */
-type CacheQuery = null | "use";
+/**
+ * `null` reads an entry or a lease, and `"version"` a tag. Neither reads the clock, so followers can
+ * answer them. `"use"` omits the entry's value. Earlier releases treat `"version"` like `"use"`.
+ */
+type CacheQuery = null | "version" | "use";
 
 /** The keyspace of a cache. */
 export type CacheKeyspace = Keyspace<
@@ -108,6 +112,7 @@ export const cacheModule: ValuePerKey<
 > = {
   kind: "a cache",
   builtInVersion: 1,
+  readsLocally: true,
   command(kept, size, _key, command, context) {
     const store = (next: CacheRecord, { lifetime, size = 1 }: Retention) => {
       context.endsAt = context.now + lifetime;
@@ -157,9 +162,11 @@ export const cacheModule: ValuePerKey<
     context.unchanged = true;
     return [false, 1, kept, size];
   },
-  query(kept, size, _key, query, { now, endsAt = now }) {
+  query(kept, size, _key, query, context) {
+    // Earlier releases read a tag's TTL with `null`.
+    if (query === "version" || (query === null && kept.type !== "tag")) return [{ kept }, 1];
+    const { now, endsAt = now } = context;
     const left = endsAt - now;
-    if (query === null) return [{ kept, left }, 1];
     return [{ kept: kept.type === "entry" ? { ...kept, value: undefined } : kept, left, size }, 1];
   },
 };

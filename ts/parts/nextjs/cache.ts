@@ -1,7 +1,7 @@
 /** The tag-aware cache shared by the two Next.js adapters. */
 import { createHash } from "node:crypto";
 import { type CallOptions, type Keyspace, RaftKVError } from "../../core-api.ts";
-import { openPart, type PartOptions } from "../part.ts";
+import { type LocalReadsOptions, openPart } from "../part.ts";
 import { checkOptions } from "../validation.ts";
 import {
   MARKS,
@@ -70,9 +70,9 @@ export class NextCache {
   private isBinding = false;
 
   /** @throws `INVALID_OPTION` */
-  constructor(name: string, options: PartOptions) {
-    checkOptions(options, ["kv", "policy"]);
-    this.open = () => openPart(name, nextCacheModule, options);
+  constructor(name: string, options: LocalReadsOptions) {
+    checkOptions(options, ["kv", "policy", "localReads"]);
+    this.open = () => openPart(name, nextCacheModule, options, ["localReads"]);
   }
 
   /** Reads an entry, checking its own tags and `tags`. An unreachable cache is a miss. */

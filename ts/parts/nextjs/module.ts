@@ -1,5 +1,5 @@
 /** The module behind the Next.js caches. Field names are part of the data format. */
-import type { ValuePerKey } from "../../core-api.ts";
+import type { CommandContext, ValuePerKey } from "../../core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** The key that stores all marks. A mark records the revalidation of a tag. */
@@ -71,6 +71,7 @@ export const nextCacheModule: ValuePerKey<
 > = {
   kind: "the cache of Next.js",
   builtInVersion: 1,
+  readsLocally: true,
   command(stored, _size, _key, command, context) {
     if (command.type === "set") {
       context.endsAt = context.now + command.lifetime;
@@ -83,9 +84,9 @@ export const nextCacheModule: ValuePerKey<
     addMark(marks, command.tags, command.after, context.now);
     return [null, 1, marks, 1];
   },
-  query(stored, _size, _key, names, { now }) {
+  query(stored, _size, _key, names, context) {
     if (stored.type === "entry") return [stored, 1];
-    const marks = names.map((name) => markOf(stored, name, now));
+    const marks = names.map((name) => markOf(stored, name, context));
     const gone = Math.max(stored.floor, ...marks.map((mark) => mark.gone));
     const stale = Math.max(0, ...marks.map((mark) => mark.stale));
     return [{ type: "standing", last: stored.last, gone, stale }, 1];
@@ -100,9 +101,11 @@ function newMarks(now: number): Marks {
   return { type: "marks", last: now, floor: 0, tags: new Map() };
 }
 
-function markOf({ tags }: Marks, name: string, now: number): Mark {
+/** Reads the clock only if the mark depends on it, because a follower cannot answer then. */
+function markOf({ tags }: Marks, name: string, clock: Pick<CommandContext, "now">): Mark {
   const mark = tags.get(name) ?? NO_MARK;
-  return mark.goesAt <= now ? { ...NO_MARK, gone: mark.stale, stale: mark.stale } : mark;
+  const isGone = Number.isFinite(mark.goesAt) && mark.goesAt <= clock.now;
+  return isGone ? { ...NO_MARK, gone: mark.stale, stale: mark.stale } : mark;
 }
 
 function addMark(
@@ -114,7 +117,7 @@ function addMark(
   const { tags } = marks;
   const last = ++marks.last;
   for (const name of names) {
-    const { gone, goesAt } = markOf(marks, name, now);
+    const { gone, goesAt } = markOf(marks, name, { now });
     const later = { gone, stale: last, goesAt: Math.min(goesAt, now + (after ?? 0)) };
     // Reinsert to keep the map in revalidation order.
     tags.delete(name);
@@ -123,7 +126,7 @@ function addMark(
   // Iterate over keys only: every object that a command reads is rewritten.
   for (const name of tags.keys()) {
     if (tags.size <= TAGS_MAX) break;
-    marks.floor = Math.max(marks.floor, markOf(marks, name, now).stale);
+    marks.floor = Math.max(marks.floor, markOf(marks, name, { now }).stale);
     tags.delete(name);
   }
 }

@@ -6,12 +6,19 @@ import { StoreLifecycle } from "./lifecycle.ts";
 import { storeModule } from "./module.ts";
 import { Store } from "./store.ts";
 
+const OWN_OPTIONS = ["name", "localReads"];
+
 /** Options of {@link openStore}: either `kv`, or the options of a new node. */
 export interface StoreOptions extends NodeOptions {
   /** The name of the keyspace that holds the data. Default: `"store"`. */
   readonly name?: string | undefined;
   /** When shards split and merge. Default: up to 64 shards, split at 100,000 keys. */
   readonly policy?: Policy | undefined;
+  /**
+   * Whether followers answer reads from their own replica. They stay linearizable, but a follower
+   * that fails delays writes once, by about 300 ms. Pass the same on every member. Default: true.
+   */
+  readonly localReads?: boolean | undefined;
   /** The new node's failure domain. Replicas are spread across zones. Default: `"default"`. */
   readonly zone?: string | undefined;
   /** `RaftKV` or `node.kv`, to use an active node. Closing the store leaves that node open. */
@@ -38,11 +45,11 @@ export async function openStore<Value = unknown>(
   if (!isPlainObject(options as unknown)) {
     throw invalid("The argument of openStore", options, 'an object such as { dataDir: "./data" }');
   }
-  const { name = "store", policy, ...others } = options;
-  const sharding = policy === undefined ? {} : { policy };
+  const { name = "store", policy, localReads, ...others } = options;
+  const own = { localReads, ...(policy !== undefined && { policy }) };
   if ("kv" in others) {
     // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
-    const keyspace = await openPart(name, storeModule, { ...others, ...sharding }, ["name"]);
+    const keyspace = await openPart(name, storeModule, { ...others, ...own }, OWN_OPTIONS);
     return new Store(keyspace, new StoreLifecycle());
   }
   const { zone = "default", ...nodeOptions } = others;
@@ -50,7 +57,7 @@ export async function openStore<Value = unknown>(
   try {
     await node.fleet.activate(zone);
     await node.kv.init();
-    const keyspace = await openPart(name, storeModule, { kv: node.kv, ...sharding });
+    const keyspace = await openPart(name, storeModule, { kv: node.kv, ...own }, OWN_OPTIONS);
     return new Store(keyspace, new StoreLifecycle(node));
   } catch (error) {
     await node.close();
