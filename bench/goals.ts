@@ -40,12 +40,7 @@ export const RATIO_GOALS: readonly RatioGoal[] = [
     lmdb: { 64: 1.5, 1024: 2.5 },
     "Redis always": { 1024: 7 },
   }),
-  ...["load and change", "load and touch"].flatMap((what) =>
-    goals("sessions", what, { "connect-redis": { 64: 5, 1024: 5 } }),
-  ),
-  ...goals("limits", "consume", { "rate-limiter-flexible": { 64: 5, 1024: 5 } }),
   ...goals("queue", "add and process a job", { BullMQ: { 64: 3, 1024: 3 } }),
-  ...["set", "get"].flatMap((what) => goals("client", what, { "Redis WAIT 1": { 64: 1 } })),
   ...goals("cluster", "set", { "etcd, 3 members": { 1: 3, 64: 20, 1024: 60 } }),
 ];
 

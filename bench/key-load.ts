@@ -4,7 +4,7 @@ import type { Operation } from "./loop.ts";
 
 export const CLIENTS = 1024;
 export const VALUE_BYTES = 100;
-const ZIPF_EXPONENT = 0.99;
+export const ZIPF_EXPONENT = 0.99;
 
 /** Writes `keys` keys in the order given by `numberOf`, and returns the elapsed seconds. */
 export async function fillKeys(

@@ -1,33 +1,21 @@
-/** `npm run bench`: measures the workloads of the registry and writes one report. See USAGE. */
+/** `npm run bench`: measures the selected workloads and writes one report. See options.ts. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join, resolve } from "node:path";
-import { parseArgs } from "node:util";
+import { join } from "node:path";
 import { type Comparison, compareWith, loadBuild, measureRound } from "./compare.ts";
 import { measureClusterRound } from "./compare-clusters.ts";
 import { findPeers, installPeers, NO_PEERS } from "./contenders/peers.ts";
+import type { HeadlineResults } from "./headline/results.ts";
+import { runHeadline } from "./headline/run.ts";
+import { SCENARIOS } from "./headline/scenarios.ts";
 import { runChild, runIsolated, sendResult } from "./isolated.ts";
+import { type Options, parseOptions, USAGE } from "./options.ts";
 import { writeReport } from "./output/write.ts";
 import { WORKLOADS, workloadsOf } from "./registry.ts";
-import { type Context, EXTENTS, type Result, runWorkload } from "./suite.ts";
-
-const USAGE = `usage: npm run bench -- [--quick | --tiny] [--only NAME,NAME] [--clients N,N] [--bytes N,N]
-                         [--keys N] [--output FOLDER] [--no-peers]
-       npm run bench -- --against FOLDER [--three] [--quick] [--clients N,N] [--bytes N]
-       npm run bench -- --list | --install-peers`;
-
-/** This program is bundled into bench/dist. */
-const BENCH = resolve(import.meta.dirname, "..");
+import { type Context, type Result, runWorkload } from "./suite.ts";
 
 function log(line: string): void {
   process.stdout.write(`${line}\n`);
-}
-
-/** Parses a comma-separated list of positive integers. */
-function parseNumbers(text: string): number[] {
-  const numbers = text.split(",").map(Number);
-  if (numbers.every((number) => Number.isInteger(number) && number > 0)) return numbers;
-  throw new Error(`"${text}" is not a comma-separated list of positive integers`);
 }
 
 /** Compares this build with the one in `folder`. A child process measures only its `round`. */
@@ -48,73 +36,57 @@ async function compare(
   await compareWith((next) => runChild<Comparison[]>(String(next), args), context);
 }
 
+/** Rewrites the report after every result, so that an interrupted run keeps the finished ones. */
+async function measure({ plan, workloads, flags }: Options, context: Context): Promise<void> {
+  const results: Result[] = [];
+  const headline: HeadlineResults = { results: [], notes: [], failures: [] };
+  const save = () => writeReport(flags.output, context, results, headline);
+  for (const why of context.peers.skipped) log(`skipped: ${why}`);
+  log(`writing results to ${join(flags.output, "report.md")}`);
+  await runHeadline(plan, context, headline, save);
+  for (const workload of workloads) {
+    results.push(await runIsolated(workload, process.argv.slice(2), context));
+    save();
+  }
+  const hasFailed = results.some(({ failure }) => failure !== undefined);
+  if (hasFailed || headline.failures.length > 0) process.exitCode = 1;
+}
+
 async function main(): Promise<void> {
-  const { values: options } = parseArgs({
-    options: {
-      quick: { type: "boolean", default: false },
-      tiny: { type: "boolean", default: false },
-      only: { type: "string" },
-      clients: { type: "string" },
-      bytes: { type: "string" },
-      keys: { type: "string" },
-      output: { type: "string", default: join(BENCH, "report") },
-      against: { type: "string" },
-      three: { type: "boolean", default: false },
-      "no-peers": { type: "boolean", default: false },
-      list: { type: "boolean", default: false },
-      "install-peers": { type: "boolean", default: false },
-      // Internal: marks a child process (isolated.ts).
-      isolated: { type: "string" },
-    },
-  });
-  const folder = process.env.RAFT_KV_BENCH_PEERS ?? join(BENCH, "peers");
-  if (options["install-peers"]) return installPeers(folder);
-  if (options.list) {
-    for (const { name, title } of WORKLOADS) log(`${name.padEnd(12)} ${title}`);
+  const options = parseOptions(process.argv.slice(2));
+  const { flags, extent, plan } = options;
+  if (flags["install-peers"]) return installPeers(plan.peersFolder);
+  if (flags.list) {
+    for (const [heading, all] of Object.entries({ Headline: SCENARIOS, Others: WORKLOADS })) {
+      log(`${heading}:`);
+      for (const { name, title } of all) log(`  ${name.padEnd(14)} ${title}`);
+    }
     return;
   }
-  if (options.isolated !== undefined) {
+  if (flags.isolated !== undefined) {
     process.once("disconnect", () => process.exit(130));
     process.channel?.unref();
   }
-  const workloads = options.only === undefined ? WORKLOADS : workloadsOf(options.only.split(","));
-  const preset = EXTENTS[options.tiny ? "tiny" : options.quick ? "quick" : "full"];
-  const extent = {
-    ...preset,
-    clients: options.clients === undefined ? preset.clients : parseNumbers(options.clients),
-    bytes: options.bytes === undefined ? preset.bytes : parseNumbers(options.bytes),
-    manyKeys:
-      options.keys === undefined ? preset.manyKeys : Math.max(...parseNumbers(options.keys)),
-  };
-  const peers = options["no-peers"] ? NO_PEERS : findPeers(folder);
-  const isSuiteParent = options.isolated === undefined && options.against === undefined;
-  if (isSuiteParent) for (const why of peers.skipped) log(`skipped: ${why}`);
+  const peers = flags["no-peers"] ? NO_PEERS : findPeers(plan.peersFolder);
   const directory = mkdtempSync(join(tmpdir(), "raft-kv-bench-"));
+  // After an interruption, servers may still be creating files.
+  const cleanUp = () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   const stop = () => {
-    rmSync(directory, { recursive: true, force: true });
+    cleanUp();
     process.exit(130);
   };
   process.once("SIGINT", stop).once("SIGTERM", stop);
   try {
     const context = { extent, directory, peers, log };
-    if (options.against !== undefined) {
-      return await compare(options.against, options.three, options.isolated, context);
+    if (flags.against !== undefined) {
+      return await compare(flags.against, flags.three, flags.isolated, context);
     }
-    if (options.isolated !== undefined) {
-      for (const workload of workloadsOf([options.isolated])) {
-        await sendResult(await runWorkload(workload, context));
-      }
-      return;
+    if (flags.isolated === undefined) return await measure(options, context);
+    for (const workload of workloadsOf([flags.isolated])) {
+      await sendResult(await runWorkload(workload, context));
     }
-    const results: Result[] = [];
-    for (const workload of workloads) {
-      results.push(await runIsolated(workload, process.argv.slice(2), context));
-    }
-    writeReport(options.output, context, results);
-    log(`report written to ${join(options.output, "report.md")}`);
-    if (results.some(({ failure }) => failure !== undefined)) process.exitCode = 1;
   } finally {
-    rmSync(directory, { recursive: true, force: true });
+    cleanUp();
   }
 }
 

@@ -1,13 +1,20 @@
 /**
  * `npm run bench [-- --quick | --only NAMES | --list | ...]`: builds the package and runs the
- * benchmark. See bench/README.md.
+ * benchmark. `--keep-addon` uses the addon in native/ as it is. See bench/README.md.
  */
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { build, PACKED_PROFILE } from "./build.mjs";
-import { bundleProgram } from "./bundle.mjs";
+import { bundle, bundleProgram } from "./bundle.mjs";
 import { ROOT, run, script, step } from "./steps.mjs";
 
-const PROGRAMS = ["main", "member", "guard", "first-answer"];
+const PROGRAMS = [
+  "main",
+  "member",
+  "guard",
+  "first-answer",
+  "headline/variant",
+  "headline/application",
+];
 /** Ignore the paths in tsconfig.json, so that "raft-kv" resolves to the built package. */
 const OPTIONS = { tsconfigRaw: "{}" };
 
@@ -17,7 +24,7 @@ const OPTIONS = { tsconfigRaw: "{}" };
  */
 export async function bench(args) {
   for (const name of PROGRAMS) {
-    await bundleProgram(`bench/${name}.ts`, `bench/dist/${name}.mjs`, OPTIONS);
+    await bundleProgram(`bench/${name}.ts`, `bench/dist/${basename(name)}.mjs`, OPTIONS);
   }
   const program = join(ROOT, "bench/dist/main.mjs");
   await step("bench", () => run(process.execPath, [program, ...args]));
@@ -25,7 +32,9 @@ export async function bench(args) {
 
 if (process.argv[1] === import.meta.filename) {
   await script(async () => {
-    await build(PACKED_PROFILE);
-    await bench(process.argv.slice(2));
+    const args = process.argv.slice(2);
+    if (args.includes("--keep-addon")) await step("TypeScript", bundle);
+    else await build(PACKED_PROFILE);
+    await bench(args.filter((arg) => arg !== "--keep-addon"));
   });
 }

@@ -2,7 +2,15 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Contender, KEYS, keyOf } from "./contender.ts";
-import { freePorts, type Peers, startServer } from "./peers.ts";
+import {
+  freePorts,
+  LOOPBACK,
+  type Network,
+  type PackageLoader,
+  type Peers,
+  type Server,
+  startServer,
+} from "./peers.ts";
 
 const START_MS_MAX = 30_000;
 /** Written repeatedly at startup, until the cluster has a quorum. */
@@ -23,35 +31,71 @@ interface Client {
     value: number,
   ): { then(...puts: Put[]): { commit(): Promise<unknown> } };
   get(key: string): { string(): Promise<string | null> };
+  maintenance: { status(): Promise<{ leader: string; header: { member_id: string } }> };
   close(): void;
+}
+
+/** Starts a cluster with default durability, and returns its client URLs. */
+export async function startEtcdCluster(
+  directory: string,
+  members: number,
+  { listen, dial }: Network = LOOPBACK,
+): Promise<{ servers: Server[]; urls: string[] }> {
+  const ports = await freePorts(members * 2);
+  const all = Array.from({ length: members }, (_, at) => {
+    return { name: `etcd-${at}`, client: ports[2 * at], peer: ports[2 * at + 1] };
+  });
+  const cluster = all.map(({ name, peer }) => `${name}=http://${dial}:${peer}`).join(",");
+  const servers = all.map(({ name, client, peer }) =>
+    startServer("etcd", [
+      ...["--name", name, "--data-dir", join(directory, name), "--initial-cluster", cluster],
+      ...["--listen-client-urls", `http://${listen}:${client}`],
+      ...["--advertise-client-urls", `http://${dial}:${client}`],
+      ...["--listen-peer-urls", `http://${listen}:${peer}`],
+      ...["--initial-advertise-peer-urls", `http://${dial}:${peer}`],
+      ...["--log-level", "error"],
+    ]),
+  );
+  const urls = all.map(({ client }) => `http://${dial}:${client}`);
+  return { servers: await Promise.all(servers), urls };
+}
+
+function connectEtcd(peers: PackageLoader, hosts: readonly string[]): Client {
+  const { Etcd3 } = peers.load("etcd3") as { Etcd3: new (options: object) => Client };
+  return new Etcd3({ hosts });
+}
+
+function operationsOf(client: Client): Pick<Contender, "get" | "set"> {
+  return {
+    set: (key, value) => client.put(key).value(value).exec(),
+    get: (key) => client.get(key).string(),
+  };
+}
+
+/** Connects to the leader only, which saves each call a hop. Reads are linearizable. */
+export async function connectEtcdLeader(
+  peers: PackageLoader,
+  urls: readonly string[],
+): Promise<Pick<Contender, "get" | "set">> {
+  for (const end = performance.now() + START_MS_MAX; performance.now() < end; await sleep(100)) {
+    for (const url of urls) {
+      const client = connectEtcd(peers, [url]);
+      const status = await client.maintenance.status().catch(() => null);
+      if (status !== null && status.leader === status.header.member_id) return operationsOf(client);
+      client.close();
+    }
+  }
+  throw new Error("timed out waiting for an etcd leader");
 }
 
 /** A cluster of etcd members with default durability and linearizable reads. */
 export async function etcd(peers: Peers, directory: string, members: 1 | 3): Promise<Contender> {
-  const { Etcd3 } = peers.load("etcd3") as { Etcd3: new (options: object) => Client };
-  const ports = await freePorts(members * 2);
-  const all = Array.from({ length: members }, (_, at) => ({
-    name: `etcd-${at}`,
-    client: `http://127.0.0.1:${ports[2 * at]}`,
-    peer: `http://127.0.0.1:${ports[2 * at + 1]}`,
-  }));
-  const cluster = all.map(({ name, peer }) => `${name}=${peer}`).join(",");
-  const servers = await Promise.all(
-    all.map(({ name, client, peer }) =>
-      startServer("etcd", [
-        ...["--name", name, "--data-dir", join(directory, name), "--initial-cluster", cluster],
-        ...["--listen-client-urls", client, "--advertise-client-urls", client],
-        ...["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer],
-        ...["--log-level", "error"],
-      ]),
-    ),
-  );
-  const client = new Etcd3({ hosts: all.map((member) => member.client) });
+  const { servers, urls } = await startEtcdCluster(directory, members);
+  const client = connectEtcd(peers, urls);
   const contender: Contender = {
     name: members === 1 ? "etcd" : "etcd, 3 members",
     role: "peer",
-    set: (key, value) => client.put(key).value(value).exec(),
-    get: (key) => client.get(key).string(),
+    ...operationsOf(client),
     otherCpu: async () => servers.reduce((sum, server) => sum + server.cpu(), 0),
     close: async () => {
       client.close();

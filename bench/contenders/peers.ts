@@ -22,12 +22,27 @@ const CLOCK_TICKS_PER_SECOND = 100;
 
 export type PeerName = "redis" | "etcd" | "lmdb" | "better-sqlite3";
 
-/** The available peers, and the reason each other peer is skipped. */
-export interface Peers {
-  readonly found: readonly PeerName[];
-  readonly skipped: readonly string[];
+/** The address that servers bind, and the address at which other processes reach them. */
+export interface Network {
+  readonly listen: string;
+  readonly dial: string;
+}
+
+export const LOOPBACK: Network = { listen: "127.0.0.1", dial: "127.0.0.1" };
+
+export interface PackageLoader {
   /** Requires a package from the peers folder. */
   load(name: string): unknown;
+}
+
+export function packageLoader(folder: string): PackageLoader {
+  return { load: createRequire(join(folder, "package.json")) };
+}
+
+/** The available peers, and the reason each other peer is skipped. */
+export interface Peers extends PackageLoader {
+  readonly found: readonly PeerName[];
+  readonly skipped: readonly string[];
 }
 
 /** The value for `--no-peers`. */
@@ -41,7 +56,7 @@ export const NO_PEERS: Peers = {
 
 /** Looks for peers: packages in a folder, servers on PATH. */
 export function findPeers(folder: string): Peers {
-  const load = createRequire(join(folder, "package.json"));
+  const { load } = packageLoader(folder);
   const found: PeerName[] = [];
   const skipped: string[] = [];
   const detect = (name: PeerName, packageName: string, server?: string) => {
@@ -56,7 +71,7 @@ export function findPeers(folder: string): Peers {
   return { found, skipped, load };
 }
 
-function unavailableReason(load: NodeJS.Require, name: string, server?: string): string | null {
+function unavailableReason(load: Peers["load"], name: string, server?: string): string | null {
   if (server !== undefined && spawnSync(server, ["--version"]).error !== undefined) {
     return `${server} is not on PATH`;
   }
@@ -84,6 +99,7 @@ export function installPeers(folder: string): void {
 
 /** A peer's server. It exits on `stop()` or when this process dies. */
 export interface Server {
+  readonly pid: number;
   /** CPU time so far in microseconds, or 0 without /proc. */
   cpu(): number;
   stop(): Promise<void>;
@@ -101,14 +117,16 @@ export async function startServer(command: string, args: readonly string[]): Pro
     if (guard.connected) guard.disconnect();
     await ended;
   };
-  return { cpu: () => cpuOf(pid), stop };
+  return { pid, cpu: () => cpuOf(pid), stop };
 }
 
-function cpuOf(pid: number): number {
+/** CPU microseconds of a process and its finished children, or 0 without /proc. */
+export function cpuOf(pid: number): number {
   const path = `/proc/${pid}/stat`;
   if (!existsSync(path)) return 0;
   const fields = readFileSync(path, "utf8").split(") ").at(-1)?.split(" ") ?? [];
-  return ((Number(fields[11]) + Number(fields[12])) * 1e6) / CLOCK_TICKS_PER_SECOND;
+  const ticks = fields.slice(11, 15).reduce((sum, field) => sum + Number(field), 0);
+  return (ticks * 1e6) / CLOCK_TICKS_PER_SECOND;
 }
 
 /** Finds loopback ports that are currently free. They are not reserved. */

@@ -1,27 +1,37 @@
 /** Redis with `appendfsync always`: one server, and a primary that waits for one of two replicas. */
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
-import { inBatches } from "./batches.ts";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { type Contender, fill } from "./contender.ts";
-import { freePorts, type Peers, type Server, startServer } from "./peers.ts";
+import {
+  freePorts,
+  LOOPBACK,
+  type Network,
+  type PackageLoader,
+  type Peers,
+  type Server,
+  startServer,
+} from "./peers.ts";
 
 const WAIT_MS_MAX = 5000;
 
-interface Pipeline {
-  set(key: string, value: string): Pipeline;
-  wait(replicas: number, milliseconds: number): Pipeline;
-  exec(): Promise<[Error | null, unknown][] | null>;
-}
+type Command = readonly (string | number)[];
 
 interface Client {
   set(key: string, value: string): Promise<unknown>;
-  get(key: string): Promise<unknown>;
+  get(key: string): Promise<string | null>;
   incr(key: string): Promise<unknown>;
-  pipeline(): Pipeline;
+  script(subcommand: "LOAD", source: string): Promise<unknown>;
+  pipeline(commands: readonly Command[]): { exec(): Promise<[Error | null, unknown][]> };
   wait(replicas: number, milliseconds: number): Promise<number>;
   on(event: "error", listener: () => void): void;
-  quit(): Promise<unknown>;
   disconnect(): void;
+}
+
+interface PendingWrite {
+  readonly command: Command;
+  resolve(reply: unknown): void;
+  reject(error: unknown): void;
 }
 
 type ClientClass = new (options: object) => Client;
@@ -31,24 +41,27 @@ export async function startRedis(
   directory: string,
   port: number,
   primary?: number,
+  { listen, dial }: Network = LOOPBACK,
 ): Promise<Server> {
   mkdirSync(directory, { recursive: true });
-  const options = ["--port", `${port}`, "--bind", "127.0.0.1", "--dir", directory, "--save", ""];
+  const options = ["--port", `${port}`, "--bind", listen, "--dir", directory, "--save", ""];
   const durable = ["--appendonly", "yes", "--appendfsync", "always"];
-  const replica = primary === undefined ? [] : ["--replicaof", "127.0.0.1", `${primary}`];
+  const replica = primary === undefined ? [] : ["--replicaof", dial, `${primary}`];
   // Start the initial sync immediately instead of waiting for more replicas.
   const sync = ["--repl-diskless-sync-delay", "0"];
-  return startServer("redis-server", [...options, ...durable, ...replica, ...sync]);
+  // The delayed network is private to the benchmark, but Redis accepts only loopback by default.
+  const access = listen === LOOPBACK.listen ? [] : ["--protected-mode", "no"];
+  return startServer("redis-server", [...options, ...access, ...durable, ...replica, ...sync]);
 }
 
 /** Connects with ioredis. Auto-pipelining sends the calls of one event-loop turn together. */
 export async function connectRedis(
-  peers: Peers,
+  peers: PackageLoader,
   port: number,
-  enableAutoPipelining = true,
+  { host = LOOPBACK.dial, enableAutoPipelining = true } = {},
 ): Promise<Client> {
   const loaded = peers.load("ioredis") as { Redis: ClientClass };
-  const client = new loaded.Redis({ host: "127.0.0.1", port, enableAutoPipelining });
+  const client = new loaded.Redis({ host, port, enableAutoPipelining });
   client.on("error", () => {});
   return client;
 }
@@ -73,45 +86,80 @@ export async function redis(peers: Peers, directory: string): Promise<Contender>
   };
 }
 
-/** Starts three servers. Each turn's sets share one `WAIT 1`, so a majority has received them. */
-export async function redisWait(peers: Peers, directory: string): Promise<Contender> {
+/** Starts a primary and two replicas, and returns the primary's port. */
+export async function startReplicatedRedis(
+  directory: string,
+  network: Network = LOOPBACK,
+): Promise<{ servers: Server[]; port: number }> {
   const ports = await freePorts(3);
   const [primary = 0] = ports;
-  const servers = await Promise.all(
-    ports.map((port, at) =>
-      startRedis(join(directory, `redis-${at}`), port, at === 0 ? undefined : primary),
-    ),
+  const servers = ports.map((port, at) =>
+    startRedis(join(directory, `redis-${at}`), port, at === 0 ? undefined : primary, network),
   );
-  const client = await connectRedis(peers, primary);
-  const set = inBatches(async (writes: { key: string; value: string }[]) => {
-    const pipeline = client.pipeline();
-    for (const { key, value } of writes) pipeline.set(key, value);
-    const replies = (await pipeline.wait(1, WAIT_MS_MAX).exec()) ?? [];
-    const [error, replicas] = replies.at(-1) ?? [new Error("no answer"), 0];
-    if (error !== null || Number(replicas) < 1) throw error ?? new Error("no replica acknowledged");
-    return replies.slice(0, -1);
-  });
-  const contender: Contender = {
-    name: "Redis WAIT 1",
-    role: "peer",
-    set: (key, value) => set({ key, value }),
-    get: (key) => client.get(key),
-    otherCpu: async () => servers.reduce((sum, server) => sum + server.cpu(), 0),
-    close: async () => {
-      client.disconnect();
-      await Promise.all(servers.map((server) => server.stop()));
-    },
+  return { servers: await Promise.all(servers), port: primary };
+}
+
+/**
+ * Waits for both replicas, and returns a function that runs a write followed by `WAIT 1`. `WAIT`
+ * blocks the connection, so the writes that arrive meanwhile share the next pipeline and its `WAIT`.
+ */
+export async function replicatedWriter(
+  client: Client,
+): Promise<(command: Command) => Promise<unknown>> {
+  await client.set("first", "");
+  if ((await client.wait(2, 6 * WAIT_MS_MAX)) < 2) {
+    throw new Error("timed out waiting for the Redis replicas");
+  }
+  const queue: PendingWrite[] = [];
+  let isFlushing = false;
+  const flush = async () => {
+    isFlushing = true;
+    for (await nextTurn(); queue.length > 0; await nextTurn()) {
+      await writeBatch(client, queue.splice(0));
+    }
+    isFlushing = false;
+  };
+  return (command) =>
+    new Promise((resolve, reject) => {
+      queue.push({ command, resolve, reject });
+      if (!isFlushing) void flush();
+    });
+}
+
+async function writeBatch(client: Client, batch: readonly PendingWrite[]): Promise<void> {
+  try {
+    const commands = [...batch.map(({ command }) => command), ["wait", 1, WAIT_MS_MAX]];
+    const replies = await client.pipeline(commands).exec();
+    for (const [error] of replies) if (error !== null) throw error;
+    if (!(Number(replies.at(-1)?.[1]) >= 1)) throw new Error("no replica acknowledged");
+    for (const [at, { resolve }] of batch.entries()) resolve(replies[at]?.[1]);
+  } catch (error) {
+    for (const { reject } of batch) reject(error);
+  }
+}
+
+/** Three servers. A write resolves once a majority has received it. */
+export async function redisWait(peers: Peers, directory: string): Promise<Contender> {
+  const { servers, port } = await startReplicatedRedis(directory);
+  const client = await connectRedis(peers, port);
+  const close = async () => {
+    client.disconnect();
+    await Promise.all(servers.map((server) => server.stop()));
   };
   try {
-    await client.set("first", "");
-    const end = performance.now() + 4 * WAIT_MS_MAX;
-    while ((await client.wait(2, WAIT_MS_MAX)) < 2) {
-      if (performance.now() > end) throw new Error("timed out waiting for the Redis replicas");
-    }
+    const write = await replicatedWriter(client);
+    const contender: Contender = {
+      name: "Redis WAIT 1",
+      role: "peer",
+      set: (key, value) => write(["set", key, value]),
+      get: (key) => client.get(key),
+      otherCpu: async () => servers.reduce((sum, server) => sum + server.cpu(), 0),
+      close,
+    };
     await fill(contender);
     return contender;
   } catch (error) {
-    await contender.close();
+    await close();
     throw error;
   }
 }

@@ -50,24 +50,24 @@ function goalRow({ what, goal, value, unit, isReached }: GoalResult): string {
   return `| ${what} | ${goal} | ${value.toPrecision(3)} ${unit} | ${isReached ? "yes" : "no"} |`;
 }
 
-/** Renders the report. `plots` names the workloads that have an SVG plot. */
+/** Renders the workloads' sections. `plots` names the workloads that have an SVG plot. */
 export function markdown(
-  head: readonly string[],
   results: readonly Result[],
   plots: readonly string[],
-): string {
-  const lines = ["# Benchmark report", "", ...head.map((line) => `- ${line}`), ""];
+  rounds: string,
+): string[] {
+  const lines = ["", "## Other workloads", ""];
   lines.push(
-    "Each figure is the best of the rounds, which were interleaved; the spread over the rounds is",
+    `Each figure is the best of ${rounds}, which were interleaved; the spread is`,
     "in brackets. The ratio is the throughput of a case's first row divided by that of the given row.",
   );
   const goals = evaluateGoals(results);
   if (goals.length > 0) {
-    lines.push("", "## Goals", "", "| metric | goal | measured | reached |", "|---|---|---|---|");
+    lines.push("", "### Goals", "", "| metric | goal | measured | reached |", "|---|---|---|---|");
     lines.push(...goals.map(goalRow));
   }
   for (const { workload, title, seconds, outcome, failure } of results) {
-    lines.push("", `## ${workload}: ${title}`, "", `Took ${seconds.toFixed(0)} s.`);
+    lines.push("", `### ${workload}: ${title}`, "", `Took ${seconds.toFixed(0)} s.`);
     if (failure !== undefined) lines.push("", "Failed:", "", "```", failure, "```");
     if (plots.includes(workload)) lines.push("", `![${title}](${workload}.svg)`);
     if (outcome.cases.length > 0) {
@@ -83,5 +83,5 @@ export function markdown(
       lines.push(...outcome.measures.map(measureRow));
     }
   }
-  return `${lines.join("\n")}\n`;
+  return lines;
 }

@@ -2,6 +2,8 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { arch, cpus, platform } from "node:os";
 import { join } from "node:path";
+import { headlineMarkdown } from "../headline/markdown.ts";
+import type { HeadlineResults } from "../headline/results.ts";
 import type { Context, Result } from "../suite.ts";
 import { markdown } from "./markdown.ts";
 import { plot } from "./plot.ts";
@@ -11,6 +13,7 @@ export function writeReport(
   folder: string,
   { extent, peers }: Context,
   results: readonly Result[],
+  headline: HeadlineResults,
 ): void {
   mkdirSync(folder, { recursive: true });
   const machine = {
@@ -20,18 +23,34 @@ export function writeReport(
     processor: cpus()[0]?.model ?? "unknown",
   };
   const head = [
-    `${extent.name}: ${extent.rounds} rounds of ${extent.seconds} s each`,
     `Node.js ${machine.node}, ${machine.platform}, ${machine.cores} x ${machine.processor}`,
     `peers: ${peers.found.join(", ") || "none"}`,
     ...peers.skipped.map((why) => `skipped: ${why}`),
+    ...headline.notes,
+    ...headline.failures.map((why) => `**failed:** ${why}`),
   ];
   const plotted = results.filter(({ outcome }) => outcome.cases.length > 0);
   for (const { workload, title, outcome } of plotted) {
     writeFileSync(join(folder, `${workload}.svg`), plot(title, outcome.cases));
   }
   const names = plotted.map(({ workload }) => workload);
-  writeFileSync(join(folder, "report.md"), markdown(head, results, names));
+  const lines = ["# Benchmark report", "", ...head.map((line) => `- ${line}`)];
+  if (headline.results.length > 0) {
+    lines.push("", "## Three processes", ...headlineMarkdown(headline.results));
+  }
+  if (results.length > 0) {
+    lines.push(...markdown(results, names, `${extent.rounds} rounds of ${extent.seconds} s`));
+  }
+  writeFileSync(join(folder, "report.md"), `${lines.join("\n")}\n`);
   const { found, skipped } = peers;
-  const whole = { date: new Date().toISOString(), machine, extent, found, skipped, results };
+  const whole = {
+    date: new Date().toISOString(),
+    machine,
+    extent,
+    found,
+    skipped,
+    headline,
+    results,
+  };
   writeFileSync(join(folder, "report.json"), `${JSON.stringify(whole, null, 2)}\n`);
 }

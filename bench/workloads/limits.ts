@@ -30,7 +30,7 @@ const flexible: RedisPackage = {
       RateLimiterRedis: new (options: object) => Limiter;
     };
     // No auto-pipelining, as in the package's documentation. That is faster with 1,024 clients.
-    const storeClient = await connectRedis(peers, port, false);
+    const storeClient = await connectRedis(peers, port, { enableAutoPipelining: false });
     const limiter = new RateLimiterRedis({ storeClient, points, duration });
     return { operations: operationsOf(limiter), close: () => storeClient.disconnect() };
   },

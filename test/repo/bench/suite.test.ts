@@ -141,7 +141,7 @@ test("the report is complete even if one workload fails", async () => {
       results.push(await runWorkload(workload, context));
     }
     const folder = join(directory, "report");
-    writeReport(folder, context, results);
+    writeReport(folder, context, results, { results: [], notes: [], failures: [] });
     const read = (name: string) => readFileSync(join(folder, name), "utf8");
     const json = JSON.parse(read("report.json"));
     expect(json.results[0].failure).toContain("on <purpose>");

@@ -1,0 +1,41 @@
+/** Three raft-kv members with default settings, embedded or as `raft-kv serve` processes. */
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { NodeOptions } from "raft-kv";
+import { freePorts, LOOPBACK, type Network, type Server, startServer } from "./peers.ts";
+
+export const MEMBERS = 3;
+/** This program is bundled into bench/dist. */
+const CLI = join(import.meta.dirname, "../../dist/cli.mjs");
+
+/** The options of one member per port. */
+export function memberOptions(
+  directory: string,
+  ports: readonly number[],
+  { listen, dial }: Network,
+): NodeOptions[] {
+  return ports.map((port) => ({
+    dataDir: join(directory, `node-${port}`),
+    listen: `${listen}:${port}`,
+    advertise: `${dial}:${port}`,
+    seeds: ports.map((seed) => `${dial}:${seed}`),
+    // A member on probation would get no leaders for ten minutes.
+    nodeProbationPeriod: 0,
+  }));
+}
+
+export async function startServeCluster(
+  directory: string,
+  network: Network = LOOPBACK,
+  secret?: string,
+): Promise<{ servers: Server[]; seeds: string[] }> {
+  mkdirSync(directory, { recursive: true });
+  const ports = await freePorts(MEMBERS);
+  const servers = memberOptions(directory, ports, network).map((options, at) => {
+    const file = join(directory, `options-${at}.mjs`);
+    writeFileSync(file, `export const options = ${JSON.stringify({ ...options, secret })};`);
+    return startServer(process.execPath, [CLI, "serve", "--module", file]);
+  });
+  const seeds = ports.map((port) => `${network.dial}:${port}`);
+  return { servers: await Promise.all(servers), seeds };
+}

@@ -1,0 +1,40 @@
+/**
+ * An application process, of which each contender has three. It runs the calls that its parent
+ * sends as `[name, argument]`, one at a time, and replies with `{ result }` or `{ error }`.
+ */
+import { packageLoader } from "../contenders/peers.ts";
+import { blockPeriodically, runCallers, type Window } from "./closed-loop.ts";
+import { type Connection, type Endpoint, openConnection } from "./connections.ts";
+import { forEachKey, newValue } from "./data.ts";
+import { sessionOf, startService } from "./http-service.ts";
+
+let connection: Connection;
+
+const calls = {
+  async connect({ endpoint, peersFolder }: { endpoint: Endpoint; peersFolder: string }) {
+    connection = await openConnection(endpoint, packageLoader(peersFolder));
+  },
+  fill: (_: null) => forEachKey((key) => connection.store.set(key, newValue(key))),
+  run: (load: { callers: number; readShare: number; window: Window }) =>
+    runCallers(connection.store, load.callers, load.readShare, load.window),
+  block: (window: Window) => blockPeriodically(window),
+  get: (key: string) => connection.store.get(key),
+  set: ({ key, value }: { key: string; value: string }) => connection.store.set(key, value),
+  async serve({ createsSessions }: { createsSessions: boolean }) {
+    const state = await connection.openServiceState?.();
+    if (state === undefined) throw new Error("this contender has no HTTP service");
+    if (createsSessions) await forEachKey((id) => state.createSession(id, sessionOf(id)));
+    return startService(state);
+  },
+};
+
+export type Calls = typeof calls;
+
+process.on("message", ([name, argument]: [keyof Calls, never]) => {
+  calls[name](argument).then(
+    (result) => process.send?.({ result }),
+    (error: unknown) => process.send?.({ error: String(error) }),
+  );
+});
+// An orderly exit also writes CPU and PGO profiles.
+process.on("disconnect", () => process.exit());

@@ -1,0 +1,117 @@
+/** Connects an application process to a contender. Connections last until the process exits. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { connect, createNode, type NodeOptions, openStore, type RaftKVFunctions } from "raft-kv";
+import { openLimiter, openSessions } from "raft-kv/parts";
+import { connectEtcdLeader } from "../contenders/etcd.ts";
+import type { PackageLoader } from "../contenders/peers.ts";
+import { connectRedis, replicatedWriter } from "../contenders/redis.ts";
+import type { KeyValueStore } from "./closed-loop.ts";
+import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
+import { PROCESSES, SHARDS } from "./scenarios.ts";
+
+const STARTUP_TIMEOUT_MS = 90_000;
+const POLICY = { minShards: SHARDS, maxShards: SHARDS };
+
+/** A fixed window, like the default algorithm of `openLimiter`. */
+const CONSUME_SCRIPT = `local used = redis.call("INCR", KEYS[1])
+if used == 1 then redis.call("PEXPIRE", KEYS[1], ARGV[1]) end
+return used`;
+
+export type Endpoint =
+  | { readonly kind: "members"; readonly options: NodeOptions }
+  | { readonly kind: "clients"; readonly seeds: readonly string[] }
+  | { readonly kind: "redis"; readonly host: string; readonly port: number }
+  | { readonly kind: "etcd"; readonly urls: readonly string[] };
+
+export interface Connection {
+  readonly store: KeyValueStore;
+  openServiceState?(): Promise<ServiceState>;
+}
+
+export async function openConnection(
+  endpoint: Endpoint,
+  packages: PackageLoader,
+): Promise<Connection> {
+  switch (endpoint.kind) {
+    case "members": {
+      const node = createNode(endpoint.options);
+      await node.fleet.activate("bench");
+      await node.kv.init();
+      return openRaftKv(node.kv);
+    }
+    case "clients": {
+      const client = await connect({ seeds: endpoint.seeds, connectTimeout: STARTUP_TIMEOUT_MS });
+      return openRaftKv(client.kv);
+    }
+    case "redis":
+      return openRedis(packages, endpoint.host, endpoint.port);
+    case "etcd":
+      return { store: await connectEtcdLeader(packages, endpoint.urls) };
+  }
+}
+
+async function openRaftKv(kv: RaftKVFunctions): Promise<Connection> {
+  const options = { kv, policy: POLICY };
+  const store = await openStore(options);
+  await waitUntilBalanced(kv, "store");
+  const openServiceState = async (): Promise<ServiceState> => {
+    const [sessions, limiter] = await Promise.all([
+      openSessions<Session>("sessions", { ...options, lifetime: SESSION_TTL_MS }),
+      openLimiter("limits", { ...options, limits: RATE_LIMIT }),
+    ]);
+    await Promise.all(["sessions", "limits"].map((name) => waitUntilBalanced(kv, name)));
+    return {
+      createSession: (id, session) => sessions.create(id, session),
+      getSession: (id) => sessions.get(id),
+      updateSession: (id, { seenAt }) => sessions.update(id, { seenAt }),
+      consume: async (user) => (await limiter.consume(user)).remaining,
+    };
+  };
+  return { store, openServiceState };
+}
+
+/** Waits until every shard has all its replicas, and the members lead equal numbers of shards. */
+async function waitUntilBalanced(kv: RaftKVFunctions, keyspace: string): Promise<void> {
+  const deadline = performance.now() + STARTUP_TIMEOUT_MS;
+  for (;;) {
+    const shards = await kv.shards(keyspace);
+    const isBalanced = shards.every(({ leader, members }) => {
+      const led = shards.filter((shard) => shard.leader === leader).length;
+      return leader !== null && members.length === PROCESSES && led === SHARDS / PROCESSES;
+    });
+    if (isBalanced && shards.length === SHARDS) return;
+    if (performance.now() > deadline) {
+      const leaders = shards.map(({ leader }) => leader).join(", ");
+      throw new Error(`the shards of "${keyspace}" did not balance; their leaders are ${leaders}`);
+    }
+    await sleep(200);
+  }
+}
+
+/** `WAIT` blocks its connection, so reads get a connection of their own. */
+async function openRedis(packages: PackageLoader, host: string, port: number): Promise<Connection> {
+  const reader = await connectRedis(packages, port, { host });
+  const write = await replicatedWriter(await connectRedis(packages, port, { host }));
+  const openServiceState = async (): Promise<ServiceState> => {
+    const script = String(await reader.script("LOAD", CONSUME_SCRIPT));
+    const save = (id: string, session: Session, condition: "NX" | "XX") =>
+      write(["set", `session:${id}`, JSON.stringify(session), "PX", SESSION_TTL_MS, condition]);
+    return {
+      createSession: (id, session) => save(id, session, "NX"),
+      getSession: async (id) => {
+        const text = await reader.get(`session:${id}`);
+        return text === null ? undefined : JSON.parse(text);
+      },
+      updateSession: async (id, session) => (await save(id, session, "XX")) === "OK",
+      consume: async (user) => {
+        const used = await write(["evalsha", script, 1, `limit:${user}`, RATE_LIMIT.per]);
+        return RATE_LIMIT.points - Number(used);
+      },
+    };
+  };
+  const store: KeyValueStore = {
+    get: (key) => reader.get(key),
+    set: (key, value) => write(["set", key, value]),
+  };
+  return { store, openServiceState };
+}

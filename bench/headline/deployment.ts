@@ -1,0 +1,119 @@
+/** Starts a contender: its servers, and three application processes connected to them. */
+import { type ChildProcess, fork } from "node:child_process";
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { startEtcdCluster } from "../contenders/etcd.ts";
+import { cpuOf, freePorts, type Network, type Server } from "../contenders/peers.ts";
+import { startReplicatedRedis } from "../contenders/redis.ts";
+import { memberOptions, startServeCluster } from "../contenders/serve.ts";
+import type { Calls } from "./application.ts";
+import type { Endpoint } from "./connections.ts";
+import { type ContenderName, PROCESSES } from "./scenarios.ts";
+
+/** Controls an application process. */
+export class Application {
+  private readonly child: ChildProcess;
+  private readonly exited: Promise<unknown>;
+
+  constructor(execArgv: string[]) {
+    const program = join(import.meta.dirname, "application.mjs");
+    this.child = fork(program, { execArgv, serialization: "advanced" });
+    this.exited = new Promise((resolve) => this.child.once("exit", resolve));
+  }
+
+  get pid(): number {
+    return this.child.pid ?? 0;
+  }
+
+  /** Only one call may be in flight. */
+  call<Name extends keyof Calls>(
+    name: Name,
+    argument: Parameters<Calls[Name]>[0],
+  ): Promise<Awaited<ReturnType<Calls[Name]>>> {
+    return new Promise((resolve, reject) => {
+      const onExit = () => reject(new Error("an application process exited"));
+      this.child.once("exit", onExit);
+      this.child.once("message", ({ result, error }: { result: never; error?: string }) => {
+        this.child.off("exit", onExit);
+        if (error === undefined) resolve(result);
+        else reject(new Error(error));
+      });
+      this.child.send([name, argument], (error) => error !== null && onExit());
+    });
+  }
+
+  async stop(): Promise<void> {
+    if (this.child.connected) this.child.disconnect();
+    await this.exited;
+  }
+}
+
+export interface Deployment {
+  readonly name: ContenderName;
+  readonly applications: readonly Application[];
+  readonly servers: readonly Server[];
+  /** The CPU time of all applications and servers so far, in microseconds. */
+  cpu(): number;
+  stop(): Promise<void>;
+}
+
+export interface Environment {
+  readonly directory: string;
+  readonly network: Network;
+  readonly peersFolder: string;
+  /** A folder for CPU profiles of the application processes. */
+  readonly profileFolder: string | undefined;
+}
+
+async function startServers(
+  name: ContenderName,
+  directory: string,
+  network: Network,
+): Promise<{ servers: readonly Server[]; endpoints: readonly Endpoint[] }> {
+  const forAll = (endpoint: Endpoint) => Array.from({ length: PROCESSES }, () => endpoint);
+  switch (name) {
+    case "members": {
+      const options = memberOptions(directory, await freePorts(PROCESSES), network);
+      return { servers: [], endpoints: options.map((it) => ({ kind: name, options: it })) };
+    }
+    case "clients": {
+      const { servers, seeds } = await startServeCluster(directory, network);
+      return { servers, endpoints: forAll({ kind: name, seeds }) };
+    }
+    case "redis": {
+      const { servers, port } = await startReplicatedRedis(directory, network);
+      return { servers, endpoints: forAll({ kind: name, host: network.dial, port }) };
+    }
+    case "etcd": {
+      const { servers, urls } = await startEtcdCluster(directory, PROCESSES, network);
+      return { servers, endpoints: forAll({ kind: name, urls }) };
+    }
+  }
+}
+
+/** Resolves when the contender holds the data set. */
+export async function deploy(name: ContenderName, environment: Environment): Promise<Deployment> {
+  const { network, peersFolder, profileFolder } = environment;
+  const directory = join(environment.directory, name);
+  mkdirSync(directory, { recursive: true });
+  const { servers, endpoints } = await startServers(name, directory, network);
+  const execArgv =
+    profileFolder === undefined ? [] : ["--cpu-prof", "--cpu-prof-dir", join(profileFolder, name)];
+  const started = endpoints.map((endpoint) => [new Application(execArgv), endpoint] as const);
+  const applications = started.map(([application]) => application);
+  const processes = [...applications, ...servers];
+  const stop = async () => {
+    await Promise.all(processes.map((it) => it.stop()));
+  };
+  try {
+    await Promise.all(
+      started.map(([it, endpoint]) => it.call("connect", { endpoint, peersFolder })),
+    );
+    await applications[0]?.call("fill", null);
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+  const cpu = () => processes.reduce((sum, { pid }) => sum + cpuOf(pid), 0);
+  return { name, applications, servers, cpu, stop };
+}

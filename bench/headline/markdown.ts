@@ -1,0 +1,136 @@
+/** Headline results as Markdown tables and as console lines. */
+import {
+  evaluateTargets,
+  figureOf,
+  type Round,
+  ratioToRedis,
+  type ScenarioResult,
+  scenarioOf,
+  type Verdict,
+} from "./results.ts";
+import { CONTENDER_NAMES, CONTENDERS, type ContenderName } from "./scenarios.ts";
+
+const METRICS = {
+  throughputRatio: "throughput",
+  latencyRatio: "median latency",
+  readP99: "read p99",
+} as const;
+
+/** Formats a number with three significant digits. */
+export function numberText(value: number): string {
+  return Number(value.toPrecision(3)).toLocaleString("en-US", { maximumFractionDigits: 3 });
+}
+
+export function timesText(ratio: number | null): string {
+  return ratio === null ? "–" : `${ratio.toFixed(ratio >= 100 ? 0 : ratio >= 10 ? 1 : 2)}×`;
+}
+
+function timeText(milliseconds: number | null): string {
+  if (milliseconds === null) return "–";
+  const isShort = milliseconds < 0.9995;
+  return isShort ? `${numberText(milliseconds * 1000)} µs` : `${numberText(milliseconds)} ms`;
+}
+
+export function networkText(delayMs: number): string {
+  return delayMs === 0 ? "Loopback" : `${delayMs} ms of added round-trip time`;
+}
+
+export function contendersOf({ rounds }: ScenarioResult): ContenderName[] {
+  return CONTENDER_NAMES.filter((name) => rounds[name] !== undefined);
+}
+
+function table(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
+  if (rows.length === 0) return [];
+  const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;
+  return ["", line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)];
+}
+
+/** A contender's cells, by column title. */
+function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, string> {
+  const of = (figure: keyof Round) => figureOf(result, name, figure);
+  const rates = (result.rounds[name] ?? []).map(({ perSecond }) => perSecond);
+  const rate = numberText(of("perSecond") ?? 0);
+  const cpu = of("cpuMicroseconds");
+  const cpuText = timeText(cpu === null ? null : cpu / 1000);
+  const versus = (figure: keyof Round) => timesText(ratioToRedis(result, name, figure));
+  if (scenarioOf(result).load.kind === "http") {
+    return {
+      "Requests/s": rate,
+      p50: timeText(of("p50")),
+      "p50 vs. Redis": versus("p50"),
+      p99: timeText(of("p99")),
+      "p99 vs. Redis": versus("p99"),
+      "CPU/request": cpuText,
+    };
+  }
+  return {
+    "Operations/s": rate,
+    Range: `${numberText(Math.min(...rates))}–${numberText(Math.max(...rates))}`,
+    "vs. Redis": versus("perSecond"),
+    p50: timeText(of("p50")),
+    "Read p99": timeText(of("readP99")),
+    "Write p99": timeText(of("writeP99")),
+    "CPU/operation": cpuText,
+  };
+}
+
+/** All figures of scenarios that have the same kind of load. */
+function detailTable(results: readonly ScenarioResult[]): string[] {
+  const rows = results.flatMap((result) =>
+    contendersOf(result).map((name, at) => ({
+      Workload: at === 0 ? scenarioOf(result).title : "",
+      Store: CONTENDERS[name],
+      ...cellsOf(result, name),
+    })),
+  );
+  return table(Object.keys(rows[0] ?? {}), rows.map(Object.values));
+}
+
+/** Throughput relative to Redis, with one row per scenario. */
+function summaryTable(results: readonly ScenarioResult[]): string[] {
+  const others = CONTENDER_NAMES.filter((name) => name !== "redis");
+  const rows = results.flatMap((result) => {
+    const redis = figureOf(result, "redis", "perSecond");
+    const ratios = others.map((name) => timesText(ratioToRedis(result, name, "perSecond")));
+    return redis === null ? [] : [[scenarioOf(result).title, `${numberText(redis)}/s`, ...ratios]];
+  });
+  return table(["Workload", "Redis", ...others.map((name) => CONTENDERS[name])], rows);
+}
+
+function verdictCells({ scenario, target, value, isMet }: Verdict): string[] {
+  const { contender, metric, bound } = target;
+  const isTime = metric === "readP99";
+  const limit = `${metric === "throughputRatio" ? "≥" : "≤"} ${bound}${isTime ? " ms" : "× Redis"}`;
+  return [
+    scenario.title,
+    `${CONTENDERS[contender]}: ${METRICS[metric]} ${limit}`,
+    isTime ? timeText(value) : timesText(value),
+    value === null ? "not measured" : isMet ? "met" : "**missed**",
+  ];
+}
+
+/** The headline sections of the report. */
+export function headlineMarkdown(results: readonly ScenarioResult[]): string[] {
+  const verdicts = evaluateTargets(results).map(verdictCells);
+  const lines = verdicts.length === 0 ? [] : ["", "### Targets"];
+  lines.push(...table(["Workload", "Target", "Measured", "Result"], verdicts));
+  for (const delayMs of new Set(results.map((result) => result.delayMs))) {
+    const inGroups = (...groups: string[]) =>
+      results.filter((it) => it.delayMs === delayMs && groups.includes(scenarioOf(it).group));
+    lines.push("", `### ${networkText(delayMs)}`, ...summaryTable(inGroups("main")));
+    lines.push(...detailTable(inGroups("main", "further")), ...detailTable(inGroups("http")));
+  }
+  return lines;
+}
+
+/** A finished scenario, for the console. */
+export function resultLines(result: ScenarioResult): string[] {
+  const rows = contendersOf(result).map((name) => {
+    const cells = Object.entries(cellsOf(result, name)).filter(([, text]) => text !== "–");
+    return `  ${name.padEnd(8)} ${cells.map((cell) => cell.join(" ")).join(" | ")}`;
+  });
+  const verdicts = evaluateTargets([result])
+    .filter(({ value }) => value !== null)
+    .map((verdict) => `  target   ${verdictCells(verdict).slice(1).join(" | ")}`);
+  return [`${scenarioOf(result).title} (${networkText(result.delayMs)})`, ...rows, ...verdicts];
+}

@@ -1,0 +1,88 @@
+/** Headline results, their medians, and their evaluation against the targets. */
+import { type ContenderName, SCENARIOS, type Scenario, type Target } from "./scenarios.ts";
+
+/** One contender's figures. Latencies are in milliseconds, and `null` means no data. */
+export interface Round {
+  readonly perSecond: number;
+  readonly p50: number | null;
+  readonly p99: number | null;
+  readonly readP99: number | null;
+  readonly writeP99: number | null;
+  /** CPU time per operation of all application processes and servers. */
+  readonly cpuMicroseconds: number | null;
+}
+
+/** A finished scenario. */
+export interface ScenarioResult {
+  readonly scenario: string;
+  /** The added round-trip time. */
+  readonly delayMs: number;
+  readonly rounds: Partial<Record<ContenderName, readonly Round[]>>;
+}
+
+/** The results of a run so far. */
+export interface HeadlineResults {
+  readonly results: ScenarioResult[];
+  /** Skipped parts and measurement conditions. */
+  readonly notes: string[];
+  readonly failures: string[];
+}
+
+export interface Verdict {
+  readonly scenario: Scenario;
+  readonly target: Target;
+  /** `null` if the run lacks a contender that the target needs. */
+  readonly value: number | null;
+  readonly isMet: boolean;
+}
+
+/** The median of the values that are not `null`. */
+export function median(values: readonly (number | null)[]): number | null {
+  const sorted = values.filter((value) => value !== null).sort((a, b) => a - b);
+  const [low, high] = [sorted[(sorted.length - 1) >> 1], sorted[sorted.length >> 1]];
+  return low === undefined || high === undefined ? null : (low + high) / 2;
+}
+
+/** The median of one figure over a contender's rounds. */
+export function figureOf(
+  { rounds }: ScenarioResult,
+  contender: ContenderName,
+  figure: keyof Round,
+): number | null {
+  return median((rounds[contender] ?? []).map((round) => round[figure]));
+}
+
+/** A contender's median divided by that of Redis. */
+export function ratioToRedis(
+  result: ScenarioResult,
+  contender: ContenderName,
+  figure: keyof Round,
+): number | null {
+  const [own, redis] = [figureOf(result, contender, figure), figureOf(result, "redis", figure)];
+  return own === null || redis === null || redis === 0 ? null : own / redis;
+}
+
+export function scenarioOf({ scenario }: ScenarioResult): Scenario {
+  const found = SCENARIOS.find(({ name }) => name === scenario);
+  if (found === undefined) throw new Error(`no such scenario: ${scenario}`);
+  return found;
+}
+
+/** Evaluates the targets of every scenario that ran without delay. */
+export function evaluateTargets(results: readonly ScenarioResult[]): Verdict[] {
+  return results
+    .filter(({ delayMs }) => delayMs === 0)
+    .flatMap((result) => {
+      const scenario = scenarioOf(result);
+      return scenario.targets.map((target) => {
+        const { contender, metric, bound } = target;
+        const isMinimum = metric === "throughputRatio";
+        const value =
+          metric === "readP99"
+            ? figureOf(result, contender, metric)
+            : ratioToRedis(result, contender, isMinimum ? "perSecond" : "p50");
+        const isMet = value !== null && (isMinimum ? value >= bound : value <= bound);
+        return { scenario, target, value, isMet };
+      });
+    });
+}

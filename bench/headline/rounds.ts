@@ -1,0 +1,132 @@
+/** Measures one scenario in rounds that alternate between the contenders. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Sample, sharedNow, type Window } from "./closed-loop.ts";
+import { KEY_NAMES, newValue } from "./data.ts";
+import type { Application, Deployment } from "./deployment.ts";
+import { merge, quantileOf } from "./histogram.ts";
+import { requestSender } from "./http-service.ts";
+import { runArrivals } from "./open-loop.ts";
+import type { Round } from "./results.ts";
+import type { Scenario, StoreLoad } from "./scenarios.ts";
+
+export interface Timing {
+  readonly rounds: number;
+  /** The measured time of a round. */
+  readonly seconds: number;
+  /** Unmeasured load before each round, during which followers regain their read leases. */
+  readonly warmUpSeconds: number;
+  /** Unmeasured load after startup, for the JIT compiler. */
+  readonly jitSeconds: number;
+  readonly requestsPerSecond: number;
+}
+
+/** Generates load from now until the window ends. */
+type Load = (window: Window) => Promise<Sample[]>;
+
+function storeLoad({ applications }: Deployment, load: StoreLoad): Load {
+  const { readShare, blocksOthers } = load;
+  return async (window) => {
+    const samples = applications.map(async (application, at) => {
+      const callers = load.callers[at] ?? 0;
+      if (callers > 0) return [await application.call("run", { callers, readShare, window })];
+      if (blocksOthers) await application.call("block", window);
+      return [];
+    });
+    return (await Promise.all(samples)).flat();
+  };
+}
+
+async function httpLoad({ applications }: Deployment, timing: Timing): Promise<Load> {
+  const ports = applications.map((it, at) => it.call("serve", { createsSessions: at === 0 }));
+  const send = requestSender(await Promise.all(ports));
+  const load: Load = async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
+  await load(windowAfter(timing.jitSeconds, 0));
+  return load;
+}
+
+function windowAfter(warmUpSeconds: number, seconds: number): Window {
+  const from = sharedNow() + warmUpSeconds * 1000;
+  return { from, to: from + seconds * 1000 };
+}
+
+/** Runs reads and writes in every process until their code is optimized. */
+export async function warmUp(deployment: Deployment, { jitSeconds }: Timing): Promise<void> {
+  const load = storeLoad(deployment, { kind: "store", readShare: 0.8, callers: [8, 8, 8] });
+  await load(windowAfter(jitSeconds, 0));
+}
+
+/** The mean number of cores that the deployment uses during the window. */
+async function coresUsed(deployment: Deployment, { from, to }: Window): Promise<number> {
+  await sleep(Math.max(0, from - sharedNow()));
+  const [start, before] = [sharedNow(), deployment.cpu()];
+  await sleep(Math.max(0, to - sharedNow()));
+  return (deployment.cpu() - before) / 1000 / (sharedNow() - start);
+}
+
+async function measureRound(deployment: Deployment, load: Load, timing: Timing): Promise<Round> {
+  const window = windowAfter(timing.warmUpSeconds, timing.seconds);
+  const [samples, cores] = await Promise.all([load(window), coresUsed(deployment, window)]);
+  const reads = merge(samples.map((sample) => sample.reads));
+  const writes = merge(samples.map((sample) => sample.writes));
+  const all = merge([reads, writes]);
+  const perSecond = samples.reduce((sum, { operations }) => sum + operations, 0) / timing.seconds;
+  return {
+    perSecond,
+    p50: quantileOf(all, 0.5),
+    p99: quantileOf(all, 0.99),
+    readP99: quantileOf(reads, 0.99),
+    writeP99: quantileOf(writes, 0.99),
+    cpuMicroseconds: cores > 0 && perSecond > 0 ? (cores * 1e6) / perSecond : null,
+  };
+}
+
+/** Has each process write a popular key, and throws unless all then read exactly that value. */
+export async function checkFreshness(
+  applications: readonly Pick<Application, "call">[],
+): Promise<void> {
+  for (const [at, writer] of applications.entries()) {
+    const key = KEY_NAMES[at] ?? "";
+    const value = newValue(key);
+    await writer.call("set", { key, value });
+    for (const read of await Promise.all(applications.map((it) => it.call("get", key)))) {
+      if (read !== value) throw new Error(`stale read of ${key}: got "${read}" after "${value}"`);
+    }
+  }
+}
+
+/** Returns each contender's rounds. Rejects if any call fails or returns a wrong result. */
+export async function measureScenario(
+  { load }: Scenario,
+  deployments: readonly Deployment[],
+  timing: Timing,
+  onRound: (round: number) => void,
+): Promise<Record<string, Round[]>> {
+  const entries: { deployment: Deployment; load: Load; rounds: Round[] }[] = [];
+  for (const deployment of deployments) {
+    const prepared =
+      load.kind === "http" ? httpLoad(deployment, timing) : storeLoad(deployment, load);
+    entries.push({ deployment, load: await named(deployment, prepared), rounds: [] });
+  }
+  for (let round = 0; round < timing.rounds; round++) {
+    onRound(round);
+    // The order rotates, so that no contender is always first.
+    const first = round % entries.length;
+    for (const { deployment, load, rounds } of [
+      ...entries.slice(first),
+      ...entries.slice(0, first),
+    ]) {
+      rounds.push(await named(deployment, measureRound(deployment, load, timing)));
+      await named(deployment, checkFreshness(deployment.applications));
+    }
+  }
+  return Object.fromEntries(entries.map(({ deployment, rounds }) => [deployment.name, rounds]));
+}
+
+/** Adds the contender's name to a failure. */
+async function named<Value>({ name }: Deployment, work: Value | Promise<Value>): Promise<Value> {
+  try {
+    return await work;
+  } catch (error) {
+    throw new Error(`${name}: ${error instanceof Error ? error.message : error}`);
+  }
+}

@@ -1,0 +1,70 @@
+/** Plans a headline run, and collects the results of its network variants. */
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import type { Context, Extent } from "../suite.ts";
+import { resultLines } from "./markdown.ts";
+import type { HeadlineResults } from "./results.ts";
+import type { Timing } from "./rounds.ts";
+import type { ContenderName, Scenario } from "./scenarios.ts";
+import type { Variant, VariantEvent } from "./variant.ts";
+
+/** A follower is granted a read lease after half a second of reads. */
+const WARM_UP = { warmUpSeconds: 0.75, requestsPerSecond: 2000 };
+
+export const TIMINGS: Readonly<Record<Extent["name"], Timing>> = {
+  full: { ...WARM_UP, rounds: 5, seconds: 0.75, jitSeconds: 3 },
+  quick: { ...WARM_UP, rounds: 3, seconds: 0.5, jitSeconds: 1 },
+  tiny: { rounds: 1, seconds: 0.2, warmUpSeconds: 0.1, jitSeconds: 0.1, requestsPerSecond: 200 },
+};
+
+export interface Plan {
+  readonly scenarios: readonly Scenario[];
+  readonly contenders: readonly ContenderName[];
+  /** The added round-trip time of each variant, in milliseconds. */
+  readonly delays: readonly number[];
+  readonly timing: Timing;
+  readonly peersFolder: string;
+  readonly profileFolder: string | undefined;
+}
+
+/** The variants that have something to measure. */
+export function variantsOf(plan: Plan, { directory, peers }: Omit<Context, "log">): Variant[] {
+  const { timing, peersFolder, profileFolder } = plan;
+  const available = ["members", "clients", ...peers.found];
+  return plan.delays.flatMap((delayMs) => {
+    const chosen = plan.scenarios;
+    const contenders = plan.contenders.filter(
+      (name) => available.includes(name) && chosen.some((it) => it.contenders.includes(name)),
+    );
+    if (contenders.length === 0) return [];
+    const scenarios = chosen.map(({ name }) => name);
+    const folders = { directory: join(directory, `delay-${delayMs}`), peersFolder, profileFolder };
+    return [{ delayMs, scenarios, contenders, timing, ...folders }];
+  });
+}
+
+/** Adds to `headline` as results arrive, and calls `save` after each addition. */
+export async function runHeadline(
+  plan: Plan,
+  context: Context,
+  headline: HeadlineResults,
+  save: () => void,
+): Promise<void> {
+  const start = performance.now();
+  const onEvent = (event: VariantEvent) => {
+    const elapsed = `[${((performance.now() - start) / 1000).toFixed(0).padStart(3)} s]`;
+    if (event.kind === "result") for (const line of resultLines(event.result)) context.log(line);
+    else context.log(`${elapsed} ${event.kind === "failure" ? "failed: " : ""}${event.text}`);
+    if (event.kind === "progress") return;
+    if (event.kind === "result") headline.results.push(event.result);
+    else headline[event.kind === "note" ? "notes" : "failures"].push(event.text);
+    save();
+  };
+  for (const variant of variantsOf(plan, context)) {
+    const child = fork(join(import.meta.dirname, "variant.mjs"), [JSON.stringify(variant)]);
+    child.on("message", onEvent);
+    const [code, signal] = await once(child, "close");
+    if (code !== 0) onEvent({ kind: "failure", text: `the run exited with ${signal ?? code}` });
+  }
+}
