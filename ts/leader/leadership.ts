@@ -61,6 +61,8 @@ export interface LeadershipContext {
   readonly keys: KeyCache;
   readonly heap: CacheEvictor;
   readonly limiter: ProposalLimiter;
+  /** Whether other nodes have replicas. */
+  readonly hasOthers: () => boolean;
   readonly spool: LocalSpool;
   readonly subscriptions: Subscriptions;
   /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
@@ -120,6 +122,7 @@ export class Leadership {
       alarmRunner,
       time,
       limiter: context.limiter,
+      isReplicated: context.hasOthers,
       heap: context.heap,
       expiry: context.expiry,
       resume: (run) => this.resume(run),

@@ -148,6 +148,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       callers,
       heap,
       limiter,
+      hasOthers: place.hasOthers,
       shard: this,
       keys: this.keys,
       runner: this.runner,

@@ -47,6 +47,7 @@ function createQueues(written: string[], results: string[], crowd = new Proposal
       ...{ findChunks: () => Buffer.alloc(0), lookupId: () => null, pendingHookEvents: () => null },
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
+    isReplicated: () => false,
     ...{ group: 1, node: 1, limiter: crowd, time: new ReplicaContext(ignore) },
     resume: (run) => run(),
     heap: { isOverfull: false, trim: ignore },

@@ -61,6 +61,8 @@ export interface KeyQueuesContext
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
   readonly node: number;
+  /** Whether the shard has replicas on other nodes. */
+  isReplicated(): boolean;
   /** Reports a committed expiry or alarm time. */
   scheduleDue(due: number, isAlarm: boolean): void;
   /** Reports a committed batch. */
@@ -375,7 +377,8 @@ export class KeyQueues {
   private waitsForLimiter(): boolean {
     const { open, sections, member, context } = this;
     if (sections.length > 0 || open.length === 0) return false;
-    if (open.length < ENTRY_MUTATIONS_MIN && context.limiter.linger(member)) return true;
+    const isSmall = open.length < ENTRY_MUTATIONS_MIN;
+    if (isSmall && context.limiter.linger(member, context.isReplicated())) return true;
     return !context.limiter.admits(member);
   }
 
@@ -554,7 +557,7 @@ export class KeyQueues {
     writer.proposeLeadingFragments(engine, group, () =>
       this.inFlight.add([], 0, limiter.proposed(), 0),
     );
-    const number = this.inFlight.add(written, first, limiter.proposed(), length);
+    const number = this.inFlight.add(written, first, limiter.proposed(written.length), length);
     writer.propose(engine, group, number);
     return end;
   }

@@ -39,6 +39,10 @@ export const UNCOMMITTED_BYTES_MAX: number = 16 * 1024 * 1024;
 export const PROPOSALS_IN_FLIGHT_MAX = 48;
 /** Only entries proposed within this window count towards `PROPOSALS_IN_FLIGHT_MAX`. */
 export const PROPOSAL_WINDOW_MS = 4;
+/** Mutations in flight on a node from which small proposals of replicated shards wait for them. */
+export const GROUP_COMMIT_MUTATIONS_MIN = 4;
+/** The longest such wait. */
+export const GROUP_COMMIT_WAIT_MS = 10;
 
 /**
  * Decides when to propose before the turn ends, so that the engine writes while further commands
@@ -122,6 +126,10 @@ export interface Proposer {
  * take turns while their batches grow. Below it, a shard with few batches waits for the turn's
  * remaining callbacks if any entry is in flight, which gives an HTTP service 1.1x the writes.
  *
+ * A replicated entry costs several times more, in messages and disk syncs on three nodes. Under load,
+ * its shard therefore waits until the node's entries in flight are applied (group commit). All
+ * waiting shards then propose together, and share one message per peer and one sync.
+ *
  * An entry counts for only one round of a few milliseconds, so a slow disk, distant members or a
  * lost quorum cannot block other shards.
  *
@@ -134,24 +142,37 @@ export class ProposalLimiter {
   private round = performance.now();
   /** The number of in-flight entries from this round. */
   entries = 0;
+  /** The mutations proposed since no entry was in flight. */
+  private mutations = 0;
   private readonly queue: Proposer[] = [];
   private isServing = false;
   private timer: NodeJS.Timeout | undefined;
   /** Shards that wait to fill a small entry. */
   private lingering = new Set<Proposer>();
+  /** Set while they wait for a commit. */
+  private commitTimer: NodeJS.Timeout | undefined;
   private readonly batcher = new Batcher(() => {
     const { lingering } = this;
+    clearTimeout(this.commitTimer);
+    this.commitTimer = undefined;
     this.lingering = new Set();
     for (const member of lingering) if (this.admits(member)) member.write();
   });
 
   /** Delays a small proposal to let it grow. Returns `false` if waiting is not worthwhile. */
-  linger(member: Proposer): boolean {
-    if (this.entries === 0 || member.isQueued) return false;
+  linger(member: Proposer, isReplicated: boolean): boolean {
+    if (member.isQueued || (this.entries === 0 && this.commitTimer === undefined)) return false;
     this.lingering.add(member);
-    this.batcher.addForTurn();
+    if (isReplicated && this.mutations >= GROUP_COMMIT_MUTATIONS_MIN)
+      this.commitTimer ??= setTimeout(this.endCommitWait, GROUP_COMMIT_WAIT_MS);
+    else this.batcher.addForTurn();
     return true;
   }
+
+  private readonly endCommitWait = (): void => {
+    this.beginRound(performance.now());
+    this.batcher.addForTurn();
+  };
 
   /** Whether the shard may propose now. If not, it is queued. */
   admits(member: Proposer): boolean {
@@ -163,15 +184,19 @@ export class ProposalLimiter {
   }
 
   /** Counts a proposed entry and returns its round. */
-  proposed(): number {
+  proposed(mutations = 0): number {
     this.entries++;
+    this.mutations += mutations;
     return this.round;
   }
 
   /** Releases an entry that was applied or abandoned. */
   completed(round: number): void {
     if (round !== this.round) return;
-    this.entries--;
+    if (--this.entries === 0) {
+      this.mutations = 0;
+      if (this.commitTimer !== undefined) this.batcher.addForTurn();
+    }
     if (this.queue.length === 0 || this.isServing) return;
     this.isServing = true;
     // Let the callers that were just answered issue their next commands first. This gives about
@@ -183,9 +208,13 @@ export class ProposalLimiter {
     if (this.entries < PROPOSALS_IN_FLIGHT_MAX) return true;
     const now = performance.now();
     if (now - this.round < PROPOSAL_WINDOW_MS) return false;
-    this.round = now;
-    this.entries = 0;
+    this.beginRound(now);
     return true;
+  }
+
+  private beginRound(now: number): void {
+    this.round = now;
+    this.entries = this.mutations = 0;
   }
 
   private readonly serve = (): void => {
