@@ -77,6 +77,13 @@ export function parseOptions(args: readonly string[]): Options {
   const only = flags.only?.split(",");
   const scenarios = SCENARIOS.filter(({ name }) => only?.includes(name) ?? true);
   const others = (only ?? []).filter((name) => !scenarios.some((it) => it.name === name));
+  const contenders = parseContenders(flags.contenders);
+  const unmatched = scenarios.find(
+    (it) => !it.contenders.some((name) => contenders.includes(name)),
+  );
+  if (only !== undefined && unmatched !== undefined) {
+    throw new Error(`${unmatched.name} runs only with ${unmatched.contenders.join(", ")}`);
+  }
   const size = flags.tiny ? "tiny" : flags.quick ? "quick" : "full";
   const [preset, timing] = [EXTENTS[size], TIMINGS[size]];
   const rounds = parseNumbers(flags.rounds)?.[0];
@@ -91,11 +98,13 @@ export function parseOptions(args: readonly string[]): Options {
   };
   const plan = {
     scenarios,
-    contenders: parseContenders(flags.contenders),
-    delays: parseNumbers(flags.delay, "numbers from 0 to 100") ?? [0],
+    contenders,
+    delays:
+      parseNumbers(flags.delay, "numbers from 0 to 100") ?? (only === undefined ? [0, 1] : [0]),
     timing: {
       ...timing,
       rounds: rounds ?? timing.rounds,
+      delayedRounds: rounds ?? timing.delayedRounds,
       seconds: seconds ?? timing.seconds,
       requestsPerSecond: parseNumbers(flags.rate)?.[0] ?? timing.requestsPerSecond,
     },

@@ -18,15 +18,20 @@ const PROGRAMS = [
 /** Ignore the paths in tsconfig.json, so that "raft-kv" resolves to the built package. */
 const OPTIONS = { tsconfigRaw: "{}" };
 
+/** Bundles the benchmark's programs, and returns the path of the main one. */
+export async function bundleBench() {
+  for (const name of PROGRAMS) {
+    await bundleProgram(`bench/${name}.ts`, `bench/dist/${basename(name)}.mjs`, OPTIONS);
+  }
+  return join(ROOT, "bench/dist/main.mjs");
+}
+
 /**
  * Benchmarks the existing build.
  * @param {readonly string[]} args
  */
 export async function bench(args) {
-  for (const name of PROGRAMS) {
-    await bundleProgram(`bench/${name}.ts`, `bench/dist/${basename(name)}.mjs`, OPTIONS);
-  }
-  const program = join(ROOT, "bench/dist/main.mjs");
+  const program = await bundleBench();
   await step("bench", () => run(process.execPath, [program, ...args]));
 }
 

@@ -20,6 +20,16 @@ const WORKLOADS = [
   ...["sets", "documents", "structured", "large-values", "expiry", "alarms", "watching", "shards"],
   ...["filling", "many-keys", "resting", "replicas", "split", "growing"],
   ...["sessions", "waiting", "cluster", "idle"],
+  ...[
+    "read100",
+    "read95",
+    "read95x32",
+    "read50x32",
+    "write",
+    "forwarded",
+    "client-reads",
+    "client-writes",
+  ],
 ];
 const EXTENT = ["--quick", "--no-peers", "--clients", "1,64,1024", "--bytes", "5,1024"];
 

@@ -21,6 +21,8 @@ export function memberOptions(
     seeds: ports.map((seed) => `${dial}:${seed}`),
     // A member on probation would get no leaders for ten minutes.
     nodeProbationPeriod: 0,
+    // The delayed network is private to the benchmark, so the warning about a secret is moot.
+    logLevel: listen === LOOPBACK.listen ? "warn" : "error",
   }));
 }
 

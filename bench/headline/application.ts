@@ -2,21 +2,42 @@
  * An application process, of which each contender has three. It runs the calls that its parent
  * sends as `[name, argument]`, one at a time, and replies with `{ result }` or `{ error }`.
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { packageLoader } from "../contenders/peers.ts";
-import { blockPeriodically, runCallers, type Window } from "./closed-loop.ts";
+import {
+  blockPeriodically,
+  runCallers,
+  type Sample,
+  sharedNow,
+  type Window,
+} from "./closed-loop.ts";
 import { type Connection, type Endpoint, openConnection } from "./connections.ts";
 import { forEachKey, newValue } from "./data.ts";
 import { sessionOf, startService } from "./http-service.ts";
 
 let connection: Connection;
 
+/** Metrics are collected this long before the window, to keep their cost out of it. */
+const METRICS_LEAD_MS = 50;
+
+async function run(load: { callers: number; readShare: number; window: Window }): Promise<Sample> {
+  const { store, followerReads } = connection;
+  const [sample, before] = await Promise.all([
+    runCallers(store, load.callers, load.readShare, load.window),
+    sleep(Math.max(0, load.window.from - METRICS_LEAD_MS - sharedNow())).then(followerReads),
+  ]);
+  const after = await followerReads?.();
+  if (!before || !after) return sample;
+  const [local, total] = [after.local - before.local, after.total - before.total];
+  return { ...sample, followerReads: { local, total } };
+}
+
 const calls = {
   async connect({ endpoint, peersFolder }: { endpoint: Endpoint; peersFolder: string }) {
     connection = await openConnection(endpoint, packageLoader(peersFolder));
   },
   fill: (_: null) => forEachKey((key) => connection.store.set(key, newValue(key))),
-  run: (load: { callers: number; readShare: number; window: Window }) =>
-    runCallers(connection.store, load.callers, load.readShare, load.window),
+  run,
   block: (window: Window) => blockPeriodically(window),
   get: (key: string) => connection.store.get(key),
   set: ({ key, value }: { key: string; value: string }) => connection.store.set(key, value),

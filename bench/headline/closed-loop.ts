@@ -16,11 +16,18 @@ export interface Window {
   readonly to: number;
 }
 
+/** A member's reads of shards that it does not lead. */
+export interface FollowerReads {
+  readonly local: number;
+  readonly total: number;
+}
+
 export interface Sample {
   /** The operations that finished in the window. */
   readonly operations: number;
   readonly reads: Histogram;
   readonly writes: Histogram;
+  readonly followerReads?: FollowerReads;
 }
 
 export type KeyValueStore = Pick<Contender, "get" | "set">;

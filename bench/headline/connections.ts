@@ -5,7 +5,7 @@ import { openLimiter, openSessions } from "raft-kv/parts";
 import { connectEtcdLeader } from "../contenders/etcd.ts";
 import type { PackageLoader } from "../contenders/peers.ts";
 import { connectRedis, replicatedWriter } from "../contenders/redis.ts";
-import type { KeyValueStore } from "./closed-loop.ts";
+import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
 import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
 import { PROCESSES, SHARDS } from "./scenarios.ts";
 
@@ -25,6 +25,7 @@ export type Endpoint =
 
 export interface Connection {
   readonly store: KeyValueStore;
+  followerReads?(): Promise<FollowerReads>;
   openServiceState?(): Promise<ServiceState>;
 }
 
@@ -37,7 +38,8 @@ export async function openConnection(
       const node = createNode(endpoint.options);
       await node.fleet.activate("bench");
       await node.kv.init();
-      return openRaftKv(node.kv);
+      const followerReads = async () => followerReadsOf(await node.fleet.metrics());
+      return { ...(await openRaftKv(node.kv)), followerReads };
     }
     case "clients": {
       const client = await connect({ seeds: endpoint.seeds, connectTimeout: STARTUP_TIMEOUT_MS });
@@ -68,6 +70,12 @@ async function openRaftKv(kv: RaftKVFunctions): Promise<Connection> {
     };
   };
   return { store, openServiceState };
+}
+
+function followerReadsOf(metrics: string): FollowerReads {
+  const series = metrics.split("\n").filter((it) => it.startsWith("raftkv_follower_reads_total{"));
+  const sum = (lines: string[]) => lines.reduce((all, it) => all + Number(it.split(" ").at(-1)), 0);
+  return { local: sum(series.filter((it) => it.includes('outcome="local"'))), total: sum(series) };
 }
 
 /** Waits until every shard has all its replicas, and the members lead equal numbers of shards. */

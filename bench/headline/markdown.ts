@@ -31,6 +31,10 @@ function timeText(milliseconds: number | null): string {
   return isShort ? `${numberText(milliseconds * 1000)} µs` : `${numberText(milliseconds)} ms`;
 }
 
+function percentText(share: number | null): string {
+  return share === null ? "–" : `${(share * 100).toFixed(0)}%`;
+}
+
 export function networkText(delayMs: number): string {
   return delayMs === 0 ? "Loopback" : `${delayMs} ms of added round-trip time`;
 }
@@ -53,6 +57,7 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
   const cpu = of("cpuMicroseconds");
   const cpuText = timeText(cpu === null ? null : cpu / 1000);
   const versus = (figure: keyof Round) => timesText(ratioToRedis(result, name, figure));
+  const relay = result.delayMs === 0 ? {} : { "Relay CPU": percentText(of("relayCores")) };
   if (scenarioOf(result).load.kind === "http") {
     return {
       "Requests/s": rate,
@@ -61,6 +66,7 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
       p99: timeText(of("p99")),
       "p99 vs. Redis": versus("p99"),
       "CPU/request": cpuText,
+      ...relay,
     };
   }
   return {
@@ -71,6 +77,8 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
     "Read p99": timeText(of("readP99")),
     "Write p99": timeText(of("writeP99")),
     "CPU/operation": cpuText,
+    "Local follower reads": percentText(of("localShare")),
+    ...relay,
   };
 }
 

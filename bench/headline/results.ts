@@ -10,6 +10,10 @@ export interface Round {
   readonly writeP99: number | null;
   /** CPU time per operation of all application processes and servers. */
   readonly cpuMicroseconds: number | null;
+  /** The share of a core that the network relay used, which `cpuMicroseconds` excludes. */
+  readonly relayCores: number | null;
+  /** The share of reads on followers that they answered themselves. */
+  readonly localShare: number | null;
 }
 
 /** A finished scenario. */

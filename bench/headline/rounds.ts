@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Sample, sharedNow, type Window } from "./closed-loop.ts";
 import { KEY_NAMES, newValue } from "./data.ts";
+import { relayCpu } from "./delay.ts";
 import type { Application, Deployment } from "./deployment.ts";
 import { merge, quantileOf } from "./histogram.ts";
 import { requestSender } from "./http-service.ts";
@@ -11,6 +12,8 @@ import type { Scenario, StoreLoad } from "./scenarios.ts";
 
 export interface Timing {
   readonly rounds: number;
+  /** The number of rounds on a delayed network. */
+  readonly delayedRounds: number;
   /** The measured time of a round. */
   readonly seconds: number;
   /** Unmeasured load before each round, during which followers regain their read leases. */
@@ -55,21 +58,28 @@ export async function warmUp(deployment: Deployment, { jitSeconds }: Timing): Pr
   await load(windowAfter(jitSeconds, 0));
 }
 
-/** The mean number of cores that the deployment uses during the window. */
-async function coresUsed(deployment: Deployment, { from, to }: Window): Promise<number> {
+/** The mean number of cores used during the window, given a meter of CPU microseconds. */
+async function coresUsed(cpu: () => number, { from, to }: Window): Promise<number> {
   await sleep(Math.max(0, from - sharedNow()));
-  const [start, before] = [sharedNow(), deployment.cpu()];
+  const [start, before] = [sharedNow(), cpu()];
   await sleep(Math.max(0, to - sharedNow()));
-  return (deployment.cpu() - before) / 1000 / (sharedNow() - start);
+  return (cpu() - before) / 1000 / (sharedNow() - start);
 }
 
 async function measureRound(deployment: Deployment, load: Load, timing: Timing): Promise<Round> {
   const window = windowAfter(timing.warmUpSeconds, timing.seconds);
-  const [samples, cores] = await Promise.all([load(window), coresUsed(deployment, window)]);
+  const [samples, cores, relayCores] = await Promise.all([
+    load(window),
+    coresUsed(deployment.cpu, window),
+    coresUsed(relayCpu, window),
+  ]);
+  const sum = (count: (sample: Sample) => number | undefined) =>
+    samples.reduce((total, sample) => total + (count(sample) ?? 0), 0);
+  const followerReads = sum((sample) => sample.followerReads?.total);
   const reads = merge(samples.map((sample) => sample.reads));
   const writes = merge(samples.map((sample) => sample.writes));
   const all = merge([reads, writes]);
-  const perSecond = samples.reduce((sum, { operations }) => sum + operations, 0) / timing.seconds;
+  const perSecond = sum((sample) => sample.operations) / timing.seconds;
   return {
     perSecond,
     p50: quantileOf(all, 0.5),
@@ -77,6 +87,8 @@ async function measureRound(deployment: Deployment, load: Load, timing: Timing):
     readP99: quantileOf(reads, 0.99),
     writeP99: quantileOf(writes, 0.99),
     cpuMicroseconds: cores > 0 && perSecond > 0 ? (cores * 1e6) / perSecond : null,
+    relayCores,
+    localShare: followerReads > 0 ? sum((it) => it.followerReads?.local) / followerReads : null,
   };
 }
 
@@ -94,39 +106,43 @@ export async function checkFreshness(
   }
 }
 
-/** Returns each contender's rounds. Rejects if any call fails or returns a wrong result. */
+export interface Observer {
+  onRound(round: number): void;
+  /** A call failed or returned a wrong result. */
+  onFailure(deployment: Deployment, error: unknown): Promise<void>;
+}
+
+/** Returns the rounds of each contender that did not fail. */
 export async function measureScenario(
   { load }: Scenario,
   deployments: readonly Deployment[],
   timing: Timing,
-  onRound: (round: number) => void,
+  { onRound, onFailure }: Observer,
 ): Promise<Record<string, Round[]>> {
-  const entries: { deployment: Deployment; load: Load; rounds: Round[] }[] = [];
+  const entries = new Map<Deployment, { load: Load; rounds: Round[] }>();
   for (const deployment of deployments) {
-    const prepared =
-      load.kind === "http" ? httpLoad(deployment, timing) : storeLoad(deployment, load);
-    entries.push({ deployment, load: await named(deployment, prepared), rounds: [] });
-  }
-  for (let round = 0; round < timing.rounds; round++) {
-    onRound(round);
-    // The order rotates, so that no contender is always first.
-    const first = round % entries.length;
-    for (const { deployment, load, rounds } of [
-      ...entries.slice(first),
-      ...entries.slice(0, first),
-    ]) {
-      rounds.push(await named(deployment, measureRound(deployment, load, timing)));
-      await named(deployment, checkFreshness(deployment.applications));
+    try {
+      const prepared =
+        load.kind === "http" ? httpLoad(deployment, timing) : storeLoad(deployment, load);
+      entries.set(deployment, { load: await prepared, rounds: [] });
+    } catch (error) {
+      await onFailure(deployment, error);
     }
   }
-  return Object.fromEntries(entries.map(({ deployment, rounds }) => [deployment.name, rounds]));
-}
-
-/** Adds the contender's name to a failure. */
-async function named<Value>({ name }: Deployment, work: Value | Promise<Value>): Promise<Value> {
-  try {
-    return await work;
-  } catch (error) {
-    throw new Error(`${name}: ${error instanceof Error ? error.message : error}`);
+  for (let round = 0; round < timing.rounds && entries.size > 0; round++) {
+    onRound(round);
+    // The order rotates, so that no contender is always first.
+    const order = [...entries];
+    order.push(...order.splice(0, round % order.length));
+    for (const [deployment, { load, rounds }] of order) {
+      try {
+        rounds.push(await measureRound(deployment, load, timing));
+        await checkFreshness(deployment.applications);
+      } catch (error) {
+        entries.delete(deployment);
+        await onFailure(deployment, error);
+      }
+    }
   }
+  return Object.fromEntries([...entries].map(([{ name }, { rounds }]) => [name, rounds]));
 }

@@ -1,21 +1,29 @@
 /** Plans a headline run, and collects the results of its network variants. */
-import { fork } from "node:child_process";
+import { type ForkOptions, fork } from "node:child_process";
 import { once } from "node:events";
 import { join } from "node:path";
 import type { Context, Extent } from "../suite.ts";
-import { resultLines } from "./markdown.ts";
+import { prepareDelay } from "./delay.ts";
+import { networkText, resultLines } from "./markdown.ts";
 import type { HeadlineResults } from "./results.ts";
 import type { Timing } from "./rounds.ts";
 import type { ContenderName, Scenario } from "./scenarios.ts";
 import type { Variant, VariantEvent } from "./variant.ts";
 
-/** A follower is granted a read lease after half a second of reads. */
-const WARM_UP = { warmUpSeconds: 0.75, requestsPerSecond: 2000 };
+/** The warm-up allows a follower half a second of reads to obtain its read leases. */
+const COMMON = { warmUpSeconds: 0.75, requestsPerSecond: 2000 };
 
 export const TIMINGS: Readonly<Record<Extent["name"], Timing>> = {
-  full: { ...WARM_UP, rounds: 5, seconds: 0.75, jitSeconds: 3 },
-  quick: { ...WARM_UP, rounds: 3, seconds: 0.5, jitSeconds: 1 },
-  tiny: { rounds: 1, seconds: 0.2, warmUpSeconds: 0.1, jitSeconds: 0.1, requestsPerSecond: 200 },
+  full: { ...COMMON, rounds: 5, delayedRounds: 3, seconds: 0.75, jitSeconds: 3 },
+  quick: { ...COMMON, rounds: 3, delayedRounds: 1, seconds: 0.5, jitSeconds: 1 },
+  tiny: {
+    rounds: 1,
+    delayedRounds: 1,
+    seconds: 0.2,
+    warmUpSeconds: 0.1,
+    jitSeconds: 0.1,
+    requestsPerSecond: 200,
+  },
 };
 
 export interface Plan {
@@ -30,10 +38,13 @@ export interface Plan {
 
 /** The variants that have something to measure. */
 export function variantsOf(plan: Plan, { directory, peers }: Omit<Context, "log">): Variant[] {
-  const { timing, peersFolder, profileFolder } = plan;
+  const { peersFolder, profileFolder } = plan;
   const available = ["members", "clients", ...peers.found];
   return plan.delays.flatMap((delayMs) => {
-    const chosen = plan.scenarios;
+    const isRepeat = delayMs > 0 && plan.delays.includes(0);
+    const chosen = plan.scenarios.filter(({ group }) => !isRepeat || group !== "further");
+    const timing =
+      delayMs > 0 ? { ...plan.timing, rounds: plan.timing.delayedRounds } : plan.timing;
     const contenders = plan.contenders.filter(
       (name) => available.includes(name) && chosen.some((it) => it.contenders.includes(name)),
     );
@@ -62,7 +73,19 @@ export async function runHeadline(
     save();
   };
   for (const variant of variantsOf(plan, context)) {
-    const child = fork(join(import.meta.dirname, "variant.mjs"), [JSON.stringify(variant)]);
+    let options: ForkOptions = {};
+    try {
+      if (variant.delayMs > 0) options = prepareDelay(context.directory, variant.delayMs);
+    } catch (error) {
+      const reason = error instanceof Error ? error.message : error;
+      onEvent({ kind: "note", text: `skipped: ${networkText(variant.delayMs)}: ${reason}` });
+      continue;
+    }
+    const child = fork(
+      join(import.meta.dirname, "variant.mjs"),
+      [JSON.stringify(variant)],
+      options,
+    );
     child.on("message", onEvent);
     const [code, signal] = await once(child, "close");
     if (code !== 0) onEvent({ kind: "failure", text: `the run exited with ${signal ?? code}` });

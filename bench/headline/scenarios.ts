@@ -42,7 +42,7 @@ export interface Target {
 export interface Scenario {
   readonly name: string;
   readonly title: string;
-  /** The report section. Only `main` is plotted, and `further` is not repeated with delay. */
+  /** The report section. Only `main` is plotted. `further` is not repeated with delay. */
   readonly group: "main" | "further" | "http";
   readonly load: StoreLoad | HttpLoad;
   readonly contenders: readonly ContenderName[];

@@ -3,7 +3,9 @@
  * network namespace. Its argument is a `Variant` as JSON, and it sends `VariantEvent`s.
  */
 import { LOOPBACK } from "../contenders/peers.ts";
+import { DELAYED, measureRoundTrip } from "./delay.ts";
 import { type Deployment, deploy, type Environment } from "./deployment.ts";
+import { networkText } from "./markdown.ts";
 import type { ScenarioResult } from "./results.ts";
 import { measureScenario, type Timing, warmUp } from "./rounds.ts";
 import { type ContenderName, SCENARIOS } from "./scenarios.ts";
@@ -23,43 +25,67 @@ function send(event: VariantEvent): void {
   process.send?.(event);
 }
 
-async function measure(variant: Variant, deployments: readonly Deployment[]): Promise<void> {
-  const { delayMs, timing } = variant;
-  for (const scenario of SCENARIOS.filter(({ name }) => variant.scenarios.includes(name))) {
-    const entrants = deployments.filter(({ name }) => scenario.contenders.includes(name));
-    if (entrants.length === 0) continue;
-    const rounds = await measureScenario(scenario, entrants, timing, (round) => {
-      send({ kind: "progress", text: `${scenario.name}: round ${round + 1} of ${timing.rounds}` });
-    });
-    send({ kind: "result", result: { scenario: scenario.name, delayMs, rounds } });
-  }
+const variant: Variant = JSON.parse(process.argv[2] ?? "");
+const { delayMs, timing } = variant;
+const network = delayMs === 0 ? LOOPBACK : DELAYED;
+const deployments = new Set<Deployment>();
+
+function reportFailure(name: ContenderName, stage: string, error: unknown): void {
+  const reason = error instanceof Error ? error.message : error;
+  send({ kind: "failure", text: `${name}, ${stage} (${networkText(delayMs)}): ${reason}` });
 }
 
-async function run(variant: Variant): Promise<void> {
-  const deployments: Deployment[] = [];
-  try {
-    for (const name of variant.contenders) {
-      send({ kind: "progress", text: `starting ${name}` });
-      try {
-        const deployment = await deploy(name, { ...variant, network: LOOPBACK });
-        deployments.push(deployment);
-        const pids = [...deployment.applications, ...deployment.servers].map(({ pid }) => pid);
-        send({ kind: "progress", text: `${name} has PIDs ${pids.join(",")}` });
-      } catch (error) {
-        send({ kind: "failure", text: `${name} did not start: ${error}` });
-      }
-    }
-    for (const deployment of deployments) await warmUp(deployment, variant.timing);
-    await measure(variant, deployments);
-  } catch (error) {
-    // Calls may still be in flight, so later scenarios could not be trusted.
-    send({ kind: "failure", text: String(error) });
-  } finally {
-    await Promise.all(deployments.map((deployment) => deployment.stop()));
+/** Stops a failed contender, whose calls in flight would disturb the others. */
+async function retire(deployment: Deployment, stage: string, error: unknown): Promise<void> {
+  reportFailure(deployment.name, stage, error);
+  deployments.delete(deployment);
+  await deployment.stop();
+}
+
+async function start(name: ContenderName): Promise<void> {
+  const deployment = await deploy(name, { ...variant, network });
+  deployments.add(deployment);
+  const pids = [...deployment.applications, ...deployment.servers].map(({ pid }) => pid);
+  send({ kind: "progress", text: `started ${name}, PIDs ${pids.join(",")}` });
+}
+
+async function describeConditions(): Promise<string> {
+  const { rounds, seconds, warmUpSeconds } = timing;
+  const roundTrip = (await measureRoundTrip(network)).toFixed(2);
+  return (
+    `${networkText(delayMs)}: measured round trip ${roundTrip} ms; medians of ${rounds} rounds ` +
+    `of ${seconds} s, each after ${warmUpSeconds} s of warm-up`
+  );
+}
+
+async function run(): Promise<void> {
+  send({ kind: "note", text: await describeConditions() });
+  await Promise.all(
+    variant.contenders.map((name) =>
+      start(name).catch((error) => reportFailure(name, "startup", error)),
+    ),
+  );
+  for (const deployment of deployments) {
+    await warmUp(deployment, timing).catch((error) => retire(deployment, "warm-up", error));
   }
+  const scenarios = SCENARIOS.filter(({ name }) => variant.scenarios.includes(name));
+  for (const [at, scenario] of scenarios.entries()) {
+    const entrants = scenario.contenders.flatMap((name) =>
+      [...deployments].filter((it) => it.name === name),
+    );
+    const label = `${scenario.name} (${at + 1} of ${scenarios.length})`;
+    const rounds = await measureScenario(scenario, entrants, timing, {
+      onRound: (round) =>
+        send({ kind: "progress", text: `${label}, round ${round + 1} of ${timing.rounds}` }),
+      onFailure: (deployment, error) => retire(deployment, scenario.name, error),
+    });
+    if (Object.keys(rounds).length === 0) continue;
+    send({ kind: "result", result: { scenario: scenario.name, delayMs, rounds } });
+  }
+  await Promise.all([...deployments].map((deployment) => deployment.stop()));
 }
 
 process.once("disconnect", () => process.exit());
-await run(JSON.parse(process.argv[2] ?? ""));
+await run();
 // Exit only after the earlier messages have been sent.
 process.send?.({ kind: "progress", text: "stopped" }, () => process.exit());

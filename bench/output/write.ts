@@ -3,6 +3,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { arch, cpus, platform } from "node:os";
 import { join } from "node:path";
 import { headlineMarkdown } from "../headline/markdown.ts";
+import { headlinePlot } from "../headline/plot.ts";
 import type { HeadlineResults } from "../headline/results.ts";
 import type { Context, Result } from "../suite.ts";
 import { markdown } from "./markdown.ts";
@@ -35,9 +36,13 @@ export function writeReport(
   }
   const names = plotted.map(({ workload }) => workload);
   const lines = ["# Benchmark report", "", ...head.map((line) => `- ${line}`)];
-  if (headline.results.length > 0) {
-    lines.push("", "## Three processes", ...headlineMarkdown(headline.results));
+  if (headline.results.length > 0) lines.push("", "## Three processes");
+  const picture = headlinePlot(headline.results);
+  if (picture !== null) {
+    writeFileSync(join(folder, "headline.svg"), picture);
+    lines.push("", "![Throughput of three processes](headline.svg)");
   }
+  lines.push(...headlineMarkdown(headline.results));
   if (results.length > 0) {
     lines.push(...markdown(results, names, `${extent.rounds} rounds of ${extent.seconds} s`));
   }

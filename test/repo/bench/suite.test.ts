@@ -13,6 +13,7 @@ import { writeReport } from "../../../bench/output/write.ts";
 import { WORKLOADS, workloadsOf } from "../../../bench/registry.ts";
 import { figuresOf, quantile, ratioOf, summaryOf } from "../../../bench/statistics.ts";
 import { type Case, EXTENTS, runWorkload } from "../../../bench/suite.ts";
+import { expectWellFormed } from "./xml.ts";
 
 test("a quantile is a value of the sample, or 0 for an empty sample", () => {
   const sorted = Array.from({ length: 100 }, (_, at) => at + 1);
@@ -115,17 +116,6 @@ test("every goal refers to an existing workload", () => {
   const names = WORKLOADS.map(({ name }) => name);
   for (const { workload } of RATIO_GOALS) expect(names).toContain(workload);
 });
-
-/** Fails unless every element of the text is closed in order. */
-function expectWellFormed(xml: string): void {
-  const open: string[] = [];
-  for (const [, close, name, empty] of xml.matchAll(/<(\/?)([a-z]+)[^<>]*?(\/?)>/g)) {
-    if (close === "/") expect(open.pop()).toBe(name);
-    else if (empty !== "/") open.push(name!);
-  }
-  expect(open).toEqual([]);
-  expect(xml.replace(/<\/?[a-z][^<>]*>/g, "")).not.toMatch(/[<>]|&(?!amp;|lt;|gt;)/);
-}
 
 test("the report is complete even if one workload fails", async () => {
   const directory = mkdtempSync(join(tmpdir(), "raft-kv-bench-"));

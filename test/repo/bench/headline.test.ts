@@ -1,0 +1,186 @@
+/** The headline benchmark's load generators, checks, statistics and command line. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { expect, test } from "vitest";
+import { NO_PEERS } from "../../../bench/contenders/peers.ts";
+import { runCallers, sharedNow } from "../../../bench/headline/closed-loop.ts";
+import { drawKeys, KEY_NAMES, newValue } from "../../../bench/headline/data.ts";
+import { createHistogram, merge, quantileOf, record } from "../../../bench/headline/histogram.ts";
+import { headlineMarkdown } from "../../../bench/headline/markdown.ts";
+import { runArrivals } from "../../../bench/headline/open-loop.ts";
+import { headlinePlot } from "../../../bench/headline/plot.ts";
+import {
+  evaluateTargets,
+  type Round,
+  type ScenarioResult,
+} from "../../../bench/headline/results.ts";
+import { checkFreshness } from "../../../bench/headline/rounds.ts";
+import { variantsOf } from "../../../bench/headline/run.ts";
+import { SCENARIOS } from "../../../bench/headline/scenarios.ts";
+import { parseOptions } from "../../../bench/options.ts";
+import { WORKLOADS } from "../../../bench/registry.ts";
+import { expectWellFormed } from "./xml.ts";
+
+function windowOf(warmUpMs: number, lengthMs: number) {
+  const from = sharedNow() + warmUpMs;
+  return { from, to: from + lengthMs };
+}
+
+function countOf(histogram: Uint32Array): number {
+  return histogram.reduce((sum, count) => sum + count, 0);
+}
+
+test.each([0.001, 0.064, 1, 10.24, 5000])("a histogram keeps %f ms within 1%%", (latency) => {
+  const histogram = createHistogram();
+  record(histogram, latency);
+  expect(Math.abs(quantileOf(histogram, 0.5)! / latency - 1)).toBeLessThan(0.01);
+});
+
+test("quantiles cover the calls of all processes", () => {
+  const [fast, slow] = [createHistogram(), createHistogram()];
+  for (let call = 0; call < 98; call++) record(fast, 1);
+  record(slow, 50);
+  record(slow, 1e9);
+  const all = merge([fast, slow]);
+  expect([0.98, 0.99, 1].map((share) => Math.round(quantileOf(all, share)!))).toEqual([
+    1, 50, 21_391,
+  ]);
+  expect(quantileOf(createHistogram(), 0.5)).toBeNull();
+});
+
+test("the data set has 10,000 keys and 100-byte values, and the top key gets 9.8% of calls", () => {
+  expect(new Set(KEY_NAMES).size).toBe(10_000);
+  expect(Buffer.byteLength(newValue(KEY_NAMES[0]!))).toBe(100);
+  const top = drawKeys(200_000).filter((key) => key === KEY_NAMES[0]);
+  expect(top.length / 200_000).toBeCloseTo(0.098, 2);
+});
+
+test.each([
+  ["nothing", () => undefined],
+  ["another key's value", () => newValue("key-none")],
+  ["a truncated value", (key: string) => newValue(key).slice(0, 50)],
+])("a round fails if a read returns %s", async (_, read) => {
+  const store = { get: async (key: string) => read(key), set: async () => {} };
+  await expect(runCallers(store, 1, 1, windowOf(0, 60_000))).rejects.toThrow("not written to it");
+});
+
+test("a call that outlasts the round counts for latency, but not for throughput", async () => {
+  const window = windowOf(0, 1000);
+  const store = { get: async () => {}, set: () => sleep(window.to - sharedNow() + 20) };
+  const { operations, reads, writes } = await runCallers(store, 3, 0, window);
+  expect([operations, countOf(reads), countOf(writes)]).toEqual([0, 0, 3]);
+});
+
+test("the freshness check catches a process that misses another's write", async () => {
+  const application = (data: Map<string, string>) =>
+    ({
+      call: async (name: string, argument: string & { key: string; value: string }) =>
+        name === "get" ? data.get(argument) : data.set(argument.key, argument.value),
+    }) as Parameters<typeof checkFreshness>[0][number];
+  const data = new Map<string, string>();
+  await checkFreshness([application(data), application(data)]);
+  const withStaleCopy = [application(data), application(new Map(data))];
+  await expect(checkFreshness(withStaleCopy)).rejects.toThrow("stale read");
+});
+
+test("the open loop charges a stall to every request that was planned during it", async () => {
+  const window = windowOf(0, 500);
+  const send = async () => {
+    const remaining = window.to + 100 - sharedNow();
+    if (remaining > 0) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, remaining);
+  };
+  const { writes } = await runArrivals(send, 2000, window);
+  expect(countOf(writes)).toBeGreaterThan(100);
+  expect(quantileOf(writes, 0.01)).toBeGreaterThan(95);
+});
+
+test("the open loop fails with its first failed request", async () => {
+  const send = () => Promise.reject(new Error("status 500"));
+  await expect(runArrivals(send, 100, windowOf(0, 60_000))).rejects.toThrow("status 500");
+});
+
+function rounds(...figures: Partial<Round>[]): Round[] {
+  const latencies = { p50: 1, p99: 2, readP99: 2, writeP99: null };
+  const rest = { cpuMicroseconds: 30, relayCores: 0.1, localShare: null };
+  return figures.map((it) => ({ perSecond: 100, ...latencies, ...rest, ...it }));
+}
+
+const RESULTS: ScenarioResult[] = [
+  {
+    scenario: "blocked",
+    delayMs: 0,
+    rounds: {
+      members: rounds({ perSecond: 900, readP99: 0.1 }, { perSecond: 90 }, { perSecond: 1 }),
+      redis: rounds({}),
+    },
+  },
+  {
+    scenario: "forwarded",
+    delayMs: 0,
+    rounds: { clients: rounds({ p50: 1.6 }), redis: rounds({}) },
+  },
+  { scenario: "write", delayMs: 0, rounds: { members: rounds({}) } },
+  { scenario: "http", delayMs: 0, rounds: { members: rounds({ p99: 5 }), redis: rounds({}) } },
+  { scenario: "blocked", delayMs: 1, rounds: { members: rounds({}), redis: rounds({}) } },
+];
+
+test("targets use medians, need both contenders, and ignore the delayed variant", () => {
+  expect(evaluateTargets(RESULTS).map(({ value, isMet }) => [value, isMet])).toEqual([
+    [0.9, true],
+    [2, false],
+    [1.6, false],
+    [null, false],
+  ]);
+});
+
+test("the report states each verdict, and its tables and plot are well formed", () => {
+  const text = headlineMarkdown(RESULTS).join("\n");
+  expect(text).toContain("throughput ≥ 0.9× Redis | 0.90× | met |");
+  expect(text).toContain("median latency ≤ 1.5× Redis | 1.60× | **missed** |");
+  expect(text).toContain("median latency ≤ 1.2× Redis | – | not measured |");
+  expect(text).toContain("| raft-kv members | 100 | 1 ms | 1.00× | 5 ms | 2.50× | 30 µs |");
+  for (const block of text.split("\n\n")) {
+    expect(new Set(block.split("\n").map((row) => row.split("|").length)).size).toBe(1);
+  }
+  const plot = headlinePlot(RESULTS)!;
+  expectWellFormed(plot);
+  expect(plot).toContain("90 (0.90×)");
+  expect(headlinePlot(RESULTS.slice(1, 4))).toBeNull();
+});
+
+function selectionOf(...args: string[]) {
+  const { plan, workloads, extent } = parseOptions(args);
+  const peers = { ...NO_PEERS, found: ["redis" as const] };
+  const variants = variantsOf(plan, { directory: "", extent, peers });
+  return { variants, others: workloads.map(({ name }) => name) };
+}
+
+test("the default run is the headline set on both networks, and --all adds the rest", () => {
+  const contenders = ["members", "clients", "redis"];
+  const repeated = ["read100", "read95", "read95x32", "read50x32", "blocked", "http"];
+  const variants = [
+    { delayMs: 0, contenders, scenarios: SCENARIOS.map(({ name }) => name) },
+    { delayMs: 1, contenders, scenarios: repeated },
+  ];
+  expect(selectionOf()).toMatchObject({ variants, others: [] });
+  expect(selectionOf("--all")).toMatchObject({ variants, others: WORKLOADS.map((it) => it.name) });
+});
+
+test("--only starts only the contenders that its workloads need", () => {
+  expect(selectionOf("--only", "sets")).toEqual({ variants: [], others: ["sets"] });
+  expect(selectionOf("--only", "forwarded", "--rounds", "2").variants).toMatchObject([
+    { delayMs: 0, contenders: ["clients", "redis"], timing: { rounds: 2 } },
+  ]);
+  expect(SCENARIOS.filter(({ name }) => WORKLOADS.some((it) => it.name === name))).toEqual([]);
+});
+
+test.each([
+  ["--only read96", "no such workload: read96"],
+  ["--contenders valkey", "no such contender: valkey"],
+  ["--only forwarded --contenders members", "forwarded runs only with clients, redis"],
+  ["--rounds 0", "expected positive integers"],
+  ["--seconds soon", "expected positive numbers"],
+  ["--delay 1,", "expected numbers from 0 to 100"],
+  ["--all --only sets", "either --all or --only"],
+])("%s is rejected", (line, message) => {
+  expect(() => parseOptions(line.split(" "))).toThrow(message);
+});
