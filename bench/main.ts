@@ -67,7 +67,8 @@ async function main(): Promise<void> {
     process.once("disconnect", () => process.exit(130));
     process.channel?.unref();
   }
-  const peers = flags["no-peers"] ? NO_PEERS : findPeers(plan.peersFolder);
+  const wanted = options.workloads.length === 0 ? plan.contenders : undefined;
+  const peers = flags["no-peers"] ? NO_PEERS : findPeers(plan.peersFolder, wanted);
   const directory = mkdtempSync(join(tmpdir(), "raft-kv-bench-"));
   // After an interruption, servers may still be creating files.
   const cleanUp = () => rmSync(directory, { recursive: true, force: true, maxRetries: 5 });

@@ -54,12 +54,13 @@ export const NO_PEERS: Peers = {
   },
 };
 
-/** Looks for peers: packages in a folder, servers on PATH. */
-export function findPeers(folder: string): Peers {
+/** Looks for the `wanted` peers, or for all: packages in a folder, servers on PATH. */
+export function findPeers(folder: string, wanted?: readonly string[]): Peers {
   const { load } = packageLoader(folder);
   const found: PeerName[] = [];
   const skipped: string[] = [];
   const detect = (name: PeerName, packageName: string, server?: string) => {
+    if (wanted?.includes(name) === false) return;
     const missing = unavailableReason(load, packageName, server);
     if (missing === null) found.push(name);
     else skipped.push(`${name}: ${missing}`);

@@ -53,15 +53,14 @@ export async function openConnection(
 }
 
 async function openRaftKv(kv: RaftKVFunctions): Promise<Connection> {
-  const options = { kv, policy: POLICY };
-  const store = await openStore(options);
-  await waitUntilBalanced(kv, "store");
+  const store = await openStore({ kv, policy: POLICY });
+  await waitUntilBalanced(kv, "store", SHARDS);
   const openServiceState = async (): Promise<ServiceState> => {
     const [sessions, limiter] = await Promise.all([
-      openSessions<Session>("sessions", { ...options, lifetime: SESSION_TTL_MS }),
-      openLimiter("limits", { ...options, limits: RATE_LIMIT }),
+      openSessions<Session>("sessions", { kv, lifetime: SESSION_TTL_MS }),
+      openLimiter("limits", { kv, limits: RATE_LIMIT }),
     ]);
-    await Promise.all(["sessions", "limits"].map((name) => waitUntilBalanced(kv, name)));
+    await Promise.all(["sessions", "limits"].map((name) => waitUntilBalanced(kv, name, 1)));
     return {
       createSession: (id, session) => sessions.create(id, session),
       getSession: (id) => sessions.get(id),
@@ -78,16 +77,20 @@ function followerReadsOf(metrics: string): FollowerReads {
   return { local: sum(series.filter((it) => it.includes('outcome="local"'))), total: sum(series) };
 }
 
-/** Waits until every shard has all its replicas, and the members lead equal numbers of shards. */
-async function waitUntilBalanced(kv: RaftKVFunctions, keyspace: string): Promise<void> {
+/** Waits until every shard has all its replicas, and no member leads more than its share. */
+async function waitUntilBalanced(
+  kv: RaftKVFunctions,
+  keyspace: string,
+  count: number,
+): Promise<void> {
   const deadline = performance.now() + STARTUP_TIMEOUT_MS;
   for (;;) {
     const shards = await kv.shards(keyspace);
     const isBalanced = shards.every(({ leader, members }) => {
       const led = shards.filter((shard) => shard.leader === leader).length;
-      return leader !== null && members.length === PROCESSES && led === SHARDS / PROCESSES;
+      return leader !== null && members.length === PROCESSES && led <= Math.ceil(count / PROCESSES);
     });
-    if (isBalanced && shards.length === SHARDS) return;
+    if (isBalanced && shards.length === count) return;
     if (performance.now() > deadline) {
       const leaders = shards.map(({ leader }) => leader).join(", ");
       throw new Error(`the shards of "${keyspace}" did not balance; their leaders are ${leaders}`);

@@ -10,6 +10,10 @@ import { runArrivals } from "./open-loop.ts";
 import type { Round } from "./results.ts";
 import type { Scenario, StoreLoad } from "./scenarios.ts";
 
+const HTTP_WARM_UP_CALLERS = 64;
+/** HTTP rounds are longer, to have enough requests for a p99. */
+const HTTP_ROUND_FACTOR = 2;
+
 export interface Timing {
   readonly rounds: number;
   /** The number of rounds on a delayed network. */
@@ -42,9 +46,13 @@ function storeLoad({ applications }: Deployment, load: StoreLoad): Load {
 async function httpLoad({ applications }: Deployment, timing: Timing): Promise<Load> {
   const ports = applications.map((it, at) => it.call("serve", { createsSessions: at === 0 }));
   const send = requestSender(await Promise.all(ports));
-  const load: Load = async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
-  await load(windowAfter(timing.jitSeconds, 0));
-  return load;
+  // The measured rate is too low to get the request path optimized.
+  const { to } = windowAfter(0, timing.jitSeconds);
+  const caller = async () => {
+    while (sharedNow() < to) await send();
+  };
+  await Promise.all(Array.from({ length: HTTP_WARM_UP_CALLERS }, caller));
+  return async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
 }
 
 function windowAfter(warmUpSeconds: number, seconds: number): Window {
@@ -119,6 +127,7 @@ export async function measureScenario(
   timing: Timing,
   { onRound, onFailure }: Observer,
 ): Promise<Record<string, Round[]>> {
+  const seconds = timing.seconds * (load.kind === "http" ? HTTP_ROUND_FACTOR : 1);
   const entries = new Map<Deployment, { load: Load; rounds: Round[] }>();
   for (const deployment of deployments) {
     try {
@@ -136,7 +145,7 @@ export async function measureScenario(
     order.push(...order.splice(0, round % order.length));
     for (const [deployment, { load, rounds }] of order) {
       try {
-        rounds.push(await measureRound(deployment, load, timing));
+        rounds.push(await measureRound(deployment, load, { ...timing, seconds }));
         await checkFreshness(deployment.applications);
       } catch (error) {
         entries.delete(deployment);
