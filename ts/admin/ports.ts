@@ -3,7 +3,7 @@
 import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Key } from "../codec/key.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
-import type { DirectoryState } from "../directory/state.ts";
+import type { BuiltInId, DirectoryState } from "../directory/state.ts";
 import type { RaftKVError } from "../errors.ts";
 import type { FleetCommand } from "../fleet/commands.ts";
 import type { FleetState } from "../fleet/state.ts";
@@ -88,6 +88,8 @@ export interface AdminPorts {
   isBound(keyspace: string): boolean;
   /** Registers a keyspace if necessary, and waits until it is serving. @throws `NO_LEADER` */
   register(keyspace: KeyspaceDescription): Promise<void>;
+  /** Whether this release has a built-in module, in that version or a later one. */
+  canHost(builtIn: BuiltInId): boolean;
   /** Reads a stored value from the shard that owns the key. */
   value(keyspace: string, key: Key): Promise<{ value: unknown; size: number; shard: string }>;
   shards(keyspace: string): Promise<readonly ShardInformation[]>;

@@ -2,13 +2,20 @@
  * The cluster interfaces of backup and restore, implemented in process and over HTTP. Field names
  * are wire format.
  */
-import type { GroupOverrides } from "../group-overrides.ts";
+import { type GroupOverrides, pickOverrides } from "../group-overrides.ts";
 import type { HashRange } from "../shard/status.ts";
 import type { BackupKeyspace } from "./types.ts";
 
 /** The settings needed to recreate a keyspace. */
-export type KeyspaceDescription = Pick<BackupKeyspace, "name" | "policy" | "replicas"> &
-  GroupOverrides;
+export type KeyspaceDescription = GroupOverrides &
+  Pick<BackupKeyspace, "name" | "policy" | "replicas" | "builtIn" | "isHosted">;
+
+/** Copies only the fields of a `KeyspaceDescription`. */
+export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescription {
+  const { name, policy, replicas, builtIn, isHosted } = keyspace;
+  const part = { ...(builtIn && { builtIn }), ...(isHosted && { isHosted }) };
+  return { name, policy, replicas, ...pickOverrides(keyspace), ...part };
+}
 
 /**
  * One registration of a keyspace. Once it is removed, operations fail with `NO_SUCH_KEYSPACE` even

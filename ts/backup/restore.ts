@@ -1,9 +1,13 @@
 /** Restores a backup. */
 import { RaftKVError } from "../errors.ts";
-import { pickOverrides } from "../group-overrides.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
 import { isLargeChunk } from "./format.ts";
-import type { EntryChunk, PlacedEntries, RestoreTarget } from "./ports.ts";
+import {
+  describeKeyspace,
+  type EntryChunk,
+  type PlacedEntries,
+  type RestoreTarget,
+} from "./ports.ts";
 import { readChunks, verifyBackup } from "./reader.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
@@ -23,14 +27,7 @@ export async function restoreBackup(
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
-    const registered = await target.begin(
-      wanted.map(({ name, policy, replicas, ...rest }) => ({
-        name,
-        policy,
-        replicas,
-        ...pickOverrides(rest),
-      })),
-    );
+    const registered = await target.begin(wanted.map(describeKeyspace));
     const into = ({ name }: BackupKeyspace) =>
       registered.find((it) => it.name === name) ?? { name };
     const run = async (step: "check" | "place", list: readonly BackupKeyspace[]) => {

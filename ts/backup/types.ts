@@ -30,6 +30,10 @@ export interface BackupKeyspace extends GroupOverrides {
   readonly policy: { readonly [field: string]: number };
   /** Replicas of each shard. */
   readonly replicas: number;
+  /** The built-in part that the keyspace belongs to, if any. Older releases do not save this. */
+  readonly builtIn?: { readonly kind: string; readonly version: number };
+  /** Set if the members hosted that part for clients. */
+  readonly isHosted?: true;
   readonly keys: number;
   /** Name of the file with its entries, in the directory of the backup. */
   readonly file: string;

@@ -16,7 +16,6 @@ import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
 import { encodeValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
-import { pickOverrides } from "../group-overrides.ts";
 import { BACKUP_BATCH_BYTES } from "../limits.ts";
 import { VERSION } from "../version.ts";
 import {
@@ -29,7 +28,12 @@ import {
   serializeManifest,
 } from "./format.ts";
 import { makePrivateFolder, PRIVATE_FILE } from "./permissions.ts";
-import type { ClusterDescription, EntryChunk, KeyspaceDescription } from "./ports.ts";
+import {
+  type ClusterDescription,
+  describeKeyspace,
+  type EntryChunk,
+  type KeyspaceDescription,
+} from "./ports.ts";
 import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 
 /** Backup bytes per fsync. A WAL on the same disk has to wait for each one. */
@@ -193,16 +197,12 @@ export class KeyspaceWriter {
 
   /** Writes the trailer, then syncs and closes the file. */
   async finish(): Promise<BackupKeyspace> {
-    const { name, policy, replicas } = this.keyspace;
     await this.value(FRAME.end, { keys: this.keys });
     await this.write();
     await wrapIoErrors(`${this.path} cannot be written`, () => sync(this.handle));
     await this.close();
     return {
-      name,
-      policy,
-      replicas,
-      ...pickOverrides(this.keyspace),
+      ...describeKeyspace(this.keyspace),
       keys: this.keys,
       file: this.file,
       bytes: this.length,

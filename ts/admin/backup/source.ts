@@ -1,10 +1,11 @@
 /** The cluster side of a backup. */
-import type {
-  BackupSource,
-  ChunkBatch,
-  ClusterDescription,
-  OpenedRange,
-  Registration,
+import {
+  type BackupSource,
+  type ChunkBatch,
+  type ClusterDescription,
+  describeKeyspace,
+  type OpenedRange,
+  type Registration,
 } from "../../backup/ports.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { shardName } from "../../directory/state.ts";
@@ -12,7 +13,6 @@ import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
 import { groupById, holdersOf } from "../../fleet/state.ts";
 import { Deadline, pause } from "../../flow/deadline.ts";
-import { pickOverrides } from "../../group-overrides.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import { keyspaceViews } from "../overview.ts";
@@ -37,7 +37,7 @@ export class ClusterSource implements BackupSource {
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
       const { number, settings, shards: entries } = findKeyspace(ports, name);
       const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
-      return { name, policy, replicas, ...pickOverrides(settings), number, shards };
+      return { ...describeKeyspace({ ...settings, name, policy, replicas }), number, shards };
     });
     const { clusterId } = ports.fleet();
     return { clusterName: ports.clusterName, clusterId, keyspaces };

@@ -56,14 +56,28 @@ export class ClusterTarget implements RestoreTarget {
     checkOneVersion(ports.fleet());
     // A no-op command brings the local directory replica up to date.
     await ports.directoryCommand(emptyReport(Date.now()));
+    for (const keyspace of keyspaces) this.checkModule(keyspace);
     for (const keyspace of keyspaces) {
-      const { name } = keyspace;
-      const known = ports.directory().keyspaces.get(name);
-      if (known !== undefined && known.shards.length > 0) continue;
-      if (known === undefined && !ports.isBound(name)) throw notBound(name);
-      await ports.register(keyspace);
+      const known = ports.directory().keyspaces.get(keyspace.name);
+      if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
     }
     return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
+  }
+
+  /** Checks that the cluster has, or can host, the module that wrote a keyspace's values. */
+  private checkModule({ name, builtIn }: KeyspaceDescription): void {
+    const { ports } = this;
+    const known = ports.directory().keyspaces.get(name);
+    const kind = known?.settings.builtIn?.kind;
+    if (builtIn && kind !== undefined && kind !== builtIn.kind) {
+      const message = `keyspace ${name} holds the part ${kind}, but the backup holds ${builtIn.kind}: remove the keyspace, or restore only the others`;
+      throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
+    }
+    if (known !== undefined || ports.isBound(name)) return;
+    if (!builtIn) throw notBound(name);
+    if (ports.canHost(builtIn)) return;
+    const message = `keyspace ${name} needs version ${builtIn.version} of the part ${builtIn.kind}: upgrade raft-kv on the nodes, then restore again`;
+    throw new RaftKVError("MODULE_NOT_BOUND", message, { keyspace: name });
   }
 
   private async describe(name: string): Promise<TargetKeyspace> {

@@ -18,6 +18,7 @@ import {
   emptyReport,
 } from "../../directory/commands.ts";
 import {
+  type BuiltInId,
   DIRECTORY_NAME,
   type KeyspaceLabels,
   keyspaceOfShardName,
@@ -42,7 +43,7 @@ import { builtInIdOf } from "./built-in-modules.ts";
 import { HostedKeyspaces } from "./hosted-keyspaces.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
-import { OpenHandler } from "./open-handler.ts";
+import { hostedLabels, OpenHandler } from "./open-handler.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-waits.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
@@ -117,13 +118,14 @@ export class KeyspaceService extends KeyspaceAccess {
     this.keyspaces.onShardApplied = undefined;
   }
 
-  /** Registers a keyspace; resolves when its first shards serve. */
+  /** Registers a keyspace; resolves when its first shards serve. All members bind `hosted`. */
   async register(
     name: string,
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
+    hosted?: BuiltInId,
   ): Promise<void> {
-    if (this.entry(name) === undefined) {
+    if (this.entry(name) === undefined && hosted === undefined) {
       await this.core.controller.requireCodeOnDiskNode({
         name,
         module: keyspaceModule(name),
@@ -131,7 +133,8 @@ export class KeyspaceService extends KeyspaceAccess {
       });
     }
     const builtIn = builtInIdOf(this.keyspaces.get(name).module);
-    await this.create(name, policy, options ?? {}, { ...(builtIn && { builtIn }) }, randomUUID());
+    const labels = hosted ? hostedLabels(hosted) : { ...(builtIn && { builtIn }) };
+    await this.create(name, policy, options ?? {}, labels, randomUUID());
     await this.waitUntilCreated(name);
   }
 
@@ -178,11 +181,12 @@ export class KeyspaceService extends KeyspaceAccess {
     name: string,
     policy: SplitMergePolicyFields,
     options?: RaftOptions,
+    hosted?: BuiltInId,
   ): Promise<void> {
     await this.syncIfRemoved(name);
     if (this.entry(name) === undefined) {
       try {
-        return await this.register(name, policy, options);
+        return await this.register(name, policy, options, hosted);
       } catch (error) {
         if (!(error instanceof RaftKVError) || error.code !== "ALREADY_REGISTERED") throw error;
       }

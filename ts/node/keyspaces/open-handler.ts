@@ -231,7 +231,8 @@ function parseRequest(message: RpcMessage): OpenRequest {
   return { ...request, policy: checkPolicy(request.policy) };
 }
 
-function hostedLabels(builtIn: BuiltInId): KeyspaceLabels {
+/** The labels that make every member bind a built-in module. */
+export function hostedLabels(builtIn: BuiltInId): KeyspaceLabels {
   const holdsSchedules = builtIn.kind === scheduleModule.kind;
   return { builtIn, isHosted: true, ...(holdsSchedules && { holds: "schedules" }) };
 }

@@ -9,7 +9,7 @@ import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
 import type { Key } from "../../codec/key.ts";
 import { decodeValue, encodeValue } from "../../codec/value.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../../directory/commands.ts";
-import { DIRECTORY_NAME, type DirectoryState } from "../../directory/state.ts";
+import { type BuiltInId, DIRECTORY_NAME, type DirectoryState } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import type { FleetCommand } from "../../fleet/commands.ts";
 import type { FleetState } from "../../fleet/state.ts";
@@ -26,6 +26,7 @@ import type {
   ValueReply,
 } from "../../shard/requests.ts";
 import type { Core } from "../core/core.ts";
+import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceService } from "../keyspaces/keyspace-service.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -198,7 +199,21 @@ export class NodeAdminPorts implements AdminPorts {
       durability,
       electionTimeout: isAllowed ? electionTimeout : undefined,
     });
-    await (await this.service()).registerIfMissing(name, fields, { replicas, ...own });
+    const service = await this.service();
+    await service.registerIfMissing(name, fields, { replicas, ...own }, this.partToHost(keyspace));
+  }
+
+  canHost(builtIn: BuiltInId): boolean {
+    return findBuiltInModule(builtIn) !== undefined;
+  }
+
+  /** The built-in module that all members must bind for a restored keyspace, if any. */
+  private partToHost({ name, builtIn, isHosted }: KeyspaceDescription): BuiltInId | undefined {
+    const part = builtInIdOf(builtIn ? findBuiltInModule(builtIn) : undefined);
+    if (!this.isBound(name)) return part;
+    // The binding that a removed keyspace leaves behind would not survive a restart.
+    const bound = builtInIdOf(this.keyspaces.get(name).module);
+    return isHosted && bound?.kind === part?.kind ? part : undefined;
   }
 
   async value(keyspace: string, key: Key) {
