@@ -6,8 +6,8 @@
  * ```
  *
  * By default it runs 200 seeds starting at 1, each with 12 s of virtual time, in all modes: `kept`
- * (native shards), `run` (legacy shards), `turnover` (nodes join and leave in waves) and
- * `churn` (short-lived nodes).
+ * (native shards), `run` (legacy shards), `turnover` (nodes join and leave in waves),
+ * `churn` (short-lived nodes) and `eviction` (sessions are evicted before retries).
  */
 
 import { availableParallelism } from "node:os";

@@ -3,12 +3,13 @@
  * longer seeds, and selects tests by the "seed N," in their titles.
  *
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
- * "kept" (native shards), "run" (legacy shards), "turnover" (nodes join and leave in waves) or
- * "churn" (short-lived instances are killed).
+ * "kept" (native shards), "run" (legacy shards), "turnover" (nodes join and leave in waves),
+ * "churn" (short-lived instances are killed) or "eviction" (sessions are evicted before retries).
  */
 import { afterAll, expect, test } from "vitest";
 import { simulate } from "./simulation.ts";
 import { simulateChurn } from "./turnover/churn.ts";
+import { simulateEviction } from "./turnover/eviction.ts";
 import { simulateTurnover } from "./turnover/turnover.ts";
 
 const DEFAULT_SEEDS = 4;
@@ -51,6 +52,14 @@ test.each(isWanted("churn") ? seeds : [])(
   "all invariants hold for seed %i, mode churn",
   async (seed) => {
     expect(await simulateChurn(seed)).toBeGreaterThan(0);
+  },
+);
+
+test.each(isWanted("eviction") ? seeds : [])(
+  "all invariants hold for seed %i, mode eviction",
+  async (seed) => {
+    const refused = await simulateEviction(seed);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}: ${refused} refused`);
   },
 );
 

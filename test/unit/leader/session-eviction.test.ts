@@ -5,11 +5,11 @@ import { expect, it, onTestFinished, vi } from "vitest";
 import { StampClock } from "../../../ts/client/write/stamps.ts";
 import { Writer, writeKey } from "../../../ts/codec/index.ts";
 import { settleResults } from "../../../ts/host/forwarded-results.ts";
-import type { Replica } from "../../../ts/host/replica.ts";
+import { type Replica, resultValue } from "../../../ts/host/replica.ts";
 import type { ValuePerKey } from "../../../ts/index.ts";
 import { SENDERS_PER_SWEEP, Senders } from "../../../ts/leader/intake/senders.ts";
 import { FIRST_CLIENT_NODE } from "../../../ts/limits.ts";
-import type { Result } from "../../../ts/machine/machine.ts";
+import type { EncodedResult, Result } from "../../../ts/machine/machine.ts";
 import { toEventBuffer } from "../../../ts/native/event-buffer.ts";
 import { COMMAND_REFUSAL, EVENT, EVENT_TYPE } from "../../../ts/native/frames.ts";
 import { bypassFastPath } from "../../integration/node/support/fast-path.ts";
@@ -45,7 +45,6 @@ async function start() {
   const command = {
     request: 1,
     key: "other",
-    argument: "",
     ...core.engine.hashKey(1, writer.copy()),
   };
   const replies = new Map<number, (results: Uint8Array) => void>();
@@ -56,7 +55,8 @@ async function start() {
   });
 
   /** Forwards one command from each of `count` nodes in the same turn. */
-  const crowd = (first: number, count: number) => {
+  const crowd = (first: number, count: number, argument = "", retry = false) => {
+    const commands = [{ ...command, argument, retry }];
     const results = Array.from(
       { length: count },
       (_, at) =>
@@ -65,7 +65,7 @@ async function start() {
           replies.set(ticket, (bytes) =>
             settleResults(bytes, session, (_, result) => resolve(result)),
           );
-          const entry = entryOf([{ ...session, number: 1, acknowledged: 0, commands: [command] }]);
+          const entry = entryOf([{ ...session, number: retry ? 2 : 1, acknowledged: 0, commands }]);
           const event = eventFrames.run(group, { ticket, follows: 0, wantsResults: true }, entry);
           native?.handle(EVENT_TYPE.run, toEventBuffer(event), EVENT.rest);
         }),
@@ -177,6 +177,22 @@ it("thousands of simultaneous clients are served without evicting a member", asy
   expect(format()).toBe(6);
   retry();
   expect(await call).toBe("a");
+});
+
+it("a full table of clients evicts the oldest, whose retry is refused", async () => {
+  const { keyspace, crowd } = await start();
+  const CLIENT_SESSIONS_MAX = 16_384;
+  const [oldest, second] = [FIRST_CLIENT_NODE, FIRST_CLIENT_NODE + 1];
+  expect([...(await crowd(oldest, 1, "a")), ...(await crowd(second, 1, "b"))]).toEqual(["a", "ab"]);
+  // One session more than the table holds.
+  for (let at = 2; at <= CLIENT_SESSIONS_MAX; at += 1_024) {
+    const count = Math.min(1_024, CLIENT_SESSIONS_MAX + 1 - at);
+    expect(new Set(await crowd(FIRST_CLIENT_NODE + at, count))).toEqual(new Set(["ab"]));
+  }
+  const [stored] = await crowd(second, 1, "b", true);
+  expect(resultValue(stored as EncodedResult)).toBe("ab");
+  expect(await crowd(oldest, 1, "a", true)).toMatchObject([{ code: "BAD_STAMP" }]);
+  expect(await keyspace.command("other", "c")).toBe("abc");
 });
 
 it("clients are refused and the format is unchanged while a member lacks the fence", async () => {
