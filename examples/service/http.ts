@@ -1,6 +1,8 @@
 /** The HTTP server: routes requests to the feature areas, and serves the health checks. */
+import cluster from "node:cluster";
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { Server as NetServer } from "node:net";
 import { RaftKVError } from "raft-kv";
 import { fleet } from "./raft.ts";
 
@@ -31,6 +33,8 @@ export class BadRequest extends Error {}
 /** The HTTP status for each `RaftKVError.action`. */
 const STATUS = { retry: 503, reopen: 503, fix: 400, report: 500 } as const;
 const BODY_LENGTH_MAX = 100_000;
+/** How long shutdown waits for requests in flight. */
+const CLIENTS_WAIT_MS = 5_000;
 
 /** Starts the server. While `areas` is empty, everything except /livez responds with 503. */
 export async function listen(areas: readonly Area[], host: string, port: number): Promise<Server> {
@@ -49,6 +53,17 @@ export async function listen(areas: readonly Area[], host: string, port: number)
   server.listen(port, host);
   await once(server, "listening");
   return server;
+}
+
+/** Stops listening, and resolves once all connections have ended. */
+export async function drain(server: Server): Promise<void> {
+  // PM2 stops a process whose keep-alive connections are still in use. `server.close()` would cut
+  // them between two requests, so let each end with its next response or its keep-alive timeout.
+  if (cluster.isWorker) NetServer.prototype.close.call(server);
+  else server.close();
+  const waitMs = CLIENTS_WAIT_MS + (cluster.isWorker ? server.keepAliveTimeout : 0);
+  setTimeout(() => server.closeAllConnections(), waitMs).unref();
+  await once(server, "close");
 }
 
 async function handle(

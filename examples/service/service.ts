@@ -1,12 +1,10 @@
 /** The service's entry point. All processes are identical, and each can handle any request. */
 import cluster from "node:cluster";
 import * as areas from "./areas.ts";
-import { type Area, listen } from "./http.ts";
+import { type Area, drain, listen } from "./http.ts";
 import { fleet, isClient, kv } from "./raft.ts";
 
 const { HOST = "127.0.0.1", PORT = "3000", ZONE } = process.env;
-/** How long shutdown waits for open client connections. */
-const CLIENTS_WAIT_MS = 5_000;
 
 const opened: Area[] = [];
 // Listen early to answer health checks, except under PM2, which would send requests at once.
@@ -33,8 +31,7 @@ try {
 async function shutDown(signal: string): Promise<void> {
   if (isShuttingDown) return;
   isShuttingDown = true;
-  setTimeout(() => server?.closeAllConnections(), CLIENTS_WAIT_MS).unref();
-  if (server) await new Promise((resolve) => server?.close(resolve));
+  if (server) await drain(server);
   await Promise.all(opened.map((area) => area.close?.()));
   if (signal === "SIGUSR2") await fleet.deactivate();
   await fleet.close();
