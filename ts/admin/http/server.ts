@@ -1,12 +1,6 @@
 /** The admin HTTP server. */
-import {
-  createServer,
-  type IncomingMessage,
-  maxHeaderSize,
-  type Server,
-  type ServerResponse,
-} from "node:http";
-import { createServer as createTlsServer } from "node:https";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { RaftKVError } from "../../errors.ts";
 import { overloaded } from "../../flow/budget.ts";
@@ -35,7 +29,6 @@ const ADMIN_REQUEST_MS = 60_000;
 const ADMIN_TIMEOUT_CHECK_MS = 500;
 
 const LIMITS = {
-  maxHeaderSize: Math.max(maxHeaderSize, ADMIN_HEADER_BYTES_MAX),
   headersTimeout: ADMIN_IDLE_MS,
   requestTimeout: ADMIN_REQUEST_MS,
   connectionsCheckingInterval: ADMIN_TIMEOUT_CHECK_MS,
@@ -75,10 +68,15 @@ export class AdminServer {
     const { tls } = settings;
     // Read each field: spreading the settings would omit the private key.
     const { ca = "", cert = "", key = "" } = tls ?? {};
+    // Loaded here to save every client, which has no admin server, 0.7 MiB and some milliseconds.
+    const load = createRequire(import.meta.url);
+    const http: typeof import("node:http") = load("node:http");
+    const https: typeof import("node:https") = load("node:https");
+    const maxHeaderSize = Math.max(http.maxHeaderSize, ADMIN_HEADER_BYTES_MAX);
     this.server =
       tls === undefined
-        ? createServer(LIMITS, listener)
-        : createTlsServer({ ...TLS_LIMITS, ca, cert, key }, listener);
+        ? http.createServer({ ...LIMITS, maxHeaderSize }, listener)
+        : https.createServer({ ...TLS_LIMITS, maxHeaderSize, ca, cert, key }, listener);
     this.server.on("connection", (socket) => {
       socket.unref();
       this.connections.add(socket);
