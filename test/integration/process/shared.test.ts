@@ -1,4 +1,5 @@
 /** Real processes that share one data directory. */
+import { chmodSync, statSync } from "node:fs";
 import { expect, test } from "vitest";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { run, scratchDirectory, start } from "./support/programs.ts";
@@ -73,6 +74,16 @@ test("a shared node keeps its place in a cluster through a takeover", async () =
   await Promise.all(others.map(expectExactlyOnce));
   expect(await others[1]?.ask("nodes")).toEqual(nodes);
 });
+
+test.skipIf(process.platform === "win32")(
+  "a shared directory is closed to other users",
+  async () => {
+    const dataDir = scratchDirectory();
+    chmodSync(dataDir, 0o777);
+    await startProcess({ RAFT_KV_DATA_DIR: dataDir }).ask("member");
+    expect(statSync(dataDir).mode & 0o777).toBe(0o700);
+  },
+);
 
 test("node:cluster workers share a store", async () => {
   const output = await run("shared-workers.mjs", [scratchDirectory()]);

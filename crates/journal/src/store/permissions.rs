@@ -13,13 +13,14 @@ use std::path::Path;
 const DATA_ENTRIES: [&str; 4] = ["log", "chunks", "snapshots", "front"];
 
 /// The other entries expected in a dedicated directory or volume.
-const OTHER_ENTRIES: [&str; 8] = [
+const OTHER_ENTRIES: [&str; 9] = [
     "acknowledged",
     "format",
     "format.writing",
     "lock",
     "lost+found",
     "reserve",
+    "shared",
     "superseded",
     "unsynced",
 ];
