@@ -3,13 +3,15 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{FutureExt, future, stream};
 use raft_kv_transport::{
-    CallError, FIRST_CLIENT_NODE, Note, RefusalReason, SnapshotError, TlsOptions, Transport,
-    TransportOptions,
+    CallError, FIRST_CLIENT_NODE, Note, PeerState, RefusalReason, SnapshotError, TlsOptions,
+    Transport, TransportOptions,
 };
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
 use crate::support::{
@@ -192,4 +194,24 @@ async fn a_one_off_call_releases_its_connection() {
     calling.await.unwrap();
     client.peer(&member).connect();
     client.handler.until_up(member.id).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_without_a_hello_do_not_lock_members_out() {
+    const SLOTS: usize = 1024;
+    const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+    let (member, earlier, later) = (start(1), start(2), start(3));
+    call(&earlier, &member).await.unwrap();
+    let opened = Instant::now();
+    let mut silent = Vec::new();
+    for _ in 0..SLOTS {
+        silent.push(TcpStream::connect(member.address()).await.unwrap());
+    }
+    while call(&later, &member).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    // Otherwise the hello timeout has freed the slot.
+    assert!(opened.elapsed() < HELLO_TIMEOUT);
+    call(&earlier, &member).await.unwrap();
+    assert_eq!(earlier.handler.states(member.id), [PeerState::Up]);
 }

@@ -7,9 +7,9 @@ use futures::stream::{BoxStream, Map};
 use tonic::transport::server::TlsConnectInfo;
 use tonic::{Request, Status, Streaming};
 
-use super::connections::Admission;
 use super::handshake::{first, validate_hello};
 use super::receiver;
+use super::slots::Admission;
 use super::snapshot_receiver;
 use crate::connecting::MemberVerifier;
 use crate::error::{Refusal, RefusalReason};

@@ -1,25 +1,26 @@
 //! Inbound TCP connections.
 //!
-//! Their number is bounded. A connection is aborted when the transport closes or when no hello is
-//! accepted in time. Failed TLS handshakes are reported, as are handshakes sent to a node without
-//! TLS.
+//! Their number is bounded. A connection is aborted when the transport closes, when no hello is
+//! accepted in time, or when it loses its slot. Failed TLS handshakes are reported, as are
+//! handshakes sent to a node without TLS.
 
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, stream};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::transport::server::Connected;
 
+use super::slots::{Admission, Slot, Slots};
 use crate::error::Refusal;
 use crate::limits::HELLO_TIMEOUT;
 use crate::nodes::Core;
@@ -41,6 +42,7 @@ const TLS_HANDSHAKE: u8 = 22;
 struct HandshakeObserver {
     core: Arc<Core>,
     from: IpAddr,
+    slot: Arc<Slot>,
     first: Option<u8>,
     answered: bool,
     /// Bytes received after this side's first write.
@@ -87,7 +89,7 @@ impl HandshakeObserver {
 
 impl Drop for HandshakeObserver {
     fn drop(&mut self) {
-        if *self.core.closed.borrow() {
+        if *self.core.closed.borrow() || self.slot.is_displaced() {
             return;
         }
         if let Some(refusal) = self.refusal() {
@@ -96,38 +98,13 @@ impl Drop for HandshakeObserver {
     }
 }
 
-/// Records that a hello was accepted on a connection, which cancels its hello timeout.
-#[derive(Clone, Debug)]
-pub(crate) struct Admission {
-    admitted: Arc<AtomicBool>,
-    /// The connection's slot, until the socket closes.
-    permit: Weak<Mutex<OwnedSemaphorePermit>>,
-}
-
-impl Admission {
-    pub(crate) fn admit(&self) {
-        self.admitted.store(true, Ordering::Relaxed);
-    }
-
-    /// Moves the connection to a client's slot, which frees one for members. Returns false if it
-    /// was admitted before: a slot is good for one stream.
-    pub(crate) fn admit_client(&self, slot: OwnedSemaphorePermit) -> bool {
-        if let Some(permit) = self.permit.upgrade() {
-            *permit.lock() = slot;
-        }
-        !self.admitted.swap(true, Ordering::Relaxed)
-    }
-}
-
 /// An accepted connection.
 pub(crate) struct Socket {
     stream: TcpStream,
-    admission: Admission,
     /// Resolves when the connection must be aborted.
     end: BoxFuture<'static, ()>,
     aborted: bool,
     handshake: HandshakeObserver,
-    _permit: Arc<Mutex<OwnedSemaphorePermit>>,
 }
 
 impl Socket {
@@ -135,32 +112,27 @@ impl Socket {
         stream: TcpStream,
         mut closed: watch::Receiver<bool>,
         handshake: HandshakeObserver,
-        permit: OwnedSemaphorePermit,
     ) -> Self {
-        let permit = Arc::new(Mutex::new(permit));
-        let admitted = Arc::<AtomicBool>::default();
-        let admission = Admission {
-            admitted: admitted.clone(),
-            permit: Arc::downgrade(&permit),
-        };
+        let slot = handshake.slot.clone();
         let end = async move {
-            let closing = async {
-                // An error means that the transport was dropped, which counts as closed.
-                let _ = closed.wait_for(|closed| *closed).await;
+            let rejected = async {
+                let in_time = tokio::time::timeout(HELLO_TIMEOUT, slot.displaced()).await;
+                if in_time.is_err() && slot.is_admitted() {
+                    // It may have been displaced just before its admission.
+                    slot.displaced().await;
+                }
             };
-            tokio::pin!(closing);
-            let in_time = tokio::time::timeout(HELLO_TIMEOUT, &mut closing).await;
-            if in_time.is_err() && admitted.load(Ordering::Relaxed) {
-                closing.await;
+            tokio::select! {
+                // An error means that the transport was dropped, which counts as closed.
+                _ = closed.wait_for(|closed| *closed) => {}
+                () = rejected => {}
             }
         };
         Self {
             stream,
-            admission,
             end: end.boxed(),
             aborted: false,
             handshake,
-            _permit: permit,
         }
     }
 
@@ -224,7 +196,7 @@ impl Connected for Socket {
 
     fn connect_info(&self) -> Admission {
         self.handshake.done.store(true, Ordering::Relaxed);
-        self.admission.clone()
+        Admission::of(&self.handshake.slot)
     }
 }
 
@@ -233,14 +205,16 @@ pub(crate) fn connections(
     listener: TcpListener,
     core: Arc<Core>,
 ) -> impl Stream<Item = io::Result<Socket>> + Send {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Slots::new(CONNECTIONS_MAX);
     stream::unfold(
-        (listener, core, permits),
-        move |(listener, core, permits)| async move {
-            let permit = permits.clone().acquire_owned().await.ok()?;
-            let (stream, from) = loop {
+        (listener, core, slots),
+        move |(listener, core, mut slots)| async move {
+            let (stream, from, slot) = loop {
                 match listener.accept().await {
-                    Ok(accepted) => break accepted,
+                    Ok((stream, from)) => match slots.claim(from.ip(), Instant::now()) {
+                        Some(slot) => break (stream, from, slot),
+                        None => tracing::debug!(%from, "no slot is free for a connection"),
+                    },
                     Err(error) => {
                         tracing::debug!(%error, "a connection could not be accepted");
                         tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
@@ -250,6 +224,7 @@ pub(crate) fn connections(
             let handshake = HandshakeObserver {
                 core: core.clone(),
                 from: from.ip(),
+                slot,
                 first: None,
                 answered: false,
                 bytes_after_reply: 0,
@@ -257,8 +232,8 @@ pub(crate) fn connections(
             };
             let socket = stream
                 .set_nodelay(true)
-                .map(|()| Socket::new(stream, core.closed.subscribe(), handshake, permit));
-            Some((socket, (listener, core, permits)))
+                .map(|()| Socket::new(stream, core.closed.subscribe(), handshake));
+            Some((socket, (listener, core, slots)))
         },
     )
     .filter(|socket| std::future::ready(socket.is_ok()))

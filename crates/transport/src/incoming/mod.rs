@@ -5,6 +5,7 @@ mod concurrency;
 mod connections;
 mod handshake;
 mod receiver;
+mod slots;
 mod snapshot_receiver;
 
 pub(crate) use acceptor::Acceptor;

@@ -8,8 +8,8 @@ use futures::{StreamExt, TryFutureExt};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
-use super::connections::Admission;
 use super::handshake::{first, validate_hello};
+use super::slots::Admission;
 use crate::error::{Refusal, RefusalReason};
 use crate::limits::SNAPSHOT_HEADER_BYTES_MAX;
 use crate::messages::convert::snapshot_fault;
