@@ -420,9 +420,12 @@ export class Leadership {
   }
 
   private dispatchForwarded(call: Call, isForHost: boolean): void {
-    const obstacle = isClientNode(call.sender.node) ? this.context.whyUnfenced() : null;
+    const isClient = isClientNode(call.sender.node);
+    const obstacle = isClient ? this.context.whyUnfenced() : null;
+    // A shard with an implicit key is an application's consensus group.
+    const isForMembers = isForHost || this.context.onlyKey !== null;
     if (obstacle !== null) this.settled(call, new Refusal("REJECTED", obstacle));
-    else if (isForHost && isClientNode(call.sender.node)) this.settled(call, membersOnly());
+    else if (isClient && isForMembers) this.settled(call, membersOnly());
     else if (isForHost) this.sendCheck(call);
     else if (call.keyEnd === call.keyStart) this.dispatchKeyless(call);
     else if (this.isBlocking) this.onceFree(() => this.dispatchInBurst(call));

@@ -16,6 +16,7 @@ import {
 } from "../../limits.ts";
 import { estimateResultBytes, type Fetched, Refusal, type Result } from "../../machine/machine.ts";
 import { packAnswer } from "../../machine/result.ts";
+import { isShard } from "../../shard/hosted-shard.ts";
 import { overloadError } from "../call.ts";
 import { READ_KIND, type WireAnswer, type WireRead } from "./read-rpc.ts";
 
@@ -81,12 +82,12 @@ function isRead(read: unknown): read is WireRead {
   return Array.isArray(read) && Number.isInteger(read[0]) && read[2] instanceof Uint8Array;
 }
 
-/** Excludes the fleet and the directory, and subscriptions on behalf of another node. */
+/** Excludes groups other than native shards, and subscriptions on behalf of another node. */
 function isOpenToClient(host: Host, [group, kind, request]: WireRead, client: number): boolean {
   const replica = host.replica(group);
   // These are answered with a leader hint only.
   if (replica === undefined || kind === READ_KIND.leader) return true;
-  if (replica.native === null) return false;
+  if (replica.native === null || !isShard(replica.machine)) return false;
   const { type, waiting = client } = Object(decodeValue(request)) as Record<string, unknown>;
   return CLIENT_READS.has(type) && waiting === client;
 }

@@ -3,6 +3,8 @@
 //!
 //! Integers are little-endian. Records and events are 4-byte aligned.
 
+use raft_kv_routing::KeyHash;
+
 use crate::limits::NUMBER_END;
 
 /// Longest command record, header and padding included.
@@ -72,6 +74,16 @@ pub(crate) struct Record<'a> {
     pub(crate) route: Route,
     pub(crate) request: u64,
     pub(crate) key: &'a [u8],
+}
+
+impl Record<'_> {
+    /// The hash that the record's sender has computed.
+    pub(crate) fn claimed_hash(&self) -> KeyHash {
+        KeyHash {
+            hash: word(self.bytes, RECORD_HASH_OFFSET),
+            fingerprint: word(self.bytes, RECORD_HASH_OFFSET + 4),
+        }
+    }
 }
 
 /// Describes a malformed frame.

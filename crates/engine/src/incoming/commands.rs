@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use openraft::errors::ClientWriteError;
+use raft_kv_routing::{HASH_SPACE, KeyspaceHasher};
 use raft_kv_transport::is_client;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::commands::{ADDRESS_BYTES, Outcome, unless_replaced};
-use crate::entries::{STORED_HEADER_BYTES, Stamper, batches, is_valid_entry, word};
+use crate::entries::{Records, STORED_HEADER_BYTES, Stamper, batches, is_valid_entry, word};
 use crate::error::EngineError;
 use crate::groups::{Group, wake_group};
 use crate::host::Event;
@@ -65,11 +66,28 @@ fn authorize_client(
     let is_own = results
         && batches(entry).next().is_some()
         && batches(entry).all(|it| it.origin.node == client && it.origin.incarnation == 1);
-    if is_own && group.is_none_or(|group| group.replica.shard.is_some()) {
-        return Ok(());
-    }
-    let what = "a client may only send its own commands, to native shards";
-    Err(EngineError::InvalidArgument(what.into()))
+    let refusal = match group.map(|group| &group.replica.shard) {
+        _ if !is_own => "a client may only send its own commands",
+        Some(None) => "a client may only send commands to native shards",
+        Some(Some(shard)) if !has_valid_hashes(shard.keyspace(), entry) => {
+            "the hash of a client's command does not match its key"
+        }
+        _ => return Ok(()),
+    };
+    Err(EngineError::InvalidArgument(refusal.into()))
+}
+
+/// The leader's host decides from a record's hash whether its shard owns the key, and caches the key
+/// under it. A record without a key names the start of a range.
+fn has_valid_hashes(keyspace: &str, entry: &[u8]) -> bool {
+    let hasher = KeyspaceHasher::new(keyspace);
+    batches(entry)
+        .flat_map(|batch| Records::new(batch.records, batch.acknowledged))
+        .all(|record| match record {
+            Ok(record) if record.key.is_empty() => record.claimed_hash().hash < HASH_SPACE,
+            Ok(record) => record.claimed_hash() == hasher.hash(record.key),
+            Err(_) => false,
+        })
 }
 
 async fn propose(

@@ -138,6 +138,10 @@ impl NativeShard {
         })
     }
 
+    pub(crate) fn keyspace(&self) -> &str {
+        &self.keyspace
+    }
+
     /// Applies the next entry. On error, the state is unchanged and the replica cannot continue.
     pub(crate) fn apply(&self, index: u64, entry: &[u8]) -> Result<EntryResult, EntryError> {
         self.apply_to(self.state.lock(), index, entry)

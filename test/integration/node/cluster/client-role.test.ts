@@ -1,10 +1,11 @@
 /** What members allow a client to do, checked below `connect()`, which attempts nothing else. */
 import { inspect } from "node:util";
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { OWN_CALL } from "../../../../ts/client/call.ts";
 import { READ_CALL, READ_KIND } from "../../../../ts/client/read/read-rpc.ts";
-import { FOR_HOSTS, groupRoute } from "../../../../ts/client/write/requests.ts";
+import { FOR_HOSTS, groupRoute, setRecordHash } from "../../../../ts/client/write/requests.ts";
 import { peerTlsConfig } from "../../../../ts/cluster/membership/peer-security.ts";
+import { Writer, writeKey } from "../../../../ts/codec/index.ts";
 import { encodeValue } from "../../../../ts/codec/value.ts";
 import { FLEET_GROUP } from "../../../../ts/fleet/state.ts";
 import { openEngine } from "../../../../ts/native/engine.ts";
@@ -30,6 +31,12 @@ async function openClient({ events }: Core, secret: string | undefined): Promise
   return client;
 }
 
+function placeOf({ engine }: Core, key: string) {
+  const writer = new Writer();
+  writeKey(writer, key);
+  return engine.hashKey(1, writer.copy())!;
+}
+
 async function start() {
   const { nodes, addresses } = await startCluster(1, {
     secret: SECRET,
@@ -48,7 +55,7 @@ async function start() {
   const call = (type: string, fields = {}) =>
     client.calls.call(member.nodeId, { type, ...fields }, TIMEOUT_MS);
   await expect.poll(() => call(READ_CALL, { reads: [] }), { timeout: TIMEOUT_MS }).toEqual([]);
-  return { member, client, shard, call };
+  return { node, address, member, client, shard, call };
 }
 
 it("a member calls a client on its connection, and learns of its departure", async () => {
@@ -108,6 +115,42 @@ it("a client may not send transfer steps, restores, replica checks or fleet comm
   await expect(
     client.command(FLEET_GROUP, command, { ...OWN_CALL, timeout: 1_000, retry: 0 }),
   ).rejects.toThrow();
+});
+
+it("a client may neither command nor query an application's consensus group", async () => {
+  const { node, address, member, client, call } = await start();
+  const module = {
+    init: () => 0,
+    command: (count: number): [number, number] => [count + 1, count + 1],
+    query: (count: number) => count,
+  };
+  await node.fleet.addConsensusGroup("settings", 1, { module });
+  expect(await node.fleet.command("settings", null)).toBe(1);
+  const { id } = member.group("settings")!;
+  await client.engine.setRemoteMembers(id, [{ node: member.nodeId, address }]);
+  await expect(client.command(id, null)).rejects.toThrow("only members");
+  // A group passes the whole request to its query function, whatever its shape.
+  const reads = [[id, READ_KIND.stale, encodeValue(shardRead.status())]];
+  await expect(call(READ_CALL, { reads })).rejects.toThrow("a client may only read");
+  expect(await node.fleet.query("settings", null)).toBe(1);
+});
+
+it("a client's command is refused unless it carries the hash of its key", async () => {
+  const { node, member, client, shard } = await start();
+  const { hash, fingerprint } = placeOf(member, "key");
+  const submit = client.engine.submit.bind(client.engine);
+  const sendWith = (sentHash: number, sentFingerprint: number, timeout: number) => {
+    vi.spyOn(client.engine, "submit").mockImplementation((frame, length, base) => {
+      setRecordHash(frame, sentHash, sentFingerprint);
+      return submit(frame, length, base);
+    });
+    const call = { ...OWN_CALL, timeout, retry: 0 };
+    return client.client.command(groupRoute(shard), "key", "add", call);
+  };
+  await expect(sendWith(hash ^ 1, fingerprint, 1_000)).rejects.toThrow();
+  await expect(sendWith(hash, (fingerprint ^ 1) >>> 0, 1_000)).rejects.toThrow();
+  expect(await sendWith(hash, fingerprint, TIMEOUT_MS)).toBe(1);
+  expect(await node.kv.command("counts", "key", "add")).toBe(2);
 });
 
 it.each([
