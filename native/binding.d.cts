@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (6bc1c720adccdc16) by `npm run build`. Private.
+// Generated from crates/addon/src (fa85508844149e83) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -532,6 +532,8 @@ export interface NativeShardStatus {
   keys: number
   /** The total size of those keys, in the application's unit. */
   size: number
+  /** Whether releases without the eviction fence cannot read the state. */
+  isExtended: boolean
 }
 
 /** Counters since the engine was opened, and current gauges. */

@@ -92,11 +92,16 @@ function joinsOnProbation(state: FleetState, { id, probationPeriod }: JoiningNod
   return state.nodes.has(id) ? isOnProbation(state, id) : !isBeingFounded(state);
 }
 
-function refuseOldRelease(state: FleetState, { name, version }: JoiningNode): Outcome {
-  const message =
+function refuseOldRelease(state: FleetState, joining: JoiningNode): Outcome {
+  return [{ ok: false, code: "CLUSTER_MISMATCH", message: olderReleaseMessage(joining) }, state];
+}
+
+/** Explains why a node of an older release cannot join. */
+export function olderReleaseMessage({ name, version }: JoiningNode): string {
+  return (
     `${name} has an older raft-kv (${version}), which cannot read what this cluster stores by now: ` +
-    "give it the version that the other nodes have";
-  return [{ ok: false, code: "CLUSTER_MISMATCH", message }, state];
+    "give it the version that the other nodes have"
+  );
 }
 
 function joinNode(state: FleetState, joining: JoiningNode, now: number): FleetState {

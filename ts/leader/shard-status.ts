@@ -18,6 +18,7 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   changes: 0,
   applied: 0,
   time: 0,
+  isExtended: false,
 };
 
 /** The status name that applications see. */

@@ -42,6 +42,8 @@ export interface NativeShardInfo {
   readonly applied: number;
   /** The latest entry timestamp, in Unix ms. */
   readonly time: number;
+  /** Whether releases without the eviction fence cannot read the state. */
+  readonly isExtended: boolean;
 }
 
 /** The frequently used fields of a shard's status. */

@@ -277,6 +277,8 @@ pub struct NativeShardStatus {
     pub keys: f64,
     /// The total size of those keys, in the application's unit.
     pub size: f64,
+    /// Whether releases without the eviction fence cannot read the state.
+    pub is_extended: bool,
 }
 
 impl From<NativeShardInfo> for NativeShardStatus {
@@ -296,6 +298,7 @@ impl From<NativeShardInfo> for NativeShardStatus {
             time: info.now_ms as f64,
             keys: info.keys as f64,
             size: info.size,
+            is_extended: info.is_extended,
         }
     }
 }

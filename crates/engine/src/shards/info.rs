@@ -27,6 +27,8 @@ pub struct NativeShardInfo {
     pub keys: u64,
     /// The sum of their sizes, in the user's unit.
     pub size: f64,
+    /// See [`Shard::is_extended`].
+    pub is_extended: bool,
 }
 
 impl NativeShardInfo {
@@ -46,6 +48,7 @@ impl NativeShardInfo {
             now_ms: shard.now_ms(),
             keys: tally.keys,
             size: tally.size().get(),
+            is_extended: shard.is_extended(),
         }
     }
 }

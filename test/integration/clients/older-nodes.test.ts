@@ -1,0 +1,48 @@
+/** Admission of a node whose release has no eviction fence. */
+import { expect, it, onTestFinished, vi } from "vitest";
+import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
+import type { JoiningNode } from "../../../ts/fleet/commands.ts";
+import { createNode } from "../../../ts/index.ts";
+import { coreOf } from "../node/support/internals.ts";
+import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
+import { newClient, ONE_SHARD, startMembers } from "./members.ts";
+
+/** Starts a node that describes itself without the fence capability. */
+function joinAsOlder(seed: string): Promise<unknown> {
+  const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
+  const { description } = members;
+  const spy = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
+    const { fencesSessions: _, ...older } = description.call(this);
+    return older;
+  });
+  const network = { listen: "127.0.0.1:0", seeds: [seed] };
+  const node = createNode({ ...QUICK, ...network, dataDir: scratchDirectory(), logger: null });
+  onTestFinished(() => node.close());
+  return node.fleet.activate("zone").finally(() => spy.mockRestore());
+}
+
+it("an older node can join until a client has written", async () => {
+  const { member, seeds } = await startMembers(1);
+  await member.kv.command("counts", "key", "add");
+  await joinAsOlder(seeds[0]!);
+  expect(coreOf(member).fleet.nodes.size).toBe(2);
+});
+
+it("every member refuses an older node once one shard is fenced", async () => {
+  const { nodes, member, seeds } = await startMembers(2);
+  const module = {
+    command: () => [1, 1, 1, 1] as [number, number, number, number],
+    query: () => [1, 1] as [number, number],
+  };
+  await member.kv.openKeyspace("single", module, null, ONE_SHARD, { replicas: 1 });
+  const { kv } = await newClient(seeds);
+  await kv.command("single", "key", null);
+  for (const seed of seeds) {
+    await expect(joinAsOlder(seed)).rejects.toMatchObject({
+      code: "CLUSTER_MISMATCH",
+      message: expect.stringContaining("give it the version that the other nodes have"),
+    });
+  }
+  for (const node of nodes) expect(coreOf(node).fleet.nodes.size).toBe(2);
+  expect(await kv.command("single", "key", null)).toBe(1);
+});
