@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (fa85508844149e83) by `npm run build`. Private.
+// Generated from crates/addon/src (0c0a05fe37be5c6d) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -61,11 +61,6 @@ export declare class NativeEngine {
   failSnapshot(group: number, number: number, reason: string): void
   /** Counters since the engine was opened. */
   statistics(): NativeStatistics
-  /**
-   * Returns the Int32 lease slots of all engines in the process. The memory is shared with Rust:
-   * read it with `Atomics.load`, and never write or transfer it.
-   */
-  leases(): ArrayBuffer
   /**
    * Reads about `maxBytes` of the change feed, or returns null if the group is not on this node.
    * - `after`: the entry index to start after. If negative, only the feed position is returned.
@@ -165,6 +160,20 @@ export declare class NativeEngine {
    * unknown shard.
    */
   summaryFinder(): (group: number, bytes: Uint8Array, keyLength: number) => boolean
+  /**
+   * Returns the Int32 lease slots of all engines in the process. The memory is shared with Rust:
+   * read it with `Atomics.load`, and never write or transfer it.
+   */
+  leases(): ArrayBuffer
+  /**
+   * Returns the memory in which an open native shard publishes its read lease. It is shared with
+   * Rust: never write or transfer it.
+   */
+  readLease(group: number): ArrayBuffer | null
+  /** Sets the module version for which a shard grants and requests read leases; null for none. */
+  allowReadLeases(group: number, version?: string | undefined | null): void
+  /** Requests and renews a shard's read lease for the next two seconds. A rate of 0 releases it. */
+  requestReadLease(group: number, readsPerSecond: number): void
   /**
    * Starts listening for peers and resolves to the advertised address. Call it only once. Fails
    * with `ADDRESS_IN_USE` or `INVALID_OPTION`.
@@ -584,6 +593,16 @@ export interface NativeStatistics {
   journalCachedBytes: number
   /** Approximate memory used by native shards, in bytes. */
   shardBytes: number
+  /** Shards for which this node holds a read lease. */
+  readLeasesHeld: number
+  /** Running read leases on the shards that this node leads. */
+  readLeasesGranted: number
+  /** Acknowledgements that waited for a lease holder. */
+  readLeaseWaits: number
+  /** The total time that they waited. */
+  readLeaseWaitSeconds: number
+  /** Times that a holder was excluded for delaying writes. */
+  readLeaseBackoffs: number
 }
 
 /** A group stored in the journal. */

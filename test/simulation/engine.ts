@@ -387,7 +387,18 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
       ...{ pendingCommands: 0, pendingBytes: 0, eventBytes: 0, shardBytes: 0 },
       ...{ journalRounds: 0, journalFlushes: 0, journalDiskBytes: 0, journalCachedBytes: 0 },
       journalLastFlushNanoseconds: 0,
+      ...{ readLeasesHeld: 0, readLeasesGranted: 0, readLeaseBackoffs: 0 },
+      ...{ readLeaseWaits: 0, readLeaseWaitSeconds: 0 },
     };
+  }
+
+  /** This engine grants no read leases. `crates/simulation` covers them. */
+  allowReadLeases(): void {}
+
+  requestReadLease(): void {}
+
+  readLease(): null {
+    return null;
   }
 
   timeOfDay(): number {

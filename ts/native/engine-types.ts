@@ -2,7 +2,9 @@
  * The native engine's interface and data types. docs/internals/boundary.md specifies the byte
  * layouts of commands, events and shard buffers.
  */
+
 import type { Page } from "./pages.ts";
+import type { ReadLease } from "./read-lease.ts";
 import type {
   ExpiryLimits,
   HandoffSize,
@@ -483,6 +485,21 @@ export interface NativeEngine extends NativeGroups, NativeNetwork, NativeShards 
    * `performance.now()` on Linux, this clock advances while the machine is suspended.
    */
   readonly leaseClock: () => number;
+  /**
+   * Sets the module version of an open native shard. A leader grants read leases only to followers
+   * with its own version. `null`, the value after each open, turns them off on this replica.
+   */
+  allowReadLeases(group: number, version: string | null): void;
+  /**
+   * Requests and renews a shard's read lease for the next two seconds. The leader refuses if the
+   * shard has too many writes for this read rate. A rate of 0 releases the lease.
+   */
+  requestReadLease(group: number, readsPerSecond: number): void;
+  /**
+   * Returns the read lease of an open native shard, or null. The first call allocates 16 KiB. The
+   * result is valid until the replica closes, and its stamps mean nothing to a later one.
+   */
+  readLease(group: number): ReadLease | null;
 
   /** Keeps the process alive while the engine is open. This is the default. */
   ref(): void;
@@ -555,4 +572,14 @@ export interface EngineStatistics {
   readonly journalCachedBytes: number;
   /** Approximate memory used by native shards, in bytes. */
   readonly shardBytes: number;
+  /** Shards for which this node holds a read lease. */
+  readonly readLeasesHeld: number;
+  /** Running read leases on the shards that this node leads. */
+  readonly readLeasesGranted: number;
+  /** Acknowledgements that waited for a lease holder. */
+  readonly readLeaseWaits: number;
+  /** The total time that they waited. */
+  readonly readLeaseWaitSeconds: number;
+  /** Times that a holder was excluded for delaying writes. */
+  readonly readLeaseBackoffs: number;
 }

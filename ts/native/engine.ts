@@ -32,6 +32,7 @@ import type {
 import { callNative, callNativeAsync, fromNativeError } from "./errors.ts";
 import { KeyCalls } from "./key-calls.ts";
 import { type Page, readNativePage } from "./pages.ts";
+import { ReadLease } from "./read-lease.ts";
 
 /** Bytes of events queued for the JS runtime before the engine applies backpressure. */
 const EVENT_QUEUE_BYTES_MAX = 32 * 1024 * 1024;
@@ -475,6 +476,19 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     if (isClientNode(this.identity().node)) return new ArrayBuffer(0);
     leaseSlots ??= callNative(() => this.#native.leases());
     return leaseSlots;
+  }
+
+  allowReadLeases(group: number, version: string | null): void {
+    callNative(() => this.#native.allowReadLeases(group, version));
+  }
+
+  requestReadLease(group: number, readsPerSecond: number): void {
+    callNative(() => this.#native.requestReadLease(group, readsPerSecond));
+  }
+
+  readLease(group: number): ReadLease | null {
+    const memory = callNative(() => this.#native.readLease(group));
+    return memory === null ? null : new ReadLease(memory, this.leaseClock);
   }
 
   ref(): void {

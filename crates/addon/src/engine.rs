@@ -11,18 +11,14 @@ use std::{
     thread,
 };
 
-use napi::{
-    Env,
-    bindgen_prelude::{ArrayBuffer, Object},
-    noop_finalize,
-};
+use napi::{Env, bindgen_prelude::Object};
 use napi_derive::napi;
 use raft_kv_engine::{Engine, EngineError, EngineOptions};
 
 use crate::{
     arguments::{id, integer, integer_between, number},
     delivery::{Delivery, EventBytes, OnEvents},
-    errors::{Failure, Result, from_engine, from_napi, from_panic, invalid},
+    errors::{Failure, Result, from_engine, from_panic},
     limits::{EVENTS_BYTES_MAX, HASH_MAX},
     options::{NativeIdentity, NativeOptions, NativeStatistics},
     promise::{Pending, promise},
@@ -285,34 +281,6 @@ impl NativeEngine {
     pub fn statistics(&self) -> Result<NativeStatistics> {
         self.delivery
             .with_engine(|engine| Ok(engine.statistics().into()))
-    }
-
-    /// Returns the Int32 lease slots of all engines in the process. The memory is shared with Rust:
-    /// read it with `Atomics.load`, and never write or transfer it.
-    #[napi(catch_unwind)]
-    #[allow(
-        unsafe_code,
-        reason = "the one place where JavaScript reads Rust's memory"
-    )]
-    pub fn leases<'env>(&self, env: &'env Env) -> Result<ArrayBuffer<'env>> {
-        let slots = self
-            .delivery
-            .with_engine(|engine| Ok(engine.lease_slots()))?;
-        let memory = slots.as_ptr().cast_mut().cast::<u8>();
-        // SAFETY: the slots live as long as the process and are never moved, so there is nothing to
-        // finalize; both sides touch them by atomic operations only, and JavaScript only reads.
-        let buffer = unsafe {
-            ArrayBuffer::from_external(env, memory, size_of_val(slots), (), noop_finalize)
-        }
-        .map_err(from_napi)?;
-        // Runtimes that forbid external buffers return a copy, which would never see a lease being
-        // revoked.
-        if buffer.as_ptr() != memory {
-            return Err(invalid(
-                "this JavaScript runtime does not allow memory shared with addons",
-            ));
-        }
-        Ok(buffer)
     }
 }
 

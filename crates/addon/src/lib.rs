@@ -16,6 +16,7 @@ mod feeds;
 mod groups;
 mod handoff;
 mod key_calls;
+mod leases;
 mod limits;
 mod members;
 mod network;

@@ -161,6 +161,16 @@ pub struct NativeStatistics {
     pub journal_cached_bytes: f64,
     /// Approximate memory used by native shards, in bytes.
     pub shard_bytes: f64,
+    /// Shards for which this node holds a read lease.
+    pub read_leases_held: f64,
+    /// Running read leases on the shards that this node leads.
+    pub read_leases_granted: f64,
+    /// Acknowledgements that waited for a lease holder.
+    pub read_lease_waits: f64,
+    /// The total time that they waited.
+    pub read_lease_wait_seconds: f64,
+    /// Times that a holder was excluded for delaying writes.
+    pub read_lease_backoffs: f64,
 }
 
 impl From<EngineStatistics> for NativeStatistics {
@@ -190,6 +200,11 @@ impl From<EngineStatistics> for NativeStatistics {
             journal_last_flush_nanoseconds: journal.last_flush_nanoseconds as f64,
             journal_cached_bytes: journal.cached_bytes as f64,
             shard_bytes: statistics.shard_bytes as f64,
+            read_leases_held: statistics.read_leases_held as f64,
+            read_leases_granted: statistics.read_leases_granted as f64,
+            read_lease_waits: statistics.read_lease_waits as f64,
+            read_lease_wait_seconds: statistics.read_lease_wait.as_secs_f64(),
+            read_lease_backoffs: statistics.read_lease_backoffs as f64,
         }
     }
 }

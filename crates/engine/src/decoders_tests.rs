@@ -2,6 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
+use crate::network::lease_messages::{decode_requests, get_reply};
 use crate::network::{Vote as WireVote, get_head};
 use crate::node::{ExistingGroups, NodeIdentity};
 use crate::raft::snapshot::wire::{Header, Outcome, PIECE_HEADER_BYTES, PieceAssembler};
@@ -89,6 +90,9 @@ fn decode_as_everything(bytes: &Bytes) {
     let _ = Outcome::decode(bytes.clone());
     let _ = crate::commands::Outcome::decode(bytes.clone());
     let _ = get_head(&mut bytes.clone());
+    let _ = decode_requests(bytes.clone());
+    let _ = get_reply(&mut bytes.clone());
+    let _ = raft_kv_state::Entry::changed_keys(bytes, drop);
     // Anything that decodes must round-trip.
     if let Ok(entry) = decode_entry(bytes.clone()) {
         let log_id = entry.log_id;

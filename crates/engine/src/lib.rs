@@ -10,6 +10,7 @@
 //! - Entries are delivered in log order, once each time a group is opened, and only after they are
 //!   durable.
 //! - A lease is valid only while this node is the leader and the host has applied earlier terms.
+//! - While a follower's read lease runs, no entry commits before that follower has marked its keys.
 //! - The first storage failure permanently revokes all leases and refuses all commands.
 //!
 //! The engine knows nothing about JavaScript or the meaning of commands.
@@ -60,7 +61,7 @@ pub use raft::Damaged;
 pub use raft_kv_routing::KeyHash;
 pub use raft_kv_state::{Origin, Outcome, OwnedRecords, Record, Snapshot};
 pub use raft_kv_transport::{TlsOptions, is_client};
-pub use shards::{Feed, FeedQuery, NativeShardInfo, feed_page};
+pub use shards::{Feed, FeedQuery, LeaseObstacle, NativeShardInfo, ReadLeaseMemory, feed_page};
 pub use statistics::{EngineStatistics, JournalStatistics};
 #[doc(hidden)]
-pub use world::{InjectedBugs, World};
+pub use world::{InjectedBugs, ReadLeaseGuard, World};

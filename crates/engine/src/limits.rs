@@ -11,6 +11,12 @@ pub const UNAWAITED_WAKE_INTERVAL: Duration = Duration::from_millis(5);
 /// Lease slots of the process: one for each open group of all engines.
 pub const LEASE_SLOTS_MAX: usize = 64 * 1024;
 
+/// A lease is shortened by its length divided by this, to allow for clock drift.
+pub const LEASE_MARGIN_DIVISOR: u32 = 50;
+
+/// Maximum length of a read lease, and so the time for which a dead holder can delay writes.
+pub const READ_LEASE_LENGTH: Duration = Duration::from_millis(250);
+
 /// Maximum concurrent snapshot writes per engine.
 pub const SNAPSHOTS_AT_ONCE_MAX: usize = 8;
 

@@ -44,6 +44,16 @@ pub struct EngineStatistics {
     pub event_bytes: u64,
     /// Approximate memory used by the keys of native shards.
     pub shard_bytes: u64,
+    /// Shards for which this node holds a read lease.
+    pub read_leases_held: u64,
+    /// Running read leases on the shards that this node leads.
+    pub read_leases_granted: u64,
+    /// Acknowledgements that waited for a lease holder.
+    pub read_lease_waits: u64,
+    /// The total time that they waited.
+    pub read_lease_wait: Duration,
+    /// Times that a holder was excluded for delaying writes.
+    pub read_lease_backoffs: u64,
     /// The journal's counters.
     pub journal: JournalStatistics,
 }
@@ -58,6 +68,9 @@ pub(crate) struct Counters {
     pub(crate) snapshots: AtomicU64,
     pub(crate) pending_commands: AtomicU64,
     pub(crate) pending_bytes: AtomicU64,
+    pub(crate) read_lease_waits: AtomicU64,
+    pub(crate) read_lease_wait_micros: AtomicU64,
+    pub(crate) read_lease_backoffs: AtomicU64,
 }
 
 impl Counters {
@@ -72,6 +85,9 @@ impl Counters {
             snapshots: read(&self.snapshots),
             pending_commands: read(&self.pending_commands),
             pending_bytes: read(&self.pending_bytes),
+            read_lease_waits: read(&self.read_lease_waits),
+            read_lease_wait: Duration::from_micros(read(&self.read_lease_wait_micros)),
+            read_lease_backoffs: read(&self.read_lease_backoffs),
             ..EngineStatistics::default()
         }
     }

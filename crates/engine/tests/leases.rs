@@ -1,4 +1,4 @@
-//! At most one node holds a read lease at a time. Each test covers one safeguard.
+//! At most one node holds a leader lease at a time. Each test covers one safeguard.
 
 #![allow(clippy::disallowed_methods, reason = "tests look at the real clock")]
 

@@ -11,6 +11,7 @@ mod membership;
 mod order;
 mod power_loss;
 mod quiescence;
+mod read_leases;
 mod recovery;
 mod removal;
 mod replication;

@@ -34,6 +34,7 @@ const METHODS = [
     "hostReady",
   ],
   ...["snapshotPiece", "finishSnapshot", "failSnapshot", "resumeTimeFrom", "damaged", "scrub"],
+  ...["allowReadLeases", "requestReadLease", "readLease"],
 ] as const satisfies readonly (keyof NativeEngine)[];
 
 let engine: NativeEngine;

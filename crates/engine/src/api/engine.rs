@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use raft_kv_journal::Journal;
 use raft_kv_routing::KeyHash;
 use tracing::Dispatch;
@@ -236,6 +236,11 @@ impl Engine {
             is_disk_slow: *shared.disk.lock() >= DiskState::Slow,
             is_network_slow: shared.latency.lock().are_most_slow(),
             groups_in_doubt: all.iter().filter(|it| it.is_in_doubt()).count() as u64,
+            read_leases_held: all
+                .iter()
+                .filter(|it| it.replica.holds_read_lease())
+                .count() as u64,
+            read_leases_granted: all.iter().map(|it| it.replica.read_grants.holders()).sum(),
             groups_left_over: shared.journal.vote_only_groups().len() as u64,
             event_bytes: shared.events.bytes() as u64,
             shard_bytes: shared.memory.used(),
@@ -263,7 +268,8 @@ async fn close(shared: Arc<Shared>) -> Result<(), EngineError> {
     let destinations = shared.destinations().into_iter();
     let opening = destinations.filter(|it| !shared.running.lock().contains_key(&it.queue().group));
     opening.for_each(|destination| destination.halt());
-    health::step_down(&shared, &groups, health::StepDownReason::Closing).await;
+    let stepping_down = health::step_down(&shared, &groups, health::StepDownReason::Closing);
+    join(stepping_down, shared.renewer.close()).await;
     join_all(
         groups
             .iter()

@@ -1,14 +1,18 @@
 //! Assigns each entry its timestamp and random seed.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::world::{SteadyClock, World};
+use crate::world::{ReadLeaseGuard, SteadyClock, World};
 
 /// Rate of group time while it is ahead of the leader's clock. An hour of skew is absorbed in ten
 /// hours, with little distortion of durations.
 const SLEW_RATE: f64 = 0.9;
+
+/// Added to a horizon, so that rounding and drift do not make the time wait there.
+const HORIZON_MARGIN: Duration = Duration::from_millis(5);
 
 /// Group time paired with a steady clock reading.
 #[derive(Clone, Copy, Debug)]
@@ -51,6 +55,8 @@ pub(crate) struct Stamper {
     latest: Mutex<Reading>,
     /// Derived from locally applied entries, whichever node proposed them.
     applied: Mutex<Reading>,
+    /// The horizons of the read leases granted here, in ascending order, each with its lease's end.
+    horizons: Mutex<VecDeque<Reading>>,
 }
 
 impl Stamper {
@@ -60,6 +66,7 @@ impl Stamper {
             world,
             latest: Mutex::new(UNKNOWN),
             applied: Mutex::new(UNKNOWN),
+            horizons: Mutex::default(),
         }
     }
 
@@ -90,10 +97,37 @@ impl Stamper {
         entry[16..24].copy_from_slice(&self.world.random().to_le_bytes());
     }
 
-    /// The timestamp (Unix ms) for an entry proposed now.
+    /// The timestamp (Unix ms) for an entry proposed now. If the clock jumps ahead, it waits at the
+    /// lowest horizon until that lease is over.
     pub(crate) fn time_ms(&self) -> f64 {
+        let mut horizons = self.horizons.lock();
+        let time_ms = self.unlimited_ms(&mut horizons);
+        horizons
+            .front()
+            .map_or(time_ms, |it| time_ms.min(it.time_ms))
+    }
+
+    /// Returns a time (Unix ms) that the group will not pass before `until` on the steady clock.
+    pub(crate) fn promise_horizon(&self, until: Duration) -> f64 {
+        let mut horizons = self.horizons.lock();
+        let left = until.saturating_sub(self.steady.now());
+        let time_ms = self.unlimited_ms(&mut horizons) + (left + HORIZON_MARGIN).as_millis() as f64;
+        let time_ms = horizons
+            .back()
+            .map_or(time_ms, |it| time_ms.max(it.time_ms));
+        if self.world.injected_bugs().has(ReadLeaseGuard::Horizon) {
+            horizons.push_back(Reading { time_ms, at: until });
+        }
+        time_ms
+    }
+
+    /// The group time without regard to horizons. Also drops those that have ended.
+    fn unlimited_ms(&self, horizons: &mut VecDeque<Reading>) -> f64 {
         let mut latest = self.latest.lock();
         let at = self.steady.now();
+        while horizons.front().is_some_and(|it| it.at <= at) {
+            horizons.pop_front();
+        }
         let time_ms = self.world.time_of_day_ms();
         let extrapolated = latest.extrapolated(at);
         if time_ms < extrapolated {

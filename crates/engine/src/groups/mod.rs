@@ -3,6 +3,7 @@
 mod destination;
 mod group;
 mod leader_liveness;
+mod lease_renewal;
 mod queue;
 mod quiescence;
 mod remote_group;
@@ -11,6 +12,7 @@ mod timer;
 pub(crate) use destination::Destination;
 pub(crate) use group::{Group, HostEntry};
 pub(crate) use leader_liveness::LivenessTable;
+pub(crate) use lease_renewal::LeaseRenewer;
 pub(crate) use queue::{CommandQueue, Intake};
 pub(crate) use quiescence::{Quiescer, wake_group};
 pub(crate) use remote_group::RemoteGroup;

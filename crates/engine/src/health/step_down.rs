@@ -17,6 +17,7 @@ use crate::health::repair::start_repairs;
 use crate::lifecycle::{Fitness, check_could_lead, voters_by_progress};
 use crate::limits::{HOST_STALL_MAX, LEADER_LAG_MAX, MEMBERSHIP_WAIT, TRANSFEREE_READY_WAIT};
 use crate::node::{DiskState, Shared};
+use crate::world::ReadLeaseGuard;
 
 /// How long a node that steps down waits for its transfers.
 const STEP_DOWN_WAIT: Duration = Duration::from_millis(500);
@@ -206,6 +207,8 @@ async fn step_down_group(
                 "transferring leadership: {}",
                 reason.text()
             );
+            let grants = &group.replica.read_grants;
+            let _revoked = grants.revoke(ReadLeaseGuard::TransferRevocation).await;
             lease.revoke_for_transfer(transferee);
             raft.trigger().transfer_leader(transferee).await.ok()?;
             group.replica.leadership.wait_for_another().await;

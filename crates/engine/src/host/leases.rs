@@ -99,13 +99,18 @@ pub(crate) struct LeaseClock {
 }
 
 impl LeaseClock {
-    /// The expiry tick of a lease that starts at `sent`, or 0 on overflow.
+    /// The expiry tick of a lease that starts at `sent`.
     fn ticks(&self, sent: Duration) -> i32 {
-        i32::try_from(ticks_in(sent + self.length))
-            .ok()
-            .filter(|ticks| *ticks != LEASE_FOREVER)
-            .unwrap_or(0)
+        expiry_tick(sent + self.length)
     }
+}
+
+/// The expiry tick of a lease that ends at `end` on the steady clock, or 0 on overflow.
+pub(crate) fn expiry_tick(end: Duration) -> i32 {
+    i32::try_from(ticks_in(end))
+        .ok()
+        .filter(|ticks| *ticks != LEASE_FOREVER)
+        .unwrap_or(0)
 }
 
 /// A group's leader lease. It is valid only while this node is the leader, the host has applied all
@@ -189,6 +194,14 @@ impl Lease {
         });
         let sent: Option<Vec<Duration>> = sent.collect();
         sent.and_then(|sent| sent.into_iter().min())
+    }
+
+    /// When this term's lease ends, if there is one. A sole voter's has no end and returns `None`.
+    pub(crate) fn end_in(&self, term: u64) -> Option<Duration> {
+        let state = self.state.lock();
+        let is_limited = ![0, LEASE_FOREVER].contains(&self.ticks(&state));
+        let sent = self.quorum_sent(&state)?;
+        (is_limited && state.role == Role::Leading(term)).then(|| sent + self.clock.length)
     }
 
     /// Whether a quorum acknowledged requests sent in `term` at or after `since`.

@@ -14,7 +14,7 @@ pub(crate) use event_queue::EventQueue;
 pub use events::StateMachineHost;
 pub(crate) use events::{Event, FailureKind, PeerChange, Reason, StreamRefusal};
 pub use leases::{LEASE_FOREVER, lease_ticks};
-pub(crate) use leases::{Lease, LeaseClock, lease_slots};
+pub(crate) use leases::{Lease, LeaseClock, expiry_tick, lease_slots};
 pub use log_level::LogLevel;
 pub(crate) use logging::dispatch;
 pub(crate) use replies::PendingReplies;

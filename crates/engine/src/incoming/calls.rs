@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes};
 
 use crate::error::EngineError;
 use crate::incoming::commands::handle_commands;
+use crate::incoming::read_leases::handle_lease_requests;
 use crate::lifecycle::{
     Readiness, create_requested, notify_if_removed, offer_snapshot, read_snapshot_piece, readiness,
     report_log_status,
@@ -85,6 +86,7 @@ pub(crate) async fn handle_call(
             let position = body.try_get_u64_le().map_err(|_| malformed())?;
             read_snapshot_piece(&shared, from, group, number, position).await
         }
+        method::READ_LEASES => handle_lease_requests(&shared, from, body).ok_or_else(malformed),
         _ => Err(malformed()),
     }
 }

@@ -4,6 +4,7 @@ mod calls;
 mod commands;
 mod handler;
 mod host_calls;
+mod read_leases;
 mod requests;
 mod snapshots;
 

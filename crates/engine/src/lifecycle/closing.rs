@@ -94,6 +94,7 @@ pub(crate) async fn close_to_reopen(shared: &Arc<Shared>, id: u32) {
 /// Stops a group and waits for its state machine to be dropped.
 pub(crate) async fn stop(shared: &Arc<Shared>, group: Arc<Group>, ended: oneshot::Receiver<()>) {
     group.replica.halt();
+    shared.renewer.withdraw(group.id);
     if let Some(raft) = group.raft()
         && timeout(STOP_WAIT, raft.shutdown()).await.is_err()
     {

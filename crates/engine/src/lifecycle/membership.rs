@@ -17,6 +17,7 @@ use crate::limits::{MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::Member;
 use crate::node::Shared;
 use crate::raft::{Raft, Replica, TypeConfig};
+use crate::world::ReadLeaseGuard;
 
 /// A node's role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -303,6 +304,9 @@ async fn change(
     change: ChangeMembers<u64, BasicNode>,
 ) -> Result<(), EngineError> {
     wait_for_first_commit(replica, raft).await?;
+    // New voters have promised nothing, and a sole voter commits without acknowledgements.
+    let grants = &replica.read_grants;
+    let _revoked = grants.revoke(ReadLeaseGuard::MembershipRevocation).await;
     let changed = raft.change_membership(change, true).await;
     changed.map_err(|error| write_error(replica, &error))?;
     Ok(())

@@ -13,6 +13,7 @@ use crate::limits::{MEMBERSHIP_WAIT, PROGRESS_INTERVAL, TRANSFEREE_READY_WAIT};
 use crate::network::method;
 use crate::node::{DiskState, Shared};
 use crate::raft::{Raft, Replica};
+use crate::world::ReadLeaseGuard;
 
 /// The first byte of a `COULD_LEAD` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +108,8 @@ pub(crate) async fn transfer_leader(
     if replica.is_bound() && transferee == TransferTarget::Ready {
         wait_until_ready(&shared, replica, to).await?;
     }
+    let grants = &replica.read_grants;
+    let _revoked = grants.revoke(ReadLeaseGuard::TransferRevocation).await;
     tracing::info!(group = id, to, "transferring leadership");
     // Stop serving lease reads first: the transferee may win immediately.
     if !shared.options.world.injected_bugs().keeps_lease_at_transfer {

@@ -46,6 +46,8 @@ pub(crate) mod method {
     pub(crate) const SNAPSHOT_OFFER: u32 = 10;
     /// Reads an offered snapshot. Body: group, snapshot number, position. Response: status, piece.
     pub(crate) const SNAPSHOT_PIECE: u32 = 11;
+    /// Requests and releases read leases; see `lease_messages.rs`. Older releases reject it.
+    pub(crate) const READ_LEASES: u32 = 12;
 }
 
 /// A notice that this node is no longer a member of a group.

@@ -3,6 +3,7 @@
 mod addresses;
 mod host_calls;
 mod latency;
+pub(crate) mod lease_messages;
 mod links;
 pub(crate) mod log_ids;
 mod nodes;

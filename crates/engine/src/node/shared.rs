@@ -21,9 +21,11 @@ use tracing::instrument::WithSubscriber;
 use crate::commands::{Groups, Proposer, Routes, Submission};
 use crate::entries::Session;
 use crate::error::EngineError;
-use crate::groups::{Destination, Group, LivenessTable, Quiescer, RemoteGroup, Timer};
+use crate::groups::{
+    Destination, Group, LeaseRenewer, LivenessTable, Quiescer, RemoteGroup, Timer,
+};
 use crate::host::{EventQueue, LeaseClock, PendingCalls, PendingReplies};
-use crate::limits::HOST_STALL_MAX;
+use crate::limits::{HOST_STALL_MAX, LEASE_MARGIN_DIVISOR};
 use crate::network::{AddressBook, Excluded, Links, Nodes, PeerLatency};
 use crate::node::DiskState;
 use crate::node::group_locks::GroupLocks;
@@ -35,9 +37,6 @@ use crate::node::snapshot_repairs::SnapshotRepairs;
 use crate::raft::{Replica, SnapshotScheduler, durable};
 use crate::shards::Memory;
 use crate::statistics::Counters;
-
-/// A lease is shortened by the election timeout divided by this, to allow for clock drift.
-const LEASE_MARGIN_DIVISOR: u32 = 50;
 
 /// Node-wide cap on request bytes with delayed acknowledgements. Half of a stream's capacity, so
 /// that other requests still pass.
@@ -69,6 +68,7 @@ pub(crate) struct Shared {
     pub(crate) timer: Arc<Timer>,
     pub(crate) quiescer: Arc<Quiescer>,
     pub(crate) liveness: LivenessTable,
+    pub(crate) renewer: Arc<LeaseRenewer>,
     pub(crate) clock: LeaseClock,
     /// For groups closed in this process, the time until which they must withhold votes.
     pub(crate) opened: Mutex<FxHashMap<u32, Instant>>,
@@ -137,6 +137,7 @@ impl Shared {
             lost: LostNodes::new(identity.lost.clone()),
             gone: RemovedGroups::new(identity.existing.clone()),
             submission: submission(&identity, &proposer, &counters, &options),
+            renewer: LeaseRenewer::new(links.clone(), identity.incarnation),
             identity,
             events,
             counters,

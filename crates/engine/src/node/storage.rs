@@ -14,6 +14,7 @@ use crate::node::options::{EngineOptions, Location};
 use crate::node::shared::Shared;
 use crate::node::snapshot_repairs::SnapshotRepairs;
 use crate::raft::election::in_doubt;
+use crate::shards::LeaseObstacle;
 use crate::shards::descriptor::is_ephemeral;
 use crate::world::write_for;
 
@@ -98,6 +99,7 @@ impl Shared {
     fn storage_failed(&self, error: JournalError) {
         for group in self.all() {
             group.replica.lease.end();
+            group.replica.release_read_lease(LeaseObstacle::Closed);
         }
         let kind = FailureKind::of(&error);
         // Emitted first, so that the host knows the cause when it sees the refusals.

@@ -11,8 +11,9 @@ use raft_kv_journal::GroupLog;
 use tokio::time::Instant;
 
 use crate::entries::Stamper;
-use crate::host::{Event, EventQueue, Lease};
+use crate::host::{Event, EventQueue, Lease, expiry_tick};
 use crate::limits::UP_TO_DATE_LAG_MAX;
+use crate::network::lease_messages::{LeaseReply, LeaseRequest, MessageNumber};
 use crate::network::{self, Invitation, Member};
 use crate::raft::election::in_doubt::may_lack;
 use crate::raft::election::leadership::Leadership;
@@ -22,12 +23,13 @@ use crate::raft::ids::log_id_out;
 use crate::raft::listener::ReplicaListener;
 use crate::raft::members::{MemberLog, members_of};
 use crate::raft::replication::apply_lag::{AckThrottle, ApplyLag, Backlog};
+use crate::raft::replication::read_grants::ReadGrants;
 use crate::raft::snapshot::tracker::{SnapshotTracker, stored_meta};
 use crate::raft::storage::member_record::{MemberRecord, is_older};
 use crate::raft::types::{LogId, Membership, StoredMembership};
-use crate::shards::{Memory, NativeShard};
+use crate::shards::{LeaseObstacle, Memory, NativeShard, ReadLease};
 use crate::statistics::Counters;
-use crate::world::World;
+use crate::world::{ReadLeaseGuard, World};
 
 /// Leader silence, beyond the election timeout, after which a replica is stranded. Heartbeats can
 /// be seconds late on a saturated link.
@@ -48,6 +50,8 @@ pub(crate) struct Replica {
     bound: AtomicBool,
     pub(crate) log: GroupLog,
     pub(crate) lease: Lease,
+    /// The read leases that this node has granted as the leader of a native shard.
+    pub(crate) read_grants: ReadGrants,
     pub(crate) stamper: Arc<Stamper>,
     pub(crate) events: Arc<EventQueue>,
     pub(crate) counters: Arc<Counters>,
@@ -110,9 +114,12 @@ impl Replica {
         let is_new = state.snapshot.is_none();
         let trusted = parts.world.injected_bugs().votes_while_in_doubt;
         let promised = record.and_then(|record| record.promised_log_end);
-        let shard = state
+        let mut shard = state
             .descriptor
             .and_then(|descriptor| NativeShard::of(&descriptor, is_new, &parts.memory));
+        if let Some(shard) = &mut shard {
+            shard.read_lease.injected_bugs = parts.world.injected_bugs();
+        }
         let backlog = Backlog::new(parts.log.clone(), parts.snapshot_log_bytes_min);
         Self {
             shard,
@@ -123,6 +130,7 @@ impl Replica {
             backlog,
             log: parts.log,
             lease: parts.lease,
+            read_grants: ReadGrants::new(&parts.world, parts.counters.clone()),
             stamper: Arc::new(Stamper::new(parts.world)),
             events: parts.events,
             counters: parts.counters,
@@ -169,9 +177,56 @@ impl Replica {
         heard.is_some_and(|heard| heard.elapsed() < self.timing.election_timeout)
     }
 
-    /// The latest expiry of any lease that this replica acknowledged, even before a reopen.
+    /// The follower's side of read leases, if the group is a native shard.
+    pub(crate) fn read_lease(&self) -> Option<&ReadLease> {
+        self.shard.as_ref().map(|shard| &shard.read_lease)
+    }
+
+    /// Whether this node's read lease runs.
+    pub(crate) fn holds_read_lease(&self) -> bool {
+        let is_held = |lease: &ReadLease| lease.is_held(expiry_tick(self.lease.now()));
+        self.read_lease().is_some_and(is_held)
+    }
+
+    /// Grants or renews a follower's read lease.
+    pub(crate) fn grant_read_lease(
+        &self,
+        node: u64,
+        number: MessageNumber,
+        request: &LeaseRequest,
+    ) -> LeaseReply {
+        let info = self.shard.as_ref().ok_or(LeaseObstacle::Version)?.info();
+        if !self.other_members().iter().any(|it| it.node == node) {
+            return Err(LeaseObstacle::Pending);
+        }
+        let keeps_up = |matching| {
+            !self.follower(node, |it| it.is_silent) && self.is_caught_up(node, Some(matching))
+        };
+        let (grants, term) = (&self.read_grants, request.term);
+        grants.check_policy(node, request, info.changes, keeps_up)?;
+        grants.grant(
+            (node, number),
+            term,
+            info.applied,
+            &self.lease,
+            &self.stamper,
+        )
+    }
+
+    /// Gives up this node's read lease, if it has one.
+    pub(crate) fn release_read_lease(&self, obstacle: LeaseObstacle) {
+        if let Some(lease) = self.read_lease() {
+            lease.release(obstacle);
+        }
+    }
+
+    /// The latest expiry of any lease that this replica acknowledged or granted, even before a
+    /// reopen.
     pub(crate) fn promised_until(&self) -> Instant {
+        let granted = self.read_grants.remaining(ReadLeaseGuard::ReopenWait);
+        let granted = granted.map(|left| Instant::now() + left);
         let guarded_until = self.timing.guarded_until;
+        let guarded_until = granted.map_or(guarded_until, |until| until.max(guarded_until));
         let heard = self.last_heard();
         let honoured = heard.map(|heard| heard + self.timing.election_timeout);
         honoured.map_or(guarded_until, |until| until.max(guarded_until))
@@ -447,6 +502,7 @@ impl Replica {
         };
         let is_member = |node| all.iter().any(|member| member.node == node);
         self.followers.lock().retain(|node, _| is_member(*node));
+        self.read_grants.retain(is_member);
         let others = all.iter().any(|member| member.node != self.node);
         let votes = sets.iter().any(|voters| voters.contains(&self.node));
         self.votes.store(votes, Ordering::SeqCst);
@@ -465,6 +521,7 @@ impl Replica {
     /// Revokes the lease and interrupts all waiting operations.
     pub(crate) fn halt(&self) {
         self.lease.end();
+        self.release_read_lease(LeaseObstacle::Closed);
         self.quiescence.mark_awake();
         self.stop.store(true, Ordering::SeqCst);
         self.leadership.wake_waiters();

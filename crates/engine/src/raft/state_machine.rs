@@ -117,12 +117,12 @@ impl StateMachine {
             Payload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(log_id), membership);
                 self.replica.members.lock().commit(self.membership.clone());
-                self.skip_entry(log_id.index);
+                self.skip_entry(log_id);
             }
             // A term's first entry. If this node leads that term, all earlier entries are now
             // queued, so the host can confirm that it is ready.
             Payload::Blank => {
-                self.skip_entry(log_id.index);
+                self.skip_entry(log_id);
                 let ours = log_id.leader_id.node_id == self.replica.node;
                 if ours && self.replica.lease.leading_term() == Some(term) {
                     if let Some(shard) = &self.replica.shard {
@@ -136,12 +136,8 @@ impl StateMachine {
             }
         }
         self.applied = Some(log_id);
-        if self.replica.shard.is_none() {
-            self.replica.lease.record_applied(log_id.index);
-        }
-        self.replica
-            .applied_index
-            .store(log_id.index, Ordering::SeqCst);
+        self.replica.lease.record_applied(log_id.index);
+        self.publish_applied(log_id.index);
         if let Some(responder) = responder {
             responder.send(applied);
         }
@@ -266,10 +262,18 @@ impl StateMachine {
         pushed.map_err(|_| io::Error::other("the group is closing"))
     }
 
-    /// Advances the host's applied index past an entry without commands.
-    fn skip_entry(&self, index: u64) {
-        let group = self.replica.id;
-        if self.replica.shard.is_none() {
+    fn publish_applied(&self, index: u64) {
+        self.replica.applied_index.store(index, Ordering::SeqCst);
+        if let Some(lease) = self.replica.read_lease() {
+            lease.applied(index);
+        }
+    }
+
+    /// Advances the host's applied index past an entry without commands. The host of a native shard
+    /// tracks only the entries that it wrote as the leader.
+    fn skip_entry(&self, log_id: LogId) {
+        let (group, index) = (self.replica.id, log_id.index);
+        if self.replica.shard.is_none() || log_id.leader_id.node_id == self.replica.node {
             self.replica
                 .events
                 .push(Event::EntrySkipped { group, index });
@@ -398,7 +402,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         install(&self.replica, meta, snapshot).await?;
         self.applied = meta.last_log_id;
         let given = self.applied.map_or(0, |log_id| log_id.index);
-        self.replica.applied_index.store(given, Ordering::SeqCst);
+        self.publish_applied(given);
         self.membership = meta.last_membership.clone();
         self.replica.install_members(self.membership.clone(), given);
         Ok(())

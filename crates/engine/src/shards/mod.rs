@@ -11,6 +11,7 @@ mod info;
 mod loans;
 mod lookup;
 mod memory;
+mod read_lease;
 mod rebuilding;
 mod shrinking;
 #[cfg(test)]
@@ -37,8 +38,10 @@ use crate::world;
 
 pub use feed::{Feed, FeedQuery, feed_page};
 pub use info::NativeShardInfo;
+pub use read_lease::{LeaseObstacle, ReadLeaseMemory};
 
 pub(crate) use memory::{Memory, Reservation};
+pub(crate) use read_lease::{HeldGrant, LeaderId, LeaseTicket, ReadLease};
 
 /// Approximate fixed memory per group: openraft's tasks and channels, and journal state.
 const GROUP_BYTES: u64 = 100 * 1024;
@@ -56,6 +59,7 @@ pub(crate) struct NativeShard {
     info: Mutex<NativeShardInfo>,
     checksums: Checksums,
     feed: Feed,
+    pub(crate) read_lease: ReadLease,
     pub(crate) memory: Arc<Memory>,
     /// Bytes charged to `memory` for keys.
     bytes: AtomicU64,
@@ -121,6 +125,7 @@ impl NativeShard {
         memory.opened();
         Some(Self {
             feed: Feed::new(state.shard.range()).borrowing(memory.feed_loans.clone()),
+            read_lease: ReadLease::new(keyspace, range, is_new),
             memory: memory.clone(),
             bytes: AtomicU64::new(0),
             overhead: AtomicU64::new(0),
@@ -210,6 +215,7 @@ impl NativeShard {
         self.shrinking.changed(state.shard.weight());
         self.has_evicted_keys
             .store(state.shard.has_evicted_keys(), Ordering::Relaxed);
+        self.read_lease.set_range(state.shard.range());
         *self.info.lock() = state.info();
     }
 
@@ -419,6 +425,7 @@ impl NativeShard {
         self.publish_state(&mut state);
         self.shrinking.restored(state.shard.lower_layer_weight());
         self.is_loaded.store(true, Ordering::Relaxed);
+        self.read_lease.state_replaced(true);
         drop(state);
         drop(former);
     }

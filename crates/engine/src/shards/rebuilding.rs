@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use raft_kv_state::Shard;
 
-use super::{NativeShard, Saved};
+use super::{LeaseObstacle, NativeShard, Saved};
 
 impl NativeShard {
     /// Marks the state as lost, because the snapshot at `index` is corrupt.
@@ -14,6 +14,7 @@ impl NativeShard {
         state.applied = index;
         state.saved = Saved::Nowhere;
         state.logged_since = index;
+        self.read_lease.state_replaced(false);
         self.is_loaded.store(false, Ordering::Relaxed);
     }
 
@@ -23,6 +24,7 @@ impl NativeShard {
         let mut state = self.state.lock();
         state.logged_since = state.applied;
         self.awaits_rebuild.store(true, Ordering::Relaxed);
+        self.read_lease.release(LeaseObstacle::Pending);
         state.applied
     }
 
@@ -53,6 +55,7 @@ impl NativeShard {
         state.saved = Saved::Nowhere;
         self.publish_state(&mut state);
         self.is_loaded.store(true, Ordering::Relaxed);
+        self.read_lease.state_replaced(true);
         self.is_unsaved.store(true, Ordering::Relaxed);
         self.end_rebuild();
         drop(state);

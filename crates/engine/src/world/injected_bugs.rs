@@ -18,4 +18,54 @@ pub struct InjectedBugs {
     pub acknowledges_early: bool,
     /// A replica that lost acknowledged entries votes normally.
     pub votes_while_in_doubt: bool,
+    /// Read leases also go to followers that lag or have delayed writes. This must be safe.
+    pub grants_to_laggards: bool,
+    /// Read leases work without this guard.
+    pub missing_guard: Option<ReadLeaseGuard>,
+}
+
+/// The safety mechanisms of read leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadLeaseGuard {
+    /// An entry commits only once every holder has it.
+    Gate,
+    /// A holder marks an entry's keys before it acknowledges the entry.
+    KeyMarks,
+    /// Entries that can change any key raise the floor.
+    StepFloor,
+    /// Entries that arrived before marking began raise the floor.
+    InitialFloor,
+    /// A grant takes effect only once the holder has the entries that passed the gate before it.
+    Barrier,
+    /// The leader's host learns of a commit index before any holder does.
+    Announcement,
+    /// A holder counts its lease from when it sent the request.
+    CountFromSending,
+    /// A read lease ends no later than the leader's own lease.
+    Nesting,
+    /// A former leader neither votes nor campaigns while its grants run.
+    ElectionWait,
+    /// That also holds after its replica is reopened.
+    ReopenWait,
+    /// Leases are revoked before a leadership transfer.
+    TransferRevocation,
+    /// Leases are revoked before a membership change.
+    MembershipRevocation,
+    /// A release cancels the holder's open requests.
+    Cancellation,
+    /// The leader ignores a release that is older than its last grant.
+    NumberedRelease,
+    /// A holder gives up its lease when it installs a snapshot.
+    SnapshotRelease,
+    /// A holder that delays writes gets no renewal.
+    LateRefusal,
+    /// Shard time does not pass the horizon of a running lease.
+    Horizon,
+}
+
+impl InjectedBugs {
+    /// Whether a guard is in effect.
+    pub(crate) fn has(self, guard: ReadLeaseGuard) -> bool {
+        self.missing_guard != Some(guard)
+    }
 }

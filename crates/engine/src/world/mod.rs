@@ -26,7 +26,7 @@ use tracing::instrument::WithSubscriber;
 use crate::error::EngineError;
 use crate::world::runtime::{is_current, runtime};
 
-pub use injected_bugs::InjectedBugs;
+pub use injected_bugs::{InjectedBugs, ReadLeaseGuard};
 pub(crate) use runtime::{discard, write_for};
 
 struct Simulated {

@@ -95,12 +95,17 @@ impl Cluster {
 
     /// Creates the group on the first of these nodes and binds it on all of them.
     pub async fn create(&self, node_indexes: &[usize]) {
+        self.create_from(Bytes::from_static(b"machine"), node_indexes)
+            .await;
+    }
+
+    /// Like `create`, with this descriptor.
+    pub async fn create_from(&self, descriptor: Bytes, node_indexes: &[usize]) {
         let members = node_indexes
             .iter()
             .map(|node_index| self.member(*node_index))
             .collect();
         let creator = &self.node(node_indexes[0]).engine;
-        let descriptor = Bytes::from_static(b"machine");
         creator
             .create_group_with(GROUP, descriptor, members)
             .await
@@ -143,7 +148,7 @@ impl Cluster {
             .unwrap()
     }
 
-    /// Whether this node currently holds a valid read lease.
+    /// Whether this node currently holds a valid leader lease.
     pub async fn has_lease(&self, node_index: usize) -> bool {
         let node = self.node(node_index);
         lease_is_valid(&node.engine, self.slot(node_index).await)

@@ -344,7 +344,7 @@ fn handle(view: &mut View, event: &[u8]) -> Option<Answer> {
             return None;
         }
         // 22 is "group stopped". A real host would reopen the group.
-        20 | 22 | 27 => return None,
+        20 | 22 | 24 | 27 => return None,
         16 => {
             let end = 16 + word(event, 12) as usize;
             view.results.push(event[16..end].to_vec());

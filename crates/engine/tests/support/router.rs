@@ -33,6 +33,8 @@ struct Faults {
     held: FxHashSet<u64>,
     /// Nodes whose incoming requests are held.
     stalled: FxHashSet<u64>,
+    /// Responses to appends with entries are held.
+    holds_acknowledgements: bool,
 }
 
 type Lane = mpsc::UnboundedSender<(u64, Work)>;
@@ -46,7 +48,10 @@ pub struct Router {
     vote_requests: Mutex<FxHashMap<u64, u64>>,
     pub requests: AtomicU64,
     pub appends: AtomicU64,
+    pub appends_with_entries: AtomicU64,
     pub calls: AtomicU64,
+    /// Calls of this method are refused, as by a release that does not know it.
+    pub unknown_method: AtomicU64,
     pub pieces: AtomicU64,
     /// The number of snapshots sent completely.
     pub snapshots_sent: AtomicU64,
@@ -68,11 +73,14 @@ impl Router {
                 drops_requests: FxHashSet::default(),
                 held: FxHashSet::default(),
                 stalled: FxHashSet::default(),
+                holds_acknowledgements: false,
             }),
             released: Notify::new(),
             vote_requests: Mutex::default(),
             appends: AtomicU64::new(0),
+            appends_with_entries: AtomicU64::new(0),
             calls: AtomicU64::new(0),
+            unknown_method: AtomicU64::new(0),
             requests: AtomicU64::new(0),
             pieces: AtomicU64::new(0),
             snapshots_sent: AtomicU64::new(0),
@@ -116,6 +124,12 @@ impl Router {
             faults.held.remove(&node);
         }
         drop(faults);
+        self.released.notify_waiters();
+    }
+
+    /// Holds or releases the responses to all appends with entries. Heartbeats pass.
+    pub fn hold_acknowledgements(&self, hold: bool) {
+        self.faults.lock().holds_acknowledgements = hold;
         self.released.notify_waiters();
     }
 
@@ -213,12 +227,16 @@ async fn carry(router: Arc<Router>, to: u64, mut taken: mpsc::UnboundedReceiver<
         };
         match work {
             Work::Request(group, request, answer) => {
-                let delivered = held(&router, from, engine.deliver(from, group, request));
+                let has_entries = has_entries(&request);
+                let delivered = engine.deliver(from, group, request);
+                let delivered = held(&router, (from, has_entries), delivered);
                 take(delivered, move |response| {
                     back().then(|| answer.send(response).is_ok());
                 });
             }
             Work::Call(method, body, answer) => {
+                let is_known = router.unknown_method.load(Ordering::SeqCst) != u64::from(method);
+                let method = if is_known { method } else { u32::MAX };
                 let delivered = async move {
                     let answered = engine.handle_call(from, method, body).await;
                     answered.map_err(|error| PeerError::Refused(error.to_string()))
@@ -231,17 +249,23 @@ async fn carry(router: Arc<Router>, to: u64, mut taken: mpsc::UnboundedReceiver<
     }
 }
 
+fn has_entries(request: &Request) -> bool {
+    matches!(request, Request::Append(append) if !append.entries.is_empty())
+}
+
 /// Resolves to the response once it is no longer held.
 fn held<T: Send + 'static>(
     router: &Arc<Router>,
-    from: u64,
+    (from, has_entries): (u64, bool),
     answer: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = T> + Send + 'static {
     let router = router.clone();
     async move {
         let answer = answer.await;
         router
-            .wait_while(|faults| faults.held.contains(&from))
+            .wait_while(|faults| {
+                faults.held.contains(&from) || has_entries && faults.holds_acknowledgements
+            })
             .await;
         answer
     }
@@ -331,6 +355,11 @@ impl Peers for Link {
     fn request(&self, node: &Member, group: u32, request: Request) -> Answer<Response> {
         if matches!(request, Request::Append(_)) {
             self.router.appends.fetch_add(1, Ordering::SeqCst);
+        }
+        if has_entries(&request) {
+            self.router
+                .appends_with_entries
+                .fetch_add(1, Ordering::SeqCst);
         }
         if matches!(request, Request::Vote(_) | Request::PreVote(_)) {
             *self

@@ -196,6 +196,30 @@ impl<'a> Entry<'a> {
         false
     }
 
+    /// Passes each key that an encoded entry may change to `take`. Returns `false` if the entry may
+    /// also change other keys or the owned range, or cannot be read.
+    pub fn changed_keys(bytes: &'a [u8], mut take: impl FnMut(&'a [u8])) -> bool {
+        let Ok((_, mut reader)) = Self::read_header(bytes) else {
+            return false;
+        };
+        while !reader.is_empty() {
+            let (Ok(kind), Ok(content)) = (reader.varint(), reader.bytes()) else {
+                return false;
+            };
+            match kind {
+                mutation::SET | mutation::DELETE | mutation::EXPIRE | mutation::PATCH => {
+                    let Ok(key) = Reader::new(content).bytes() else {
+                        return false;
+                    };
+                    take(key);
+                }
+                mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// Returns the entry without its sections, and a reader positioned at the first section.
     fn read_header(bytes: &'a [u8]) -> Result<(Self, Reader<'a>), EntryError> {
         let (&format, rest) = bytes.split_first().ok_or(Malformed("it is empty"))?;

@@ -10,6 +10,7 @@ use crate::host::Event;
 use crate::network;
 use crate::raft::replica::Replica;
 use crate::raft::types::Vote;
+use crate::shards::LeaseObstacle;
 
 impl Replica {
     /// Called when this node has won an election and its vote is durable.
@@ -30,6 +31,7 @@ impl Replica {
         self.quiescence.forget_watch();
         self.quiescence.mark_awake();
         self.lease.follow();
+        self.release_read_lease(LeaseObstacle::Pending);
         let led = self.leadership.set_leading(false);
         log_following(self, vote, led);
         let leader_id = vote.leader_id();

@@ -4,6 +4,9 @@
 //! lease from the time the request was *sent*. All followers are sent entries eagerly: favouring
 //! one gains 5-30% throughput but exposes callers to its every pause.
 //!
+//! An acknowledgement is withheld from openraft until all holders of read leases have the entry
+//! (`read_grants.rs`). To openraft, that is just a slow network.
+//!
 //! openraft never times out a request and keeps only one heartbeat in flight, so one lost response
 //! could depose the leader. Everything except entry replication therefore times out here.
 
@@ -159,12 +162,10 @@ impl RaftClient {
         let (previous, committed) = (request.prev_log_id, request.leader_commit);
         let last = request.entries.last().map(|entry| entry.log_id);
         let term = request.vote.leader_id().term;
-        // Not needed for native shards, whose results are always reported by the leader's host
-        // first.
-        if let Some(commit) = request
-            .leader_commit
-            .as_ref()
-            .filter(|_| self.replica.shard.is_none())
+        // A native shard's results come from the leader's host, so only read leases can expose an
+        // entry before that host has seen it.
+        if let Some(commit) = committed
+            && (self.replica.shard.is_none() || self.replica.read_grants.exposes(commit.index))
         {
             self.replica.lease.announce_commit(commit.index);
         }
@@ -208,6 +209,14 @@ impl RaftClient {
         if was_silent {
             replica.notify(|listener| listener.member_answers(member));
         }
+        if let (Some(Ok(Some(matching))), Some(_)) = (&appended, &replica.shard) {
+            let grants = &replica.read_grants;
+            grants.acknowledged(context.term, member, matching.index);
+            // openraft takes no match index from a heartbeat.
+            if !self.is_for_heartbeats {
+                grants.pass_gate(context.term, matching.index).await;
+            }
+        }
         appended.ok_or_else(|| {
             let what = io::Error::other("conflict response to an append without a previous entry");
             RPCError::Network(NetworkError::new(&what))
@@ -243,7 +252,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         }
         let client = &*self;
         let (node, mut credit) = (client.member.node, CatchUpCredit::default());
-        let input = piggyback_commits(input, node).then(move |request| {
+        let holds_lease = move || client.replica.read_grants.is_holder(node);
+        let input = piggyback_commits(input, node, holds_lease).then(move |request| {
             let bytes = credit
                 .bytes(&request)
                 .filter(|_| client.replica.shard.is_some());

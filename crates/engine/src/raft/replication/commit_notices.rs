@@ -2,7 +2,7 @@
 //!
 //! openraft sends each commit index immediately, which doubles the messages for sequential
 //! commands. Commit-only requests are therefore delayed briefly, unless callers on that follower
-//! are waiting for the entry.
+//! are waiting for the entry, or it holds a read lease and cannot serve the entry's keys until then.
 
 use std::time::Duration;
 
@@ -19,8 +19,10 @@ const COMMIT_NOTICE_INTERVAL: Duration = Duration::from_millis(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-struct CommitCoalescer<S> {
+struct CommitCoalescer<S, H> {
     requests: Fuse<S>,
+    /// Whether the follower holds a read lease.
+    holds_lease: H,
     /// The follower's node id.
     node: u64,
     /// The last entry that was sent.
@@ -32,12 +34,14 @@ struct CommitCoalescer<S> {
 }
 
 /// Filters the requests to `node`, dropping commit notices that a later request supersedes.
-pub(crate) fn piggyback_commits<S>(requests: S, node: u64) -> impl Stream<Item = Request>
-where
-    S: Stream<Item = Request> + Unpin,
-{
+pub(crate) fn piggyback_commits(
+    requests: impl Stream<Item = Request> + Unpin,
+    node: u64,
+    holds_lease: impl Fn() -> bool,
+) -> impl Stream<Item = Request> {
     let coalescer = CommitCoalescer {
         requests: requests.fuse(),
+        holds_lease,
         node,
         sent: None,
         awaited: None,
@@ -46,7 +50,7 @@ where
     stream::unfold(coalescer, CommitCoalescer::next)
 }
 
-impl<S: Stream<Item = Request> + Unpin> CommitCoalescer<S> {
+impl<S: Stream<Item = Request> + Unpin, H: Fn() -> bool> CommitCoalescer<S, H> {
     async fn next(mut self) -> Option<(Request, Self)> {
         let mut request = self.requests.next().await?;
         while let Some(due) = self.may_wait(&request) {
@@ -67,7 +71,7 @@ impl<S: Stream<Item = Request> + Unpin> CommitCoalescer<S> {
     fn may_wait(&self, request: &Request) -> Option<Instant> {
         let committed = request.leader_commit.as_ref().map(|commit| commit.index);
         let awaited = self.awaited.is_some_and(|index| committed >= Some(index));
-        if awaited || !self.only_commits(request) {
+        if awaited || !self.only_commits(request) || (self.holds_lease)() {
             return None;
         }
         self.notified_at
@@ -147,7 +151,8 @@ mod tests {
     async fn commit_is_piggybacked_unless_the_follower_has_waiting_callers() {
         let (sender, requests) = mpsc::unbounded();
         let send = |request| sender.unbounded_send(request).unwrap();
-        let mut sent = Box::pin(piggyback_commits(requests, THERE));
+        let holds = std::cell::Cell::new(false);
+        let mut sent = Box::pin(piggyback_commits(requests, THERE, || holds.get()));
         let mut next = || sent.next().now_or_never().flatten();
         let said = |request: Option<Request>| {
             request.map(|it| (it.entries.len(), it.leader_commit.unwrap().index))
@@ -171,6 +176,12 @@ mod tests {
         assert_eq!(said(next()), None);
         let alone = timeout(Duration::from_secs(5), sent.next()).await.unwrap();
         assert_eq!(said(alone), Some((0, 4)), "none followed");
+        holds.set(true);
+        send(request(4, vec![entry(5, HERE)], 4));
+        send(request(5, vec![], 5));
+        let mut next = || sent.next().now_or_never().flatten();
+        assert_eq!(said(next()), Some((1, 4)));
+        assert_eq!(said(next()), Some((0, 5)), "it holds a read lease");
         drop(sender);
         assert!(sent.next().await.is_none());
     }

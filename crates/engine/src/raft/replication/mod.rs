@@ -5,3 +5,5 @@ pub(super) mod backpressure;
 pub(super) mod catch_up;
 pub(super) mod client;
 pub(super) mod commit_notices;
+pub(super) mod lease_policy;
+pub(super) mod read_grants;

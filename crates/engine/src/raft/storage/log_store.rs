@@ -19,12 +19,13 @@ use tokio::sync::oneshot;
 use crate::entries::LastEntries;
 use crate::error::io_error;
 use crate::limits::LOG_READ_BYTES_MAX;
+use crate::raft::ids::log_id_out;
 use crate::raft::replica::Replica;
 use crate::raft::storage::codec::{decode_entry, decode_log_id, encode_entry, encode_log_id};
 use crate::raft::storage::entry_stubs::read_stubs;
 use crate::raft::storage::member_record::MemberRecord;
 use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote};
-use crate::world::blocking;
+use crate::world::{ReadLeaseGuard, blocking};
 
 /// Maximum entry bytes per append request.
 const REPLICATION_BYTES_MAX: u64 = 128 * 1024;
@@ -62,6 +63,18 @@ pub(crate) async fn last_log_id(log: &GroupLog) -> io::Result<Option<LogId>> {
         .map_err(io_error)?;
     let last = last.map(decode_entry).transpose()?;
     Ok(last.map(|entry| entry.log_id))
+}
+
+/// Marks the keys of an entry for the read lease.
+fn mark_keys(replica: &Replica, Entry { log_id, payload }: &Entry) {
+    if let Some(lease) = replica.read_lease() {
+        let entry = match payload {
+            Payload::Normal(commands) => Some(commands.entry()),
+            Payload::Membership(_) | Payload::Blank => None,
+        };
+        let id = log_id_out(log_id);
+        lease.appended((id.term, id.node), id.index, entry.as_deref());
+    }
 }
 
 /// Reads a group's log.
@@ -187,6 +200,14 @@ impl LogStore {
             is_extended: false,
         }
     }
+
+    /// Tells the read lease where the log ends after a change other than an append.
+    fn log_replaced(&self, last: Option<LogId>) {
+        if let Some(lease) = self.replica.read_lease() {
+            let last = last.as_ref().map(log_id_out).unwrap_or_default();
+            lease.log_replaced((last.term, last.node), last.index);
+        }
+    }
 }
 
 impl Drop for LogStore {
@@ -200,9 +221,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let last_log_id = last_log_id(&self.log).await?;
+        self.log_replaced(last_log_id);
         Ok(LogState {
             last_purged_log_id: purged(&self.log)?,
-            last_log_id: last_log_id(&self.log).await?,
+            last_log_id,
         })
     }
 
@@ -224,6 +247,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if !leads {
             // Revoke the lease first: this vote may elect another node immediately.
             self.replica.follow(vote);
+            // No vote counts before it is saved, so this delays both voting and campaigning. The
+            // leader's lease counts this node as part of its quorum.
+            let grants = &self.replica.read_grants;
+            grants.wait_until_over(ReadLeaseGuard::ElectionWait).await;
         }
         let record = MemberRecord::new(*vote, self.replica.promised_log_end());
         let saving = durable(|done| self.log.save_vote(record.encode(), done));
@@ -282,6 +309,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (is_extended, mut needs_format) = (self.is_extended, false);
         let entries = entries.map(|mut entry| {
             replica.caught_up_with(&entry.log_id);
+            mark_keys(replica, &entry);
             match &mut entry.payload {
                 // A native shard's commands were ordered before they were executed.
                 Payload::Normal(commands) if replica.shard.is_some() => {
@@ -322,6 +350,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         self.last_entries.forget();
+        self.log_replaced(last_log_id);
         let last_index = last_log_id.map(|log_id| log_id.index);
         self.replica.truncate_members(last_index);
         durable(|done| self.log.truncate_after(last_index, done)).await
@@ -331,6 +360,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if log_id.index + 1 >= self.log.state().next_index {
             // A snapshot replaced the whole log and may reflect different entries.
             self.last_entries.forget();
+        }
+        if log_id.index >= self.log.state().next_index {
+            self.log_replaced(Some(log_id));
         }
         // No need to wait for durability. The journal reports failures to the engine.
         self.log

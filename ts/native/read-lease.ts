@@ -1,0 +1,81 @@
+/** Reads a follower's read lease from the memory that the engine shares. */
+
+/** The 64-bit cells of the memory. See `crates/engine/src/shards/read_lease.rs`. */
+export const READ_LEASE_CELL = {
+  applied: 1,
+  floor: 2,
+  horizon: 3,
+  start: 4,
+  end: 5,
+  marks: 6,
+} as const;
+/** The number of marks. A key's slot is its hash modulo this. */
+export const READ_LEASE_SLOTS = 2048;
+
+const { applied: APPLIED, floor: FLOOR, horizon: HORIZON } = READ_LEASE_CELL;
+const { start: START, end: END, marks: MARKS } = READ_LEASE_CELL;
+const SLOT_MASK = READ_LEASE_SLOTS - 1;
+
+/** The reasons for having no lease, by the number in the memory's second word. */
+const NO_LEASE = ["pending", "writeHeavy", "late", "version", "unsupported", "closed"] as const;
+
+/**
+ * Why a key cannot be read locally: it has an unapplied entry ("written"), the shard does not own
+ * it ("moved"), or there is no lease.
+ */
+export type ReadObstacle = "written" | "moved" | (typeof NO_LEASE)[number];
+
+/**
+ * Decides whether a follower's copy of a key is current.
+ *
+ * To read a key, take `stamp`, fetch the value, and use it if `covers` then returns true. The value
+ * can be cached with its stamp, and used for as long as `covers` returns true.
+ */
+export class ReadLease {
+  /** The lease clock at the last call of `covers`. */
+  tick = 0;
+  private readonly words: Int32Array;
+  private readonly cells: Float64Array;
+  private readonly clock: () => number;
+
+  constructor(memory: ArrayBuffer, clock: () => number) {
+    this.words = new Int32Array(memory, 0, 2);
+    this.cells = new Float64Array(memory);
+    this.clock = clock;
+  }
+
+  /** The replica's applied position. Read it before fetching a value. */
+  get stamp(): number {
+    return this.cells[APPLIED] as number;
+  }
+
+  /** The time (Unix ms) that the shard does not pass during the lease. Read it after `covers`. */
+  get horizon(): number {
+    return this.cells[HORIZON] as number;
+  }
+
+  /** Whether the lease runs, the shard owns the hash, and no entry after `stamp` changes it. */
+  covers(hash: number, stamp: number): boolean {
+    const { cells } = this;
+    // The atomic load orders the plain ones after it.
+    const until = Atomics.load(this.words, 0);
+    this.tick = this.clock();
+    return (
+      this.tick < until &&
+      (cells[MARKS + (hash & SLOT_MASK)] as number) <= stamp &&
+      (cells[FLOOR] as number) <= stamp &&
+      this.owns(hash)
+    );
+  }
+
+  /** The likely reason why `covers` has just returned false. */
+  obstacle(hash: number): ReadObstacle {
+    const { words } = this;
+    if (this.tick >= Atomics.load(words, 0)) return NO_LEASE[words[1] as number] ?? "pending";
+    return this.owns(hash) ? "written" : "moved";
+  }
+
+  private owns(hash: number): boolean {
+    return hash >= (this.cells[START] as number) && hash < (this.cells[END] as number);
+  }
+}
