@@ -3,18 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use raft_kv_engine::LEASE_FOREVER;
 
 use crate::calls::{Answer, ReadTarget};
-use crate::facts::Fact;
+use crate::facts::{Fact, ReadPath};
 use crate::machine::{Machine, Op, frame};
-use crate::native::{self, callers, is_native, route_to};
+use crate::native::{self, callers, is_native, local_reads, route_to};
 use crate::process::Process;
-
-/// The time unit of a lease slot.
-const LEASE_TICK: Duration = Duration::from_millis(32);
 
 /// Submits a command.
 pub fn command(process: &Arc<Process>, op: Op, group: u32, key: u32, padding: usize) {
@@ -95,7 +91,15 @@ pub fn read_leased(process: &Process, read: u64, group: u32, key: u32) {
     let slot = process.groups.slots.lock().get(&group).copied();
     if slot.is_some_and(|slot| may_answer(process, group, slot)) {
         process.record(Fact::ReadBegun { read, group, key });
-        answer_read(process, read, ReadTarget { group, key }, true);
+        answer_read(
+            process,
+            read,
+            ReadTarget { group, key },
+            ReadPath::LeaderLease,
+        );
+        if is_native(group) && process.has_read_leases {
+            local_reads::record_time(process, group);
+        }
     }
 }
 
@@ -104,10 +108,10 @@ fn may_answer(process: &Process, group: u32, slot: u32) -> bool {
     let until = slots[slot as usize].load(Ordering::SeqCst);
     let required_index = slots[slots.len() / 2 + slot as usize].load(Ordering::SeqCst);
     let machines = process.groups.machines.lock();
-    let applied = machines.get(&group).map_or(0, |machine| machine.index);
-    let is_valid = until == LEASE_FOREVER
-        || (until > 0 && process.engine.lease_clock() < LEASE_TICK * until as u32);
-    is_valid && (applied as i32).wrapping_sub(required_index) >= 0
+    let applied = machines.get(&group).map(|machine| machine.index);
+    let applied = applied.or_else(|| process.groups.processed.lock().get(&group).copied());
+    let is_valid = until == LEASE_FOREVER || process.is_before_tick(until);
+    is_valid && (applied.unwrap_or(0) as i32).wrapping_sub(required_index) >= 0
 }
 
 /// Reads with ReadIndex, after a quorum has confirmed the leader.
@@ -125,14 +129,17 @@ pub fn read_confirmed(process: &Arc<Process>, read: u64, group: u32, key: u32) {
 /// Answers a read whose read index has been applied.
 pub fn read_ready(process: &Process, read: u64) {
     if let Some(reading) = process.calls.end_read(read) {
-        answer_read(process, read, reading, false);
+        answer_read(process, read, reading, ReadPath::Confirmed);
     }
 }
 
-fn answer_read(process: &Process, read: u64, reading: ReadTarget, leased: bool) {
+fn answer_read(process: &Process, read: u64, reading: ReadTarget, path: ReadPath) {
     let ReadTarget { group, key } = reading;
     let found = if is_native(group) {
-        native::read(&process.engine, group, key)
+        let leaders = process.groups.leaders.lock();
+        let former = leaders.get(&group).and_then(|it| it.former_length(key));
+        let found = native::read(&process.engine, group, key);
+        found.map(|found| former.map_or(found, |length| (length, None)))
     } else {
         let machines = process.groups.machines.lock();
         let list = machines.get(&group).and_then(|it| it.keys.get(&key));
@@ -144,6 +151,6 @@ fn answer_read(process: &Process, read: u64, reading: ReadTarget, leased: bool) 
         node_index: process.socket.node_index,
         length,
         last,
-        leased,
+        path,
     });
 }

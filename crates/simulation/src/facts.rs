@@ -39,6 +39,17 @@ pub struct Log {
     pub entries: Vec<LogEntry>,
 }
 
+/// How a read was served.
+#[derive(Clone, Copy, Debug)]
+pub enum ReadPath {
+    /// By the leader, after a quorum round trip.
+    Confirmed,
+    /// By the leader, under its lease.
+    LeaderLease,
+    /// By a follower, under a read lease.
+    ReadLease,
+}
+
 /// One observation.
 #[derive(Clone, Debug)]
 pub enum Fact {
@@ -91,9 +102,12 @@ pub enum Fact {
         node_index: NodeIndex,
         length: usize,
         last: Option<Op>,
-        /// Whether it was served under a lease, without a quorum round trip.
-        leased: bool,
+        path: ReadPath,
     },
+    /// A native shard's leader showed its time.
+    ShardTime { group: u32, term: u64, time_ms: f64 },
+    /// A follower read under a lease with this horizon.
+    Horizon { group: u32, term: u64, time_ms: f64 },
     /// A log was sampled.
     Log(Log),
     /// A node is fully isolated and no messages to it are still in flight.

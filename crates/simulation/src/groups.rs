@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 
 use crate::machine::Machine;
 use crate::native::leader_state::Leader;
+use crate::native::local_read_state::LocalReads;
 
 /// The host's state for each group, by group number.
 #[derive(Default)]
@@ -16,6 +17,10 @@ pub struct Groups {
     pub installing: Mutex<BTreeMap<u32, Vec<u8>>>,
     /// Leader state of native shards.
     pub leaders: Mutex<BTreeMap<u32, Leader>>,
+    /// For native shards, the last entry that the host has processed as their leader.
+    pub processed: Mutex<BTreeMap<u32, u64>>,
+    /// The cache and the demand of reads under read leases.
+    pub local_reads: Mutex<LocalReads>,
     /// Lease slots of bound groups.
     pub slots: Mutex<BTreeMap<u32, u32>>,
     /// The index up to which a rebuild has, or may have, replaced the local state.

@@ -107,10 +107,19 @@ fn handle_event(process: &Arc<Process>, event: &[u8]) {
                 clients::applied(process, number(request, 0));
             }
         }
+        20 if is_native(group) => processed(process, group, number(event, 12)),
         20 => apply_noop(process, group, number(event, 12)),
-        23..=25 => leader::handle_event(process, group, event),
+        23 | 25 => leader::handle_event(process, group, event),
+        24 => {
+            leader::handle_event(process, group, event);
+            processed(process, group, number(event, 20));
+        }
         _ => {}
     }
+}
+
+fn processed(process: &Process, group: u32, index: u64) {
+    process.groups.processed.lock().insert(group, index);
 }
 
 /// Encodes an entry's results. For this host they are just the commands' request numbers.

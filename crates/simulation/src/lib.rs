@@ -17,6 +17,7 @@ mod facts;
 mod groups;
 mod host;
 mod invariants;
+mod lease_faults;
 mod machine;
 mod native;
 mod nemesis;
@@ -30,4 +31,5 @@ mod simulation;
 mod trace;
 
 pub use plan::{Plan, Trap};
+pub use raft_kv_engine::ReadLeaseGuard;
 pub use simulation::{Outcome, Report, simulate};

@@ -24,7 +24,7 @@ struct Arguments {
 /// Totals over all completed runs.
 struct Totals {
     reported_at: Instant,
-    counts: [u64; 5],
+    counts: [u64; 6],
     /// The longest outage despite a healthy majority, in milliseconds, and its seed.
     outage: (u64, u64),
 }
@@ -42,6 +42,7 @@ fn parse() -> Result<Arguments, String> {
         let switch = match option.as_str() {
             "--trace" => Some(&mut arguments.plan.printed),
             "--all" => Some(&mut arguments.all),
+            "--guarded" => Some(&mut arguments.plan.guarded),
             "--pairs" => Some(&mut arguments.plan.pairs),
             "--volatile" | "--passes" => Some(&mut arguments.plan.volatile),
             _ => None,
@@ -84,6 +85,9 @@ fn repro_command(arguments: &Arguments, plan: Plan) -> String {
     if plan.pairs {
         command += " --pairs";
     }
+    if plan.guarded {
+        command += " --guarded";
+    }
     if plan.volatile {
         command += " --volatile";
     }
@@ -113,7 +117,7 @@ fn main() -> ExitCode {
     let broken = AtomicBool::new(false);
     let totals = Mutex::new(Totals {
         reported_at: Instant::now(),
-        counts: [0; 5],
+        counts: [0; 6],
         outage: (0, 0),
     });
     std::thread::scope(|scope| {
@@ -147,11 +151,11 @@ fn main() -> ExitCode {
         }
     });
     let totals = totals.into_inner();
-    let [commands, leased, confirmed, starts, milliseconds] = totals.counts;
+    let [commands, leased, confirmed, starts, local, milliseconds] = totals.counts;
     eprintln!(
-        "{} seeds in {:.1} s: {commands} commands, {leased} leased and {confirmed} confirmed reads, \
-         {starts} process starts in {:.1} virtual hours; longest outage {} ms \
-         (seed {})",
+        "{} seeds in {:.1} s: {commands} commands, {leased} leased, {confirmed} confirmed and \
+         {local} follower reads, {starts} process starts in {:.1} virtual hours; longest outage \
+         {} ms (seed {})",
         done.load(Ordering::SeqCst),
         begun.elapsed().as_secs_f64(),
         milliseconds as f64 / 3_600_000.0,
@@ -162,8 +166,15 @@ fn main() -> ExitCode {
 }
 
 fn record_progress(totals: &mut Totals, report: &Report, done: u64, seeds: u64) {
-    let [commands, leased, confirmed, starts] = report.counts;
-    let all = [commands, leased, confirmed, starts, report.milliseconds];
+    let [commands, leased, confirmed, starts, local] = report.counts;
+    let all = [
+        commands,
+        leased,
+        confirmed,
+        starts,
+        local,
+        report.milliseconds,
+    ];
     for (count, more) in totals.counts.iter_mut().zip(all) {
         *count += more;
     }

@@ -28,7 +28,7 @@ impl Simulation {
     pub fn inject_fault(&mut self) -> Result<(), String> {
         self.record_isolation();
         let weights = self.conditions.weights;
-        let kinds: [(u32, Fault); 18] = [
+        let kinds: [(u32, Fault); 19] = [
             (weights.kill, Simulation::kill_random),
             (weights.power_cut, Simulation::cut_power_random),
             (weights.pause, Simulation::pause_random),
@@ -47,6 +47,10 @@ impl Simulation {
             (weights.fail_minority, Simulation::fail_minority),
             (weights.rebuild, Simulation::rebuild),
             (weights.restart_volatile, Simulation::restart_volatile),
+            (
+                weights.challenge_read_lease,
+                Simulation::challenge_read_lease,
+            ),
         ];
         let total: u32 = kinds.iter().map(|(weight, _)| weight).sum();
         let mut draw = self.random.random_range(0..total);
@@ -143,7 +147,8 @@ impl Simulation {
         Ok(())
     }
 
-    fn set_cut(&mut self, from: NodeIndex, to: NodeIndex, cut: bool) {
+    /// Cuts or restores a link in one direction.
+    pub fn set_cut(&mut self, from: NodeIndex, to: NodeIndex, cut: bool) {
         self.common.network.lock().cut(from, to, cut);
     }
 
@@ -405,7 +410,8 @@ fn leads(process: &Arc<Process>, group: u32) -> bool {
     seen.is_some_and(|seen| seen.leads.is_some())
 }
 
-fn transfer_leadership(process: &Arc<Process>, group: u32, to: NodeIndex) {
+/// Transfers leadership if this process leads the group.
+pub fn transfer_leadership(process: &Arc<Process>, group: u32, to: NodeIndex) {
     let Some(member) = process.member(to).filter(|_| leads(process, group)) else {
         return;
     };

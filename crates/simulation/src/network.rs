@@ -49,10 +49,12 @@ struct Message<T> {
 struct LinkState {
     stream: u64,
     last_arrival: Time,
+    /// An extra delay, during which later messages can overtake.
+    detour: Time,
 }
 
 /// Carries messages of type `T`. Between two processes, messages may be delayed or lost but are
-/// never reordered.
+/// reordered only by a detour.
 ///
 /// As in the real transport, a broken stream loses all its messages in flight and the sender soon
 /// notices, whereas a partition is silent. Requests may be duplicated, which Raft tolerates.
@@ -117,6 +119,12 @@ impl<T> Network<T> {
         }
     }
 
+    /// Delays a link's next messages without holding up later ones, like a connection that is
+    /// replaced while it still carries data. 0 ends the detour.
+    pub fn set_detour(&mut self, from: NodeIndex, to: NodeIndex, delay: Time) {
+        self.links.entry((from, to)).or_default().detour = delay;
+    }
+
     /// Restores all links.
     pub fn heal_network(&mut self) {
         self.cut.clear();
@@ -158,6 +166,7 @@ impl<T> Network<T> {
         }
         let arrival = (now + LATENCY_MIN + delay).max(link.last_arrival);
         link.last_arrival = arrival;
+        let arrival = arrival + link.detour;
         self.sent += 1;
         let message = Message {
             from,

@@ -8,7 +8,7 @@ use rand::Rng;
 use crate::calls::Answer;
 use crate::clients;
 use crate::clock::{MILLISECOND, SECOND, Time};
-use crate::native::descriptor;
+use crate::native::{descriptor, is_native, local_reads};
 use crate::network::{LATENCY_MIN, NetworkProfile, NodeIndex};
 use crate::simulation::Simulation;
 
@@ -21,6 +21,9 @@ pub const HEALING_MAX: Time = 40 * SECOND;
 
 /// The delay between client retries.
 pub const RETRY_INTERVAL: Time = 100 * MILLISECOND;
+
+/// The interval at which hosts repeat their demand for read leases.
+const DEMAND_INTERVAL: Time = 25 * LATENCY_MIN;
 
 /// Replicas grouped by applied index and state hash.
 type States = BTreeMap<Option<(u64, u64)>, Vec<NodeIndex>>;
@@ -212,6 +215,23 @@ impl Simulation {
             self.within(node_index, move |process| {
                 clients::read_leased(process, read, group, key);
             });
+        }
+    }
+
+    /// Tries a read under a read lease on every node, and keeps up the demand for the leases.
+    pub fn generate_local_reads(&mut self) {
+        let (groups, keys) = (self.conditions.groups, self.conditions.keys);
+        let repeats_demand = self.now.is_multiple_of(DEMAND_INTERVAL);
+        for node_index in 0..self.nodes.len() {
+            for group in (1..=groups).filter(|group| is_native(*group)) {
+                let (read, key) = (self.next_op(), self.random.random_range(0..keys));
+                self.within(node_index, move |process| {
+                    if repeats_demand {
+                        local_reads::repeat_demand(process, group);
+                    }
+                    local_reads::read(process, read, group, key);
+                });
+            }
         }
     }
 

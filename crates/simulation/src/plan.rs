@@ -1,7 +1,7 @@
 //! The configuration of a run. Cluster size, timing and fault mix all vary with the seed, so
 //! different runs stress different parts of the engine.
 
-use raft_kv_engine::InjectedBugs;
+use raft_kv_engine::{InjectedBugs, ReadLeaseGuard as Lease};
 use raft_kv_state::Guard;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -35,11 +35,13 @@ pub enum Trap {
     ExpiresEarly,
     /// A volatile replica votes normally after losing entries that it acknowledged.
     TrustsForgetful,
+    /// Read leases work without one of their guards.
+    Lacks(Lease),
 }
 
 impl Trap {
     /// Every trap, with its command-line name.
-    pub const ALL: [(&'static str, Trap); 11] = [
+    pub const ALL: [(&'static str, Trap); 28] = [
         ("forgets-vote-lease", Trap::ForgetsVoteLease),
         ("keeps-lease-at-transfer", Trap::KeepsLeaseAtTransfer),
         ("removes-leader", Trap::RemovesLeader),
@@ -51,10 +53,36 @@ impl Trap {
         ("ignores-versions", Trap::IgnoresVersions),
         ("expires-early", Trap::ExpiresEarly),
         ("trusts-forgetful", Trap::TrustsForgetful),
+        ("no-gate", Trap::Lacks(Lease::Gate)),
+        ("no-key-marks", Trap::Lacks(Lease::KeyMarks)),
+        ("no-step-floor", Trap::Lacks(Lease::StepFloor)),
+        ("no-initial-floor", Trap::Lacks(Lease::InitialFloor)),
+        ("no-barrier", Trap::Lacks(Lease::Barrier)),
+        ("no-announcement", Trap::Lacks(Lease::Announcement)),
+        (
+            "no-count-from-sending",
+            Trap::Lacks(Lease::CountFromSending),
+        ),
+        ("no-nesting", Trap::Lacks(Lease::Nesting)),
+        ("no-election-wait", Trap::Lacks(Lease::ElectionWait)),
+        ("no-reopen-wait", Trap::Lacks(Lease::ReopenWait)),
+        (
+            "no-transfer-revocation",
+            Trap::Lacks(Lease::TransferRevocation),
+        ),
+        (
+            "no-membership-revocation",
+            Trap::Lacks(Lease::MembershipRevocation),
+        ),
+        ("no-cancellation", Trap::Lacks(Lease::Cancellation)),
+        ("no-numbered-release", Trap::Lacks(Lease::NumberedRelease)),
+        ("no-snapshot-release", Trap::Lacks(Lease::SnapshotRelease)),
+        ("no-late-refusal", Trap::Lacks(Lease::LateRefusal)),
+        ("no-horizon", Trap::Lacks(Lease::Horizon)),
     ];
 
     /// The engine flags that enable this trap.
-    pub(crate) fn traps(self) -> InjectedBugs {
+    fn traps(self) -> InjectedBugs {
         let mut traps = InjectedBugs::default();
         match self {
             Trap::ForgetsVoteLease => traps.forgets_vote_lease = true,
@@ -64,6 +92,7 @@ impl Trap {
             Trap::SleepsUnderAnyNode => traps.any_message_is_liveness = true,
             Trap::AcknowledgesEarly => traps.acknowledges_early = true,
             Trap::TrustsForgetful => traps.votes_while_in_doubt = true,
+            Trap::Lacks(guard) => traps.missing_guard = Some(guard),
             // These are implemented in the host or in the state crate.
             Trap::OpensLate | Trap::ForgetsResults | Trap::IgnoresVersions | Trap::ExpiresEarly => {
             }
@@ -104,6 +133,7 @@ impl Trap {
                 weights.restart_volatile = 1;
                 conditions.volatile = true;
             }
+            Trap::Lacks(guard) => conditions.aim_at(guard),
         }
     }
 }
@@ -172,6 +202,7 @@ pub(crate) struct Weights {
     pub fail_minority: u32,
     pub rebuild: u32,
     pub restart_volatile: u32,
+    pub challenge_read_lease: u32,
 }
 
 /// The parameters derived from a plan and its seed.
@@ -194,6 +225,12 @@ pub(crate) struct Conditions {
     pub memory_bytes: u64,
     /// Whether native shards lose their data when their process stops.
     pub volatile: bool,
+    /// Whether followers of native shards read under read leases.
+    pub has_read_leases: bool,
+    /// Whether slow followers get leases too. Otherwise slow networks and disks would see few.
+    pub grants_to_laggards: bool,
+    /// Whether a disconnected node raises its term, and so deposes the leader when it returns.
+    pub skips_pre_vote: bool,
 }
 
 /// The maximum drift of one clock, in parts per million. Leases allow two clocks to differ by 2%.
@@ -252,10 +289,35 @@ impl Conditions {
         };
     }
 
+    /// Sets up a fast, reliable cluster in which only the guard's scenario causes faults.
+    fn aim_at(&mut self, guard: Lease) {
+        self.weights.challenge_read_lease = 1;
+        self.has_read_leases = true;
+        self.grants_to_laggards = guard != Lease::LateRefusal;
+        self.skips_pre_vote = guard == Lease::ElectionWait;
+        self.nodes = if guard == Lease::Nesting { 5 } else { 3 };
+        (self.groups, self.step_max) = (2, 100 * MILLISECOND);
+        self.network_profile = NetworkProfile::default();
+        (self.election_timeout_ms, self.heartbeat_interval_ms) = (500, 100);
+        let delay_for = |wanted| if guard == wanted { 40 * MILLISECOND } else { 0 };
+        self.write_latency_max = delay_for(Lease::InitialFloor);
+        self.host_delay_max = delay_for(Lease::Announcement);
+        self.snapshot_log_bytes_min = 500;
+    }
+
+    /// The engine's switches for these conditions and a trap.
+    pub(crate) fn injected_bugs(&self, missing: Option<Trap>) -> InjectedBugs {
+        let mut bugs = missing.map(Trap::traps).unwrap_or_default();
+        bugs.grants_to_laggards = self.grants_to_laggards;
+        bugs.skips_pre_vote |= self.skips_pre_vote;
+        bugs
+    }
+
     /// Derives the parameters from the plan's seed.
     pub(crate) fn of(plan: &Plan) -> Conditions {
         let mut random = StdRng::seed_from_u64(hash_of((plan.seed, "conditions")));
         let nodes = random.random_range(3..=5);
+        let has_read_leases = plan.trap.is_none() && plan.seed % 5 < 3;
         let mut weight = |usual: u32| if random.random_bool(0.6) { usual } else { 0 };
         let weights = Weights {
             kill: weight(8),
@@ -276,6 +338,7 @@ impl Conditions {
             fail_minority: 6,
             rebuild: 4,
             restart_volatile: 0,
+            challenge_read_lease: if has_read_leases { 12 } else { 0 },
         };
         let mut one_of = |choices: [u64; 4]| choices[random.random_range(0..4)];
         let network_profile = NetworkProfile {
@@ -305,6 +368,9 @@ impl Conditions {
                 u64::MAX
             },
             volatile: false,
+            has_read_leases,
+            grants_to_laggards: plan.seed % 5 < 2 && has_read_leases,
+            skips_pre_vote: false,
         };
         if plan.pairs {
             conditions.weights = Weights {

@@ -23,6 +23,9 @@ use crate::native::{self, is_native};
 use crate::network::{Network, NodeIndex, Sent};
 use crate::trace::{Trace, hash_of};
 
+/// The time unit of a lease's expiry.
+const LEASE_TICK: Duration = Duration::from_millis(32);
+
 /// A message, modelled as a closure that runs in the receiving process.
 pub type Work = Box<dyn FnOnce(&Arc<Process>) + Send>;
 
@@ -87,6 +90,7 @@ pub struct ProcessConfig {
     pub memory_bytes: u64,
     /// Whether native shards lose their data when the process stops.
     pub volatile: bool,
+    pub has_read_leases: bool,
 }
 
 /// One process's engine, host state and client state, shared by its tasks and message handlers.
@@ -102,6 +106,7 @@ pub struct Process {
     pub failed: AtomicBool,
     /// The number of membership changes in flight.
     pub changes: AtomicUsize,
+    pub has_read_leases: bool,
     common: Common,
     host_delay_max: Time,
     random: Mutex<StdRng>,
@@ -121,6 +126,7 @@ impl Process {
             key_queues: KeyQueues::default(),
             failed: AtomicBool::new(false),
             changes: AtomicUsize::new(0),
+            has_read_leases: config.has_read_leases,
             common: common.clone(),
             host_delay_max: config.host_delay_max,
             random: Mutex::new(StdRng::seed_from_u64(hash_of((config.seed, "host")))),
@@ -151,6 +157,11 @@ impl Process {
             return native::state(&self.engine, group);
         }
         self.groups.machines.lock().get(&group).cloned()
+    }
+
+    /// Whether a lease with this expiry tick still runs.
+    pub fn is_before_tick(&self, until: i32) -> bool {
+        until > 0 && self.engine.lease_clock() < LEASE_TICK * until as u32
     }
 
     /// Draws a random event-loop delay for the host.

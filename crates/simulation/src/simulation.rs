@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::clock::{MILLISECOND, SECOND, Time};
-use crate::facts::{Fact, Log, LogEntry};
+use crate::facts::{Fact, Log, LogEntry, ReadPath};
 use crate::invariants::{Invariant, all};
 use crate::native::is_native;
 use crate::network::{LATENCY_MIN, Network, NodeIndex};
@@ -79,8 +79,9 @@ pub struct Report {
     pub outcome: Outcome,
     /// The hash of the whole trace.
     pub trace_hash: u64,
-    /// Acknowledged commands, lease reads, ReadIndex reads and process starts.
-    pub counts: [u64; 4],
+    /// Acknowledged commands, leader lease reads, ReadIndex reads, process starts and follower
+    /// reads.
+    pub counts: [u64; 5],
     /// The simulated duration.
     pub milliseconds: u64,
     /// The longest outage despite a healthy majority.
@@ -100,7 +101,7 @@ pub(crate) struct Simulation {
     /// Whether clients are generating load.
     pub has_load: bool,
     pub ops: u64,
-    pub counts: [u64; 4],
+    pub counts: [u64; 5],
     /// The longest outage despite a healthy majority.
     pub outage_max: Time,
     invariants: Vec<Box<dyn Invariant>>,
@@ -121,7 +122,7 @@ impl Simulation {
             facts: Arc::default(),
             trace: Arc::new(Mutex::new(trace)),
             directory: Arc::default(),
-            traps: missing.map(Trap::traps).unwrap_or_default(),
+            traps: conditions.injected_bugs(missing),
             opens_after: match missing {
                 Some(Trap::OpensLate) => LATE_OPEN_DELAY,
                 _ => Duration::ZERO,
@@ -134,7 +135,7 @@ impl Simulation {
             random: StdRng::seed_from_u64(hash_of((plan.seed, "world"))),
             has_load: false,
             ops: 0,
-            counts: [0; 4],
+            counts: [0; 5],
             outage_max: 0,
             invariants: all(),
             next_sample_at: 0,
@@ -184,6 +185,7 @@ impl Simulation {
             snapshot_log_bytes_min: conditions.snapshot_log_bytes_min,
             memory_bytes: conditions.memory_bytes,
             volatile: conditions.volatile,
+            has_read_leases: conditions.has_read_leases,
         };
         self.note(format_args!("{node_index} starts, at speed {speed}"));
         self.counts[3] += 1;
@@ -225,6 +227,9 @@ impl Simulation {
         }
         if self.has_load {
             self.generate_load();
+        }
+        if self.conditions.has_read_leases {
+            self.generate_local_reads();
         }
         let is_paused = |node_index: &NodeIndex| self.nodes[*node_index].paused_until > self.now;
         let paused = (0..self.nodes.len()).filter(is_paused).collect();
@@ -337,8 +342,11 @@ impl Simulation {
         for (time, fact) in &facts {
             match fact {
                 Fact::Acknowledged { .. } => self.counts[0] += 1,
-                Fact::Read { leased: true, .. } => self.counts[1] += 1,
-                Fact::Read { .. } => self.counts[2] += 1,
+                Fact::Read { path, .. } => match path {
+                    ReadPath::LeaderLease => self.counts[1] += 1,
+                    ReadPath::Confirmed => self.counts[2] += 1,
+                    ReadPath::ReadLease => self.counts[4] += 1,
+                },
                 _ => {}
             }
             for invariant in &mut self.invariants {

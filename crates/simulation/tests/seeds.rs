@@ -53,12 +53,13 @@ fn invariants_hold_for_todays_seeds() {
     });
 }
 
-/// The runs are concurrent because tokio numbers the tasks of all runtimes with one counter. Seeds
-/// 28 and 54 corrupt a staging log. The last seed stops a process that others are waiting for.
+/// The runs are concurrent because tokio numbers the tasks of all runtimes with one counter. Seed
+/// 5 has read leases, and 28 and 54 corrupt a staging log. The last seed stops a process that
+/// others are waiting for.
 #[test]
 fn runs_are_deterministic() {
     let runs = || {
-        [3, 28, 54, 43_400_779]
+        [3, 5, 28, 54, 43_400_779]
             .map(|seed| simulate(Plan::new(seed)))
             .map(|report| (report.trace_hash, report.counts))
     };

@@ -1,12 +1,17 @@
 //! Tests the simulation itself: it must detect each deliberately injected bug.
 
-use raft_kv_simulation::{Outcome, Plan, Trap, simulate};
+use raft_kv_simulation::{Outcome, Plan, ReadLeaseGuard, Trap, simulate};
 
 /// The number of seeds to try per trap.
 const SEEDS: u64 = 60;
 
 /// The number of faults per seed.
 const STEPS: u32 = 10;
+
+/// The number of read lease scenarios per seed.
+const LEASE_STEPS: u32 = 3;
+
+const STALE_READ: &str = "commands under a read lease";
 
 /// Asserts that the first violation matches one of `violations`, and that the same seed passes with
 /// the safeguard enabled.
@@ -94,4 +99,95 @@ fn detects_vote_after_losing_acknowledged_entries() {
         STEPS,
         &["leader completeness", "acknowledged"],
     );
+}
+
+/// Like `assert_detected`, with the scenario that `lease_faults.rs` has for the guard.
+fn assert_needed(guard: ReadLeaseGuard, violation: &str) {
+    assert_detected(Trap::Lacks(guard), LEASE_STEPS, &[violation]);
+}
+
+#[test]
+fn detects_commit_without_a_holder() {
+    assert_needed(ReadLeaseGuard::Gate, STALE_READ);
+}
+
+#[test]
+fn detects_unmarked_keys() {
+    assert_needed(ReadLeaseGuard::KeyMarks, STALE_READ);
+}
+
+#[test]
+fn detects_unmarked_fragment() {
+    assert_needed(ReadLeaseGuard::StepFloor, STALE_READ);
+}
+
+#[test]
+fn detects_entries_from_before_marking() {
+    assert_needed(ReadLeaseGuard::InitialFloor, STALE_READ);
+}
+
+#[test]
+fn detects_lease_used_before_its_barrier() {
+    assert_needed(ReadLeaseGuard::Barrier, STALE_READ);
+}
+
+#[test]
+fn detects_leader_read_older_than_a_follower_read() {
+    assert_needed(ReadLeaseGuard::Announcement, "commands under a lease");
+}
+
+#[test]
+fn detects_lease_counted_from_its_arrival() {
+    let trap = Trap::Lacks(ReadLeaseGuard::CountFromSending);
+    assert_detected_from(3, trap, LEASE_STEPS, &[STALE_READ]);
+}
+
+#[test]
+fn detects_read_lease_outlasting_the_leader_lease() {
+    assert_needed(ReadLeaseGuard::Nesting, STALE_READ);
+}
+
+#[test]
+fn detects_vote_while_grants_run() {
+    assert_needed(ReadLeaseGuard::ElectionWait, STALE_READ);
+}
+
+#[test]
+fn detects_grants_forgotten_on_reopen() {
+    assert_needed(ReadLeaseGuard::ReopenWait, STALE_READ);
+}
+
+#[test]
+fn detects_transfer_while_grants_run() {
+    assert_needed(ReadLeaseGuard::TransferRevocation, STALE_READ);
+}
+
+#[test]
+fn detects_membership_change_while_grants_run() {
+    assert_needed(ReadLeaseGuard::MembershipRevocation, STALE_READ);
+}
+
+#[test]
+fn detects_grant_accepted_after_a_release() {
+    assert_needed(ReadLeaseGuard::Cancellation, STALE_READ);
+}
+
+#[test]
+fn detects_outdated_release() {
+    assert_needed(ReadLeaseGuard::NumberedRelease, STALE_READ);
+}
+
+#[test]
+fn detects_cached_value_surviving_a_snapshot() {
+    assert_needed(ReadLeaseGuard::SnapshotRelease, STALE_READ);
+}
+
+#[test]
+fn detects_renewal_for_a_late_holder() {
+    assert_needed(ReadLeaseGuard::LateRefusal, "stalls a write");
+}
+
+#[test]
+fn detects_shard_time_passing_a_horizon() {
+    assert_needed(ReadLeaseGuard::Horizon, "has the horizon");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{FinalState, Invariant};
 use crate::clock::Time;
-use crate::facts::Fact;
+use crate::facts::{Fact, ReadPath};
 use crate::machine::Op;
 
 type Key = (u32, u32);
@@ -104,7 +104,7 @@ impl Linearizable {
             node_index,
             length,
             last,
-            leased,
+            path,
         } = fact
         else {
             return Ok(());
@@ -113,10 +113,10 @@ impl Linearizable {
             return Ok(());
         };
         let register = self.keys.entry(key).or_default();
-        let how = if *leased {
-            "under a lease"
-        } else {
-            "confirmed"
+        let how = match path {
+            ReadPath::Confirmed => "confirmed",
+            ReadPath::LeaderLease => "under a lease",
+            ReadPath::ReadLease => "under a read lease",
         };
         if *length < floor {
             return Err(format!(

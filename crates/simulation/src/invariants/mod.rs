@@ -3,6 +3,7 @@
 mod acknowledged;
 mod call_order;
 mod election_safety;
+mod horizon;
 mod leader_completeness;
 mod linearizable;
 mod log_matching;
@@ -49,6 +50,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<acknowledged::Acknowledged>::default(),
         Box::<call_order::CallOrder>::default(),
         Box::<linearizable::Linearizable>::default(),
+        Box::<horizon::Horizon>::default(),
         Box::<pre_vote::PreVote>::default(),
     ]
 }

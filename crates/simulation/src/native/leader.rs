@@ -26,6 +26,9 @@ use crate::process::Process;
 const CHECK_EVERY: u64 = 8;
 const WHOLE_EVERY: u64 = 5;
 
+/// One in this many entries is sent as a fragment, whose keys a lease holder cannot mark.
+const FRAGMENT_EVERY: u64 = 11;
+
 /// The result that tells the forwarding node to retry.
 const RETRY: u64 = u64::MAX;
 
@@ -217,7 +220,21 @@ impl Leader {
             sessions: sessions.collect(),
             sections,
         };
-        entry.encode()
+        let encoded = entry.encode()?;
+        if !process.has_read_leases || !self.entries.is_multiple_of(FRAGMENT_EVERY) {
+            return Ok(encoded);
+        }
+        let fragment = Section::Fragment {
+            offset: 0,
+            total: encoded.len() as u64,
+            bytes: &encoded,
+        };
+        let wrapper = Entry {
+            sessions: Vec::new(),
+            sections: vec![fragment],
+            ..entry
+        };
+        wrapper.encode()
     }
 
     /// Handles the apply result of an entry. Mutations that it does not mention were accepted.
@@ -324,7 +341,8 @@ impl KeyBatch {
         if let Some(record) = &record {
             record.value.append_to(&mut value);
         }
-        let mut position = value.len() as u64 / 8;
+        let length = value.len() / 8;
+        let mut position = length as u64;
         if !is_whole {
             value.clear();
         }
@@ -346,6 +364,7 @@ impl KeyBatch {
         KeyBatch {
             key,
             base: record.map_or(0, |record| record.version),
+            length,
             positions,
             value,
             is_whole,

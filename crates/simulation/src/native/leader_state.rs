@@ -50,6 +50,8 @@ pub struct KeyBatch {
     pub key: [u8; 4],
     /// The version of the key that the commands ran against.
     pub base: u64,
+    /// The history length in that version.
+    pub length: usize,
     /// Each command's position in the history; `None` for a cancelled command.
     pub positions: Vec<Option<[u8; 8]>>,
     pub value: Vec<u8>,
@@ -87,6 +89,14 @@ impl Leader {
             group,
             ..Leader::default()
         }
+    }
+
+    /// A key's history length before its mutation in flight. Like the real runtime, the leader
+    /// answers with that until it has processed the mutation's result.
+    pub fn former_length(&self, key: u32) -> Option<usize> {
+        let mut mutations = self.written.values().flatten();
+        let mutation = mutations.find(|it| it.key == key.to_le_bytes())?;
+        Some(mutation.length)
     }
 }
 

@@ -7,6 +7,8 @@ mod expiry;
 pub mod key_queues;
 pub mod leader;
 pub mod leader_state;
+pub mod local_read_state;
+pub mod local_reads;
 
 use bytes::Bytes;
 use raft_kv_engine::Engine;
