@@ -56,6 +56,8 @@ export interface NativeShardOptions {
   readonly place: NodeContext;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
+  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
+  readonly hashOf?: (encoded: Uint8Array) => KeyHash | null;
 }
 
 /**
@@ -95,6 +97,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private readonly alarmRunner: CommandRunner;
   readonly heap: CacheEvictor;
   private readonly keys: KeyCache;
+  private readonly hashOf: NativeShardOptions["hashOf"];
   private readonly leadership: Leadership;
   /** The shard's cached status. Set only while this node leads. */
   private leaderInfo: NativeShardInfo | null = null;
@@ -118,6 +121,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const { engine, node, incarnation, callers, heap, limiter } = place;
     this.heap = heap;
     this.callers = callers;
+    this.hashOf = options.hashOf;
     this.keyspace = keyspace;
     this.group = group;
     this.module = module;
@@ -386,6 +390,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
   lookUp(sought: LookupKey, waits: boolean): ShardEntry | undefined | null {
     const { lookup, leaderInfo } = this;
     return leaderInfo === null ? lookup.asFollower(sought, waits) : lookup.asLeader(sought, waits);
+  }
+
+  hasValidHash({ identity, encoded, hash, fingerprint }: LookupKey): boolean {
+    // A cached key keeps its hash, so a wrong one affects only its sender.
+    if (this.keys.find(identity) !== undefined) return true;
+    const actual = this.hashOf?.(encoded);
+    return !actual || (actual.hash === hash && (actual.fingerprint | 0) === (fingerprint | 0));
   }
 
   /** Caches a key if this node leads and the shard owns it. */

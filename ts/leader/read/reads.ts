@@ -22,7 +22,7 @@ import {
 import { isUnreadable } from "../../native/errors.ts";
 import { andThen, type MaybePromise } from "../../native/pages.ts";
 import type { ShardEntry } from "../../shard/entry.ts";
-import type { HostedShard } from "../../shard/hosted-shard.ts";
+import type { HostedShard, LookupKey } from "../../shard/hosted-shard.ts";
 import type {
   AnswerRead,
   FeedRead,
@@ -61,6 +61,8 @@ export interface ReadShard extends HostedShard {
   hasOthers(): boolean;
   /** Notifies a waiting node of the next entry after index `after`. */
   notifyOfEntry(node: number, after: number): void;
+  /** Checks a sender's hash, under which the key would be cached and which decides its owner. */
+  hasValidHash(sought: LookupKey): boolean;
   /** The refusal for a hash that the shard does not own, or `null`. */
   outside(hash: number): Refusal | null;
   /**
@@ -172,7 +174,10 @@ function readOne(
   writeKey(writer, key);
   const identity = keyIdentity(key as Key);
   const encoded = writer.bytes.subarray(0, writer.length);
-  const entry = shard.lookUp({ key: key as Key, identity, hash, fingerprint, encoded }, waits);
+  const sought = { key: key as Key, identity, hash, fingerprint, encoded };
+  if (!shard.hasValidHash(sought))
+    return new Refusal("REJECTED", "the hash does not match the key");
+  const entry = shard.lookUp(sought, waits);
   if (entry === null) {
     return shard.lookup.turns.get(identity) ?? engine.fetchRecord(shard.group, writer.copy());
   }

@@ -435,7 +435,10 @@ export class LocalKeyspaces implements KeyspacesPort {
       if (keyspace.expiry !== null) this.warnTtlIgnored(name);
       shard = machine;
     } else {
-      shard = new NativeShard({ ...common, place: createNodeContext(this.core, group.name, name) });
+      const place = createNodeContext(this.core, group.name, name);
+      const hashOf = (key: Uint8Array) =>
+        keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
+      shard = new NativeShard({ ...common, place, hashOf });
     }
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);

@@ -153,6 +153,20 @@ it("a client's command is refused unless it carries the hash of its key", async 
   expect(await node.kv.command("counts", "key", "add")).toBe(2);
 });
 
+it("a query cannot make the leader cache a key under another hash", async () => {
+  const { node, member, shard, call } = await start();
+  await node.kv.command("counts", "key", "add");
+  const { hash, fingerprint } = placeOf(member, "key");
+  const read = async (sentHash: number) => {
+    const request = encodeValue(shardRead.answer("key", sentHash, fingerprint, "get"));
+    return inspect(await call(READ_CALL, { reads: [[shard, READ_KIND.stale, request]] }), false, 9);
+  };
+  // Empties the leader's cache.
+  member.host.replica(shard)!.native!.giveUp(new Error("a test"));
+  expect(await read(hash ^ 1)).toContain("does not match");
+  expect(await read(hash)).not.toContain("does not match");
+});
+
 it.each([
   ["wrong", SECRET, CLIENT_SECRET],
   ["missing", SECRET, undefined],
