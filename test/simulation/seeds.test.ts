@@ -58,8 +58,7 @@ test.each(isWanted("churn") ? seeds : [])(
 test.each(isWanted("eviction") ? seeds : [])(
   "all invariants hold for seed %i, mode eviction",
   async (seed) => {
-    const refused = await simulateEviction(seed);
-    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}: ${refused} refused`);
+    expect(await simulateEviction(seed)).toBeGreaterThan(0);
   },
 );
 

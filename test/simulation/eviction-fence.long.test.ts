@@ -14,10 +14,6 @@ async function simulateSeeds(): Promise<void> {
   for (const seed of SEEDS) await simulateEviction(seed);
 }
 
-test("the simulation makes the fence refuse retries", async () => {
-  expect(await simulateEviction(1)).toBeGreaterThan(0);
-});
-
 test("the simulation detects that leaders never enable the fence", async () => {
   function begin(this: EntrySessions, writer: EntryWriter, leader: number, now: number): number {
     writer.begin(leader, now, this.senders);
