@@ -116,7 +116,10 @@ export class Host {
     this.checks.cancel(replica);
     replica.quarantine?.end();
     // The engine closes the group only after the leader has released its in-flight commands.
-    if (!this.closed) this.updateLeadership(replica, false, false);
+    if (!this.closed) {
+      replica.native?.allowReadLeases(false);
+      this.updateLeadership(replica, false, false);
+    }
     replica.native?.end();
     this.replicas.delete(group);
     replica.end();
@@ -366,6 +369,7 @@ export class Host {
       step: (type, from, payload) => this.handleReplicaEvent(hosted, type, from, payload),
       elected: () => this.listener.quarantinedElected?.(replica),
       released: (term) => {
+        replica.allowReadLeases();
         if (term !== null && replica.leader === this.self.node) this.lead(replica, term);
         this.listener.replicaServesAgain?.(replica);
       },
@@ -374,6 +378,7 @@ export class Host {
       replica.native === null
         ? new CommandLogQuarantine(replica, context)
         : new NativeQuarantine(replica, { ...context, engine: this.engine }, difference === null);
+    replica.allowReadLeases();
     this.listener.replicaDiffers?.(replica, difference);
   }
 
@@ -386,8 +391,10 @@ export class Host {
     const { words, bytes } = from;
     const { replica } = hosted;
     switch (type) {
-      case EVENT_TYPE.run:
       case EVENT_TYPE.entryApplied:
+        this.entryApplied(replica, from, payload);
+        break;
+      case EVENT_TYPE.run:
       case EVENT_TYPE.entryFailed:
         replica.native?.handle(type, from, payload);
         this.touched.add(replica);
@@ -438,6 +445,20 @@ export class Host {
     }
   }
 
+  /**
+   * A lease holder may already answer from this entry, so the leader's reads wait for it. They
+   * resume only once its cached keys are updated, or discarded after an error.
+   */
+  private entryApplied(replica: Replica, from: EventBuffer, payload: number): void {
+    try {
+      replica.native?.handle(EVENT_TYPE.entryApplied, from, payload);
+      this.touched.add(replica);
+    } catch (error) {
+      replica.native?.giveUp(error);
+    }
+    replica.skipTo(readLong(from.words, payload + 2));
+  }
+
   /** Tracks snapshot write failures. Kind 0 means that the group has recovered. */
   private snapshotsFail(group: number, name: string, from: EventBuffer, payload: number): void {
     const [kind, message] = [from.words[payload] as number, readUtf8(from, payload + 1)];
@@ -470,6 +491,8 @@ export class Host {
 
   private leaderChanged(replica: Replica): void {
     this.checks.leaderChanged(replica);
+    // The engine forgets the permission when it reopens a group by itself.
+    replica.allowReadLeases();
     this.listener.leaderChanged(replica);
     // This runs queued commands, so the listener must have installed the hooks first.
     this.updateLeadership(replica, replica.leading, replica.leader === this.self.node);

@@ -91,7 +91,7 @@ export class Replica {
   verified = 0;
   /** Set while the replica is diverged or corrupt. */
   quarantine: Quarantine | null = null;
-  /** Index of the last entry that was applied. */
+  /** Index of the last entry that was applied. A native shard tracks it only while it leads. */
   applied = 0;
   /** Called after entries were applied or a snapshot was installed. */
   onApplied: (() => void) | undefined;
@@ -183,7 +183,12 @@ export class Replica {
     );
   }
 
-  /** Advances past an entry that has nothing to apply. */
+  /** Lets the engine grant or hold read leases, unless the replica is quarantined. Idempotent. */
+  allowReadLeases(): void {
+    this.native?.allowReadLeases(this.whole);
+  }
+
+  /** Advances past an entry that has nothing to apply, or that a native shard has handled. */
   skipTo(index: number): void {
     this.applied = index;
     this.applyWaiters.reached(index);

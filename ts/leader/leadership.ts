@@ -72,6 +72,8 @@ export interface LeadershipContext {
   readonly time: ReplicaContext;
   /** The reason why the eviction fence cannot be used yet, or `null` if all members support it. */
   readonly whyUnfenced: () => string | null;
+  /** Whether followers may hold read leases. */
+  readonly mayGrantLeases: () => boolean;
   /** The keyspace's default TTL. */
   expiry(): Expiry | null;
   /** The refusal for a hash that the shard does not own, or `null`. */

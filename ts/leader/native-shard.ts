@@ -2,6 +2,7 @@
 import { Reader, Writer, writeKey } from "../codec/index.ts";
 import { captureValue, shareCaptured } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
+import { pause } from "../flow/deadline.ts";
 import { atTickEnd } from "../flow/scheduler.ts";
 import { noLeader, type StepCommand } from "../format/entry.ts";
 import { ReplicaContext } from "../machine/context.ts";
@@ -34,6 +35,7 @@ import type { Call, Callers } from "./intake/calls.ts";
 import { Leadership } from "./leadership.ts";
 import type { NodeContext } from "./node-context.ts";
 import { KeyLookup } from "./read/key-lookup.ts";
+import { KeyspaceFollowers, LocalReads } from "./read/local-reads.ts";
 import {
   answerRead,
   beingMoved,
@@ -46,6 +48,9 @@ import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
 import { BackupReader } from "./transfer/backup-reader.ts";
 import { RangeCopy } from "./transfer/range-copy.ts";
 
+/** How often a receiver checks whether its clock has caught up with the sender's. */
+const CLOCK_POLL_MS = 20;
+
 /** The constructor options of `NativeShard`. */
 export interface NativeShardOptions {
   readonly keyspace: string;
@@ -53,6 +58,8 @@ export interface NativeShardOptions {
   readonly module: ValuePerKey;
   /** The key index of the keyspace on this node. */
   readonly index: KeyIndex;
+  /** Shared by the keyspace's shards on this node. A consensus group has no local reads. */
+  readonly followers?: KeyspaceFollowers;
   readonly place: NodeContext;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
@@ -79,6 +86,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   readonly rangeCopy: RangeCopy;
   readonly hasOthers: () => boolean;
   readonly lookup: KeyLookup;
+  readonly localReads: LocalReads;
   readonly subscriptions: Subscriptions;
   readonly notifyOfEntry: (node: number, after: number) => void;
   /** Set only for a module with `copies: false`. */
@@ -91,7 +99,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private currentObserver: ShardObserver | null = null;
   /** Unused: commands on native shards need not be deterministic. */
   check: CommandCheck | null = null;
-  private module: ValuePerKey;
+  module: ValuePerKey;
   private readonly engine: NativeEngine;
   private readonly runner: CommandRunner;
   private readonly alarmRunner: CommandRunner;
@@ -134,7 +142,9 @@ export class NativeShard extends NativeMachine implements HostedShard {
     }
     this.replaceModule(module);
     this.keys = new KeyCache(this, index, callers, heap);
-    this.lookup = new KeyLookup(this, this.keys, place);
+    const { followers = new KeyspaceFollowers() } = options;
+    this.lookup = new KeyLookup(this, this.keys, followers.index, place);
+    this.localReads = new LocalReads(this, engine, followers.counts);
     this.subscriptions = new Subscriptions((to, hashes) =>
       place.notifyChanged(to, keyspace, hashes),
     );
@@ -166,6 +176,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       spool: place.spool,
       failed: place.failed,
       whyUnfenced: place.whyUnfenced,
+      mayGrantLeases: () => this.localReads.isAllowed && place.hasOthers(),
       sendResults: place.sendResults,
     });
   }
@@ -231,6 +242,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.sharedArguments = this.runner.copies ? null : new SharedArguments();
   }
 
+  override allowReadLeases(mayServe: boolean): void {
+    // Grants outlive a withdrawal, so the clock must know of them first.
+    this.leadership.clock.noticeLeases();
+    this.localReads.allow(mayServe);
+  }
+
   owns(hash: number): boolean {
     if (this.leaderInfo !== null) return hash >= this.ownedFrom && hash < this.ownedTo;
     const { start, end } = this.reach;
@@ -289,11 +306,18 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (this.leaderInfo === null && this.isElected)
       await new Promise<void>((go) => this.early.push(go));
     if (this.leaderInfo === null) throw noLeader();
-    this.watchTurn();
     const { engine, group } = this;
     if (step.type === "open" && "encoded" in step.certificate) {
-      engine.resumeTimeFrom(group, step.certificate.time ?? 0);
+      const { time = 0 } = step.certificate;
+      engine.resumeTimeFrom(group, time);
+      // Read leases can hold the clock back, and the arriving keys must not see it go backwards.
+      while (this.leadership.clock.noticeLeases() && engine.groupTime(group) < Math.floor(time)) {
+        await pause(CLOCK_POLL_MS);
+        if (this.leaderInfo === null) throw noLeader();
+        engine.resumeTimeFrom(group, time);
+      }
     }
+    this.watchTurn();
     const reply = await this.leadership.step(step);
     if (reply instanceof Refusal || reply.type !== "handedOver") return reply;
     return { ...reply, certificate: { ...reply.certificate, time: engine.groupTime(group) } };

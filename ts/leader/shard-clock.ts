@@ -7,6 +7,8 @@ export interface ShardClockContext {
   readonly engine: Pick<NativeEngine, "groupTime" | "resumeTimeFrom" | "timeOfDay">;
   readonly group: number;
   readonly time: ReplicaContext;
+  /** Whether followers may hold read leases. */
+  readonly mayGrantLeases: () => boolean;
 }
 
 /** The monotonic time that commands and queries see. */
@@ -14,16 +16,25 @@ export class ShardClock {
   private readonly context: ShardClockContext;
   /** Whether the shard's time was ahead of the system clock at the last reading. */
   private isAhead = false;
+  /** Whether read leases may ever have been granted. The shard's time stays below their horizons. */
+  private hasLeases = false;
 
   constructor(context: ShardClockContext) {
     this.context = context;
   }
 
-  /** The time for queries. Reads the group's time only if the system clock may lag. */
+  /** The time for queries. Reads the group's time only if the system clock may differ. */
   get queryTime(): number {
+    if (this.noticeLeases()) return this.now();
     const { engine, time } = this.context;
     const queryTime = engine.timeOfDay();
     return this.isAhead || queryTime < time.now ? this.now() : queryTime;
+  }
+
+  /** Records whether read leases may be granted now, and returns whether that was ever so. */
+  noticeLeases(): boolean {
+    this.hasLeases ||= this.context.mayGrantLeases();
+    return this.hasLeases;
   }
 
   /** Reads the group's time and makes it visible to the next commands. */

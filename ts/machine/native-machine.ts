@@ -54,6 +54,9 @@ export abstract class NativeMachine implements StateMachine {
   /** Copies the current state, to rebuild a diverged replica. */
   abstract copy(): StateCopy;
 
+  /** Tells the engine whether the replica takes part in read leases. Only shards ever do. */
+  allowReadLeases(_mayServe: boolean): void {}
+
   apply(): never {
     return throwUnsupported();
   }

@@ -67,6 +67,15 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
     asked.map(({ name, count }) => [{ keyspace: name }, count]),
   );
   out.counter(
+    "follower_reads_total",
+    "Linearizable queries on shards that this node follows: local, or why they were forwarded.",
+    asked.flatMap(({ name, onFollowers }) =>
+      Object.entries(onFollowers ?? {}).map(([outcome, count]): Sample => {
+        return [{ keyspace: name, outcome: snakeCase(outcome) }, count];
+      }),
+    ),
+  );
+  out.counter(
     "commands_total",
     "Commands sent by this node, including internal ones.",
     client.sent,
@@ -141,6 +150,31 @@ function engine(out: Exposition, core: Core): void {
     of.shardBytes,
   );
   out.gauge("store_disk_bytes", "Bytes that the node's data takes on disk.", of.journalDiskBytes);
+  readLeases(out, of);
+}
+
+function readLeases(out: Exposition, of: ReturnType<Core["engine"]["statistics"]>): void {
+  out.gauge("read_leases_held", "Shards on which this node holds a read lease.", of.readLeasesHeld);
+  out.gauge(
+    "read_leases_granted",
+    "Read leases running on the shards that this node leads.",
+    of.readLeasesGranted,
+  );
+  out.counter(
+    "read_lease_waits_total",
+    "Acknowledgements that this node held back until a lease holder had the entry.",
+    of.readLeaseWaits,
+  );
+  out.counter(
+    "read_lease_wait_seconds_total",
+    "Time for which those acknowledgements were held back.",
+    of.readLeaseWaitSeconds,
+  );
+  out.counter(
+    "read_lease_backoffs_total",
+    "Times that this node stopped granting leases to a follower that delayed writes.",
+    of.readLeaseBackoffs,
+  );
 }
 
 function cache(out: Exposition, keyspaces: LocalKeyspaces): void {
@@ -261,6 +295,10 @@ function eventLoop(out: Exposition): void {
     [{ quantile: "0.99" }, p99],
     [{ quantile: "1" }, max],
   ]);
+}
+
+function snakeCase(name: string): string {
+  return name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
 
 function sum(values: readonly number[]): number {

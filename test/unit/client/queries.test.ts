@@ -91,6 +91,7 @@ function cluster() {
   const queriesOf = (node: Node) => {
     const keyspace: KeyspaceReplica = {
       ...{ name: "kv", number: KEYSPACE, index: indexes.get(node.id)! },
+      followers: { index: new Map() },
       absence: () => absence.error,
     };
     return new Queries(node.host, engine, node.reads, keyspace);

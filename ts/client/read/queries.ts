@@ -6,12 +6,15 @@ import type { RaftKVError } from "../../errors.ts";
 import { scheduler } from "../../flow/scheduler.ts";
 import type { Host } from "../../host/host.ts";
 import { type Replica, resultValue } from "../../host/replica.ts";
+import { NativeShard } from "../../leader/native-shard.ts";
+import type { FollowerKey, LeaseHolder } from "../../leader/read/follower-cache.ts";
+import type { KeyspaceFollowers, LocalReads } from "../../leader/read/local-reads.ts";
 import { REDIRECTS_MAX } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import { Histogram, QUERY_BUCKETS } from "../../metrics/histogram.ts";
 import type { KeyHash, NativeEngine } from "../../native/engine.ts";
 import { findEntry, type KeyIndex, type ShardEntry } from "../../shard/entry.ts";
-import { type HostedShard, isShard } from "../../shard/hosted-shard.ts";
+import { type HostedShard, isShard, type LookupKey } from "../../shard/hosted-shard.ts";
 import { shardRead } from "../../shard/requests.ts";
 import {
   afterTurn,
@@ -47,6 +50,7 @@ export interface KeyspaceReplica {
   /** The keyspace's route number; negative until it is registered. */
   readonly number: number;
   readonly index: KeyIndex;
+  readonly followers: Pick<KeyspaceFollowers, "index">;
   /** The reason why this node cannot query the keyspace, if any. */
   absence(): RaftKVError | undefined;
 }
@@ -56,8 +60,9 @@ export interface KeyspaceReplica {
  *
  * The fast path needs no message and no native call: the key is in the node's index, its shard
  * still owns it, and the node holds the group's lease at this moment. Every acknowledged write has
- * then been applied locally. Otherwise the query finds the shard by hash and goes to its leader,
- * waiting for an election or a transfer as its settings allow.
+ * then been applied locally. A follower has the same path for keys that its read lease covers.
+ * Otherwise the query finds the shard by hash and goes to its leader, waiting for an election or a
+ * transfer as its settings allow.
  *
  * The fast path deliberately avoids a replica lookup (14% of its time), `switch (typeof)` (10%),
  * promise checks on primitives and a per-query context. Yielding every 10 ms costs 3-6%.
@@ -119,17 +124,25 @@ export class Queries {
     if (call.signal?.aborted)
       return Promise.reject(callError("ABORTED", "not applied", this.target));
     try {
-      const entry = findEntry(this.keyspace.index, keyIdentity(key as Key));
+      const identity = keyIdentity(key as Key);
+      const entry = findEntry(this.keyspace.index, identity);
       if (entry !== undefined) {
         if (entry.shard.gate?.canRead()) {
           return this.suspects === 0
             ? this.answer(entry, argument, call)
-            : this.answerTimed(entry, argument, call);
+            : this.answerTimed(entry, null, argument, call);
         }
         // Even a stale cached key identifies the group to ask, without a native call.
         if (call.consistency !== "stale") {
           const { hash, shard } = entry;
           return this.seek(hash, requestOf(key, entry, argument), call, shard.group);
+        }
+      } else {
+        const known = this.keyspace.followers.index.get(identity);
+        if (known?.reader?.isCurrent(known) && call.consistency !== "stale") {
+          return this.suspects === 0
+            ? this.answerLeased(known, known.reader, argument, call)
+            : this.answerTimed(known, known.reader, argument, call);
         }
       }
       return this.find(key, argument, call);
@@ -186,9 +199,13 @@ export class Queries {
     return { hash, reply };
   }
 
-  /** Like `answer`, but times the query and queues it if slow queries have used up the turn. */
+  /**
+   * Like `answer`, or `answerLeased` if there is a `reader`, but times the query and queues it if
+   * slow queries have used up the turn. A queued query on a follower starts again.
+   */
   private answerTimed(
     entry: ShardEntry,
+    reader: LeaseHolder | null,
     argument: unknown,
     call: CallSettings,
     startedAt: number = performance.now(),
@@ -206,7 +223,10 @@ export class Queries {
           : this.ask(entry.key, own, waited(call)),
       );
     }
-    const answer = this.answer(entry, argument, call);
+    const answer =
+      reader === null
+        ? this.answer(entry, argument, call)
+        : this.answerLeased(entry as FollowerKey, reader, argument, call);
     this.suspects = slow.ran(startedAt) ? TIMED_EVERY : Math.max(0, this.suspects - 1);
     return answer;
   }
@@ -217,6 +237,17 @@ export class Queries {
       isPrimitive(argument) ? argument : copyValue(argument),
     );
     if (result instanceof Refusal) return this.refused(result, entry, argument, call);
+    return Promise.resolve(result);
+  }
+
+  private answerLeased(
+    key: FollowerKey,
+    reader: LeaseHolder,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<unknown> {
+    const result = reader.answer(key, isPrimitive(argument) ? argument : copyValue(argument));
+    if (result instanceof Refusal) return this.refused(result, key, argument, call);
     return Promise.resolve(result);
   }
 
@@ -233,29 +264,52 @@ export class Queries {
 
   /** Finds the key's shard by hash, locally first. Captures key and argument before any wait. */
   private find(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
-    const { writer } = this;
     const found = this.hashOf(key);
     if (found === null) return this.findOnceRouted(key, argument, call);
-    const { group, hash, fingerprint } = found;
+    const { group, hash } = found;
     const shard = this.localShard(group, hash, call);
     if (shard !== undefined && this.keyspace.absence() === undefined) {
-      const encoded = writer.bytes.subarray(0, writer.length);
-      const identity = keyIdentity(key as Key);
-      const entry = shard.lookUp({ key: key as Key, identity, encoded, hash, fingerprint }, false);
+      const entry = shard.lookUp(this.lookupKey(key, found), false);
       // On a follower, the key may have just moved away.
       if (entry === undefined && shard.owns(hash)) {
         if (!isPrimitive(argument)) copyValue(argument);
         return Promise.resolve(shard.answerMissing());
       }
-      if (entry) {
-        // An uncached value may be slow to load, so read the clock every time.
-        const now = performance.now();
-        const turn = scheduler.yieldIfDue(now);
-        const answer = this.answerTimed(entry, argument, call, now);
-        return turn === undefined ? answer : afterTurn(answer, turn);
-      }
+      if (entry) return this.answerLoaded(entry, null, argument, call);
+    } else if (group !== null && call.consistency !== "stale") {
+      const reader = this.followerOf(group);
+      const loaded = reader?.lookUp(this.lookupKey(key, found));
+      if (reader && loaded) return this.answerLoaded(loaded, reader, argument, call);
     }
     return this.seek(hash, requestOf(key, found, argument), call, group);
+  }
+
+  /** Borrows the encoded key that `hashOf` left in the writer. */
+  private lookupKey(key: unknown, { hash, fingerprint }: KeyHash): LookupKey {
+    const encoded = this.writer.bytes.subarray(0, this.writer.length);
+    return { key: key as Key, identity: keyIdentity(key as Key), encoded, hash, fingerprint };
+  }
+
+  /** An uncached value may be slow to load, so this reads the clock every time. */
+  private answerLoaded(
+    entry: ShardEntry,
+    reader: LeaseHolder | null,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<unknown> {
+    const now = performance.now();
+    const turn = scheduler.yieldIfDue(now);
+    const answer = this.answerTimed(entry, reader, argument, call, now);
+    return turn === undefined ? answer : afterTurn(answer, turn);
+  }
+
+  /** The local reads of a group that this node follows, if its keyspace has them. */
+  private followerOf(group: number): LocalReads | undefined {
+    const replica = this.host.replica(group);
+    if (replica === undefined || replica.leading) return undefined;
+    const shard = replica.machine;
+    if (!(shard instanceof NativeShard) || !shard.localReads.isAllowed) return undefined;
+    return this.keyspace.absence() === undefined ? shard.localReads : undefined;
   }
 
   /** Waits for the first shard of a keyspace that is being registered. */

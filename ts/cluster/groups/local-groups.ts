@@ -425,6 +425,7 @@ export class LocalGroups {
         : await this.engine.bindGroup(id);
       const isReplaced = (this.host.replica(id) ?? replica) !== replica;
       if (isReplaced || !this.opening.has(id)) throw replicaRemovedError(name);
+      replica.allowReadLeases();
       if (creates) this.store({ id, name, module, settings });
       this.opened.add(id);
       this.failures.delete(id);

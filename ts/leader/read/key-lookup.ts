@@ -2,17 +2,18 @@
 import { keyIdentity, Reader, readKey } from "../../codec/index.ts";
 import { TurnBudget } from "../../flow/budget.ts";
 import { CHUNKED_VALUE_BYTES_MIN } from "../../limits.ts";
-import type { NativeEngine, TrackedRecord } from "../../native/engine-types.ts";
+import type { NativeEngine } from "../../native/engine-types.ts";
 import type { KeyIdentity, Shard } from "../../shard/entry.ts";
 import type { LookupKey } from "../../shard/hosted-shard.ts";
-import { CachedKey, type KeyHolder } from "../cache/cached-key.ts";
-import { applyPatch, type Committed, chunkCount, committedOf } from "../cache/committed.ts";
+import { CachedKey } from "../cache/cached-key.ts";
+import { type Committed, chunkCount, committedOf } from "../cache/committed.ts";
 import type { CacheEvictor, KeyCache } from "../cache/key-cache.ts";
+import { FollowerCache, type FollowerIndex, FollowerKey } from "./follower-cache.ts";
 
 /** Chunks decoded for queries in one event-loop turn before further values have to wait. */
 const DECODED_CHUNKS_PER_TURN_MAX = 10_000;
-/** Size from which a follower caches the decoded value after a query. */
-const FOLLOWER_CACHE_BYTES_MIN: number = 4 * 1024;
+/** Size from which a follower tracks a value's changes instead of decoding it again. */
+const TRACKED_BYTES_MIN: number = 4 * 1024;
 
 /** `undefined` if the key does not exist; `null` if the lookup would have to wait. */
 type Found = CachedKey | undefined | null;
@@ -36,13 +37,18 @@ export class KeyLookup {
   private readonly engine: NativeEngine;
   private readonly heap: CacheEvictor;
 
-  constructor(shard: Shard, keys: KeyCache, { engine, heap, decodeLimiter }: KeyLookupContext) {
+  constructor(
+    shard: Shard,
+    keys: KeyCache,
+    followed: FollowerIndex,
+    { engine, heap, decodeLimiter }: KeyLookupContext,
+  ) {
     this.decodeLimiter = decodeLimiter;
     this.shard = shard;
     this.keys = keys;
     this.engine = engine;
     this.heap = heap;
-    this.followerCache = new FollowerCache(engine, shard.group, heap);
+    this.followerCache = new FollowerCache(engine, shard.group, heap, followed);
   }
 
   /** Looks a key up on the leader and caches it. */
@@ -62,19 +68,33 @@ export class KeyLookup {
     return key;
   }
 
-  /** Looks a key up on a follower, where only large values are cached. */
+  /** Looks a key up for a stale query on a follower, which caches only large values. */
   asFollower(sought: Sought, waits: boolean): Found {
-    const { followerCache } = this;
-    if (followerCache.has(sought.identity)) return followerCache.lookUp(sought.identity, waits);
+    const { followerCache: cache } = this;
+    const known = cache.get(sought.identity);
+    if (known?.seen) return cache.refresh(known, waits);
     const record = this.read(sought, waits);
     if (record === false) return null;
-    if (record !== null && record.length >= FOLLOWER_CACHE_BYTES_MIN) {
-      followerCache.add(this.keyOf(sought));
-      return followerCache.lookUp(sought.identity, waits);
+    if (isLarge(record)) {
+      return cache.refresh(cache.track(known ?? cache.add(this.followerKeyOf(sought))), waits);
     }
     this.heap.misses++;
     const committed = committedOf(this.engine, this.shard.group, sought, record);
     return committed.value === undefined ? undefined : this.keyOf(sought, committed);
+  }
+
+  /** Reads a key into a follower's cache, even if it is absent. Returns `null` instead of waiting. */
+  asLeaseHolder(sought: Sought): FollowerKey | null {
+    const { followerCache: cache } = this;
+    const known = cache.get(sought.identity);
+    if (known?.seen) return cache.refresh(known, false) ?? null;
+    const record = this.read(sought, false);
+    if (record === false) return null;
+    const key = known ?? cache.add(this.followerKeyOf(sought));
+    if (isLarge(record)) return cache.refresh(cache.track(key), false) ?? null;
+    // Misses on new keys are counted when the key is cached.
+    if (known !== undefined) this.heap.misses++;
+    return cache.store(key, committedOf(this.engine, this.shard.group, sought, record));
   }
 
   private read({ encoded, identity }: Sought, waits: boolean): Uint8Array | null | false {
@@ -86,89 +106,22 @@ export class KeyLookup {
     return decodeLimiter.admits(chunkCount(record), identity, turns) && record;
   }
 
-  private keyOf({ encoded, hash, fingerprint }: Sought, committed?: Committed): CachedKey {
+  private keyOf({ encoded, hash, fingerprint }: Sought, committed: Committed): CachedKey {
     // Copy the key: the caller's may be mutated, or be a slice that pins a long string.
     const key = readKey(new Reader(encoded));
     const found = new CachedKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
-    if (committed !== undefined) found.adopt(committed);
+    found.adopt(committed);
     return found;
   }
+
+  private followerKeyOf({ encoded, hash, fingerprint }: Sought): FollowerKey {
+    const key = readKey(new Reader(encoded));
+    return new FollowerKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
+  }
 }
 
-type Engine = Pick<NativeEngine, "trackRecord" | "refreshRecord" | "findChunks">;
-
-/** A key, and the engine's record as of its last refresh. */
-interface FollowerEntry {
-  readonly key: CachedKey;
-  readonly seen: TrackedRecord;
-}
-
-/**
- * Caches large values on a follower for stale queries, since decoding one takes milliseconds. A
- * follower's runtime is not notified of changes, so each query asks the engine for them. A chunked
- * value applies only the changed chunks.
- *
- * These keys share the node's cache capacity. Commands never run on them.
- */
-class FollowerCache implements KeyHolder {
-  private readonly engine: Engine;
-  private readonly group: number;
-  private readonly heap: CacheEvictor;
-  private readonly keys = new Map<KeyIdentity, FollowerEntry>();
-
-  constructor(engine: Engine, group: number, heap: CacheEvictor) {
-    this.engine = engine;
-    this.group = group;
-    this.heap = heap;
-  }
-
-  has(identity: KeyIdentity): boolean {
-    return this.keys.has(identity);
-  }
-
-  /** Adds a new key, without its value. */
-  add(key: CachedKey): void {
-    this.keys.set(key.identity, { key, seen: this.engine.trackRecord(key.encoded) });
-    key.holder = this;
-    this.heap.add(key);
-    this.heap.asked(key);
-  }
-
-  /** Refreshes a cached key. Returns `undefined` if it was deleted, `null` if that would block. */
-  lookUp(identity: KeyIdentity, waits: boolean): CachedKey | undefined | null {
-    const { engine, group, heap } = this;
-    const { key, seen } = this.keys.get(identity) as FollowerEntry;
-    const updates = engine.refreshRecord(group, seen, waits);
-    if (updates === false) return null;
-    key.isInUse = true;
-    if (updates === true && key.isFresh) return key;
-    const { chunked } = key;
-    // Invalidate first, in case decoding throws.
-    key.invalidate();
-    const changed = chunked && updates && updates !== true ? applyPatch(chunked, updates) : null;
-    const committed = changed ?? committedOf(engine, group, key, seen.record());
-    if (committed.value === undefined) return void this.drop(key);
-    key.adopt(committed);
-    this.weigh(key, committed.bytes);
-    heap.trim();
-    return key;
-  }
-
-  weigh(key: CachedKey, valueBytes: number): void {
-    this.heap.weigh(key, valueBytes);
-  }
-
-  drop(key: CachedKey): void {
-    this.keys.get(key.identity)?.seen.forget();
-    this.keys.delete(key.identity);
-    this.heap.weigh(key, 0);
-    this.heap.delete(key);
-    key.holder = null;
-  }
-
-  clear(): void {
-    for (const { key } of this.keys.values()) this.drop(key);
-  }
+function isLarge(record: Uint8Array | null): boolean {
+  return record !== null && record.length >= TRACKED_BYTES_MIN;
 }
 
 /** A key that waits to be decoded. */

@@ -1,4 +1,5 @@
 /** One keyspace on a node: its bound module, local shards and cached keys. */
+import { createHash } from "node:crypto";
 import { type KeyspaceReplica, Queries } from "../../client/read/queries.ts";
 import { type Key, keyIdentity, writeKey } from "../../codec/key.ts";
 import { Writer } from "../../codec/writer.ts";
@@ -8,11 +9,13 @@ import type { RaftKVError } from "../../errors.ts";
 import type { DeferredCleanup } from "../../host/cleanup.ts";
 import { CachedKey } from "../../leader/cache/cached-key.ts";
 import { NativeShard } from "../../leader/native-shard.ts";
+import { KeyspaceFollowers } from "../../leader/read/local-reads.ts";
 import type { Expiry } from "../../module/expiry.ts";
 import type { LeaderHook, ValuePerKey } from "../../module/module.ts";
 import type { NativeEngine } from "../../native/engine.ts";
 import type { KeyHash } from "../../native/engine-types.ts";
 import { callChecks } from "../../options/define-value.ts";
+import { fingerprintOf } from "../../options/fingerprint.ts";
 import { findEntry, type KeyIndex } from "../../shard/entry.ts";
 import type { HostedShard } from "../../shard/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
@@ -33,6 +36,7 @@ export interface BoundCode {
 export class LocalKeyspace implements KeyspaceReplica {
   readonly name: string;
   readonly index: KeyIndex = new Map();
+  readonly followers: KeyspaceFollowers = new KeyspaceFollowers();
   /** Machines of this node's shards, by group. */
   readonly shards = new Map<number, HostedShard>();
   readonly queries: Queries;
@@ -50,6 +54,10 @@ export class LocalKeyspace implements KeyspaceReplica {
   isChecked = false;
   expiry: Expiry | null = null;
   private localReads: boolean | undefined;
+  /** Identifies how the bound code answers queries; `null` if only leaders may answer. */
+  readVersion: string | null = null;
+  /** Resolves when the read leases that were granted for earlier code have ended. */
+  leasesEnded: Promise<void> | undefined;
   /**
    * Whether this application removed the keyspace after binding it. The module still serves if
    * another node registers the name again, as it does on all other nodes, but the next local
@@ -186,6 +194,18 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.hook = nextHook;
     this.isChecked = nextChecked;
     this.isOutdated = false;
+    this.readVersion = readVersionOf(this.code as BoundCode);
     return true;
   }
+}
+
+/** Leaders grant read leases only to followers that compute the same string. */
+function readVersionOf({ module, hook, expiry, localReads }: BoundCode): string | null {
+  // That hook is promised every query, on the leader.
+  if (!(localReads ?? module.readsLocally) || hook?.onQueryAnswered !== undefined) return null;
+  const version = module.version ?? module.builtInVersion ?? fingerprintOf(module);
+  const slidingTtl = expiry?.since === "use" ? expiry.after : 0;
+  const text = JSON.stringify([module.kind, version, slidingTtl]);
+  // Every lease request carries it, so its length must not depend on the application.
+  return createHash("sha256").update(text).digest("hex").slice(0, 16);
 }

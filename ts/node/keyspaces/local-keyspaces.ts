@@ -12,9 +12,11 @@ import {
 } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { isBoundAnywhere } from "../../fleet/state.ts";
+import { pause } from "../../flow/deadline.ts";
 import { KnownState, type StateVersion } from "../../host/known-state.ts";
 import type { Replica } from "../../host/replica.ts";
 import { NativeShard } from "../../leader/native-shard.ts";
+import type { FollowerReadCounts } from "../../leader/read/local-reads.ts";
 import { LegacyShard } from "../../legacy/index.ts";
 import { DataMachine, type StateImage } from "../../machine/data-machine.ts";
 import type { Sessions } from "../../machine/sessions.ts";
@@ -46,6 +48,9 @@ export interface ShardSettings {
   /** Present for a native shard, absent for a legacy shard. */
   readonly kept?: NativeShardSettings;
 }
+
+/** The longest that a read lease runs after its last renewal, rounded up. */
+const READ_LEASE_MS_MAX = 300;
 
 /** Without an image, every command would encode the whole state to check that it is storable. */
 const IDENTITY_IMAGE: StateImage<DirectoryState> = {
@@ -158,6 +163,8 @@ export class LocalKeyspaces implements KeyspacesPort {
     } else if (isNew) {
       // The caller may be a hook. Let its command finish with the module that it started with.
       await Promise.resolve();
+      for (let ended = this.endReadLeases(keyspace); ended; ended = this.endReadLeases(keyspace))
+        await ended;
       this.rebindShards(keyspace);
     }
     await this.core.announce([keyspaceModule(name)]);
@@ -171,16 +178,42 @@ export class LocalKeyspaces implements KeyspacesPort {
     }
   }
 
+  /**
+   * Withdraws the read leases of a keyspace's previous code, whose holders must not see what the new
+   * code writes. Returns a promise if some may still be running.
+   */
+  private endReadLeases(keyspace: LocalKeyspace): Promise<void> | undefined {
+    let isWithdrawn = false;
+    for (const shard of keyspace.shards.values()) {
+      if (!(shard instanceof NativeShard)) continue;
+      const { localReads } = shard;
+      if (localReads.version === null || localReads.version === keyspace.readVersion) continue;
+      localReads.version = null;
+      shard.allowReadLeases(false);
+      isWithdrawn = true;
+    }
+    if (isWithdrawn && this.core.engine.statistics().readLeasesGranted > 0) {
+      const ended = pause(READ_LEASE_MS_MAX).then(() => {
+        if (keyspace.leasesEnded === ended) keyspace.leasesEnded = undefined;
+      });
+      keyspace.leasesEnded = ended;
+    }
+    return keyspace.leasesEnded;
+  }
+
   /** The query count and sampled latencies of each keyspace. */
   queryMetrics(): {
     readonly name: string;
     readonly count: number;
     readonly durations: Histogram;
+    /** `null` for a keyspace without local reads. */
+    readonly onFollowers: FollowerReadCounts | null;
   }[] {
-    return [...this.byNumber.values()].map(({ name, queries }) => ({
+    return [...this.byNumber.values()].map(({ name, queries, followers, readVersion }) => ({
       name,
       count: queries.asked,
       durations: queries.durations,
+      onFollowers: readVersion === null ? null : followers.counts,
     }));
   }
 
@@ -366,12 +399,14 @@ export class LocalKeyspaces implements KeyspacesPort {
   }
 
   /** Switches the local shards to the currently bound module. */
-  private rebindShards({ name, module, expiry }: LocalKeyspace): void {
+  private rebindShards({ name, module, expiry, readVersion }: LocalKeyspace): void {
     if (module === undefined) return;
     for (const { keyspace, shard, replica } of this.shards()) {
       if (keyspace.name !== name || keyspace.isRemoved(shard.group)) continue;
       shard.replaceModule(module);
       shard.expiry = expiry;
+      if (shard instanceof NativeShard) shard.localReads.version = readVersion;
+      replica.allowReadLeases();
       this.observe(replica, shard);
     }
   }
@@ -423,7 +458,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   }
 
   private buildShard(keyspace: LocalKeyspace, group: HostedGroup, sessions: Sessions): HostedShard {
-    const { module, name, index } = keyspace;
+    const { module, name, index, followers } = keyspace;
     if (module === undefined) throw new Error(`no code is bound to ${name}`);
     const { range, kept } = group.settings as unknown as ShardSettings;
     const common = { keyspace: name, group: group.id, module, index };
@@ -438,7 +473,9 @@ export class LocalKeyspaces implements KeyspacesPort {
       const place = createNodeContext(this.core, group.name, name);
       const hashOf = (key: Uint8Array) =>
         keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
-      shard = new NativeShard({ ...common, place, hashOf });
+      const machine = new NativeShard({ ...common, followers, place, hashOf });
+      machine.localReads.version = keyspace.readVersion;
+      shard = machine;
     }
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);
