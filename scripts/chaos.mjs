@@ -3,10 +3,11 @@
  *
  * ```
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
- *                       [--faults "kill,leave"] [--against FOLDER] [--disasters]
+ *                       [--faults "kill,leave"] [--against FOLDER] [--local-reads] [--disasters]
  * ```
  *
  * With `--against`, nodes start on an earlier checkout's build and are upgraded as they restart.
+ * With `--local-reads`, followers answer frequent reads under leases.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -21,13 +22,16 @@ const { values } = parseArgs({
     nodes: { type: "string" },
     faults: { type: "string" },
     against: { type: "string" },
+    "local-reads": { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
 
 await script(async () => {
-  const unused = ["seconds", "nodes", "faults", "against"].find((name) => name in values);
+  const unused = ["seconds", "nodes", "faults", "against", "local-reads"].find(
+    (name) => name in values,
+  );
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
   await build();
@@ -49,7 +53,7 @@ function chaos(seed) {
     ...(nodes !== undefined && { RAFT_KV_CHAOS_NODES: nodes }),
   };
   const vitest = `${ROOT}node_modules/.bin/vitest`;
-  const file = values.disasters ? "disasters" : "chaos";
+  const file = values.disasters ? "disasters" : values["local-reads"] ? "local-reads" : "chaos";
   const args = ["run", `test/chaos/${file}.test.ts`, "--disable-console-intercept"];
   return run(vitest, args, { env });
 }

@@ -40,6 +40,10 @@ const RUNS = [
   ["simulation of TypeScript", () => node("simulate.mjs", "--seed", seed, "--seeds", seeds)],
   ["power cuts, lost writes and kills", () => cutPower()],
   ["chaos", () => node("chaos.mjs", "--seed", seed, "--rounds", rounds)],
+  [
+    "chaos with local reads",
+    () => node("chaos.mjs", "--local-reads", "--seed", seed, "--rounds", rounds),
+  ],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],
   ["the journal on Windows", () => node("test-windows.mjs")],

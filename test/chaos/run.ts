@@ -2,6 +2,7 @@
  * One chaos run: starts node processes with clients, injects faults singly or in pairs, then checks
  * the recorded histories.
  */
+import { followerReadsOf } from "../integration/node/support/metrics.ts";
 import { seeded } from "../integration/node/support/random.ts";
 import { eventually, sleep } from "../integration/node/support/waiting.ts";
 import {
@@ -31,12 +32,18 @@ export interface Settings {
   readonly nodes: number;
   /** The faults to inject. Defaults to all supported ones. */
   readonly only?: readonly string[] | undefined;
+  /** Turns `localReads` on, adds frequent readers, and finishes the last round of faults. */
+  readonly localReads?: boolean;
   say(line: string): void;
 }
 
 const KEYS = { registers: 16, counters: 8, keyspaces: ["moving", "still"] };
 const FEW_KEYS_PER_SHARD = 6;
 const WORK = { ...KEYS, clients: 5, pause: 25, ballast: 1_000 };
+/** Few writes and many reads, or leaders would grant no leases. One register has a TTL. */
+const READ_HEAVY_WORK = { clients: 2, readEvery: 8, ttl: 800 };
+/** A node without replicas forwards every read, which is far more expensive. */
+const FORWARDING_WORK = { ...READ_HEAVY_WORK, readEvery: 40 };
 const CALL_OPTIONS = { timeout: 300, retry: 2, retryInterval: 200 };
 const PATIENT = { timeout: 1_000, retry: 30, retryInterval: 200 };
 const OPTIONS = {
@@ -54,6 +61,7 @@ const OPTIONS = {
 const LASTS = { least: 300, most: 3_000 };
 /** How long recovery may take after a fault is healed. */
 const RECOVERY_MS_MAX = 60_000;
+const LOCAL_READS_POLL_MS = 100;
 const TWO_AT_ONCE = 0.35;
 
 /** Runs the test and returns the violations found. */
@@ -103,6 +111,8 @@ class Run implements ChaosCluster {
   /** If replicas moved, several of them may have served one node's stale queries. */
   private haveReplicasMoved = false;
   private readonly outages: Outage[] = [];
+  /** The latest counts of follower reads by outcome, for each process and keyspace. */
+  private readonly followerReads = new Map<string, Record<string, number>>();
 
   constructor(settings: Settings, testbed: Testbed) {
     this.settings = settings;
@@ -122,6 +132,7 @@ class Run implements ChaosCluster {
     await waitForReplication(this.nodes, this.settings.nodes);
     this.settings.say(`${this.nodes.length} nodes are up`);
     await this.injectFaults();
+    await this.waitForLocalReads();
     const unread = await this.quiesce();
     const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
     return [...unread, ...wrong, ...this.checkRecorded()];
@@ -154,7 +165,7 @@ class Run implements ChaosCluster {
     const nodeEnv = this.testbed.nodeEnvs[index]!;
     this.instance = new ChaosNode(index, zone, nodeEnv, { seeds, ...OPTIONS, ...options });
     await this.instance.activate();
-    await this.instance.call("open", this.policies());
+    await this.instance.call("open", this.policies(), this.settings.localReads);
     return this.instance;
   }
 
@@ -194,17 +205,53 @@ class Run implements ChaosCluster {
   async begin(node: ChaosNode): Promise<void> {
     const isServing = node.index < this.settings.nodes;
     if (!node.isRunning) await node.activate();
-    if (isServing) await node.call("open", this.policies());
+    if (isServing) await node.call("open", this.policies(), this.settings.localReads);
     await this.work(node);
   }
 
   private work(node: ChaosNode): Promise<void> {
-    return node.call("work", { ...WORK, callOptions: CALL_OPTIONS });
+    const reads = node.index < this.settings.nodes ? READ_HEAVY_WORK : FORWARDING_WORK;
+    const work = { ...WORK, ...(this.settings.localReads && reads), callOptions: CALL_OPTIONS };
+    return node.call("work", work);
+  }
+
+  /** With `localReads`, waits until followers answer reads of every keyspace. */
+  private async waitForLocalReads(): Promise<void> {
+    if (!this.settings.localReads) return;
+    await this.countFollowerReads();
+    const before = KEYS.keyspaces.map((keyspace) => this.totalReads(keyspace).local ?? 0);
+    const haveGrown = async () => {
+      await sleep(LOCAL_READS_POLL_MS);
+      await this.countFollowerReads();
+      return KEYS.keyspaces.every((name, at) => (this.totalReads(name).local ?? 0) > before[at]!);
+    };
+    await eventually("local reads on followers", haveGrown, RECOVERY_MS_MAX).catch((error) => {
+      throw new Error(`${error.message}: ${JSON.stringify(this.totalReads())}`);
+    });
+  }
+
+  private async countFollowerReads(): Promise<void> {
+    for (const node of this.serving()) {
+      const metrics = await node.call<string>("fleet.metrics");
+      for (const keyspace of KEYS.keyspaces)
+        this.followerReads.set(`${keyspace}/${node.processId}`, followerReadsOf(metrics, keyspace));
+    }
+  }
+
+  /** The follower reads of one keyspace, or of all, by outcome. */
+  private totalReads(keyspace = ""): Record<string, number> {
+    const totals: Record<string, number> = {};
+    for (const [name, counts] of this.followerReads) {
+      if (!name.startsWith(keyspace)) continue;
+      for (const [outcome, count] of Object.entries(counts))
+        if (count > 0) totals[outcome] = (totals[outcome] ?? 0) + count;
+    }
+    return totals;
   }
 
   /** Injects faults in shuffled rounds, each kind once per round. */
   private async injectFaults(): Promise<void> {
-    const { seconds, only, say } = this.settings;
+    const { seconds, only, localReads, say } = this.settings;
     const wanted = [...FAULTS, failMinority, churn].filter(
       ({ name }) => only?.includes(name) ?? true,
     );
@@ -215,7 +262,8 @@ class Run implements ChaosCluster {
     });
     const start = performance.now();
     let left: Fault[] = [];
-    while (performance.now() - start < seconds * 1000) {
+    while (performance.now() - start < seconds * 1000 || (localReads && left.length > 0)) {
+      await this.waitForLocalReads();
       if (left.length === 0) left = this.shuffled(possible);
       const first = left.pop() as Fault;
       const second = left.at(-1);
@@ -295,6 +343,8 @@ class Run implements ChaosCluster {
     const histories = readHistories(nodeEnvs.slice(0, -1).map(({ history }) => history));
     const text = Object.entries(histories.counts).map(([name, count]) => `${count} ${name}`);
     this.settings.say(`what the clients saw: ${text.join(", ")}`);
+    if (this.settings.localReads)
+      this.settings.say(`reads on followers: ${JSON.stringify(this.totalReads())}`);
     const start = performance.now();
     const haveMoved = this.haveReplicasMoved || this.nodes.some(({ hasSeenPurge }) => hasSeenPurge);
     const faults = checkHistories(histories, directory, haveMoved ? [] : ["still"]);

@@ -7,7 +7,7 @@
  * "call" is a query that may be behind. Times are nanoseconds of the machine's monotonic clock.
  */
 import { openSync, writeSync } from "node:fs";
-import { argument } from "../../integration/process/programs/modules.mjs";
+import { argument, hold } from "../../integration/process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../integration/process/programs/serving.mjs";
 import { untilServed } from "./service.mjs";
 
@@ -20,7 +20,8 @@ let nextId = 0;
 
 /** A register or a counter; "ballast" makes the log grow and is not kept. */
 const module = {
-  command: (previous, _size, _key, { name, value, expected }) => {
+  command: (previous, _size, _key, { name, value, expected, ttl }, context) => {
+    if (name === "set") context.endsAt = ttl === undefined ? undefined : context.now + ttl;
     if (name === "add") return [(previous ?? 0) + 1, 1, (previous ?? 0) + 1, 8];
     if (name === "set") return ["ok", 1, value ?? undefined, 8];
     const found = previous ?? null;
@@ -53,6 +54,9 @@ async function perform(keyspace, key, action, callOptions) {
   const kind = callOptions.consistency === "stale" ? "stale" : "call";
   const { ballast, ...written } = action;
   write(kind, id, now(), `${keyspace}/${key}`, written);
+  // To the checker, an expiry is a deletion that may happen at any later time, but only once.
+  if (action.ttl !== undefined)
+    write("call", nextId++, now(), `${keyspace}/${key}`, { name: "set", value: null });
   try {
     const result = isQuery
       ? ((await node.kv.query(keyspace, key, "get", callOptions)) ?? initial(key))
@@ -70,12 +74,80 @@ function initial(key) {
   return key.startsWith("counter") ? 0 : null;
 }
 
-/** Clients that each make one call after another. */
+/**
+ * Reads one key often enough for a read lease. Of a run of equal results it records the first and
+ * the last, which are the ones that can be too early or too late.
+ */
+class Reader {
+  constructor(keyspace, key, callOptions) {
+    this.name = `${keyspace}/${key}`;
+    this.query = async () =>
+      (await node.kv.query(keyspace, key, "get", callOptions)) ?? initial(key);
+    this.reading = undefined;
+    this.last = undefined;
+  }
+
+  read() {
+    if (this.reading !== undefined) return;
+    const call = now();
+    this.reading = this.query()
+      .then((result) => this.saw({ call, end: now(), result }))
+      .catch(() => undefined)
+      .finally(() => {
+        this.reading = undefined;
+      });
+  }
+
+  saw(read) {
+    if (read.result !== this.last?.result) {
+      this.record(this.last);
+      this.record(read);
+    }
+    this.last = read;
+  }
+
+  record(read) {
+    if (read === undefined || read.isRecorded) return;
+    read.isRecorded = true;
+    const id = nextId++;
+    write("call", id, read.call, this.name, { name: "get" });
+    write("ok", id, read.end, read.result);
+  }
+
+  async stop() {
+    await this.reading;
+    this.record(this.last);
+  }
+}
+
+function keysOf({ registers, counters }) {
+  return [
+    ...Array.from({ length: registers }, (_, at) => `register-${at}`),
+    ...Array.from({ length: counters }, (_, at) => `counter-${at}`),
+  ];
+}
+
+/** Clients that each make one call after another, and with `readEvery` a reader of each key. */
 class Work {
-  constructor({ clients, registers, counters, keyspaces, pause, ballast, callOptions }) {
+  constructor(settings) {
     this.running = true;
-    this.settings = { registers, counters, keyspaces, pause, ballast, callOptions };
-    this.clients = Array.from({ length: clients }, () => this.client());
+    this.settings = settings;
+    this.clients = Array.from({ length: settings.clients }, () => this.client());
+    if (settings.readEvery !== undefined) this.clients.push(this.readOften());
+  }
+
+  async readOften() {
+    const { keyspaces, readEvery, callOptions } = this.settings;
+    const readers = keyspaces.flatMap((keyspace) =>
+      keysOf(this.settings).map((key) => new Reader(keyspace, key, callOptions)),
+    );
+    while (this.running) {
+      // Meanwhile the engine commits, and other nodes see what this event loop has not.
+      hold(Math.random() * readEvery);
+      for (const reader of readers) reader.read();
+      await new Promise((resolve) => setTimeout(resolve, Math.random() * readEvery));
+    }
+    await Promise.all(readers.map((reader) => reader.stop()));
   }
 
   async client() {
@@ -88,6 +160,8 @@ class Work {
       const isCounter = at >= registers;
       const key = isCounter ? `counter-${at - registers}` : `register-${at}`;
       const action = isCounter ? this.count() : this.change(seen.get(key) ?? null);
+      if (key === "register-0" && action.name === "set" && this.settings.ttl !== undefined)
+        action.ttl = Math.ceil(Math.random() * this.settings.ttl);
       const isStale = action.name === "get" && Math.random() < 0.3;
       const consistency = isStale ? { consistency: "stale" } : {};
       const result = await perform(keyspace, key, action, { ...callOptions, ...consistency });
@@ -166,8 +240,11 @@ serve(node, {
     await node.kv.init();
     return node.fleet.nodeName();
   },
-  open: async (keyspaces) => {
-    for (const [name, policy] of keyspaces) await node.kv.openKeyspace(name, module, null, policy);
+  open: async (keyspaces, localReads) => {
+    // An earlier release rejects the option.
+    const own = localReads && build === undefined ? { localReads } : {};
+    for (const [name, policy] of keyspaces)
+      await node.kv.openKeyspace(name, module, null, policy, own);
   },
   work: (settings) => {
     work = new Work(settings);
@@ -175,10 +252,7 @@ serve(node, {
   stopWork: () => work?.stop(),
   /** Reads every key and returns the failures. */
   sweep: ({ registers, counters, keyspaces }, callOptions) => {
-    const keys = [
-      ...Array.from({ length: registers }, (_, at) => `register-${at}`),
-      ...Array.from({ length: counters }, (_, at) => `counter-${at}`),
-    ];
+    const keys = keysOf({ registers, counters });
     const all = keyspaces.flatMap((keyspace) =>
       keys.map((key) => perform(keyspace, key, { name: "get" }, callOptions)),
     );

@@ -3,6 +3,7 @@ import { RaftKVError } from "../../errors.ts";
 import type { TestableEngine } from "../../native/engine.ts";
 import { readLong, toEventBuffer } from "../../native/event-buffer.ts";
 import { ENTRY, EVENT, EVENT_TYPE, RUN } from "../../native/frames.ts";
+import type { ReadLease } from "../../native/read-lease.ts";
 import { describeInput } from "../../validation.ts";
 
 /** The start of the year 10000, from which ISO dates have a different format. */
@@ -62,7 +63,9 @@ export class TestClock {
       engine.resumeTimeFrom.bind(engine),
       engine.hostReady.bind(engine),
     ];
+    const readLease = engine.readLease.bind(engine);
     return Object.assign(engine, {
+      readLease: (group: number) => this.withHorizon(readLease(group)),
       timeOfDay: () => this.now,
       // A new leader continues from the last entry's time, which has been shifted.
       groupTime: (group: number) => Math.max(groupTime(group), this.now),
@@ -75,6 +78,14 @@ export class TestClock {
         return events === null ? null : this.restamp(events);
       },
     });
+  }
+
+  /** Shards follow this clock at once, even past the horizon that a read lease has promised. */
+  private withHorizon(lease: ReadLease | null): ReadLease | null {
+    if (lease === null) return null;
+    const promised = () => Reflect.get(Object.getPrototypeOf(lease), "horizon", lease) as number;
+    const get = () => Math.max(promised(), this.now);
+    return Object.defineProperty(lease, "horizon", { get, configurable: true });
   }
 
   /** Rewrites the timestamps of engine events in place. */

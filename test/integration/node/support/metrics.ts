@@ -4,3 +4,10 @@
 export function metricOf(text: string, name: string): number {
   return Number(new RegExp(`^raftkv_${name}(?:\\{.*\\})? (.+)`, "m").exec(text)?.[1]);
 }
+
+/** The `follower_reads_total` samples of a keyspace, by outcome. */
+export function followerReadsOf(text: string, keyspace: string): Record<string, number> {
+  const sample = /^raftkv_follower_reads_total\{keyspace="(.*)",outcome="(.*)"\} (.+)/gm;
+  const own = [...text.matchAll(sample)].filter(([, name]) => name === keyspace);
+  return Object.fromEntries(own.map(([, , outcome, count]) => [outcome, Number(count)]));
+}

@@ -103,8 +103,8 @@ const own = {
     await node.kv.init();
     return node.fleet.nodeName();
   },
-  open: async (keyspace, policy) => {
-    await node.kv.openKeyspace(keyspace, counterModule, null, policy);
+  open: async (keyspace, policy, raftOptions) => {
+    await node.kv.openKeyspace(keyspace, counterModule, null, policy, raftOptions);
   },
   openClock: async (keyspace) => {
     await node.kv.openKeyspace(keyspace, clockModule, null, { maxShards: 1 });
