@@ -14,6 +14,8 @@ import type { Testbed } from "./support/testbed.ts";
 /** The cluster under test. */
 export interface ChaosCluster {
   readonly nodes: readonly ChaosNode[];
+  /** The nodes that single-node faults choose from. */
+  readonly victims: readonly ChaosNode[];
   readonly testbed: Testbed;
   random(): number;
   /** Starts a node, if needed, and its clients. */
@@ -82,7 +84,7 @@ function chosen<T>({ random }: ChaosCluster, all: readonly T[]): T {
 
 /** Picks a node, targeting a leader half of the time. */
 export async function victimOf(cluster: ChaosCluster): Promise<ChaosNode> {
-  const any = chosen(cluster, cluster.nodes);
+  const any = chosen(cluster, cluster.victims);
   const isLeader = cluster.random() < 0.5;
   const group = chosen(cluster, WATCHED_GROUPS);
   if (!isLeader) return any;

@@ -126,6 +126,11 @@ class Run implements ChaosCluster {
     });
   }
 
+  /** A node without replicas holds no read lease. */
+  get victims(): readonly ChaosNode[] {
+    return this.settings.localReads ? this.serving() : this.nodes;
+  }
+
   async all(): Promise<readonly string[]> {
     await Promise.all(this.serving().map((node) => node.activate()));
     for (const node of this.nodes) await this.begin(node);
