@@ -55,6 +55,7 @@ function createShard() {
     groupTime: () => state.groupTime,
     timeOfDay: () => state.timeOfDay,
     resumeTimeFrom: () => undefined,
+    collectDue: async () => Buffer.alloc(16),
     propose: () => state.proposals++,
     leaseClock: () => state.tick,
     allowReadLeases: () => undefined,
