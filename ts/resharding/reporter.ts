@@ -3,7 +3,7 @@ import type { ReportedShard } from "../directory/commands.ts";
 import { loadRatio, type SplitMergePolicyFields } from "../policy.ts";
 import type { Cancel, Clock } from "./ports.ts";
 
-/** Intervals after which every shard is reported, changed or not. */
+/** Intervals after which unchanged shards are compared with the directory's records. */
 export const FULL_REPORT_INTERVALS = 10;
 /** Minimum interval between a node's statistics reports. */
 export const REPORT_PAUSE_MS = 100;
@@ -19,8 +19,8 @@ export interface ReporterPorts extends Clock {
   takeFigures(): readonly ShardSample[];
   /** The policy of a keyspace, when it is known here. */
   policy(keyspace: string): SplitMergePolicyFields | undefined;
-  /** The shard's load as recorded in the directory, or 0. */
-  lastLoad(shard: ShardSample): number;
+  /** The shard's statistics as recorded in the directory, if any. */
+  recorded(shard: ShardSample): Pick<ShardSample, "keys" | "size" | "load"> | undefined;
   /** Sends a report. Resolves to the names of the shards whose statistics were accepted. */
   report(shards: readonly ReportedShard[]): Promise<readonly string[]>;
 }
@@ -44,8 +44,8 @@ const NOTHING_TO_CANCEL: Cancel = () => undefined;
 
 /**
  * Reports every interval, and early when a shard crosses a policy threshold. Load is always
- * expressed per interval. Unchanged shards are omitted, so idle shards cost nothing, except in a
- * periodic full report that restores statistics the directory has discarded.
+ * expressed per interval. Unchanged shards are omitted, so that an idle directory can quiesce.
+ * Statistics that the directory has discarded are restored periodically.
  */
 export class StatisticsReporter {
   private readonly ports: ReporterPorts;
@@ -119,7 +119,7 @@ export class StatisticsReporter {
     const now = this.ports.elapsed();
     this.lastReport = now;
     const elapsed = Math.max(1, now - this.intervalStart);
-    const all = endsInterval && this.intervals++ % FULL_REPORT_INTERVALS === 0;
+    const restores = endsInterval && this.intervals++ % FULL_REPORT_INTERVALS === 0;
     const samples = this.ports.takeFigures().map((shard) => {
       const load = this.loadOf(shard, endsInterval ? elapsed : null);
       return { ...shard, load };
@@ -131,7 +131,9 @@ export class StatisticsReporter {
     // The load that was taken is kept in `carried`.
     this.isReportPending = this.sending;
     if (this.sending) return;
-    const changed = samples.filter((shard) => all || !this.isUnchanged(shard));
+    const changed = samples.filter(
+      (shard) => !this.isUnchanged(shard) || (restores && !this.isRecorded(shard)),
+    );
     this.sending = true;
     try {
       for (let at = 0; at < changed.length && this.running; at += SHARDS_PER_REPORT) {
@@ -175,7 +177,7 @@ export class StatisticsReporter {
       carried: 0,
       end,
       isPartial: true,
-      previous: most && Math.min(this.ports.lastLoad(shard), most),
+      previous: most && Math.min(this.ports.recorded(shard)?.load ?? 0, most),
     };
     this.shards.set(name, known);
     known.carried += load;
@@ -192,6 +194,11 @@ export class StatisticsReporter {
     if (!taken) return false;
     const fields = ["group", "start", "end", "keys", "size", "load"] as const;
     return fields.every((field) => taken[field] === shard[field]);
+  }
+
+  private isRecorded(shard: ReportedShard): boolean {
+    const recorded = this.ports.recorded(shard);
+    return (["keys", "size", "load"] as const).every((field) => recorded?.[field] === shard[field]);
   }
 
   private async send(batch: readonly ReportedShard[]): Promise<void> {

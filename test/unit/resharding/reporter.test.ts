@@ -23,7 +23,7 @@ class Node implements ReporterPorts {
 
   now = () => this.time;
   elapsed = () => this.time;
-  lastLoad = () => 0;
+  recorded: ReporterPorts["recorded"] = () => undefined;
 
   schedule(delay: number, callback: () => void) {
     const timer = { at: this.time + delay, callback };
@@ -105,7 +105,18 @@ describe("the statistics reporter", () => {
     expect(node.names(before)).toEqual(["kv_4"]);
   });
 
-  test("sends a full report periodically", async () => {
+  test("does not repeat statistics that the directory has", async () => {
+    node.add("kv_0");
+    node.recorded = ({ name }) => node.last(name);
+    node.reporter.start();
+    await node.pass(3 * FULL_REPORT_INTERVALS * INTERVAL);
+    expect(node.names()).toEqual(["kv_0"]);
+    node.recorded = () => ({ keys: 7, size: 0, load: 0 });
+    await node.pass(FULL_REPORT_INTERVALS * INTERVAL);
+    expect(node.names()).toEqual(["kv_0", "kv_0"]);
+  });
+
+  test("periodically restores statistics that the directory has discarded", async () => {
     node.add("kv_0");
     node.reporter.start();
     await node.pass(FULL_REPORT_INTERVALS * INTERVAL + INTERVAL / 2);
@@ -234,7 +245,7 @@ test("the load for which a shard was split neither splits it again, nor lets it 
 });
 
 test("a new leader reports its predecessor's load until it has measured a full interval", async () => {
-  node.lastLoad = () => 40;
+  node.recorded = () => ({ keys: 1, size: 0, load: 40 });
   node.reporter.start();
   await node.pass(INTERVAL - 10);
   node.add("kv_0", { load: 1 });

@@ -382,7 +382,7 @@ export class Simulation {
       elapsed: () => this.time,
       schedule: (delay, callback) => this.schedule(delay, callback),
       policy: (keyspace) => this.directoryState().keyspaces.get(keyspace)?.policy,
-      lastLoad: () => 0,
+      recorded: () => undefined,
       takeFigures: () =>
         [...this.groups].map(([id, { group, name }]) => {
           const { start, end } = group.machine.range;

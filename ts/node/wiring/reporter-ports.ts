@@ -1,5 +1,6 @@
 /** Connects the statistics reporter to a node. */
 import type { ReportedShard } from "../../directory/commands.ts";
+import type { ShardStatistics } from "../../directory/state.ts";
 import type { SplitMergePolicyFields } from "../../policy.ts";
 import type { Cancel } from "../../resharding/ports.ts";
 import type { ReporterPorts, ShardSample } from "../../resharding/reporter.ts";
@@ -46,9 +47,9 @@ export class NodeReporterPorts implements ReporterPorts {
     return this.ports.directory().keyspaces.get(keyspace)?.policy;
   }
 
-  lastLoad({ keyspace, name }: ShardSample): number {
+  recorded({ keyspace, name }: ShardSample): ShardStatistics | undefined {
     const shards = this.ports.directory().keyspaces.get(keyspace)?.shards;
-    return shards?.find((shard) => shard.name === name)?.statistics?.load ?? 0;
+    return shards?.find((shard) => shard.name === name)?.statistics ?? undefined;
   }
 
   async report(shards: readonly ReportedShard[]): Promise<readonly string[]> {
