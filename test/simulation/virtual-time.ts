@@ -163,11 +163,15 @@ export class VirtualTime {
       clearInterval: clear,
       clearImmediate: clear,
     });
+    const { eventLoopUtilization } = performance;
+    // The real figure would make a run depend on the machine.
+    performance.eventLoopUtilization = () => ({ idle: 0, active: this.now, utilization: 1 });
     performance.now = () => this.now;
     mathematics.random = () => this.random();
     dates.now = () => this.wallTime(this.current);
     return () => {
       Object.assign(globalThis, REAL);
+      performance.eventLoopUtilization = eventLoopUtilization;
       performance.now = before.now;
       mathematics.random = before.random;
       dates.now = before.date;

@@ -1,6 +1,7 @@
 /** Leader offload from nodes that stall or restart repeatedly, in virtual time. */
 import { expect, test } from "vitest";
 import {
+  IDLE_AFTER_MS,
   LeaderOffload,
   RESTART_WINDOW_MS,
   RESTARTS_PROBATION_MS,
@@ -22,6 +23,8 @@ class World {
   /** Nodes whose stalls are caused entirely by serving groups. */
   readonly serving = new Set<number>();
   calls = 0;
+  timers = 0;
+  private readonly busy = new Map<number, number>();
   private fleet = Fleet.of(...NODES).state;
   private readonly clock = new VirtualClock();
   /** Callbacks that are queued on stalled nodes. */
@@ -53,6 +56,7 @@ class World {
     for (let turn = 0; turn < times; turn++) {
       for (const node of nodes) this.held.set(node, []);
       await this.pass(time);
+      for (const node of nodes) this.busy.set(node, (this.busy.get(node) ?? 0) + time);
       const waiting = [...this.held.values()].flat();
       this.held.clear();
       for (const callback of waiting) callback();
@@ -82,9 +86,12 @@ class World {
       changed: () => undefined,
       warn: () => this.begun.push(node),
       served: () => (this.serving.has(node) ? this.clock.now : 0),
+      busy: () => this.busy.get(node) ?? 0,
       elapsed: () => this.clock.now,
-      schedule: (delay, callback) =>
-        this.clock.schedule(delay, () => this.held.get(node)?.push(callback) ?? callback()),
+      schedule: (delay, callback) => {
+        this.timers++;
+        return this.clock.schedule(delay, () => this.held.get(node)?.push(callback) ?? callback());
+      },
     });
     relief.fleetChanged();
     relief.start();
@@ -135,6 +142,25 @@ test.each([
   const world = new World();
   await world.stall([1], time, pause, times);
   expect(world.calls).toBe(0);
+});
+
+test("an idle node samples its event loop once a second", async () => {
+  const world = new World();
+  await world.pass(IDLE_AFTER_MS);
+  world.timers = 0;
+  await world.pass(10_000);
+  expect(world.timers).toBe(10 * NODES.length);
+});
+
+test.each([
+  [1_500, 30_000, 2],
+  [400, 600, 12],
+])("an idle node notices stalls of %i ms, %i ms apart", async (time, pause, times) => {
+  const world = new World();
+  // The shorter stalls all fall between two samples of an idle node.
+  await world.pass(2 * IDLE_AFTER_MS + 100);
+  await world.stall([1], time, pause, times);
+  expect(world.pairs).toEqual(BOTH);
 });
 
 test("no node is relieved if all stall, together or in turn", async () => {

@@ -5,6 +5,13 @@ import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** Interval of the timer that detects event-loop stalls. */
 const STALL_POLL_MS = 100;
+/** The timer's interval on an idle event loop, where it would be the main consumer of CPU. */
+const IDLE_POLL_MS = 1_000;
+/**
+ * Time without a sign of a stall after which the event loop counts as idle. Rarer stalls reach
+ * `STALLS_TOLERATED_MS` only if they are about as long as `IDLE_POLL_MS`, so that timer sees them.
+ */
+export const IDLE_AFTER_MS = 20_000;
 /** Timer delay that counts as a stall. Exceeds the delay from raft-kv's own time slices. */
 const STALL_MS_MIN = 200;
 /** Cap on the counted length of one stall. After this long, the engine moves leadership. */
@@ -55,10 +62,21 @@ export interface LeaderOffloadPorts {
   warn(message: string): void;
   /** Total event-loop time spent serving groups, in milliseconds. */
   served(): number;
+  /** Total time that the event loop has not spent waiting, in milliseconds. */
+  busy(): number;
   /** Monotonic time in milliseconds. */
   elapsed(): number;
   /** Starts a one-shot timer; `delay` is in milliseconds. */
   schedule(delay: number, callback: () => void): Cancel;
+}
+
+/** A scheduled sample of the event loop's lag, with the totals at the time of scheduling. */
+interface Sample {
+  readonly due: number;
+  readonly isIdle: boolean;
+  readonly served: number;
+  readonly busy: number;
+  readonly cancel: Cancel;
 }
 
 /** A period in which this node stalls repeatedly. */
@@ -108,8 +126,8 @@ export class LeaderOffload {
   private readonly pardoning = new Set<number>();
   private record = new StallHistory(Number.POSITIVE_INFINITY);
   private episode: StallEpisode | undefined;
-  /** The next event-loop lag sample, with the value of `served()` when it was scheduled. */
-  private next: Readonly<{ due: number; served: number; cancel: Cancel }> | undefined;
+  private next: Sample | undefined;
+  private idleFrom = 0;
 
   constructor(ports: LeaderOffloadPorts) {
     this.ports = ports;
@@ -122,6 +140,7 @@ export class LeaderOffload {
   start(): void {
     if (this.next !== undefined) return;
     this.record = new StallHistory(this.ports.elapsed());
+    this.idleFrom = this.ports.elapsed() + IDLE_AFTER_MS;
     this.scheduleSample();
   }
 
@@ -200,16 +219,23 @@ export class LeaderOffload {
   private scheduleSample(): void {
     const { ports } = this;
     this.next?.cancel();
-    const cancel = ports.schedule(STALL_POLL_MS, () => this.sample());
-    this.next = { due: ports.elapsed() + STALL_POLL_MS, served: ports.served(), cancel };
+    const now = ports.elapsed();
+    const isIdle = now >= this.idleFrom;
+    const delay = isIdle ? IDLE_POLL_MS : STALL_POLL_MS;
+    const cancel = ports.schedule(delay, () => this.sample());
+    this.next = { due: now + delay, isIdle, served: ports.served(), busy: ports.busy(), cancel };
   }
 
   private sample(): void {
     const { next, record } = this;
     if (next === undefined) return;
     const now = this.ports.elapsed();
+    const [lag, busy] = [now - next.due, this.ports.busy() - next.busy];
+    if (Math.max(lag, busy) >= STALL_MS_MIN) this.idleFrom = now + IDLE_AFTER_MS;
     this.scheduleSample();
-    const hasStalled = record.add(next.due, now, this.ports.served() - next.served);
+    // The slow timer may have been due long after the stall began.
+    const begun = next.isIdle && lag >= STALL_MS_MIN ? now - Math.max(lag, busy) : next.due;
+    const hasStalled = record.add(begun, now, this.ports.served() - next.served);
     const since = hasStalled ? record.beginOf(STALLS_TOLERATED_MS) : undefined;
     if (since !== undefined) {
       const until = now + STALL_WINDOW_MS;

@@ -117,6 +117,7 @@ export class ClusterController {
       changed: () => this.membership.fleetChanged(),
       warn: (message) => core.log("warn", message),
       served: () => scheduler.servedMs,
+      busy: () => performance.eventLoopUtilization().active,
     });
     this.orphans = new OrphanCleaner({
       ...common,
