@@ -7,6 +7,7 @@ import {
   PartitionDetector,
 } from "../../../ts/cluster/health/partition-detector.ts";
 import { RaftKVError } from "../../../ts/errors.ts";
+import { SYSTEM_VOTERS_MAX } from "../../../ts/limits.ts";
 import type { RpcHandler, RpcMessage } from "../../../ts/rpc/node-rpc.ts";
 import { Fleet } from "../fleet/harness.ts";
 import { Timers } from "./timers.ts";
@@ -15,13 +16,19 @@ const NODES = [1, 2, 3, 4];
 const FOUND_MS = PARTITION_AFTER_MS + 2 * PARTITION_POLL_MS;
 
 class World {
-  readonly fleet = Fleet.of(...NODES);
+  readonly fleet: Fleet;
   readonly handlers = new Map<number, RpcHandler>();
   calls = 0;
   private time = 0;
   private isCut = (_from: number, _to: number) => false;
   private readonly timers = new Timers();
-  private readonly searches = NODES.map((node) => this.search(node));
+  private readonly searches: PartitionDetector[];
+
+  constructor(nodes = NODES) {
+    this.fleet = Fleet.of(...nodes);
+    this.fleet.settle();
+    this.searches = nodes.map((node) => this.search(node));
+  }
 
   private search(node: number): PartitionDetector {
     const search = new PartitionDetector({
@@ -88,6 +95,18 @@ test("a node that is down or gradually reconnecting is not partitioned", async (
   // Only the fleet's leader probes.
   expect(world.calls).toBe(2);
   expect(await world.run(PARTITION_AFTER_MS, (from, to) => from === 1 && to === 3)).toEqual(nobody);
+});
+
+const MANY = Array.from({ length: 40 }, (_, at) => at + 1);
+
+test("a crash causes a linear number of probes", async () => {
+  const world = new World(MANY);
+  await world.run(PARTITION_POLL_MS, (from, to) => from === 3 || to === 3);
+  expect(world.calls).toBeLessThanOrEqual(MANY.length * (SYSTEM_VOTERS_MAX + 1));
+});
+
+test("all nodes of a large cluster learn of a partition", async () => {
+  expect(await new World(MANY).run(FOUND_MS, oneWay)).toEqual(MANY.map(() => "2,3"));
 });
 
 test("ignores partitions while any node lacks the probe RPC", async () => {

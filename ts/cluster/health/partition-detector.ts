@@ -1,6 +1,7 @@
 /** Detects partial network partitions. */
 import { RaftKVError } from "../../errors.ts";
-import type { FleetState } from "../../fleet/state.ts";
+import { FLEET_GROUP, type FleetState } from "../../fleet/state.ts";
+import { SYSTEM_VOTERS_MAX } from "../../limits.ts";
 import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
@@ -93,6 +94,19 @@ export class PartitionDetector {
       .map(({ id }) => id);
   }
 
+  /**
+   * The nodes to ask. Every node misses one that crashes, so asking all would take a quadratic
+   * number of calls. The fleet's leader does ask all: its probes make nodes that have nothing to
+   * send to the missed peer notice the failure.
+   */
+  private helpers(): readonly number[] {
+    const { nodes, groups } = this.ports.fleet();
+    const asksAll =
+      nodes.size <= SYSTEM_VOTERS_MAX || this.reachedSince.size > 0 || this.ports.leadsFleet();
+    const voters = groups.byId(FLEET_GROUP)?.members.filter(this.ports.reachable) ?? [];
+    return asksAll || voters.every((id) => id === this.ports.node) ? [...nodes.keys()] : voters;
+  }
+
   private async probe(): Promise<void> {
     const { ports, reachedSince } = this;
     const now = ports.elapsed();
@@ -102,7 +116,7 @@ export class PartitionDetector {
       (id) => now - (reachedSince.get(id) ?? now) >= PARTITION_AFTER_MS,
     );
     const ends = lasting.length === 0 ? [] : [ports.node, ...lasting];
-    const others = [...ports.fleet().nodes.keys()].filter((id) => id !== ports.node);
+    const others = this.helpers().filter((id) => id !== ports.node);
     const answers = [...(await this.ask(others, missed, ends, 2 * PARTITION_POLL_MS)).values()];
     // A node of an older release would transfer leadership straight back.
     const reached = answers.includes("unknown") ? [] : (answers.flat() as number[]);
