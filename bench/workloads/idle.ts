@@ -1,5 +1,5 @@
-/** The cost of idle groups. */
-import { measureIdleCluster } from "../idle-cluster.ts";
+/** The cost of idle groups and idle members. */
+import { measureIdleCluster, measureIdleMembers } from "../idle-cluster.ts";
 import { measureIdleGroups } from "../idle-groups.ts";
 import type { Measure, Workload } from "../suite.ts";
 
@@ -26,6 +26,36 @@ export const idle: Workload = {
     );
     if (asleep)
       measures.push({ what: `CPU ${of}, quiescent`, unit, values: three.asleep, goal: 2 });
+    return { cases: [], measures };
+  },
+};
+
+/** The cluster sizes of each extent. Those in one list run concurrently, to share the wait. */
+const CLUSTER_SIZES = { full: [[3, 12], [100]], quick: [[3, 12]], tiny: [[4]] } as const;
+
+export const idleMembers: Workload = {
+  name: "idle-members",
+  title: "CPU of idle members, in clusters of 3 to 100 processes",
+  run: async ({ directory, extent, log }) => {
+    const waits = extent.name !== "tiny";
+    const watchMs = waits ? 15_000 : 250;
+    const measure = async (size: number): Promise<Measure[]> => {
+      log(`  ${size} members`);
+      const values = await measureIdleMembers(directory, { size, watchMs, waits });
+      const common = { unit: "% of a core", goal: 0.5 };
+      return [
+        { what: `CPU per idle member of ${size}`, values, ...common },
+        {
+          what: `CPU of the busiest idle member of ${size}`,
+          values: [Math.max(...values)],
+          ...common,
+        },
+      ];
+    };
+    const measures: Measure[] = [];
+    for (const sizes of CLUSTER_SIZES[extent.name]) {
+      measures.push(...(await Promise.all(sizes.map(measure))).flat());
+    }
     return { cases: [], measures };
   },
 };
