@@ -73,9 +73,16 @@ pub const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the refusing side waits for the peer to read the refusal and disconnect.
 pub const REFUSAL_LINGER: Duration = Duration::from_secs(1);
 
-/// Interval of HTTP/2 pings, which detect dead connections on the side that sends no protocol
-/// pings.
+/// Interval of the dialer's HTTP/2 pings on all connections except those between members. Both
+/// sides rely on them to detect a dead connection.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Timeout of an HTTP/2 ping.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Longest time between two pings on an idle stream between members.
+pub const IDLE_PING_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
+/// Replaces [`KEEPALIVE_INTERVAL`] for a stream between members. Protocol pings detect its failure
+/// much earlier, so this only frees the dead connection.
+pub const MEMBER_KEEPALIVE_INTERVAL: Duration = IDLE_PING_INTERVAL_MAX.saturating_mul(2);

@@ -10,6 +10,8 @@ const FIRST_STREAM_TIMEOUT: Duration = Duration::from_millis(500);
 
 const PING_INTERVAL: Duration = Duration::from_millis(200);
 
+const IDLE_PING_SPACING: Duration = Duration::from_millis(500);
+
 const PINGS_UNANSWERED_MAX: u32 = 5;
 
 const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -69,8 +71,11 @@ pub struct TransportOptions {
     pub identity: Identity,
     /// The data format version of the upper layers. Sent to peers but not checked here.
     pub format_version: u32,
-    /// Time between two pings.
+    /// Time between two pings while the peer owes a response or a pong.
     pub ping_interval: Duration,
+    /// Time between two pings on a member's idle stream, per known node. The cost of idle pings
+    /// therefore does not grow with the cluster.
+    pub idle_ping_spacing: Duration,
     /// Consecutive pings without any inbound frame after which a peer is considered down.
     pub pings_unanswered_max: u32,
     /// Timeout for establishing a connection.
@@ -96,6 +101,7 @@ impl TransportOptions {
             identity,
             format_version: 1,
             ping_interval: PING_INTERVAL,
+            idle_ping_spacing: IDLE_PING_SPACING,
             pings_unanswered_max: PINGS_UNANSWERED_MAX,
             connect_timeout: CONNECT_TIMEOUT,
             first_stream_timeout: FIRST_STREAM_TIMEOUT,

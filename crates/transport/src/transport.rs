@@ -20,7 +20,7 @@ use crate::handler::Handler;
 use crate::incoming::{self, Acceptor};
 use crate::limits::{
     ADDRESS_BYTES_MAX, CLUSTER_NAME_BYTES_MAX, CONNECTION_WINDOW_BYTES, HTTP2_FRAME_BYTES_MAX,
-    KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
+    STREAM_WINDOW_BYTES,
 };
 use crate::messages::link::LinkServer;
 use crate::messages::wire::item::Kind;
@@ -74,9 +74,7 @@ fn server(tls: Option<&TlsOptions>) -> Result<Server, TransportError> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT));
+        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX);
     let Some(tls) = tls else {
         return Ok(server);
     };

@@ -40,7 +40,7 @@ fn client_with(options: &TransportOptions) -> TestNode {
     }
 }
 
-fn client(number: u64) -> TestNode {
+pub(crate) fn client(number: u64) -> TestNode {
     client_with(&options(FIRST_CLIENT_NODE + number))
 }
 

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::clients::client;
 use crate::support::{
     TEST_TIMEOUT, TestHandler, assert_responds, numbered, options, soon, start, start_with, within,
 };
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
-use raft_kv_transport::{CallError, Note, PeerState, Transport, TransportError, TransportOptions};
+use raft_kv_transport::{
+    CallError, Note, Peer, PeerState, Transport, TransportError, TransportOptions,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional};
 use tokio::sync::{RwLock, Semaphore, watch};
 
@@ -250,6 +253,81 @@ async fn pings_detect_a_silent_peer_and_requests_in_flight_fail() {
     }
     a.handler.until_down(2).await;
     relay.state.send_replace(2);
+}
+
+/// Waits until a stream has sent nothing for many ping intervals.
+async fn until_idle(peer: &Peer, ping_interval: Duration) {
+    within(async {
+        loop {
+            let sent = peer.statistics().sent_frames;
+            tokio::time::sleep(20 * ping_interval).await;
+            if peer.statistics().sent_frames == sent {
+                return;
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_idle_stream_pings_again_once_it_has_sent_something() {
+    let interval = Duration::from_millis(20);
+    let a = start_with(TransportOptions {
+        ping_interval: interval,
+        idle_ping_spacing: Duration::MAX,
+        ..options(1)
+    });
+    let b = start(2);
+    let relay = Relay::start(&b.address());
+    let peer = a.transport.peer(2, &relay.address);
+    assert_responds(&peer).await;
+    until_idle(&peer, interval).await;
+    let sent = peer.statistics().sent_frames;
+    assert_responds(&peer).await;
+    until_idle(&peer, interval).await;
+    let frames = peer.statistics().sent_frames - sent;
+    assert_eq!(frames, 1, "the ping shares the request's frame");
+    relay.black_hole().await;
+    let body = Bytes::new();
+    peer.note(1, Note { kind: 1, body }).unwrap();
+    a.handler.until_down(2).await;
+}
+
+#[tokio::test]
+async fn idle_pings_detect_a_silent_peer() {
+    let interval = Duration::from_millis(10);
+    let a = start_with(TransportOptions {
+        ping_interval: interval,
+        ..options(1)
+    });
+    let b = start(2);
+    let relay = Relay::start(&b.address());
+    let peer = a.transport.peer(2, &relay.address);
+    assert_responds(&peer).await;
+    until_idle(&peer, interval).await;
+    relay.black_hole().await;
+    a.handler.until_down(2).await;
+}
+
+#[tokio::test]
+async fn a_silent_client_is_dropped_but_idle_clients_and_members_are_kept() {
+    let server = start(1);
+    let member = start_with(TransportOptions {
+        idle_ping_spacing: Duration::MAX,
+        ..options(2)
+    });
+    let (idle, silent) = (client(0), client(1));
+    let relay = Relay::start(&server.address());
+    let call = async |peer: Peer| peer.call(1, Bytes::new(), soon()).await.unwrap();
+    call(member.peer(&server)).await;
+    call(idle.peer(&server)).await;
+    // The others have then been idle for longer when the silent client times out.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    call(silent.transport.peer(1, &relay.address)).await;
+    relay.black_hole().await;
+    server.handler.until_down(silent.id).await;
+    assert_eq!(member.handler.states(1), [PeerState::Up]);
+    assert_eq!(idle.handler.states(1), [PeerState::Up]);
 }
 
 /// Proxies one connection with an unbounded buffer, forwarding at most 2 MB/s.

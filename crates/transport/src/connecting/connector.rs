@@ -12,8 +12,7 @@ use super::auth::AuthMode;
 use super::resolver::Resolver;
 use crate::error::{CallError, with_causes};
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, HTTP2_FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT,
-    STREAM_WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, HTTP2_FRAME_BYTES_MAX, KEEPALIVE_TIMEOUT, STREAM_WINDOW_BYTES,
 };
 use crate::messages::link::LinkClient;
 use crate::options::TlsOptions;
@@ -65,7 +64,6 @@ impl Connector {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
         let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
             .map_err(|error| format!("{address} is not a valid address: {}", with_causes(&error)))?
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -79,9 +77,14 @@ impl Connector {
         }
     }
 
-    /// Opens a new connection.
-    pub(crate) async fn connect(&self, address: &str) -> Result<LinkClient, CallError> {
+    /// Opens a new connection, which sends an HTTP/2 ping after a silence of `keepalive`.
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        keepalive: Duration,
+    ) -> Result<LinkClient, CallError> {
         let endpoint = self.endpoint(address).map_err(CallError::unreachable)?;
+        let endpoint = endpoint.http2_keep_alive_interval(keepalive);
         let channel = endpoint.connect_with_connector(self.http.clone()).await;
         let channel = channel.map_err(|error| CallError::unreachable(with_causes(&error)))?;
         Ok(LinkClient::new(channel))

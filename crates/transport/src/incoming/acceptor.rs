@@ -14,7 +14,7 @@ use super::snapshot_receiver;
 use crate::connecting::MemberVerifier;
 use crate::error::{Refusal, RefusalReason};
 use crate::messages::link::Link;
-use crate::messages::{Frames, Outbox, refusal_to_wire, wire};
+use crate::messages::{Frames, Outbox, PeerIdentity, refusal_to_wire, wire};
 use crate::names::is_client;
 use crate::nodes::{ClientStream, Core};
 
@@ -39,9 +39,18 @@ impl Acceptor {
         self.members.accepts(&chain.unwrap_or_default())
     }
 
-    fn admit(&self, node: u64, admission: Option<Admission>) -> Result<(), Refusal> {
+    fn admit(
+        &self,
+        node: u64,
+        is_lasting: bool,
+        admission: Option<Admission>,
+    ) -> Result<(), Refusal> {
         if !is_client(node) {
-            admission.inspect(Admission::admit);
+            admission.inspect(if is_lasting {
+                Admission::admit_member_stream
+            } else {
+                Admission::admit
+            });
             return Ok(());
         }
         let reserved = admission.zip(self.core.clients.reserve());
@@ -67,7 +76,9 @@ impl Link for Acceptor {
         // One-off calls go to an address rather than to a node.
         let is_lasting = first.hello.as_ref().is_some_and(|it| it.expected_node != 0);
         let validated = validate_hello(&self.core, first.hello, first.refusal, is_trusted).await?;
-        match validated.and_then(|peer| self.admit(peer.node, admission).map(|()| peer)) {
+        let admit =
+            |peer: PeerIdentity| self.admit(peer.node, is_lasting, admission).map(|()| peer);
+        match validated.and_then(admit) {
             Ok(peer) => {
                 let outbox = Outbox::new(self.core.counters(peer.node));
                 let answers = outbox.response_frames().map(Ok as fn(_) -> _);

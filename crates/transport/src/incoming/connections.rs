@@ -1,8 +1,8 @@
 //! Inbound TCP connections.
 //!
 //! Their number is bounded. A connection is aborted when the transport closes, when no hello is
-//! accepted in time, or when it loses its slot. Failed TLS handshakes are reported, as are
-//! handshakes sent to a node without TLS.
+//! accepted in time, when it loses its slot, or when the dialer's pings stop. Failed TLS handshakes
+//! are reported, as are handshakes sent to a node without TLS.
 
 use std::io;
 use std::net::IpAddr;
@@ -118,8 +118,11 @@ impl Socket {
             let rejected = async {
                 let in_time = tokio::time::timeout(HELLO_TIMEOUT, slot.displaced()).await;
                 if in_time.is_err() && slot.is_admitted() {
-                    // It may have been displaced just before its admission.
-                    slot.displaced().await;
+                    tokio::select! {
+                        // It may have been displaced just before its admission.
+                        () = slot.displaced() => {}
+                        () = slot.silence.elapsed() => {}
+                    }
                 }
             };
             tokio::select! {
@@ -155,6 +158,9 @@ impl AsyncRead for Socket {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
         self.handshake.received(&buffer.filled()[before..]);
+        if buffer.filled().len() > before {
+            self.handshake.slot.silence.record_read();
+        }
         read
     }
 }

@@ -5,6 +5,7 @@ mod concurrency;
 mod connections;
 mod handshake;
 mod receiver;
+mod silence;
 mod slots;
 mod snapshot_receiver;
 

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use prost::Message;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tonic::Streaming;
 
 use crate::error::{CallError, NodeFault, Refusal, RefusalReason, undecodable};
@@ -60,6 +60,7 @@ struct Receiver {
     limiter: ConcurrencyLimiter,
     /// Frames have arrived since the last pong.
     owes_pong: bool,
+    last_pong: Instant,
     /// Set if the peer is a client.
     client: Option<ClientStream>,
 }
@@ -101,6 +102,7 @@ pub(crate) async fn serve(
         running: FuturesUnordered::new(),
         limiter: ConcurrencyLimiter::default(),
         owes_pong: false,
+        last_pong: Instant::now(),
         client,
     };
     tokio::select! {
@@ -141,6 +143,7 @@ impl Receiver {
                 // unsolicited pong shows that this node is alive.
                 _ = ticks.tick(), if !reading || self.owes_pong => self.pong(0),
                 frame = inbound.message(), if reading => {
+                    let owed_pong = self.owes_pong;
                     let taken = match frame {
                         Ok(Some(frame)) => self.handle_frame(frame).await.err(),
                         Ok(None) => return,
@@ -153,8 +156,9 @@ impl Receiver {
                         self.refuse(&refusal);
                         return;
                     }
-                    if !self.owes_pong {
-                        ticks.reset();
+                    // An armed timer wakes the thread even if nobody awaits it.
+                    if self.owes_pong && !owed_pong {
+                        ticks.reset_at(self.last_pong + ticks.period());
                     }
                     tokio::task::coop::consume_budget().await;
                 }
@@ -164,6 +168,7 @@ impl Receiver {
 
     fn pong(&mut self, stamp: u64) {
         self.owes_pong = false;
+        self.last_pong = Instant::now();
         let incarnation = self.core.local_identity.read().identity.incarnation;
         self.outbox.pong(wire::Pong { incarnation, stamp });
     }

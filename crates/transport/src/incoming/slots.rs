@@ -12,6 +12,9 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::silence::SilenceTimeout;
+use crate::limits::MEMBER_KEEPALIVE_INTERVAL;
+
 /// Time for which a pending connection is safe from its own host's later ones. Without it, a burst
 /// of clients could displace each other's handshakes forever.
 const GRACE: Duration = Duration::from_millis(500);
@@ -25,6 +28,7 @@ pub(super) struct Slot {
     /// `None` once another connection has taken the slot over.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     displaced: Notify,
+    pub(super) silence: SilenceTimeout,
 }
 
 impl Slot {
@@ -66,6 +70,14 @@ impl Admission {
         }
     }
 
+    /// Admits a member's long-lived stream, which is pinged rarely while idle.
+    pub(crate) fn admit_member_stream(&self) {
+        if let Some(slot) = self.0.upgrade() {
+            slot.silence.set_keepalive(MEMBER_KEEPALIVE_INTERVAL);
+        }
+        self.admit();
+    }
+
     /// Moves the connection to a client's slot, which frees one for members. Returns false if it
     /// has closed or was admitted before: a slot is good for one stream.
     pub(crate) fn admit_client(&self, client_slot: OwnedSemaphorePermit) -> bool {
@@ -104,6 +116,7 @@ impl Slots {
             is_admitted: AtomicBool::new(false),
             permit: Mutex::new(Some(permit)),
             displaced: Notify::new(),
+            silence: SilenceTimeout::new(now),
         });
         self.pending.push(Arc::downgrade(&slot));
         Some(slot)

@@ -186,7 +186,7 @@ impl Outbox {
     }
 
     pub(crate) fn ping(&self) {
-        let ping = (self.state.lock().window.as_ref()).map(|it| it.ping(Instant::now()));
+        let ping = (self.state.lock().window.as_mut()).map(|it| it.ping(Instant::now()));
         self.control(|frame| frame.ping = ping);
     }
 
@@ -197,6 +197,25 @@ impl Outbox {
     /// Starts tracking the bytes in flight.
     pub(crate) fn set_window(&self, window: Window) {
         self.state.lock().window = Some(window);
+    }
+
+    /// Marks the stream as idle unless the peer owes a response or a pong. Returns whether it did.
+    pub(crate) fn enter_idle(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_settled = state.waiting.is_empty() && !state.has_items();
+        is_settled && state.window.as_mut().is_some_and(Window::enter_idle)
+    }
+
+    /// Waits until an idle stream sends a frame. Returns the time of the latest ping, and whether it
+    /// has been answered.
+    pub(crate) async fn idle_ended(&self) -> (Instant, bool) {
+        loop {
+            let next = self.progress.notified();
+            if let Some(ping) = (self.state.lock().window.as_ref()).and_then(Window::latest_ping) {
+                return ping;
+            }
+            next.await;
+        }
     }
 
     /// Advances the window and records the round-trip time.

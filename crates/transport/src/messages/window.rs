@@ -43,6 +43,10 @@ pub(crate) struct Window {
     ping_interval: Duration,
     /// The timestamp of the last answered ping.
     answered: Duration,
+    /// The timestamp of the latest ping.
+    pinged: Duration,
+    /// When the stream last ceased to be idle, or `None` while it is idle.
+    busy_since: Option<Duration>,
     sent: u64,
     acknowledged: u64,
     /// The round-trip time of the idle link.
@@ -59,6 +63,8 @@ impl Window {
             incarnation,
             ping_interval,
             answered: Duration::ZERO,
+            pinged: Duration::ZERO,
+            busy_since: Some(Duration::ZERO),
             sent: 0,
             acknowledged: 0,
             round_trip: Duration::MAX,
@@ -83,11 +89,29 @@ impl Window {
     }
 
     /// Creates a ping. The timestamp is never 0, which marks unsolicited pongs.
-    pub(super) fn ping(&self, now: Instant) -> Ping {
+    pub(super) fn ping(&mut self, now: Instant) -> Ping {
+        self.pinged = (now - self.clock).max(Duration::from_nanos(1));
+        self.busy_since.get_or_insert(self.pinged);
         Ping {
             incarnation: self.incarnation,
-            stamp: ((now - self.clock).as_nanos() as u64).max(1),
+            stamp: self.pinged.as_nanos() as u64,
         }
+    }
+
+    /// Marks the stream as idle if all data and pings are acknowledged. Returns whether it did.
+    pub(super) fn enter_idle(&mut self) -> bool {
+        let has_pinged = !self.pinged.is_zero();
+        let is_idle = has_pinged && self.answered == self.pinged && self.acknowledged == self.sent;
+        if is_idle {
+            self.busy_since = None;
+        }
+        is_idle
+    }
+
+    /// The time of the latest ping and whether it has been answered, or `None` while idle.
+    pub(super) fn latest_ping(&self) -> Option<(Instant, bool)> {
+        let ping = (self.clock + self.pinged, self.answered == self.pinged);
+        self.busy_since.map(|_| ping)
     }
 
     /// Records a sent frame and attaches a ping if one is due.
@@ -97,6 +121,13 @@ impl Window {
         ping: &mut Option<Ping>,
         now: impl Fn() -> Instant,
     ) {
+        if self.busy_since.is_none() {
+            let now = now();
+            self.busy_since = Some(now - self.clock);
+            if now >= self.clock + self.pinged + self.ping_interval {
+                *ping = Some(self.ping(now));
+            }
+        }
         self.sent += bytes as u64;
         let marked = self
             .pings
@@ -122,6 +153,8 @@ impl Window {
     pub(super) fn on_pong(&mut self, stamp: u64, now: Instant) -> (Duration, Duration) {
         let (at, now) = (Duration::from_nanos(stamp), now - self.clock);
         let first = std::mem::replace(&mut self.answered, at) + self.ping_interval;
+        // No pings were due while the stream was idle.
+        let first = first.max(self.busy_since.unwrap_or(at));
         let waited = now.saturating_sub(first.min(at));
         let was_loaded = self.acknowledge(at, now) >= WINDOW_BYTES_MIN;
         let counted = if was_loaded { waited / 2 } else { waited };
@@ -220,6 +253,25 @@ mod tests {
         assert_eq!(after(100, 1), (trip, trip));
         assert_eq!(after(WINDOW_BYTES_MIN, 2), (trip, trip / 2));
         assert_eq!(after(100, 5), (trip, INTERVAL * 2 + trip));
+    }
+
+    #[test]
+    fn idle_time_is_not_latency_and_the_next_frame_carries_a_ping() {
+        let mut window = Window::new(Instant::now(), 1, INTERVAL);
+        let (clock, trip) = (window.clock, INTERVAL / 10);
+        assert!(!window.enter_idle(), "the round trip is still unknown");
+        exchange(&mut window, 100, INTERVAL, trip);
+        assert!(window.enter_idle());
+        let mut ping = None;
+        window.send(100, &mut ping, || clock + INTERVAL * 50);
+        assert!(!window.enter_idle());
+        let times = window.on_pong(ping.unwrap().stamp, clock + INTERVAL * 50 + trip);
+        assert_eq!(times, (trip, trip));
+        assert!(window.enter_idle());
+        let mut ping = None;
+        window.send(100, &mut ping, || clock + INTERVAL * 50 + 2 * trip);
+        assert!(ping.is_none(), "the last ping is recent");
+        assert!(!window.enter_idle(), "the frame is not acknowledged");
     }
 
     #[test]

@@ -22,6 +22,7 @@ use super::process::Process;
 use crate::connecting::Connector;
 use crate::error::{CallError, Refusal, RefusalReason};
 use crate::handler::{Handler, PeerState};
+use crate::limits::IDLE_PING_INTERVAL_MAX;
 use crate::messages::{LocalIdentity, Outbox, PeerIdentity, wire};
 use crate::names::{NodeName, is_client};
 use crate::options::TransportOptions;
@@ -56,6 +57,7 @@ struct Nodes {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     pub ping_interval: Duration,
+    pub idle_ping_spacing: Duration,
     pub pings_unanswered_max: u32,
     pub first_stream_timeout: Duration,
     pub reconnect_backoff_max: Duration,
@@ -106,6 +108,7 @@ impl Core {
             connector,
             timing: Timing {
                 ping_interval: options.ping_interval,
+                idle_ping_spacing: options.idle_ping_spacing,
                 pings_unanswered_max: options.pings_unanswered_max,
                 first_stream_timeout: options.first_stream_timeout,
                 reconnect_backoff_max: options.reconnect_backoff_max,
@@ -137,6 +140,13 @@ impl Core {
     /// Whether this node is a client.
     pub(crate) fn is_client(&self) -> bool {
         is_client(self.local_identity.read().identity.node)
+    }
+
+    /// Time between two pings on an idle stream.
+    pub(crate) fn idle_ping_interval(&self) -> Duration {
+        let nodes = self.nodes.lock().known.len().max(1) as u32;
+        let interval = self.timing.idle_ping_spacing.saturating_mul(nodes);
+        interval.min(IDLE_PING_INTERVAL_MAX)
     }
 
     /// Builds the hello for node `expected` (0 for any node).

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::connecting::Connector;
+use crate::limits::KEEPALIVE_INTERVAL;
 use crate::messages::{EndOnDrop, Outbox, wire};
 
 /// Time allowed for a node's previous process to respond. Shorter than a restarting node waits for
@@ -36,7 +37,10 @@ impl Process {
         round_trip: Duration,
     ) -> bool {
         let probe = async {
-            let mut client = connector.connect(&self.address).await.ok()?;
+            let mut client = connector
+                .connect(&self.address, KEEPALIVE_INTERVAL)
+                .await
+                .ok()?;
             let outbox = Outbox::new(Arc::default());
             let _end = EndOnDrop(&outbox);
             // Claiming no cluster skips the peer's process check, so it does not probe back.

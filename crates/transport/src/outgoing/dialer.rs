@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use rand::Rng;
 use tokio::task::AbortHandle;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{sleep, sleep_until};
 use tonic::{Status, Streaming};
 
 use crate::error::{CallError, Refusal, RefusalReason, undecodable, with_causes};
-use crate::limits::{HELLO_TIMEOUT, REFUSAL_LINGER};
+use crate::limits::{HELLO_TIMEOUT, KEEPALIVE_INTERVAL, MEMBER_KEEPALIVE_INTERVAL, REFUSAL_LINGER};
 use crate::messages::link::LinkClient;
 use crate::messages::{
     Outbox, PeerIdentity, Reassembler, Window, convert, refusal_from_wire, refusal_to_wire, wire,
@@ -73,7 +73,12 @@ async fn open_stream(
     outbox: &Arc<Outbox>,
 ) -> Result<Opened, CallError> {
     core.partitions.check_to(expected)?;
-    let mut client = core.connector.connect(address).await?;
+    let keepalive = if expected == 0 || core.is_client() {
+        KEEPALIVE_INTERVAL
+    } else {
+        MEMBER_KEEPALIVE_INTERVAL
+    };
+    let mut client = core.connector.connect(address, keepalive).await?;
     outbox.send_hello(core.hello(expected));
     let handshake = async {
         let mut inbound = client.exchange(outbox.frames()).await?;
@@ -184,13 +189,17 @@ async fn maintain_stream(core: Arc<Core>, channel: Arc<PeerChannel>, generation:
         let jittered = backoff.mul_f64(rand::rng().random_range(0.5..1.0));
         backoff = (backoff * 2).min(core.timing.reconnect_backoff_max);
         tokio::select! {
-            () = tokio::time::sleep(jittered) => {}
+            () = sleep(jittered) => {}
             () = channel.backoff_skipped() => {}
         }
     }
 }
 
 /// Dispatches responses and sends pings until the stream ends, then returns the cause.
+///
+/// A member's stream is *idle* while the peer has acknowledged all data and owes no response. It is
+/// then pinged rarely. The next frame ends that, so a failure delays a request no longer than on a
+/// busy stream.
 async fn drive_stream(
     core: &Arc<Core>,
     channel: &Arc<PeerChannel>,
@@ -198,10 +207,13 @@ async fn drive_stream(
     mut opened: Opened,
     outbox: &Arc<Outbox>,
 ) -> CallError {
-    let mut ticks = tokio::time::interval(core.timing.ping_interval);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let interval = core.timing.ping_interval;
+    // Replaced rather than reset: tokio would still wake up at a postponed timer's old deadline.
+    let mut next_ping = pin!(sleep(Duration::ZERO));
+    let mut is_idle = false;
+    let becomes_idle = || !core.is_client() && outbox.enter_idle();
     let own_incarnation = core.local_identity.read().identity.incarnation;
-    outbox.set_window(Window::new(Instant::now(), own_incarnation, ticks.period()));
+    outbox.set_window(Window::new(Instant::now(), own_incarnation, interval));
     let mut unanswered = 0;
     let mut reassembler = Reassembler::default();
     loop {
@@ -209,10 +221,15 @@ async fn drive_stream(
             frame = opened.inbound.message() => match frame {
                 Ok(Some(frame)) => {
                     unanswered = 0;
+                    let has_pong = frame.pong.is_some();
                     let result = handle_frame(core, channel, generation, &mut opened, outbox, frame,
                         &mut reassembler).await;
                     if let Err(problem) = result {
                         return problem;
+                    }
+                    if has_pong && becomes_idle() {
+                        is_idle = true;
+                        next_ping.set(sleep(core.idle_ping_interval()));
                     }
                 }
                 Ok(None) => return CallError::unreachable("the node ended the stream"),
@@ -223,7 +240,18 @@ async fn drive_stream(
                     return status_to_error(&status);
                 }
             },
-            _ = ticks.tick() => {
+            (pinged_at, is_answered) = outbox.idle_ended(), if is_idle => {
+                is_idle = false;
+                unanswered = u32::from(!is_answered);
+                next_ping.set(sleep_until((pinged_at + interval).into()));
+            }
+            () = &mut next_ping => {
+                is_idle = !is_idle && becomes_idle();
+                if is_idle {
+                    next_ping.set(sleep(core.idle_ping_interval()));
+                    continue;
+                }
+                next_ping.set(sleep(interval));
                 if unanswered >= core.timing.pings_unanswered_max {
                     return CallError::unreachable("the node does not respond to pings");
                 }

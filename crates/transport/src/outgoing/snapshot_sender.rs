@@ -12,7 +12,8 @@ use tonic::{Status, Streaming};
 use super::dialer::{status_to_error, validate_hello};
 use crate::error::{CallError, Refusal, SnapshotError, with_causes};
 use crate::limits::{
-    HELLO_TIMEOUT, REFUSAL_LINGER, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOT_HEADER_BYTES_MAX,
+    HELLO_TIMEOUT, KEEPALIVE_INTERVAL, REFUSAL_LINGER, SNAPSHOT_CHUNK_BYTES_MAX,
+    SNAPSHOT_HEADER_BYTES_MAX,
 };
 use crate::messages::wire::snapshot_frame::Kind as Frame;
 use crate::messages::wire::snapshot_reply::Kind as Reply;
@@ -74,7 +75,7 @@ where
     S: Stream<Item = io::Result<Bytes>> + Send,
 {
     let address = channel.address();
-    let mut client = core.connector.connect(&address).await?;
+    let mut client = core.connector.connect(&address, KEEPALIVE_INTERVAL).await?;
     let (frames, mut outgoing) = mpsc::channel(READ_AHEAD_CHUNKS_MAX);
     let outgoing = stream::poll_fn(move |context| outgoing.poll_recv(context));
     // The channel is empty and its receiver is alive, so this cannot fail.
