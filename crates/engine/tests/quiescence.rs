@@ -131,6 +131,27 @@ async fn a_quiescent_group_wakes_for_commands_from_any_node_and_for_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_learner_gets_fewer_liveness_messages_than_a_voter() {
+    let cluster = Cluster::start(4, 39, |options| {
+        options.quiesce_after_ms = 4_500;
+        options.election_timeout_ms = 1_000;
+    });
+    let (cluster, leader) = created(cluster).await;
+    let engine = &cluster.node(leader).engine;
+    engine.add_learner(GROUP, cluster.member(3)).await.unwrap();
+    cluster.bind_wanted(3).await;
+    wait_for_quiescence(&cluster).await;
+    let calls = || [(leader + 1) % 3, 3].map(|at| cluster.router.calls_to(cluster.ids[at]));
+    let [to_voter, to_learner] = calls();
+    until("the learner is notified", || async {
+        calls()[1] >= to_learner + 3
+    })
+    .await;
+    assert!(calls()[0] > to_voter + 4, "{:?}", calls());
+    submit(&cluster, 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_quiescent_group_fails_over_when_the_leaders_node_stops() {
     let (mut cluster, leader) = start(32).await;
     wait_for_quiescence(&cluster).await;

@@ -19,10 +19,21 @@ use crate::world::spawn;
 /// How long waking a group waits for a quorum.
 const WAKE_WAIT: Duration = Duration::from_secs(2);
 
+/// The followers that are due for a liveness message. A changed list is sent regardless.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recipients {
+    Nobody,
+    /// Nodes that vote in a listed group.
+    Voters,
+    All,
+}
+
 /// A node with replicas of quiescent groups led by this node.
 struct Follower {
     member: Member,
     list: Vec<(u32, u64, u64)>,
+    /// Whether it is a voter of a listed group.
+    votes: bool,
     /// The newest list version it acknowledged.
     acknowledged: u64,
     /// Time of its last response, or of the first message to it.
@@ -72,8 +83,14 @@ impl Quiescer {
         }
     }
 
+    /// The longest time between liveness messages at which a responsive follower does not count as
+    /// unreachable.
+    pub(crate) fn interval_max(&self) -> Duration {
+        self.after / 3
+    }
+
     /// Quiesces idle groups and sends the liveness messages.
-    pub(crate) fn beat(self: &Arc<Self>, leading: &[Arc<Group>]) {
+    pub(crate) fn beat(self: &Arc<Self>, leading: &[Arc<Group>], due: Recipients) {
         let now = Instant::now();
         let refused = std::mem::take(&mut *self.refused.lock());
         let rejected = leading.iter().filter(|group| refused.contains(&group.id));
@@ -101,11 +118,20 @@ impl Quiescer {
             let is_notified =
                 follower.acknowledged == version || self.is_unreachable(follower, now);
             let done = follower.list.is_empty() && is_notified;
-            if !done {
+            let is_due = due == Recipients::All || (due == Recipients::Voters && follower.votes);
+            if !done && (is_due || follower.acknowledged != version) {
                 self.send_list(follower, version);
             }
             !done
         });
+    }
+
+    /// Sends a learner its list with the next heartbeat, because it may have restarted.
+    pub(crate) fn peer_changed(&self, node: u64) {
+        let mut lists = self.lists.lock();
+        if let Some(learner) = lists.followers.get_mut(&node).filter(|it| !it.votes) {
+            learner.acknowledged = 0;
+        }
     }
 
     fn is_unreachable(&self, follower: &Follower, now: Instant) -> bool {
@@ -138,7 +164,10 @@ impl Quiescer {
         }
         lists.version = version;
         let followers = &mut lists.followers;
-        followers.values_mut().for_each(|it| it.list.clear());
+        for follower in followers.values_mut() {
+            follower.list.clear();
+            follower.votes = false;
+        }
         for group in leading {
             let replica = &group.replica;
             let Some(term) = replica.lease.leading_term() else {
@@ -148,13 +177,17 @@ impl Quiescer {
                 continue;
             }
             let last = replica.log.state().next_index.saturating_sub(1);
+            let voters = replica.members.lock().voter_sets().concat();
             for member in replica.other_members() {
+                let votes = voters.contains(&member.node);
                 let follower = followers.entry(member.node).or_insert_with(|| Follower {
                     member,
                     list: Vec::new(),
+                    votes,
                     acknowledged: 0,
                     heard: Instant::now(),
                 });
+                follower.votes |= votes;
                 follower.list.push((group.id, term, last));
             }
         }

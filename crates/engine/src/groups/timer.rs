@@ -1,6 +1,7 @@
 //! The node-wide heartbeat and election timer.
 
 use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,10 +11,10 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
 use crate::groups::group::Group;
-use crate::groups::quiescence::Quiescer;
+use crate::groups::quiescence::{Quiescer, Recipients};
 use crate::limits::ELECTION_SPREAD_DIVISOR;
 use crate::raft::election::in_doubt::may_lack;
 use crate::raft::{Replica, log_campaign};
@@ -36,6 +37,11 @@ const IDLE_HEARTBEATS_PER_TIMEOUT: u32 = 2;
 /// Process stall that an idle group's leader must survive. No heartbeats are skipped if the
 /// election timeout is too short for this.
 const IDLE_STALL_TOLERANCE: Duration = Duration::from_millis(500);
+
+/// Longest time between two liveness messages to a node that is only a learner, as most nodes of a
+/// large cluster are in the system groups. Learners start no elections, but ask whether they were
+/// removed after five seconds of silence.
+const LEARNER_LIVENESS_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 struct Watched {
@@ -80,10 +86,40 @@ impl IdleSchedule {
     }
 }
 
+/// The number of rounds between two liveness messages of quiescent groups.
+#[derive(Clone, Copy)]
+struct LivenessSchedule {
+    voters_every: u32,
+    learners_every: u32,
+}
+
+impl LivenessSchedule {
+    /// Voters hear from their leader as often as those of idle groups.
+    fn new(heartbeat_interval: Duration, idle: IdleSchedule, interval_max: Duration) -> Self {
+        let interval = LEARNER_LIVENESS_INTERVAL.min(interval_max);
+        let every = interval.as_micros() / heartbeat_interval.as_micros().max(1);
+        let learners_every = u32::try_from(every).unwrap_or(u32::MAX).max(1);
+        Self {
+            voters_every: idle.every.min(learners_every),
+            learners_every,
+        }
+    }
+
+    fn due(self, turn: u32, late: bool) -> Recipients {
+        if turn.is_multiple_of(self.learners_every) {
+            Recipients::All
+        } else if late || turn.is_multiple_of(self.voters_every) {
+            Recipients::Voters
+        } else {
+            Recipients::Nobody
+        }
+    }
+}
+
 /// Replaces openraft's per-group ticks: sends all heartbeats together and starts elections.
 ///
-/// A follower's deadline is recomputed only when it expires, so a message costs one atomic store
-/// and a group about one check per election timeout.
+/// A follower's deadline is recomputed only when it is near, so a message costs one atomic store
+/// and a group about two checks per election timeout.
 ///
 /// Idle groups skip some heartbeats. They still send [`IDLE_HEARTBEATS_PER_TIMEOUT`] per election
 /// timeout, and enough to survive a process stall of [`IDLE_STALL_TOLERANCE`].
@@ -91,8 +127,11 @@ pub(crate) struct Timer {
     heartbeat_interval: Duration,
     election_timeout: Duration,
     idle_schedule: IdleSchedule,
+    liveness_schedule: LivenessSchedule,
     quiescer: Arc<Quiescer>,
     world: World,
+    /// Periodic work is due at multiples of its period after this instant.
+    origin: Instant,
     leading: Mutex<BTreeMap<u32, Arc<Group>>>,
     watched: Mutex<Watched>,
     changed: Notify,
@@ -109,12 +148,20 @@ impl Timer {
         quiescer: Arc<Quiescer>,
         world: World,
     ) -> Self {
+        let idle_schedule = IdleSchedule::new(heartbeat_interval, election_timeout);
+        let interval_max = quiescer.interval_max();
         Self {
             heartbeat_interval,
             election_timeout,
-            idle_schedule: IdleSchedule::new(heartbeat_interval, election_timeout),
+            idle_schedule,
+            liveness_schedule: LivenessSchedule::new(
+                heartbeat_interval,
+                idle_schedule,
+                interval_max,
+            ),
             quiescer,
             world,
+            origin: Instant::now(),
             leading: Mutex::default(),
             watched: Mutex::default(),
             changed: Notify::new(),
@@ -171,6 +218,16 @@ impl Timer {
     pub(crate) fn pause(&self, paused: bool) {
         self.paused.store(paused, Ordering::SeqCst);
         self.changed.notify_one();
+    }
+
+    /// Sleeps for `period` on average, such that the node's periodic tasks share their wake-ups.
+    pub(crate) fn tick(&self, period: Duration) -> Sleep {
+        tokio::time::sleep_until(self.next_multiple(period, Instant::now() + period / 2))
+    }
+
+    fn next_multiple(&self, period: Duration, after: Instant) -> Instant {
+        let elapsed = (after - self.origin).as_nanos() % period.as_nanos().max(1);
+        after + period.saturating_sub(Duration::from_nanos(elapsed as u64))
     }
 
     fn jitter(&self) -> Duration {
@@ -234,7 +291,7 @@ impl Timer {
         }
         if now >= rounds.beat {
             self.beat(now, rounds).await;
-            rounds.beat = now + self.heartbeat_interval;
+            rounds.beat = self.next_multiple(self.heartbeat_interval, now);
             rounds.turn = rounds.turn.wrapping_add(1);
             rounds.late = false;
         }
@@ -243,6 +300,7 @@ impl Timer {
         {
             rounds.checked = now;
             self.elect(now).await;
+            self.postpone_deadlines(now);
         }
     }
 
@@ -273,7 +331,8 @@ impl Timer {
 
     async fn beat(&self, now: Instant, rounds: &Rounds) {
         let leading: Vec<Arc<Group>> = self.leading.lock().values().cloned().collect();
-        self.quiescer.beat(&leading);
+        let due = self.liveness_schedule.due(rounds.turn, rounds.late);
+        self.quiescer.beat(&leading, due);
         let heard = leading.iter().filter(|group| {
             let skips = |idle_for| self.idle_schedule.skips(rounds.turn, group.id, idle_for);
             let quiescence = &group.replica.quiescence;
@@ -306,6 +365,25 @@ impl Timer {
             Some(async move { drop(raft.trigger().elect(pre_vote).await) })
         });
         join_all(elections).await;
+    }
+
+    /// Recomputes the upcoming deadlines that leader contact has outdated. Each would otherwise
+    /// cost a wake-up of its own.
+    fn postpone_deadlines(&self, now: Instant) {
+        let horizon = now + self.election_timeout / 2;
+        let watched = &mut *self.watched.lock();
+        let mut upcoming = Vec::new();
+        while let Some(next) = watched.deadlines.peek_mut().filter(|it| it.0.0 <= horizon) {
+            let Reverse((deadline, id)) = PeekMut::pop(next);
+            let replica = watched.groups.get(&id).map(|group| &group.replica);
+            let outdated = replica.filter(|replica| {
+                let heard = replica.last_heard();
+                heard.is_some_and(|heard| heard + self.campaign_timeout(replica) > deadline)
+            });
+            let next = outdated.map_or(deadline, |replica| self.due(replica, now));
+            upcoming.push(Reverse((next, id)));
+        }
+        watched.deadlines.extend(upcoming);
     }
 
     fn take_due(&self, now: Instant) -> Vec<Arc<Group>> {
@@ -342,6 +420,21 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn liveness_messages_reach_voters_twice_per_timeout_and_learners_every_three_seconds() {
+        let heartbeat = Duration::from_millis(250);
+        let idle = IdleSchedule::new(heartbeat, Duration::from_secs(1));
+        let per_minute = |interval_max, late| {
+            let schedule = LivenessSchedule::new(heartbeat, idle, interval_max);
+            let due = || (0..240).map(|turn| schedule.due(turn, late));
+            let to_voters = due().filter(|it| *it != Recipients::Nobody).count();
+            (to_voters, due().filter(|it| *it == Recipients::All).count())
+        };
+        assert_eq!(per_minute(Duration::MAX, false), (120, 20));
+        assert_eq!(per_minute(Duration::MAX, true), (240, 20));
+        assert_eq!(per_minute(heartbeat / 2, false), (240, 240));
+    }
 
     #[test]
     fn idle_groups_heartbeat_twice_per_timeout_and_busy_groups_every_round() {

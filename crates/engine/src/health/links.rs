@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::health::step_down::{StepDownReason, offer};
 use crate::node::Shared;
@@ -29,7 +29,10 @@ pub(crate) async fn monitor_links(shared: Weak<Shared>) {
     let mut next_offer = Instant::now();
     let mut caught_up_at = Instant::now();
     loop {
-        sleep(LINK_POLL_INTERVAL).await;
+        let Some(tick) = shared.upgrade().map(|it| it.timer.tick(LINK_POLL_INTERVAL)) else {
+            return;
+        };
+        tick.await;
         let open = shared.upgrade();
         let Some(shared) = open.filter(|it| !it.closing.load(Ordering::SeqCst)) else {
             return;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::groups::{Group, wake_group};
 use crate::health::disk::DiskMonitor;
@@ -94,9 +94,9 @@ pub(crate) async fn step_down(shared: &Shared, groups: &[Arc<Group>], reason: St
 pub(crate) async fn monitor_health(shared: Weak<Shared>) {
     let mut stalled_for = Duration::ZERO;
     let mut disk = DiskMonitor::default();
-    let mut pause = HEALTH_POLL_INTERVAL;
+    let mut pause = sleep(HEALTH_POLL_INTERVAL);
     loop {
-        sleep(pause).await;
+        pause.await;
         let Some(shared) = shared.upgrade() else {
             return;
         };
@@ -139,10 +139,11 @@ pub(crate) async fn monitor_health(shared: Weak<Shared>) {
             );
             stalled_for = Duration::ZERO;
         }
-        pause = match HOST_STALL_MAX.saturating_sub(shared.events.undrained_for()) {
-            Duration::ZERO => HEALTH_POLL_INTERVAL,
-            left => left.min(HEALTH_POLL_INTERVAL),
-        };
+        pause = shared.timer.tick(HEALTH_POLL_INTERVAL);
+        let left = HOST_STALL_MAX.saturating_sub(shared.events.undrained_for());
+        if !left.is_zero() && Instant::now() + left < pause.deadline() {
+            pause = sleep(left);
+        }
     }
 }
 

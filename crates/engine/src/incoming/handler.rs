@@ -117,6 +117,7 @@ impl Handler for Receiver {
 
     fn peer_changed(&self, node: u64, state: PeerState) {
         let Some(shared) = self.shared() else { return };
+        shared.quiescer.peer_changed(node);
         let (state, incarnation) = match state {
             PeerState::Up => {
                 let nodes = shared.nodes.get();

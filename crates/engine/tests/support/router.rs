@@ -46,6 +46,7 @@ pub struct Router {
     faults: Mutex<Faults>,
     released: Notify,
     vote_requests: Mutex<FxHashMap<u64, u64>>,
+    calls_to: Mutex<FxHashMap<u64, u64>>,
     pub requests: AtomicU64,
     pub appends: AtomicU64,
     pub appends_with_entries: AtomicU64,
@@ -77,6 +78,7 @@ impl Router {
             }),
             released: Notify::new(),
             vote_requests: Mutex::default(),
+            calls_to: Mutex::default(),
             appends: AtomicU64::new(0),
             appends_with_entries: AtomicU64::new(0),
             calls: AtomicU64::new(0),
@@ -91,6 +93,11 @@ impl Router {
     /// Returns the number of vote and pre-vote requests that a node has sent since the last call.
     pub fn vote_requests(&self, node: u64) -> u64 {
         self.vote_requests.lock().remove(&node).unwrap_or(0)
+    }
+
+    /// Returns the number of RPCs that were sent to a node.
+    pub fn calls_to(&self, node: u64) -> u64 {
+        self.calls_to.lock().get(&node).copied().unwrap_or(0)
     }
 
     /// Cuts or restores both directions between two nodes.
@@ -400,6 +407,7 @@ impl Peers for Link {
 
     fn call(&self, node: &Member, method: u32, body: Bytes) -> Answer<Bytes> {
         self.router.calls.fetch_add(1, Ordering::SeqCst);
+        *self.router.calls_to.lock().entry(node.node).or_default() += 1;
         if !self.router.knows(node.node) {
             let error = PeerError::NotSent("no such node".into());
             return std::future::ready(Err(error)).boxed();
