@@ -8,7 +8,7 @@ import {
   STALL_WINDOW_MS,
 } from "../../../ts/cluster/health/leader-offload.ts";
 import { RaftKVError } from "../../../ts/errors.ts";
-import type { FleetNode } from "../../../ts/fleet/state.ts";
+import type { FleetNode, FleetState } from "../../../ts/fleet/state.ts";
 import type { RpcHandler, RpcMessage } from "../../../ts/rpc/node-rpc.ts";
 import { Fleet } from "../fleet/harness.ts";
 import { VirtualClock } from "./timers.ts";
@@ -25,11 +25,19 @@ class World {
   calls = 0;
   timers = 0;
   private readonly busy = new Map<number, number>();
-  private fleet = Fleet.of(...NODES).state;
+  private fleet: FleetState;
   private readonly clock = new VirtualClock();
   /** Callbacks that are queued on stalled nodes. */
   private readonly held = new Map<number, (() => void)[]>();
-  private readonly reliefs = new Map(NODES.map((node) => [node, this.start(node)]));
+  private readonly reliefs: Map<number, LeaderOffload>;
+
+  /** Until the fleet is balanced, only the first node is a voter. */
+  constructor({ isBalanced = true } = {}) {
+    const fleet = Fleet.of(...NODES);
+    if (isBalanced) fleet.settle();
+    this.fleet = fleet.state;
+    this.reliefs = new Map(NODES.map((node) => [node, this.start(node)]));
+  }
 
   of(node: number): LeaderOffload {
     return this.reliefs.get(node) as LeaderOffload;
@@ -141,6 +149,12 @@ test.each([
 ])("sends no report for %s", async (_, time, pause, times) => {
   const world = new World();
   await world.stall([1], time, pause, times);
+  expect(world.calls).toBe(0);
+});
+
+test("a node that votes in no group does not report its stalls", async () => {
+  const world = new World({ isBalanced: false });
+  await world.stall([3], 2_000, 1_000, 3);
   expect(world.calls).toBe(0);
 });
 

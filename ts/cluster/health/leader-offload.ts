@@ -1,5 +1,5 @@
 /** Moves leadership away from nodes that stall or restart repeatedly. */
-import type { FleetState } from "../../fleet/state.ts";
+import { type FleetState, groupsOfNode } from "../../fleet/state.ts";
 import type { Caller, NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
@@ -105,7 +105,7 @@ interface StallReport extends PeerNotice {
  * Decides which nodes *relieve* an unstable node, that is, lead its groups instead. Every stall or
  * restart of a leader delays all callers of its groups.
  *
- * A node with a stalling event loop reports that to its peers. A peer that ran smoothly over the
+ * A voter with a stalling event loop reports that to its peers. A peer that ran smoothly over the
  * same period relieves it, until that peer stalls too. A node that sees a peer in a crash loop
  * keeps the groups that it took over, and offers to take any that the peer has regained. These are
  * only preferences: an unstable node still leads if no other can.
@@ -264,6 +264,9 @@ export class LeaderOffload {
 
   private reportStalls(episode: StallEpisode, now: number): void {
     episode.reportedAt = now;
+    // On an overloaded machine all nodes stall, and reports from each to each would add to the load.
+    const { node, fleet } = this.ports;
+    if (!groupsOfNode(fleet(), node).some(({ members }) => members.includes(node))) return;
     const isRelieved = this.isRelieved(this.ports.node);
     const report = {
       type: CALL.tell,

@@ -95,16 +95,16 @@ export class PartitionDetector {
   }
 
   /**
-   * The nodes to ask. Every node misses one that crashes, so asking all would take a quadratic
+   * The nodes that are asked to probe. Every node misses one that crashes, so asking all would take a quadratic
    * number of calls. The fleet's leader does ask all: its probes make nodes that have nothing to
    * send to the missed peer notice the failure.
    */
-  private helpers(): readonly number[] {
-    const { nodes, groups } = this.ports.fleet();
-    const asksAll =
-      nodes.size <= SYSTEM_VOTERS_MAX || this.reachedSince.size > 0 || this.ports.leadsFleet();
-    const voters = groups.byId(FLEET_GROUP)?.members.filter(this.ports.reachable) ?? [];
-    return asksAll || voters.every((id) => id === this.ports.node) ? [...nodes.keys()] : voters;
+  private helpersAmong(others: number[]): number[] {
+    const { fleet, leadsFleet, reachable } = this.ports;
+    if (others.length <= SYSTEM_VOTERS_MAX || leadsFleet()) return others;
+    const voters = fleet().groups.byId(FLEET_GROUP)?.members ?? [];
+    const helpers = others.filter((id) => voters.includes(id) && reachable(id));
+    return helpers.length > 0 ? helpers : others.filter(reachable).slice(0, SYSTEM_VOTERS_MAX);
   }
 
   private async probe(): Promise<void> {
@@ -116,8 +116,14 @@ export class PartitionDetector {
       (id) => now - (reachedSince.get(id) ?? now) >= PARTITION_AFTER_MS,
     );
     const ends = lasting.length === 0 ? [] : [ports.node, ...lasting];
-    const others = this.helpers().filter((id) => id !== ports.node);
-    const answers = [...(await this.ask(others, missed, ends, 2 * PARTITION_POLL_MS)).values()];
+    const others = [...ports.fleet().nodes.keys()].filter((id) => id !== ports.node);
+    const helpers = this.helpersAmong(others);
+    const listeners = ends.length === 0 ? [] : others.filter((id) => !helpers.includes(id));
+    const replies = await Promise.all([
+      this.ask(helpers, missed, ends, 2 * PARTITION_POLL_MS),
+      this.ask(listeners, [], ends, 2 * PARTITION_POLL_MS),
+    ]);
+    const answers = replies.flatMap((byNode) => [...byNode.values()]);
     // A node of an older release would transfer leadership straight back.
     const reached = answers.includes("unknown") ? [] : (answers.flat() as number[]);
     this.reachedSince = new Map(reached.map((id) => [id, reachedSince.get(id) ?? now]));
