@@ -1,7 +1,7 @@
 //! Piggybacks commit notices on the next append.
 //!
 //! openraft sends each commit index immediately, which doubles the messages for sequential
-//! commands. Commit-only requests are therefore delayed briefly, unless callers on that follower
+//! commands. A busy group therefore delays commit-only requests, unless callers on that follower
 //! are waiting for the entry, or it holds a read lease and cannot serve the entry's keys until then.
 
 use std::time::Duration;
@@ -14,8 +14,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::entries::has_commands_from;
 use crate::raft::types::{LogId, Payload, TypeConfig};
 
-/// Minimum interval between commit-only messages to a follower without waiting callers.
-const COMMIT_NOTICE_INTERVAL: Duration = Duration::from_millis(5);
+/// A group is busy while its appends are less than this apart. It then expects another one within
+/// this time, and delays its commit notice until then.
+const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
@@ -29,8 +30,10 @@ struct CommitCoalescer<S, H> {
     sent: Option<LogId>,
     /// The last entry with callers on the follower, until its commit is sent.
     awaited: Option<u64>,
-    /// When the last commit-only request was sent.
-    notified_at: Option<Instant>,
+    /// When entries were last sent.
+    appended_at: Option<Instant>,
+    /// Whether those entries closely followed earlier ones.
+    is_busy: bool,
 }
 
 /// Filters the requests to `node`, dropping commit notices that a later request supersedes.
@@ -45,7 +48,8 @@ pub(crate) fn piggyback_commits(
         node,
         sent: None,
         awaited: None,
-        notified_at: None,
+        appended_at: None,
+        is_busy: false,
     };
     stream::unfold(coalescer, CommitCoalescer::next)
 }
@@ -74,13 +78,15 @@ impl<S: Stream<Item = Request> + Unpin, H: Fn() -> bool> CommitCoalescer<S, H> {
         if awaited || !self.only_commits(request) || (self.holds_lease)() {
             return None;
         }
-        self.notified_at
-            .map(|notified_at| notified_at + COMMIT_NOTICE_INTERVAL)
+        let appended_at = self.appended_at.filter(|_| self.is_busy)?;
+        Some(appended_at + BUSY_INTERVAL)
     }
 
     fn note(&mut self, request: &Request) {
-        if self.only_commits(request) {
-            self.notified_at = Some(Instant::now());
+        if !request.entries.is_empty() {
+            let now = Instant::now();
+            let before = self.appended_at.replace(now);
+            self.is_busy = before.is_some_and(|before| now < before + BUSY_INTERVAL);
         }
         let committed = request.leader_commit.as_ref().map(|commit| commit.index);
         self.awaited.take_if(|index| committed >= Some(*index));
@@ -147,7 +153,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn commit_is_piggybacked_unless_the_follower_has_waiting_callers() {
         let (sender, requests) = mpsc::unbounded();
         let send = |request| sender.unbounded_send(request).unwrap();
@@ -161,7 +167,7 @@ mod tests {
         send(request(0, vec![entry(1, HERE)], 0));
         assert_eq!(said(next()), Some((1, 0)));
         send(request(1, vec![], 1));
-        assert_eq!(said(next()), Some((0, 1)), "the first one after a while");
+        assert_eq!(said(next()), Some((0, 1)), "the group is not busy");
         send(request(1, vec![entry(2, HERE)], 1));
         assert_eq!(said(next()), Some((1, 1)));
         send(request(2, vec![], 2));
@@ -176,12 +182,14 @@ mod tests {
         assert_eq!(said(next()), None);
         let alone = timeout(Duration::from_secs(5), sent.next()).await.unwrap();
         assert_eq!(said(alone), Some((0, 4)), "none followed");
-        holds.set(true);
-        send(request(4, vec![entry(5, HERE)], 4));
-        send(request(5, vec![], 5));
         let mut next = || sent.next().now_or_never().flatten();
-        assert_eq!(said(next()), Some((1, 4)));
-        assert_eq!(said(next()), Some((0, 5)), "it holds a read lease");
+        for (index, why) in [(5, "no longer busy"), (6, "it holds a read lease")] {
+            holds.set(index == 6);
+            send(request(index - 1, vec![entry(index, HERE)], index - 1));
+            send(request(index, vec![], index));
+            assert_eq!(said(next()), Some((1, index - 1)));
+            assert_eq!(said(next()), Some((0, index)), "{why}");
+        }
         drop(sender);
         assert!(sent.next().await.is_none());
     }
