@@ -94,6 +94,8 @@ export declare class NativeEngine {
   closeGroup(group: number): Promise<void>
   /** Simulates a fatal error in the local replica of a group. */
   breakGroup(group: number): Promise<void>
+  /** Reports how far a test has advanced the host's clock. */
+  setClockOffset(milliseconds: number): void
   /** Stops a group and deletes its data. */
   removeGroup(group: number): Promise<void>
   /**
@@ -198,6 +200,8 @@ export declare class NativeEngine {
   cutOff(to: Array<number>, from: Array<number>): void
   /** Sends an RPC to a node's host, which receives a "call" event. Resolves to the response. */
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer>
+  /** Reads stored values from a node's engine, without involving its host. */
+  readValues(node: number, keys: Uint8Array, timeoutMs: number): Promise<Buffer>
   /** Sends an RPC to the node at an address, which may be this node. */
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<NativeAddressResponse>
   /** Returns each host's address if the name resolved to several hosts when last dialled. */

@@ -2,7 +2,7 @@
  * One chaos run: starts node processes with clients, injects faults singly or in pairs, then checks
  * the recorded histories.
  */
-import { followerReadsOf } from "../integration/node/support/metrics.ts";
+import { followerReadsOf, metricOf } from "../integration/node/support/metrics.ts";
 import { seeded } from "../integration/node/support/random.ts";
 import { eventually, sleep } from "../integration/node/support/waiting.ts";
 import {
@@ -140,6 +140,8 @@ class Run implements ChaosCluster {
     await this.waitForLocalReads();
     const unread = await this.quiesce();
     const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
+    if (this.settings.localReads && !this.totalReads().byEngine)
+      wrong.push("no forwarded read was answered by a leader's engine");
     return [...unread, ...wrong, ...this.checkRecorded()];
   }
 
@@ -238,8 +240,11 @@ class Run implements ChaosCluster {
   private async countFollowerReads(): Promise<void> {
     for (const node of this.serving()) {
       const metrics = await node.call<string>("fleet.metrics");
-      for (const keyspace of KEYS.keyspaces)
-        this.followerReads.set(`${keyspace}/${node.processId}`, followerReadsOf(metrics, keyspace));
+      for (const keyspace of KEYS.keyspaces) {
+        const byEngine = metricOf(metrics, `engine_reads_total\\{keyspace="${keyspace}"\\}`);
+        const counts = { ...followerReadsOf(metrics, keyspace), byEngine };
+        this.followerReads.set(`${keyspace}/${node.processId}`, counts);
+      }
     }
   }
 

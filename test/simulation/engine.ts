@@ -359,6 +359,11 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
     return this.world.call(this, node, body.slice(), timeoutMs);
   }
 
+  /** Behaves like an older release, so that every read is left to the host. */
+  readValues(): Promise<Buffer> {
+    return Promise.reject(new RaftKVError("NO_LEADER", "the call is not supported"));
+  }
+
   resolvedAddresses(): string[] {
     return [];
   }

@@ -89,6 +89,8 @@ export interface ValuePerKey<
   readonly builtInVersion?: number | undefined;
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
+  /** @internal A query whose result is the value itself, which the leader's engine can answer. */
+  readonly valueQuery?: string | undefined;
   /**
    * With `localReads`, a follower answers queries only while its module has the same version as the
    * leader's. Change it when a release changes the results of queries. Default: a hash of the

@@ -254,6 +254,11 @@ export interface NativeNetwork {
   markNodesLost(nodes: readonly number[]): Promise<void>;
   /** Sends an RPC to a node's host, which receives a "call" event. Resolves to the response. */
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer>;
+  /**
+   * Reads stored values from a node's engine, without involving its host. `keys` is copied.
+   * docs/internals/boundary.md has the formats.
+   */
+  readValues(node: number, keys: Uint8Array, timeoutMs: number): Promise<Buffer>;
   /** Sends an RPC to the node at an address, which may be this node. */
   callAddress(address: string, body: Uint8Array, timeoutMs: number): Promise<AddressResponse>;
   /** Returns each host's address if the name resolved to several hosts when last dialled. */
@@ -523,6 +528,8 @@ export interface TestableEngine extends NativeEngine {
    * incoming streams from `from`. The engine must be listening.
    */
   cutOff(to: readonly number[], from: readonly number[]): void;
+  /** Reports how far the host's clock is ahead, so that `readValues` returns no expired value. */
+  setClockOffset(milliseconds: number): void;
   /** Simulates a fatal error in the local replica of a group. */
   breakGroup(group: number): Promise<void>;
 }

@@ -391,8 +391,16 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     callNative(() => this.#native.cutOff([...to], [...from]));
   }
 
+  setClockOffset(milliseconds: number): void {
+    callNative(() => this.#native.setClockOffset(milliseconds));
+  }
+
   callNode(node: number, body: Uint8Array, timeoutMs: number): Promise<Buffer> {
     return callNativeAsync(() => this.#native.callNode(node, body, timeoutMs));
+  }
+
+  readValues(node: number, keys: Uint8Array, timeoutMs: number): Promise<Buffer> {
+    return callNativeAsync(() => this.#native.readValues(node, keys, timeoutMs));
   }
 
   resolvedAddresses(address: string): string[] {

@@ -76,6 +76,11 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
     ),
   );
   out.counter(
+    "engine_reads_total",
+    "Forwarded queries that the leader answered without its event loop.",
+    asked.map(({ name, byRemoteEngines }) => [{ keyspace: name }, byRemoteEngines]),
+  );
+  out.counter(
     "commands_total",
     "Commands sent by this node, including internal ones.",
     client.sent,

@@ -43,7 +43,18 @@ pub struct EventBytes {
 impl ToNapiValue for EventBytes {
     // SAFETY: the trait requires the caller to pass a valid `env`; nothing else is assumed.
     unsafe fn to_napi_value(env: sys::napi_env, value: Self) -> napi::Result<sys::napi_value> {
-        let buffer = BufferSlice::copy_from(&Env::from_raw(env), &value.bytes)?;
+        // SAFETY: as above.
+        unsafe { Copied::to_napi_value(env, Copied(&value.bytes)) }
+    }
+}
+
+/// Bytes that are copied into a JavaScript buffer, which needs no finalizer.
+pub struct Copied<T>(pub T);
+
+impl<T: AsRef<[u8]>> ToNapiValue for Copied<T> {
+    // SAFETY: the trait requires the caller to pass a valid `env`; nothing else is assumed.
+    unsafe fn to_napi_value(env: sys::napi_env, value: Self) -> napi::Result<sys::napi_value> {
+        let buffer = BufferSlice::copy_from(&Env::from_raw(env), value.0)?;
         // SAFETY: as above.
         unsafe { BufferSlice::to_napi_value(env, buffer) }
     }

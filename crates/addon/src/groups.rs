@@ -126,6 +126,16 @@ impl NativeEngine {
         )
     }
 
+    /// Reports how far a test has advanced the host's clock.
+    #[napi(catch_unwind)]
+    pub fn set_clock_offset(&self, milliseconds: f64) -> Result<()> {
+        let milliseconds = number("milliseconds", milliseconds)?;
+        self.delivery.with_engine(|engine| {
+            engine.set_clock_offset(milliseconds);
+            Ok(())
+        })
+    }
+
     /// Stops a group and deletes its data.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn remove_group<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {

@@ -12,6 +12,7 @@ use raft_kv_engine::{CallResponse, ListenOptions, TlsOptions};
 
 use crate::{
     arguments::{integer_between, member_or_client, node, nodes},
+    delivery::Copied,
     engine::NativeEngine,
     errors::{Result, from_engine, invalid},
     limits::{CALL_WAIT_MS_MAX, INTEGER_MAX},
@@ -232,9 +233,22 @@ impl NativeEngine {
         let (body, wait) = (Bytes::copy_from_slice(body), wait(timeout_ms)?);
         let calling = engine.clone();
         promise(env, &engine, async move {
-            let answer = calling.call_node(node, &body, wait).await;
-            answer.map(|answer| Buffer::from(answer.to_vec()))
+            calling.call_node(node, &body, wait).await.map(Copied)
         })
+    }
+
+    /// Reads stored values from a node's engine, without involving its host.
+    #[napi(catch_unwind, ts_return_type = "Promise<Buffer>")]
+    pub fn read_values<'env>(
+        &self,
+        env: &'env Env,
+        node: f64,
+        keys: &[u8],
+        timeout_ms: f64,
+    ) -> Result<Object<'env>> {
+        let (engine, node) = (self.delivery.engine()?, self::node("node", node)?);
+        let reading = engine.read_values(node, Bytes::copy_from_slice(keys), wait(timeout_ms)?);
+        promise(env, &engine, async move { reading.await.map(Copied) })
     }
 
     /// Sends an RPC to the node at an address, which may be this node.

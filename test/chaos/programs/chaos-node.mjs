@@ -28,6 +28,8 @@ const module = {
     return [found, 1, found === expected ? value : previous, 8];
   },
   query: (value) => [value, 1],
+  // With local reads, the leader's engine answers this query, as it does the store's `get`.
+  valueQuery: "value",
 };
 
 /** Monotonic nanoseconds, corrected for the offset of the process's time namespace. */
@@ -81,8 +83,9 @@ function initial(key) {
 class Reader {
   constructor(keyspace, key, callOptions) {
     this.name = `${keyspace}/${key}`;
-    this.query = async () =>
-      (await node.kv.query(keyspace, key, "get", callOptions)) ?? initial(key);
+    // A shorter timeout would keep forwarded reads away from the leader's engine.
+    const options = { ...callOptions, timeout: 500 };
+    this.query = async () => (await node.kv.query(keyspace, key, "value", options)) ?? initial(key);
     this.reading = undefined;
     this.last = undefined;
   }

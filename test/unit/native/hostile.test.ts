@@ -24,6 +24,8 @@ const METHODS = [
   "resolvedAddresses",
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",
+  "readValues",
+  "setClockOffset",
   ...[
     "submit",
     "acknowledgeRefusal",

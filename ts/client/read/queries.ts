@@ -12,6 +12,7 @@ import type { KeyspaceFollowers, LocalReads } from "../../leader/read/local-read
 import { REDIRECTS_MAX } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import { Histogram, QUERY_BUCKETS } from "../../metrics/histogram.ts";
+import type { ValuePerKey } from "../../module/module.ts";
 import type { KeyHash, NativeEngine } from "../../native/engine.ts";
 import { findEntry, type KeyIndex, type ShardEntry } from "../../shard/entry.ts";
 import { type HostedShard, isShard, type LookupKey } from "../../shard/hosted-shard.ts";
@@ -33,6 +34,7 @@ import { isServing } from "./read-server.ts";
 import type { Reads } from "./reads.ts";
 import { type FirstReply, type Miss, ReadAttempts } from "./remote-reads.ts";
 import { waited } from "./slow-queries.ts";
+import { ValueReads } from "./value-reads.ts";
 import type { WaitRound } from "./wait-for.ts";
 import { QueueMembership } from "./wait-queues.ts";
 
@@ -51,6 +53,7 @@ export interface KeyspaceReplica {
   readonly number: number;
   readonly index: KeyIndex;
   readonly followers: Pick<KeyspaceFollowers, "index">;
+  readonly module?: Pick<ValuePerKey, "valueQuery"> | undefined;
   /** The reason why this node cannot query the keyspace, if any. */
   absence(): RaftKVError | undefined;
 }
@@ -74,6 +77,7 @@ export class Queries {
   slowPathCount = 0;
   /** Sampled query latencies. */
   readonly durations = new Histogram(QUERY_BUCKETS);
+  readonly values: ValueReads;
   private readonly host: Host;
   private readonly engine: NativeEngine;
   private readonly reads: Reads;
@@ -91,6 +95,12 @@ export class Queries {
     this.reads = reads;
     this.keyspace = keyspace;
     this.target = { keyspace: keyspace.name };
+    this.values = new ValueReads({
+      engine,
+      remoteLeader: (group) => reads.remoteLeader(group),
+      count: (count) => reads.count(count),
+      forward: (key, call, spentMs) => this.forwardValueQuery(key, call, spentMs),
+    });
   }
 
   /** Answers a query on a key; `undefined` when the key does not exist. */
@@ -281,7 +291,43 @@ export class Queries {
       const loaded = reader?.lookUp(this.lookupKey(key, found));
       if (reader && loaded) return this.answerLoaded(loaded, reader, argument, call);
     }
-    return this.seek(hash, requestOf(key, found, argument), call, group);
+    return (
+      this.askEngine(group, key, argument, call) ??
+      this.seek(hash, requestOf(key, found, argument), call, group)
+    );
+  }
+
+  /** Reads from the leader's engine, if the query allows that. The key must be in the writer. */
+  private askEngine(
+    group: number | null,
+    key: unknown,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<unknown> | undefined {
+    const { keyspace, writer } = this;
+    const isValueQuery = argument !== undefined && argument === keyspace.module?.valueQuery;
+    if (!isValueQuery || group === null || keyspace.absence() !== undefined) return;
+    this.reads.checkOpen();
+    const result = this.values.read(group, key, writer.bytes.subarray(0, writer.length), call);
+    if (result !== undefined) this.slowPathCount++;
+    return result;
+  }
+
+  private async forwardValueQuery(
+    key: unknown,
+    call: CallSettings,
+    spentMs: number,
+  ): Promise<unknown> {
+    const argument = this.keyspace.module?.valueQuery;
+    const found = this.hashOf(key);
+    if (found === null) return this.findOnceRouted(key, argument, call);
+    const attempts = new ReadAttempts();
+    attempts.queuedMs = -spentMs;
+    const request = requestOf(key, found, argument);
+    return this.reads.counted(
+      this.follow(attempts, found.hash, request, call, found.group),
+      attempts,
+    );
   }
 
   /** Borrows the encoded key that `hashOf` left in the writer. */

@@ -184,8 +184,8 @@ export class Reads {
     target: CallTarget,
     proceed: (first: FirstReply) => Promise<unknown>,
   ): Promise<unknown> | undefined {
-    const node = this.hints.of(group);
-    if (!this.hints.isGood(node) || this.host.replica(group)?.leading) return;
+    const node = this.remoteLeader(group);
+    if (node === 0) return;
     if (call.signal !== undefined || call.consistency === "stale") return;
     if (this.remote.inFlight >= REMOTE_READS_MAX || request.length > ANSWER_BYTES_MAX) return;
     return new Promise((resolve, reject) => {
@@ -220,7 +220,14 @@ export class Reads {
     });
   }
 
-  private count(reads: number): void {
+  /** The responsive remote node that is believed to lead the group, or 0. */
+  remoteLeader(group: number): number {
+    const node = this.hints.of(group);
+    return this.hints.isGood(node) && !this.host.replica(group)?.leading ? node : 0;
+  }
+
+  /** Adds to the number of remote reads in flight. */
+  count(reads: number): void {
     this.waiting += reads;
     this.remote.inFlight += reads;
   }

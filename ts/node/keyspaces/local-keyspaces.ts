@@ -206,6 +206,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     readonly name: string;
     readonly count: number;
     readonly durations: Histogram;
+    readonly byRemoteEngines: number;
     /** `null` for a keyspace without local reads. */
     readonly onFollowers: FollowerReadCounts | null;
   }[] {
@@ -213,6 +214,7 @@ export class LocalKeyspaces implements KeyspacesPort {
       name,
       count: queries.asked,
       durations: queries.durations,
+      byRemoteEngines: queries.values.answered,
       onFollowers: readVersion === null ? null : followers.counts,
     }));
   }

@@ -42,6 +42,7 @@ const FIELDS = new Map<unknown, readonly string[]>([
 export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, StoreQuery, unknown> = {
   kind: "store",
   builtInVersion: 1,
+  valueQuery: "get",
   readsLocally: true,
   command(current, _size, key, command, context) {
     checkFields(command);

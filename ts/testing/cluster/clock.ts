@@ -37,6 +37,7 @@ export class TestClock {
   /** The offset from the system clock, in milliseconds. */
   private ahead = 0;
   private readonly groups = new Map<number, GroupOffsets>();
+  private readonly engines = new Set<TestableEngine>();
 
   /** Unix time in milliseconds. */
   get now(): number {
@@ -53,6 +54,14 @@ export class TestClock {
       throw new RaftKVError("INVALID_ARGUMENT", message);
     }
     this.ahead += milliseconds;
+    for (const engine of this.engines) {
+      try {
+        engine.setClockOffset(this.ahead);
+      } catch {
+        // Its node has stopped.
+        this.engines.delete(engine);
+      }
+    }
   }
 
   /** Patches an engine to use this clock. Events that it pushes must also go through `restamp`. */
@@ -64,6 +73,8 @@ export class TestClock {
       engine.hostReady.bind(engine),
     ];
     const readLease = engine.readLease.bind(engine);
+    this.engines.add(engine);
+    engine.setClockOffset(this.ahead);
     return Object.assign(engine, {
       readLease: (group: number) => this.withHorizon(readLease(group)),
       timeOfDay: () => this.now,

@@ -1,4 +1,4 @@
-//! Fault injection for tests: simulated process crashes and openraft panics.
+//! Fault injection for tests: simulated process crashes, openraft panics and clock jumps.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +19,12 @@ impl Engine {
     /// Releases the directory lock.
     pub fn kill(&self) -> Work<()> {
         self.0.run(kill(self.0.clone()))
+    }
+
+    /// For tests: reports that the host's clock is this far ahead, so that the engine does not
+    /// return values that the host considers expired.
+    pub fn set_clock_offset(&self, milliseconds: u64) {
+        (self.0.test_clock_offset_ms).store(milliseconds, Ordering::Relaxed);
     }
 
     /// For tests: makes a group's openraft core panic.

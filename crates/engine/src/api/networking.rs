@@ -13,7 +13,7 @@ use crate::health::monitor_links;
 use crate::host::Caller;
 use crate::incoming::{Receiver, dispatch_to_host};
 use crate::limits::IDENTITY_BITS;
-use crate::network::{CallResponse, Nodes, from_fault, transport_error, with_wait};
+use crate::network::{CallResponse, Nodes, from_fault, method, transport_error, with_wait};
 use crate::node::{Shared, Work};
 use crate::world::spawn;
 
@@ -90,8 +90,21 @@ impl Engine {
             if node == shared.identity.node {
                 return call_self(shared, body).await;
             }
-            nodes(&shared)?.call_host(node, body, wait).await
+            let nodes = nodes(&shared)?;
+            nodes.call_for_host(node, method::HOST, body, wait).await
         })
+    }
+
+    /// Reads stored values from another node's engine. `incoming/value_reads.rs` has the formats.
+    /// The future must run on the engine's runtime.
+    pub fn read_values(
+        &self,
+        node: u64,
+        keys: Bytes,
+        wait: Duration,
+    ) -> impl Future<Output = Result<Bytes, EngineError>> + use<> {
+        let nodes = self.0.check_open().and_then(|()| nodes(&self.0));
+        async move { nodes?.call_for_host(node, method::VALUES, keys, wait).await }
     }
 
     /// Calls the host of whatever node is at an address, this node included.

@@ -278,6 +278,21 @@ impl Lease {
         }
     }
 
+    /// Whether the engine may return state that it has just read at the applied `index`: the lease
+    /// is valid, and no other node knows of a later commit. The index is then published, so that
+    /// the host cannot answer a later read from older state.
+    pub(crate) fn confirm_read(&self, index: u64) -> bool {
+        let mut state = self.state.lock();
+        let is_valid = u128::try_from(self.value().load(Ordering::SeqCst))
+            .is_ok_and(|end| end > ticks_in(self.now()));
+        if !is_valid || state.announced_commit > index {
+            return false;
+        }
+        state.announced_commit = index;
+        self.index().store(index as i32, Ordering::SeqCst);
+        true
+    }
+
     /// Keeps the published index close enough to the applied `index` to be compared.
     pub(crate) fn record_applied(&self, index: u64) {
         let least = index.saturating_sub(INDEX_DISTANCE_MAX);
@@ -421,6 +436,23 @@ mod tests {
         assert_eq!(shown(), (far - INDEX_DISTANCE_MAX) as i32);
         lease.announce_commit(far + 1);
         assert_eq!(shown(), 6);
+    }
+
+    #[test]
+    fn an_engine_read_needs_the_lease_and_every_announced_commit_and_is_announced() {
+        let lease = take();
+        lease.set_voters(vec![vec![1, 2, 3]]);
+        lease.lead(7);
+        lease.host_ready(7);
+        lease.acknowledged(7, 2, lease.now() - 2 * LENGTH);
+        assert!(!lease.confirm_read(5), "the lease has expired");
+        lease.acknowledged(7, 2, lease.now());
+        lease.announce_commit(6);
+        assert!(!lease.confirm_read(5), "a follower may have returned more");
+        assert!(lease.confirm_read(8));
+        assert_eq!(lease.index().load(Ordering::SeqCst), 8);
+        lease.revoke_for_transfer(2);
+        assert!(!lease.confirm_read(8));
     }
 
     #[test]

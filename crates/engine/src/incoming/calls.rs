@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use crate::error::EngineError;
 use crate::incoming::commands::handle_commands;
 use crate::incoming::read_leases::handle_lease_requests;
+use crate::incoming::value_reads::read_values;
 use crate::lifecycle::{
     Readiness, create_requested, notify_if_removed, offer_snapshot, read_snapshot_piece, readiness,
     report_log_status,
@@ -38,6 +39,7 @@ pub(crate) async fn handle_call(
         }
         // Not spawned, so that entries are proposed in arrival order.
         method::COMMANDS => handle_commands(shared, from, body).await,
+        method::VALUES => read_values(&shared, &body).ok_or_else(malformed),
         method::QUIESCENT_GROUPS => {
             let find = |group| shared.find(group);
             shared.liveness.handle_quiescent_list(from, body, find)

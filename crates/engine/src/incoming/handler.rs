@@ -19,7 +19,7 @@ use crate::network::{IncomingPieces, fault, method};
 use crate::node::Shared;
 
 /// The engine RPCs that clients may call. The host has its own allowlist for host calls.
-const CLIENT_METHODS: [u32; 2] = [method::COMMANDS, method::PROGRESS];
+const CLIENT_METHODS: [u32; 3] = [method::COMMANDS, method::PROGRESS, method::VALUES];
 
 /// The transport's [`Handler`]. Holds the engine weakly.
 pub(crate) struct Receiver(Weak<Shared>);

@@ -7,6 +7,7 @@ mod host_calls;
 mod read_leases;
 mod requests;
 mod snapshots;
+mod value_reads;
 
 pub(crate) use calls::handle_call;
 pub(crate) use handler::Receiver;

@@ -48,6 +48,8 @@ pub(crate) mod method {
     pub(crate) const SNAPSHOT_PIECE: u32 = 11;
     /// Requests and releases read leases; see `lease_messages.rs`. Older releases reject it.
     pub(crate) const READ_LEASES: u32 = 12;
+    /// Reads stored values from a leader; see `incoming/value_reads.rs`. Older releases reject it.
+    pub(crate) const VALUES: u32 = 13;
 }
 
 /// A notice that this node is no longer a member of a group.

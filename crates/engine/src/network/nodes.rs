@@ -171,24 +171,23 @@ impl Nodes {
         peer?.identity().map(|identity| identity.incarnation)
     }
 
-    /// Calls a node's host.
-    pub(crate) async fn call_host(
+    /// Makes a call on behalf of the host.
+    pub(crate) async fn call_for_host(
         &self,
         node: u64,
+        method: u32,
         body: Bytes,
         wait: Duration,
     ) -> Result<Bytes, EngineError> {
         if is_client(node) {
-            let answer = self
-                .transport
-                .call_client(node, method::HOST, body, until(wait));
+            let answer = self.transport.call_client(node, method, body, until(wait));
             return answer.await.map_err(call_error);
         }
         let Some(peer) = self.peer(node, "") else {
             let what = format!("no address is known for {}", NodeName(node));
             return Err(EngineError::NotSent(what));
         };
-        let answer = peer.call(method::HOST, body, until(wait)).await;
+        let answer = peer.call(method, body, until(wait)).await;
         answer.map_err(call_error)
     }
 

@@ -81,6 +81,8 @@ pub(crate) struct Shared {
     pub(crate) results: PendingReplies<Bytes>,
     pub(crate) calls: Arc<PendingCalls>,
     pub(crate) cluster: AtomicU64,
+    /// How far a test has advanced the host's clock.
+    pub(crate) test_clock_offset_ms: AtomicU64,
     pub(crate) lost: LostNodes,
     pub(crate) gone: RemovedGroups,
     pub(crate) addresses: Arc<AddressBook>,
@@ -134,6 +136,7 @@ impl Shared {
             repairs,
             ephemeral: OnceLock::new(),
             cluster: AtomicU64::new(identity.cluster),
+            test_clock_offset_ms: AtomicU64::new(0),
             lost: LostNodes::new(identity.lost.clone()),
             gone: RemovedGroups::new(identity.existing.clone()),
             submission: submission(&identity, &proposer, &counters, &options),

@@ -28,6 +28,15 @@ impl NativeShard {
         self.try_seek(key, is_query)?.try_record()
     }
 
+    /// Looks up a key together with the applied index. Returns `None` if the shard does not own the
+    /// key, or instead of blocking.
+    pub(crate) fn try_find_owned(&self, key: &[u8]) -> Option<(u64, Option<Record>)> {
+        let state = self.state.try_lock().filter(|_| self.is_loaded())?;
+        let (applied, lookup) = (state.applied, state.shard.seek_owned(key)?);
+        drop(state);
+        Some((applied, lookup.try_record()?))
+    }
+
     /// Whether the state lock's holder may be blocked on disk.
     pub(crate) fn is_blocked_on_disk(&self) -> bool {
         self.has_evicted_keys()

@@ -260,6 +260,14 @@ impl Shard {
             .seek(self.hasher.hash(key), key, self.damage.clone())
     }
 
+    /// Like [`Shard::seek`], but only for a key in the owned range.
+    #[must_use]
+    pub fn seek_owned<'a>(&self, key: &'a [u8]) -> Option<Lookup<'a>> {
+        let hash = self.hasher.hash(key);
+        let is_owned = self.range?.contains(hash.hash);
+        is_owned.then(|| self.table.seek(hash, key, self.damage.clone()))
+    }
+
     /// Whether a read of evicted keys has failed, which makes the state unusable.
     #[must_use]
     pub fn is_damaged(&self) -> bool {

@@ -89,7 +89,9 @@ impl Record {
         }
     }
 
-    fn is_due(&self, now_ms: u64) -> bool {
+    /// Whether the key has expired or has an alarm to fire at `now_ms`.
+    #[must_use]
+    pub fn is_due(&self, now_ms: u64) -> bool {
         (1..=now_ms).contains(&self.due_ms())
     }
 
