@@ -51,7 +51,8 @@ export class ReadLease {
 
   /** The time (Unix ms) that the shard does not pass during the lease. Read it after `covers`. */
   get horizon(): number {
-    return this.cells[HORIZON] as number;
+    // A release clears the cell, possibly just after `covers` has returned true.
+    return this.cells[HORIZON] || Number.POSITIVE_INFINITY;
   }
 
   /** Whether the lease runs, the shard owns the hash, and no entry after `stamp` changes it. */

@@ -83,6 +83,7 @@ test("a release invalidates all stamps, and a closed replica stays readable as c
   engine.requestReadLease(GROUP, 0);
   expect(lease.covers(hash, lease.stamp)).toBe(false);
   expect(lease.obstacle(hash)).toBe("pending");
+  expect(lease.horizon, "a query in progress must treat every TTL as due").toBe(Infinity);
   await covered(hash);
   expect(lease.covers(hash, stamp)).toBe(false);
   await engine.close();

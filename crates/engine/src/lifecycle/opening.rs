@@ -16,7 +16,7 @@ use crate::lifecycle::listener::GroupListener;
 use crate::lifecycle::log_status;
 use crate::lifecycle::removal::remove_if_orphaned;
 use crate::lifecycle::snapshot_repair::repair_snapshot;
-use crate::limits::LEASE_SLOTS_MAX;
+use crate::limits::{LEASE_SLOTS_MAX, READ_LEASE_LENGTH};
 use crate::network::{LogId, Member, Response};
 use crate::node::Shared;
 use crate::raft::{
@@ -195,7 +195,9 @@ fn guarded_until(shared: &Shared, id: u32, log: &GroupLog) -> Result<Instant, En
         return Ok(Instant::now());
     }
     let promised = shared.opened.lock().get(&id).copied();
-    Ok(promised.unwrap_or_else(|| shared.clock.opened + shared.election_timeout()))
+    // The previous process may have granted read leases under a longer election timeout.
+    let longest_lease = shared.election_timeout().max(READ_LEASE_LENGTH);
+    Ok(promised.unwrap_or(shared.clock.opened + longest_lease))
 }
 
 async fn open_held(

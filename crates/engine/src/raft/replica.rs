@@ -195,7 +195,12 @@ impl Replica {
         number: MessageNumber,
         request: &LeaseRequest,
     ) -> LeaseReply {
-        let info = self.shard.as_ref().ok_or(LeaseObstacle::Version)?.info();
+        let shard = self.shard.as_ref().ok_or(LeaseObstacle::Version)?;
+        // With holders, the leader's reads wait for its own apply, which a write stall delays.
+        if shard.memory.is_full() {
+            return Err(LeaseObstacle::WriteHeavy);
+        }
+        let info = shard.info();
         if !self.other_members().iter().any(|it| it.node == node) {
             return Err(LeaseObstacle::Pending);
         }
