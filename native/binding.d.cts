@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (0c0a05fe37be5c6d) by `npm run build`. Private.
+// Generated from crates/addon/src (e26c5181be1e20ed) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
