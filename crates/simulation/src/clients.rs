@@ -88,8 +88,7 @@ pub fn removed(process: &Arc<Process>, group: u32) {
 /// Reads immediately if the lease is valid. Like the real runtime, it checks the shared lease slots
 /// instead of sending the engine a request.
 pub fn read_leased(process: &Process, read: u64, group: u32, key: u32) {
-    let slot = process.groups.slots.lock().get(&group).copied();
-    if slot.is_some_and(|slot| may_answer(process, group, slot)) {
+    if may_answer(process, group) {
         process.record(Fact::ReadBegun { read, group, key });
         answer_read(
             process,
@@ -103,7 +102,11 @@ pub fn read_leased(process: &Process, read: u64, group: u32, key: u32) {
     }
 }
 
-fn may_answer(process: &Process, group: u32, slot: u32) -> bool {
+/// Whether the leader's lease is valid and its host has processed all announced commits.
+pub fn may_answer(process: &Process, group: u32) -> bool {
+    let Some(slot) = process.groups.slots.lock().get(&group).copied() else {
+        return false;
+    };
     let slots = process.engine.lease_slots();
     let until = slots[slot as usize].load(Ordering::SeqCst);
     let required_index = slots[slots.len() / 2 + slot as usize].load(Ordering::SeqCst);

@@ -8,8 +8,9 @@ use rand::seq::IndexedRandom;
 use crate::calls::Answer;
 use crate::clients;
 use crate::clock::{MILLISECOND, SECOND, Time};
+use crate::native::callers::TIMEOUT_EVERY;
 use crate::native::local_reads::{holds_lease, set_wanted};
-use crate::nemesis::transfer_leadership;
+use crate::nemesis::{leads, transfer_leadership};
 use crate::network::{LATENCY_MIN, NodeIndex};
 use crate::plan::Trap;
 use crate::simulation::Simulation;
@@ -29,6 +30,13 @@ const WRITE_MAX: Time = 40 * MILLISECOND;
 
 /// Enough time for a node to act and for its message to arrive on a fast network.
 const DELIVERY: Time = 4 * LATENCY_MIN;
+
+/// Guards whose scenarios do not mix with other faults: a stall is measured on a fast network, and
+/// a sole voter does not survive the loss of its disk.
+const CALM_ONLY: [ReadLeaseGuard; 2] = [
+    ReadLeaseGuard::LateRefusal,
+    ReadLeaseGuard::MembershipRevocation,
+];
 
 /// The leader of [`GROUP`], a follower with a lease, and another node.
 #[derive(Clone, Copy)]
@@ -68,8 +76,7 @@ impl Simulation {
             Some(Trap::Lacks(guard)) => guard,
             _ => {
                 let all = Trap::ALL.iter().filter_map(|(_, trap)| match trap {
-                    // The stall can only be measured on a fast network.
-                    Trap::Lacks(guard) if *guard != ReadLeaseGuard::LateRefusal => Some(*guard),
+                    Trap::Lacks(guard) if !CALM_ONLY.contains(guard) => Some(*guard),
                     _ => None,
                 });
                 let all: Vec<_> = all.collect();
@@ -155,8 +162,7 @@ impl Simulation {
 
     /// Leaves the leader with only the holder, while the other voters elect a new one.
     fn partition_with_leader(&mut self, roles: Roles) -> Result<(), String> {
-        self.give_members(GROUP, (0..self.nodes.len()).collect());
-        self.run_for(SECOND)?;
+        self.add_all_as_voters()?;
         let pair = [roles.leader, roles.holder];
         for other in (0..self.nodes.len()).filter(|it| !pair.contains(it)) {
             for one in pair {
@@ -164,7 +170,24 @@ impl Simulation {
                 self.set_cut(other, one, true);
             }
         }
-        self.run_for(2 * self.conditions.election_timeout_ms * MILLISECOND)
+        let timeout = self.conditions.election_timeout_ms * MILLISECOND;
+        self.run_until(timeout, |it| {
+            let running = it.nodes[roles.leader].running.as_ref();
+            !running.is_some_and(|it| it.within(|process| clients::may_answer(process, GROUP)))
+        })?;
+        // A refused renewal would make the holder release its lease.
+        self.isolate_node(roles.holder);
+        self.run_until(timeout, |it| {
+            let mut others = it.active().filter(|(it, _)| !pair.contains(it));
+            others.any(|(_, it)| it.within(|process| leads(process, GROUP)))
+        })
+    }
+
+    /// With five voters, an election needs neither the leader's vote nor the holder's.
+    fn add_all_as_voters(&mut self) -> Result<(), String> {
+        self.has_load = false;
+        self.give_members(GROUP, (0..self.nodes.len()).collect());
+        self.run_for(SECOND)
     }
 
     /// Makes the other node campaign with a complete log, and lets it reach only the leader.
@@ -201,17 +224,31 @@ impl Simulation {
     }
 
     fn transfer_past_holder(&mut self, roles: Roles) -> Result<(), String> {
-        self.stop_writes()?;
+        self.add_all_as_voters()?;
         self.within(roles.leader, move |process| {
             transfer_leadership(process, GROUP, roles.other);
         });
-        self.isolate_holder(roles)
+        self.isolate_node(roles.holder);
+        self.run_for(4 * DELIVERY)
     }
 
     /// Makes the leader the only voter, which commits without acknowledgements.
     fn shrink_to_leader(&mut self, roles: Roles) -> Result<(), String> {
+        let last_index = |it: &Self| {
+            let running = it.nodes[roles.leader].running.as_ref()?;
+            let seen = running.within(|process| process.engine.inspect(GROUP, 0))?;
+            seen.entries.last().map(|entry| entry.index)
+        };
+        self.stop_writes()?;
+        let before = last_index(self);
         self.give_members(GROUP, vec![roles.leader]);
-        self.run_for(2 * LEASE)?;
+        // The first entry is the joint membership, which still needs acknowledgements.
+        self.run_until(2 * LEASE, |it| last_index(it) > before.map(|it| it + 1))?;
+        self.isolate_node(roles.holder);
+        self.has_load = true;
+        self.run_for(LEASE)?;
+        self.reconnect(roles.holder);
+        self.has_load = false;
         self.give_members(GROUP, vec![roles.leader, roles.holder, roles.other]);
         self.run_for(SECOND)
     }
@@ -245,9 +282,13 @@ impl Simulation {
     fn compact_past_holder(&mut self, roles: Roles) -> Result<(), String> {
         self.stop_writes()?;
         self.isolate_node(roles.holder);
-        self.has_load = true;
-        self.run_for(SECOND)?;
-        self.stop_writes()?;
+        // The leader retains its log until an append to the holder has timed out.
+        for pause in [SECOND + LEASE, LEASE] {
+            self.has_load = true;
+            self.run_for(LEASE)?;
+            self.has_load = false;
+            self.run_for(pause)?;
+        }
         self.reconnect(roles.holder);
         self.run_for(SECOND)
     }
@@ -256,9 +297,11 @@ impl Simulation {
     fn measure_stall(&mut self, roles: Roles) -> Result<(), String> {
         self.stop_writes()?;
         self.set_cut(roles.leader, roles.holder, true);
-        for most in [STALL_MAX].into_iter().chain([WRITE_MAX; 20]) {
-            // These operations have no client timeout.
-            let op = self.next_op() * 5 + 1_000_000_001;
+        for most in [STALL_MAX].into_iter().chain([WRITE_MAX; 10]) {
+            let mut op = self.next_op();
+            if op.is_multiple_of(TIMEOUT_EVERY) {
+                op = self.next_op();
+            }
             self.within(roles.leader, move |it| {
                 clients::command(it, op, GROUP, 0, 0)
             });
@@ -274,7 +317,7 @@ impl Simulation {
             self.run_for(WRITE_MAX)?;
         }
         self.reconnect(roles.holder);
-        self.run_for(2 * SECOND)
+        self.run_for(SECOND)
     }
 
     fn advance_clock(&mut self, roles: Roles) -> Result<(), String> {

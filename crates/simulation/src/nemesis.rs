@@ -405,7 +405,8 @@ impl Simulation {
     }
 }
 
-fn leads(process: &Arc<Process>, group: u32) -> bool {
+/// Whether this process considers itself the leader of the group.
+pub fn leads(process: &Arc<Process>, group: u32) -> bool {
     let seen = process.engine.inspect(group, u64::MAX);
     seen.is_some_and(|seen| seen.leads.is_some())
 }

@@ -283,6 +283,7 @@ impl Conditions {
             quiesce: 0,
             remove_leader: 0,
             challenge_lease: 0,
+            challenge_read_lease: 0,
             lose_disk: 0,
             fail_minority: 0,
             ..self.weights
@@ -295,14 +296,21 @@ impl Conditions {
         self.has_read_leases = true;
         self.grants_to_laggards = guard != Lease::LateRefusal;
         self.skips_pre_vote = guard == Lease::ElectionWait;
-        self.nodes = if guard == Lease::Nesting { 5 } else { 3 };
+        self.nodes = match guard {
+            Lease::Nesting | Lease::TransferRevocation => 5,
+            _ => 3,
+        };
         (self.groups, self.step_max) = (2, 100 * MILLISECOND);
         self.network_profile = NetworkProfile::default();
         (self.election_timeout_ms, self.heartbeat_interval_ms) = (500, 100);
         let delay_for = |wanted| if guard == wanted { 40 * MILLISECOND } else { 0 };
         self.write_latency_max = delay_for(Lease::InitialFloor);
-        self.host_delay_max = delay_for(Lease::Announcement);
-        self.snapshot_log_bytes_min = 500;
+        self.host_delay_max = 2 * delay_for(Lease::Announcement);
+        self.memory_bytes = u64::MAX;
+        self.snapshot_log_bytes_min = match guard {
+            Lease::SnapshotRelease => 500,
+            _ => 1_000_000,
+        };
     }
 
     /// The engine's switches for these conditions and a trap.

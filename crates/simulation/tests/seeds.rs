@@ -27,7 +27,7 @@ fn plan(seed: u64) -> Plan {
 fn invariants_hold_for_todays_seeds() {
     let first = first_of_today();
     eprintln!("{SEEDS} seeds from {first} on");
-    let next = AtomicU64::new(first);
+    let (next, follower_reads) = (AtomicU64::new(first), AtomicU64::new(0));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -47,10 +47,12 @@ fn invariants_hold_for_todays_seeds() {
                         report.counts[0] > 0,
                         "seed {seed}: nothing was acknowledged"
                     );
+                    follower_reads.fetch_add(report.counts[4], Ordering::SeqCst);
                 }
             });
         }
     });
+    assert!(follower_reads.into_inner() > 0, "no read lease was used");
 }
 
 /// The runs are concurrent because tokio numbers the tasks of all runtimes with one counter. Seed

@@ -139,7 +139,7 @@ fn detects_leader_read_older_than_a_follower_read() {
 #[test]
 fn detects_lease_counted_from_its_arrival() {
     let trap = Trap::Lacks(ReadLeaseGuard::CountFromSending);
-    assert_detected_from(3, trap, LEASE_STEPS, &[STALE_READ]);
+    assert_detected(trap, LEASE_STEPS, &[STALE_READ, "has the horizon"]);
 }
 
 #[test]

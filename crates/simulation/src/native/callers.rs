@@ -20,7 +20,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
 /// One in this many commands has a timeout.
-const TIMEOUT_EVERY: u64 = 5;
+pub const TIMEOUT_EVERY: u64 = 5;
 
 /// Submits a command, or queues it after earlier commands that await a retry.
 pub fn command(process: &Arc<Process>, request: u64, op: Op, target: (u32, u32), padding: usize) {
