@@ -172,6 +172,7 @@ class Run implements ChaosCluster {
     const nodeEnv = this.testbed.nodeEnvs[index]!;
     this.instance = new ChaosNode(index, zone, nodeEnv, { seeds, ...OPTIONS, ...options });
     await this.instance.activate();
+    await this.chooseModules(this.instance);
     await this.instance.call("open", this.policies(), this.settings.localReads);
     return this.instance;
   }
@@ -212,8 +213,14 @@ class Run implements ChaosCluster {
   async begin(node: ChaosNode): Promise<void> {
     const isServing = node.index < this.settings.nodes;
     if (!node.isRunning) await node.activate();
+    await this.chooseModules(node);
     if (isServing) await node.call("open", this.policies(), this.settings.localReads);
     await this.work(node);
+  }
+
+  /** With `localReads`, the keyspace that splits is the plain store, which has them by default. */
+  private async chooseModules(node: ChaosNode): Promise<void> {
+    if (this.settings.localReads && EARLIER === undefined) await node.call("useStore", "moving");
   }
 
   private work(node: ChaosNode): Promise<void> {

@@ -13,10 +13,14 @@ import { untilServed } from "./service.mjs";
 
 const options = JSON.parse(argument(0));
 const { history, build, clockShift } = JSON.parse(argument(1));
-const { createNode } = await import(build === undefined ? "raft-kv" : `${build}/dist/index.mjs`);
+const { createNode, openStore } = await import(
+  build === undefined ? "raft-kv" : `${build}/dist/index.mjs`
+);
 const node = createNode({ ...options, logger: loggerOf() });
 const file = openSync(history, "a");
 let nextId = 0;
+/** The keyspace that is a plain store instead of running `module`, if any. */
+let storeName;
 
 /** A register or a counter; "ballast" makes the log grow and is not kept. */
 const module = {
@@ -31,6 +35,14 @@ const module = {
   // With local reads, the leader's engine answers this query, as it does the store's `get`.
   valueQuery: "value",
 };
+
+/** The command that performs an action in a keyspace. */
+function commandOf(keyspace, action) {
+  if (keyspace !== storeName) return action;
+  const { name, value, ttl } = action;
+  if (name === "add") return { type: "increment", amount: 1 };
+  return value === null ? { type: "delete" } : { type: "set", value, ttl };
+}
 
 /** Monotonic nanoseconds, corrected for the offset of the process's time namespace. */
 function now() {
@@ -62,7 +74,7 @@ async function perform(keyspace, key, action, callOptions) {
   try {
     const result = isQuery
       ? ((await node.kv.query(keyspace, key, "get", callOptions)) ?? initial(key))
-      : await node.kv.command(keyspace, key, action, callOptions);
+      : await node.kv.command(keyspace, key, commandOf(keyspace, action), callOptions);
     write("ok", id, now(), result);
     return result;
   } catch (error) {
@@ -163,6 +175,8 @@ class Work {
       const isCounter = at >= registers;
       const key = isCounter ? `counter-${at - registers}` : `register-${at}`;
       const action = isCounter ? this.count() : this.change(seen.get(key) ?? null);
+      // The store's compareAndSet does not return the value that the checker needs.
+      if (keyspace === storeName && action.name === "compareAndSet") continue;
       if (key === "register-0" && action.name === "set" && this.settings.ttl !== undefined)
         action.ttl = Math.ceil(Math.random() * this.settings.ttl);
       const isStale = action.name === "get" && Math.random() < 0.3;
@@ -246,8 +260,13 @@ serve(node, {
   open: async (keyspaces, localReads) => {
     // An earlier release rejects the option.
     const own = localReads && build === undefined ? { localReads } : {};
-    for (const [name, policy] of keyspaces)
-      await node.kv.openKeyspace(name, module, null, policy, own);
+    for (const [name, policy] of keyspaces) {
+      if (name === storeName) await openStore({ kv: node.kv, name, policy });
+      else await node.kv.openKeyspace(name, module, null, policy, own);
+    }
+  },
+  useStore: (name) => {
+    storeName = name;
   },
   work: (settings) => {
     work = new Work(settings);
