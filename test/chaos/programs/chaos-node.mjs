@@ -97,7 +97,8 @@ class Reader {
     this.name = `${keyspace}/${key}`;
     // A shorter timeout would keep forwarded reads away from the leader's engine.
     const options = { ...callOptions, timeout: 500 };
-    this.query = async () => (await node.kv.query(keyspace, key, "value", options)) ?? initial(key);
+    const query = keyspace === storeName ? "get" : module.valueQuery;
+    this.query = async () => (await node.kv.query(keyspace, key, query, options)) ?? initial(key);
     this.reading = undefined;
     this.last = undefined;
   }
@@ -107,7 +108,10 @@ class Reader {
     const call = now();
     this.reading = this.query()
       .then((result) => this.saw({ call, end: now(), result }))
-      .catch(() => undefined)
+      .catch((error) => {
+        // No fault causes this. It ends the process, which fails the run.
+        if (error.code === "QUERY_FAILED") throw error;
+      })
       .finally(() => {
         this.reading = undefined;
       });
