@@ -1,6 +1,6 @@
 //! The crate's entry point.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -111,6 +111,7 @@ impl Journal {
             counters: Counters::default(),
             listeners: ReentrantMutex::default(),
             inline_offer: OnceLock::new(),
+            syncs_inline: AtomicBool::new(true),
             inline_thread: Mutex::default(),
         });
         let running = Running::start(shared, written, &options.location)?;
@@ -129,6 +130,11 @@ impl Journal {
             let offer = Box::new(offer(InlineWriter::new(writer)));
             drop(self.0.shared.inline_offer.set(offer));
         }
+    }
+
+    /// Leaves batches that need a sync to the writer thread from now on.
+    pub fn disable_inline_syncs(&self) {
+        self.0.shared.syncs_inline.store(false, Ordering::Relaxed);
     }
 
     /// In a simulation, writes all pending batches at time `now`. Otherwise does nothing.

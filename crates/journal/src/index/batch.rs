@@ -208,6 +208,11 @@ impl BatchQueue {
         self.sealed.is_empty() && bytes <= INLINE_BATCH_BYTES_MAX
     }
 
+    /// Whether the pending batch must be synced.
+    pub(crate) fn needs_sync(&self) -> bool {
+        self.open.requires_sync || self.sync_policy.syncs_all()
+    }
+
     pub(crate) fn open_number(&self) -> u64 {
         self.open.number
     }

@@ -87,6 +87,18 @@ fn a_large_batch_is_left_to_the_writer_thread() {
 }
 
 #[test]
+fn without_inline_syncs_the_writer_thread_syncs() {
+    let Fixture { journal, .. } = fixture();
+    journal.disable_inline_syncs();
+    let (sender, receiver) = mpsc::channel();
+    let done = Box::new(move |result| sender.send(result).unwrap());
+    journal.group(1).save_vote(Bytes::from("second"), done);
+    let completed = receiver.recv_timeout(Duration::from_secs(10));
+    completed.expect("nobody wrote the batch").unwrap();
+    journal.close().unwrap();
+}
+
+#[test]
 fn close_writes_a_batch_left_for_an_inline_write() {
     let Fixture { journal, .. } = fixture();
     let (sender, receiver) = mpsc::channel();

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::ThreadId;
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub(crate) struct Shared {
     /// Held while listeners run. Reentrant because a listener may call the journal.
     pub listeners: ReentrantMutex<RefCell<Vec<FailureListener>>>,
     pub inline_offer: OnceLock<InlineOffer>,
+    /// Whether an inline write may include a sync.
+    pub syncs_inline: AtomicBool,
     /// The thread currently performing an inline write.
     pub inline_thread: Mutex<Option<ThreadId>>,
 }
@@ -89,6 +91,7 @@ impl Shared {
         self.inline_offer.get().is_some_and(|offered| {
             took <= INLINE_LATENCY_MAX.as_nanos() as u64
                 && log_index.batches.are_small()
+                && (self.syncs_inline.load(Ordering::Relaxed) || !log_index.batches.needs_sync())
                 && offered()
         })
     }
