@@ -123,8 +123,8 @@ impl Trap {
             Trap::SleepsUnderAnyNode => weights.quiesce = 1,
             Trap::OpensLate => weights.fail_minority = 1,
             Trap::ForgetsResults => (weights.kill, weights.transfer) = (1, 1),
-            // While a majority is paused, a leader may accept one proposal and refuse a later one.
-            Trap::IgnoresVersions | Trap::ExpiresEarly => weights.pause = 1,
+            Trap::ExpiresEarly => weights.pause = 1,
+            Trap::IgnoresVersions => (weights.pause, conditions.abandons_proposals) = (1, true),
             Trap::AcknowledgesEarly => {
                 weights.power_cut = 1;
                 conditions.write_latency_max = 200 * MILLISECOND;
@@ -231,6 +231,9 @@ pub(crate) struct Conditions {
     pub grants_to_laggards: bool,
     /// Whether a disconnected node raises its term, and so deposes the leader when it returns.
     pub skips_pre_vote: bool,
+    /// Whether leaders sometimes forget their proposals in flight, as after an unexpected error.
+    /// The next commands then run on outdated values.
+    pub abandons_proposals: bool,
 }
 
 /// The maximum drift of one clock, in parts per million. Leases allow two clocks to differ by 2%.
@@ -370,15 +373,12 @@ impl Conditions {
             quiesce_after_ms: 2 * SECOND / MILLISECOND,
             snapshot_log_bytes_min: one_of([500, 3_000, 20_000, 1_000_000]),
             // Even seeds get too little memory for a single key, which forces eviction.
-            memory_bytes: if plan.seed.is_multiple_of(2) {
-                1
-            } else {
-                u64::MAX
-            },
+            memory_bytes: [1, u64::MAX][plan.seed as usize % 2],
             volatile: false,
             has_read_leases,
             grants_to_laggards: plan.seed % 5 < 2 && has_read_leases,
             skips_pre_vote: false,
+            abandons_proposals: false,
         };
         if plan.pairs {
             conditions.weights = Weights {

@@ -91,6 +91,7 @@ pub struct ProcessConfig {
     /// Whether native shards lose their data when the process stops.
     pub volatile: bool,
     pub has_read_leases: bool,
+    pub abandons_proposals: bool,
 }
 
 /// One process's engine, host state and client state, shared by its tasks and message handlers.
@@ -107,6 +108,7 @@ pub struct Process {
     /// The number of membership changes in flight.
     pub changes: AtomicUsize,
     pub has_read_leases: bool,
+    pub abandons_proposals: bool,
     common: Common,
     host_delay_max: Time,
     random: Mutex<StdRng>,
@@ -127,6 +129,7 @@ impl Process {
             failed: AtomicBool::new(false),
             changes: AtomicUsize::new(0),
             has_read_leases: config.has_read_leases,
+            abandons_proposals: config.abandons_proposals,
             common: common.clone(),
             host_delay_max: config.host_delay_max,
             random: Mutex::new(StdRng::seed_from_u64(hash_of((config.seed, "host")))),

@@ -186,6 +186,7 @@ impl Simulation {
             memory_bytes: conditions.memory_bytes,
             volatile: conditions.volatile,
             has_read_leases: conditions.has_read_leases,
+            abandons_proposals: conditions.abandons_proposals,
         };
         self.note(format_args!("{node_index} starts, at speed {speed}"));
         self.counts[3] += 1;

@@ -84,7 +84,7 @@ fn detects_duplicate_execution() {
 
 #[test]
 fn detects_mutation_based_on_stale_version() {
-    assert_detected_from(186, Trap::IgnoresVersions, STEPS, &["linearizable"]);
+    assert_detected(Trap::IgnoresVersions, STEPS, &["linearizable"]);
 }
 
 #[test]

@@ -29,6 +29,9 @@ const WHOLE_EVERY: u64 = 5;
 /// One in this many entries is sent as a fragment, whose keys a lease holder cannot mark.
 const FRAGMENT_EVERY: u64 = 11;
 
+/// If leaders abandon proposals, they do so after one in this many entries.
+const ABANDON_EVERY: u64 = 3;
+
 /// The result that tells the forwarding node to retry.
 const RETRY: u64 = u64::MAX;
 
@@ -187,6 +190,9 @@ impl Leader {
         }
         self.written.insert(self.entries, mutations);
         expiry::propose_expired(process, self.group);
+        if process.abandons_proposals && self.entries.is_multiple_of(ABANDON_EVERY) {
+            self.abort_pending(process);
+        }
     }
 
     fn entry(&self, process: &Process, mutations: &[KeyBatch]) -> Result<Vec<u8>, EntryError> {
