@@ -6,6 +6,7 @@
  */
 import { afterEach, expect, it } from "vitest";
 import { endRuns, runChaos } from "./run.ts";
+import { EARLIER } from "./support/chaos-node.ts";
 
 /** The default run injects each of these once. */
 const SHORT_RUN = "stand still,partition,kill,split and merge,transfer leaders,wall clock";
@@ -21,7 +22,8 @@ it(
   async () => {
     const nodes = Number(RAFT_KV_CHAOS_NODES ?? 3 + (SEED % 2));
     const faults = FAULTS === undefined ? "" : ` --faults "${FAULTS}"`;
-    const repeat = `npm run test:chaos -- --local-reads --seconds ${SECONDS} --seed ${SEED} --nodes ${nodes}${faults}`;
+    const against = EARLIER === undefined ? "" : ` --against ${EARLIER}`;
+    const repeat = `npm run test:chaos -- --local-reads --seconds ${SECONDS} --seed ${SEED} --nodes ${nodes}${faults}${against}`;
     console.log(`repeat with: ${repeat}`);
     const settings = { seed: SEED, seconds: SECONDS, nodes, only: FAULTS?.split(",") };
     const violations = await runChaos({ ...settings, localReads: true, say: console.log });

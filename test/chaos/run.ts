@@ -140,7 +140,7 @@ class Run implements ChaosCluster {
     await this.waitForLocalReads();
     const unread = await this.quiesce();
     const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
-    if (this.settings.localReads && !this.totalReads().byEngine)
+    if (this.settings.localReads && EARLIER === undefined && !this.totalReads().byEngine)
       wrong.push("no forwarded read was answered by a leader's engine");
     return [...unread, ...wrong, ...this.checkRecorded()];
   }
@@ -233,6 +233,8 @@ class Run implements ChaosCluster {
   private async waitForLocalReads(): Promise<void> {
     if (!this.settings.localReads) return;
     await this.countFollowerReads();
+    // A leader of an earlier release grants no leases.
+    if (EARLIER !== undefined) return;
     const before = KEYS.keyspaces.map((keyspace) => this.totalReads(keyspace).local ?? 0);
     const haveGrown = async () => {
       await sleep(LOCAL_READS_POLL_MS);
