@@ -25,7 +25,6 @@ const METHODS = [
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",
   "readValues",
-  "setClockOffset",
   ...[
     "submit",
     "acknowledgeRefusal",
