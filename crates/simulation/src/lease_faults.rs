@@ -140,7 +140,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Loses some entries on their way to a follower, which then asks for a lease.
+    /// Drops some entries in flight to a follower, which then asks for a lease.
     fn grant_to_laggard(&mut self, roles: Roles) -> Result<(), String> {
         self.want_lease(roles.holder, false)?;
         self.set_cut(roles.leader, roles.holder, true);

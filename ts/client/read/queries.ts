@@ -12,7 +12,6 @@ import type { KeyspaceFollowers, LocalReads } from "../../leader/read/local-read
 import { REDIRECTS_MAX } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import { Histogram, QUERY_BUCKETS } from "../../metrics/histogram.ts";
-import type { ValuePerKey } from "../../module/module.ts";
 import type { KeyHash, NativeEngine } from "../../native/engine.ts";
 import { findEntry, type KeyIndex, type ShardEntry } from "../../shard/entry.ts";
 import { type HostedShard, isShard, type LookupKey } from "../../shard/hosted-shard.ts";
@@ -53,7 +52,8 @@ export interface KeyspaceReplica {
   readonly number: number;
   readonly index: KeyIndex;
   readonly followers: Pick<KeyspaceFollowers, "index">;
-  readonly module?: Pick<ValuePerKey, "valueQuery"> | undefined;
+  /** The query whose result is the stored value, if the module has one. */
+  readonly valueQuery?: string | undefined;
   /** The reason why this node cannot query the keyspace, if any. */
   absence(): RaftKVError | undefined;
 }
@@ -305,7 +305,7 @@ export class Queries {
     call: CallSettings,
   ): Promise<unknown> | undefined {
     const { keyspace, writer } = this;
-    const isValueQuery = argument !== undefined && argument === keyspace.module?.valueQuery;
+    const isValueQuery = argument !== undefined && argument === keyspace.valueQuery;
     if (!isValueQuery || group === null || keyspace.absence() !== undefined) return;
     this.reads.checkOpen();
     const result = this.values.read(group, key, writer.bytes.subarray(0, writer.length), call);
@@ -318,7 +318,7 @@ export class Queries {
     call: CallSettings,
     spentMs: number,
   ): Promise<unknown> {
-    const argument = this.keyspace.module?.valueQuery;
+    const argument = this.keyspace.valueQuery;
     const found = this.hashOf(key);
     if (found === null) return this.findOnceRouted(key, argument, call);
     const attempts = new ReadAttempts();

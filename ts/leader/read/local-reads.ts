@@ -87,7 +87,8 @@ export class LocalReads implements LeaseHolder {
   private clockReads = 0;
   private readonly context = queryContext(() => {
     this.clockReads++;
-    return (this.lease as ReadLease).horizon;
+    // The query's result is discarded, so any plausible time will do.
+    return this.engine.timeOfDay();
   });
 
   constructor(shard: FollowedShard, engine: NativeEngine, counts: FollowerReadCounts) {

@@ -165,6 +165,10 @@ export class LocalKeyspace implements KeyspaceReplica {
     return (shard instanceof NativeShard && shard.use(encoded, place)) || place;
   }
 
+  get valueQuery(): string | undefined {
+    return this.module?.valueQuery;
+  }
+
   /** The current binding, unless the application has since removed the keyspace. */
   get code(): BoundCode | undefined {
     const { module, hook = null, isChecked, expiry, localReads } = this;
