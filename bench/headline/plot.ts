@@ -5,6 +5,7 @@ import { contendersOf, networkText, timesText } from "./markdown.ts";
 import { figureOf, ratioToRedis, type ScenarioResult } from "./results.ts";
 import { CONTENDERS, type ContenderName, SCENARIOS } from "./scenarios.ts";
 
+const TITLE = "Throughput of three processes that all use all keys";
 const WIDTH_MIN = 560;
 const LEFT = 136;
 const COLUMN_WIDTH = 362;
@@ -39,7 +40,7 @@ export function headlinePlot(results: readonly ScenarioResult[]): string | null 
   const delays = [...new Set(groups.flatMap(({ panels }) => panels.map((it) => it.delayMs)))];
   const leftOf = (delayMs: number) => LEFT + delays.indexOf(delayMs) * COLUMN_WIDTH;
   const drawn = [
-    text(16, 28, "Throughput of three processes that all use all keys", "title"),
+    text(16, 28, TITLE, "title"),
     text(
       16,
       48,
@@ -59,5 +60,5 @@ export function headlinePlot(results: readonly ScenarioResult[]): string | null 
       drawn.push(...panel(result, names, leftOf(result.delayMs), top + 8));
     top += GROUP_GAP + names.length * ROW;
   }
-  return svg(Math.max(WIDTH_MIN, LEFT + delays.length * COLUMN_WIDTH), top - 12, drawn);
+  return svg(Math.max(WIDTH_MIN, LEFT + delays.length * COLUMN_WIDTH), top - 12, drawn, TITLE);
 }

@@ -79,11 +79,17 @@ export function plot(title: string, cases: readonly Case[]): string {
   ]);
 }
 
-/** Wraps elements in an SVG document. */
-export function svg(width: number, height: number, elements: readonly string[]): string {
+/** Wraps elements in an SVG document. `title` is its accessible name, as markup. */
+export function svg(
+  width: number,
+  height: number,
+  elements: readonly string[],
+  title?: string,
+): string {
   const size = `width="${width}" height="${height}"`;
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" ${size}>`,
+    ...(title === undefined ? [] : [`<title>${title}</title>`]),
     STYLE,
     `<rect class="page" ${size}/>`,
     ...elements,
