@@ -62,7 +62,7 @@ function lingerAfter(mutations: number, isReplicated: boolean) {
   const round = limiter.proposed(mutations);
   const written: string[] = [];
   const linger = (name: string) =>
-    limiter.linger({ isQueued: false, write: () => void written.push(name) }, isReplicated);
+    limiter.linger({ isQueued: false, write: () => void written.push(name) }, () => isReplicated);
   expect([linger("a"), linger("b")]).toEqual([true, true]);
   return { limiter, round, written, linger };
 }

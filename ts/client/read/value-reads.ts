@@ -102,7 +102,9 @@ export class ValueReads {
   private isPaused(group: number): boolean {
     const until = this.pausedUntil.get(group);
     if (until === undefined) return false;
-    return performance.now() < until || !this.pausedUntil.delete(group);
+    if (performance.now() < until) return true;
+    this.pausedUntil.delete(group);
+    return false;
   }
 
   private send(node: number): void {

@@ -62,7 +62,7 @@ export interface KeyQueuesContext
   /** This node's id. */
   readonly node: number;
   /** Whether the shard has replicas on other nodes. */
-  isReplicated(): boolean;
+  readonly isReplicated: () => boolean;
   /** Reports a committed expiry or alarm time. */
   scheduleDue(due: number, isAlarm: boolean): void;
   /** Reports a committed batch. */
@@ -378,7 +378,7 @@ export class KeyQueues {
     const { open, sections, member, context } = this;
     if (sections.length > 0 || open.length === 0) return false;
     const isSmall = open.length < ENTRY_MUTATIONS_MIN;
-    if (isSmall && context.limiter.linger(member, context.isReplicated())) return true;
+    if (isSmall && context.limiter.linger(member, context.isReplicated)) return true;
     return !context.limiter.admits(member);
   }
 

@@ -160,10 +160,10 @@ export class ProposalLimiter {
   });
 
   /** Delays a small proposal to let it grow. Returns `false` if waiting is not worthwhile. */
-  linger(member: Proposer, isReplicated: boolean): boolean {
+  linger(member: Proposer, isReplicated: () => boolean): boolean {
     if (member.isQueued || (this.entries === 0 && this.commitTimer === undefined)) return false;
     this.lingering.add(member);
-    if (isReplicated && this.mutations >= GROUP_COMMIT_MUTATIONS_MIN)
+    if (this.mutations >= GROUP_COMMIT_MUTATIONS_MIN && isReplicated())
       this.commitTimer ??= setTimeout(this.endCommitWait, GROUP_COMMIT_WAIT_MS);
     else this.batcher.addForTurn();
     return true;
