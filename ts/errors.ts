@@ -80,6 +80,7 @@ const ACTIONS = {
   STORAGE_FAILED: "reopen",
   STORAGE_FULL: "reopen",
   TIMEOUT: "retry",
+  UPGRADE_REQUIRED: "fix",
 } as const satisfies Record<string, ErrorAction>;
 
 /** Every value of `RaftKVError.code`. */

@@ -42,7 +42,7 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
   const { id, name, zone, address, version, incarnation, modules } = description;
   const { keepsShards, endsLives, knowsAlarms, keepsInMemory, adoptsStrays, inMemory } =
     description;
-  const { placesSafely, fencesSessions, probationPeriod = 0 } = description;
+  const { placesSafely, fencesSessions, supportsTransactions, probationPeriod = 0 } = description;
   return {
     id,
     name,
@@ -59,6 +59,7 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
     ...(inMemory === true && { inMemory }),
     ...(placesSafely === true && { placesSafely }),
     ...(fencesSessions === true && { fencesSessions }),
+    ...(supportsTransactions === true && { supportsTransactions }),
     ...(Number.isSafeInteger(probationPeriod) && probationPeriod > 0 && { probationPeriod }),
   };
 }

@@ -23,6 +23,7 @@ export type JoiningNode = Pick<
   | "inMemory"
   | "placesSafely"
   | "fencesSessions"
+  | "supportsTransactions"
   | "probationPeriod"
 >;
 
@@ -52,6 +53,8 @@ export type FleetCommand =
     }
   /** Makes an orphan replica the only member of a lost group. All nodes must support it. */
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
+  /** Enables transactions and ordered keyspaces for good. Refused unless all nodes support them. */
+  | { readonly type: "enableTransactions" }
   /** Sets the next target of at most `limit` misplaced groups. */
   | { readonly type: "balance"; readonly limit: number }
   | NodeCommand;
@@ -198,6 +201,7 @@ export interface FleetReplies {
   keepMembers: { readonly ok: true };
   preferLeader: { readonly ok: true } | FleetError;
   setGroupOptions: { readonly ok: true } | FleetError;
+  enableTransactions: { readonly ok: true } | FleetError;
   adoptStray: { readonly ok: true };
   noteRewind: { readonly ok: true };
   renewGroup: { readonly ok: true };

@@ -30,10 +30,12 @@ export function applyNodeCommand(state: FleetState, command: NodeCommand): Outco
   if (command.type === "joinNode") {
     const lost = state.lost.get(command.node.id);
     if (lost !== undefined) return refuseLostNode(state, lost);
-    const { keepsShards, keepsInMemory } = command.node;
+    const { keepsShards, keepsInMemory, supportsTransactions } = command.node;
     const groups = state.groups.values();
     const isTooOld =
-      (!keepsShards && groups.some(isNativeGroup)) || (!keepsInMemory && groups.some(isInMemory));
+      (!keepsShards && groups.some(isNativeGroup)) ||
+      (!keepsInMemory && groups.some(isInMemory)) ||
+      (!supportsTransactions && state.transactionsEnabled === true);
     if (isTooOld || wouldMisreadLog(state, command.node))
       return refuseOldRelease(state, command.node);
     return [DONE, joinNode(state, command.node, command.now)];

@@ -28,6 +28,7 @@ import {
   type FleetState,
   fleetImage,
   groupById,
+  nodesWithoutTransactions,
   withGroup,
   withoutReplica,
 } from "./state.ts";
@@ -104,6 +105,8 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return [{ ok: true }, recordRewind(state, command.group, command.to, command.gap)];
     case "adoptStray":
       return [{ ok: true }, adoptOrphan(state, command.group, command.node)];
+    case "enableTransactions":
+      return enableTransactions(state);
     case "balance":
       return balance(state, command.limit);
     case "joinNode":
@@ -117,8 +120,18 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
     case "dropLostNodes":
       return applyNodeCommand(state, command);
     default:
-      return refuse(state, "INVALID_OPTION", "not a command of the fleet");
+      return refuseUnknownCommand(state);
   }
+}
+
+function refuseUnknownCommand(state: FleetState): Outcome {
+  return refuse(state, "INVALID_OPTION", "not a command of the fleet");
+}
+
+/** An older node applies this command too, so the refusal must be the one that it computes. */
+function enableTransactions(state: FleetState): Outcome {
+  if (nodesWithoutTransactions(state.nodes.values()).length > 0) return refuseUnknownCommand(state);
+  return [{ ok: true }, { ...state, transactionsEnabled: true }];
 }
 
 function answerFleetQuery(state: FleetState, query: FleetQuery): FleetAnswer {

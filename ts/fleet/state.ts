@@ -50,6 +50,8 @@ export interface FleetNode {
   readonly placesSafely?: true;
   /** Capability: the eviction fence of shard sessions. */
   readonly fencesSessions?: true;
+  /** Capability: transactions and ordered keyspaces. */
+  readonly supportsTransactions?: true;
   /** Its option `nodeProbationPeriod`, in milliseconds. */
   readonly probationPeriod?: number;
   /** Read through `isOnProbation`, because it applies only while all nodes support the rule. */
@@ -71,6 +73,8 @@ export interface FleetState {
   readonly lost: ReadonlyMap<number, string>;
   /** A release without the safe placement rules would compute other targets from the fleet's log. */
   readonly needsSafePlacement?: true;
+  /** Transactions and ordered keyspaces may be in use, so nodes without them cannot join. */
+  readonly transactionsEnabled?: true;
 }
 
 /** The fleet before any command. */
@@ -159,6 +163,11 @@ export function nodesWithoutAlarms({ nodes }: FleetState): FleetNode[] {
 /** Nodes that could not apply the log of a shard whose eviction fence is enabled. */
 export function nodesWithoutFence({ nodes }: FleetState): FleetNode[] {
   return [...nodes.values()].filter(({ fencesSessions }) => fencesSessions !== true);
+}
+
+/** Nodes that could not apply the log of a shard with transactions or an ordered index. */
+export function nodesWithoutTransactions(nodes: Iterable<FleetNode>): FleetNode[] {
+  return [...nodes].filter(({ supportsTransactions }) => supportsTransactions !== true);
 }
 
 /** Nodes that do not support in-memory groups. */

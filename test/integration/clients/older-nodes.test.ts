@@ -1,19 +1,19 @@
-/** Admission of a node whose release has no eviction fence. */
+/** Admission of a node whose release lacks a capability. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/fleet/commands.ts";
 import { createNode } from "../../../ts/index.ts";
-import { coreOf } from "../node/support/internals.ts";
+import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { newClient, ONE_SHARD, startMembers } from "./members.ts";
 
-/** Starts a node that describes itself without the fence capability. */
-function joinAsOlder(seed: string): Promise<unknown> {
+/** Starts a node that describes itself without a capability. */
+function joinAsOlder(seed: string, lacks: keyof JoiningNode = "fencesSessions"): Promise<unknown> {
   const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
   const { description } = members;
   const spy = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
-    const { fencesSessions: _, ...older } = description.call(this);
-    return older;
+    const { [lacks]: _, ...older } = description.call(this);
+    return older as JoiningNode;
   });
   const network = { listen: "127.0.0.1:0", seeds: [seed] };
   const node = createNode({ ...QUICK, ...network, dataDir: scratchDirectory(), logger: null });
@@ -45,4 +45,31 @@ it("every member refuses an older node once one shard is fenced", async () => {
   }
   for (const node of nodes) expect(coreOf(node).fleet.nodes.size).toBe(2);
   expect(await kv.command("single", "key", null)).toBe(1);
+});
+
+it("members and clients cannot enable transactions while an older node is in the cluster", async () => {
+  const { member, seeds } = await startMembers(1);
+  await joinAsOlder(seeds[0]!, "supportsTransactions");
+  const older = [...coreOf(member).fleet.nodes.values()].at(-1)!;
+  for (const caller of [member, await newClient(seeds)]) {
+    const { transactionSupport } = gatewayCoreOf(caller);
+    await expect(transactionSupport.require()).rejects.toMatchObject({
+      code: "UPGRADE_REQUIRED",
+      outcome: "not applied",
+      message: expect.stringContaining(older.name),
+    });
+    expect(transactionSupport.isEnabled).toBe(false);
+  }
+});
+
+it("an older node is refused once a client has enabled transactions", async () => {
+  const { member, seeds } = await startMembers(1);
+  const { transactionSupport } = gatewayCoreOf(await newClient(seeds));
+  expect(coreOf(member).transactionSupport.isEnabled).toBe(false);
+  await transactionSupport.require();
+  expect(transactionSupport.isEnabled).toBe(true);
+  expect(gatewayCoreOf(await newClient(seeds)).transactionSupport.isEnabled).toBe(true);
+  await expect(joinAsOlder(seeds[0]!, "supportsTransactions")).rejects.toMatchObject({
+    code: "CLUSTER_MISMATCH",
+  });
 });

@@ -62,3 +62,21 @@ test("an older release may join until an in-memory group exists", () => {
   expect(fleet.join(3, ["m"], 1, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
   expect(fleet.join(3, ["m"], 1, "z", { ...NEW, keepsInMemory: true })).toEqual({ ok: true });
 });
+
+test("transactions are enabled once all nodes support them, and then keep older nodes out", () => {
+  const fleet = Fleet.of(1, 2);
+  const upgraded = { ...NEW, supportsTransactions: true } as const;
+  fleet.join(1, ["m"], 2, "z", upgraded);
+  fleet.send({ type: "markUnreachable", node: 2, since: 1 });
+  const before = fleet.state;
+  const replyOfOlderNodes = fleet.send({ type: "unknown" } as never);
+  expect(fleet.send({ type: "enableTransactions" })).toEqual(replyOfOlderNodes);
+  expect(fleet.state).toBe(before);
+
+  fleet.join(2, ["m"], 2, "z", upgraded);
+  expect(fleet.state.transactionsEnabled).toBeUndefined();
+  expect(fleet.send({ type: "enableTransactions" })).toEqual({ ok: true });
+  expect(fleet.join(3, ["m"], 1, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(2, ["m"], 3, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
+});

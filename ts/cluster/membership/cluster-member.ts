@@ -479,6 +479,7 @@ export class ClusterMember {
       adoptsStrays: true,
       placesSafely: true,
       fencesSessions: true,
+      supportsTransactions: true,
       probationPeriod: settings.nodeProbationPeriod,
       ...(settings.dataDir === ":memory:" && { inMemory: true }),
     };

@@ -155,7 +155,8 @@ export class RouteServer {
 }
 
 /** The members and the shards' groups. */
-function fleetForClients({ clusterId, nodes, groups, nextGroup }: FleetState): FleetImage {
+function fleetForClients(fleet: FleetState): FleetImage {
+  const { clusterId, nodes, groups, nextGroup, transactionsEnabled } = fleet;
   const shards = groups.values().filter(({ settings }) => settings.keyspace !== undefined);
   return {
     clusterId,
@@ -165,6 +166,7 @@ function fleetForClients({ clusterId, nodes, groups, nextGroup }: FleetState): F
     spentTokens: [],
     departed: new Map(),
     lost: new Map(),
+    ...(transactionsEnabled && { transactionsEnabled }),
   };
 }
 

@@ -27,12 +27,14 @@ import { GroupRecovery } from "../../cluster/recovery/coordinator.ts";
 import { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
 import { DiskChecks } from "../../cluster/repair/disk-checks.ts";
 import { ReplicaRepair } from "../../cluster/repair/replica-repair.ts";
+import { encodeValue } from "../../codec/value.ts";
 import { RaftKVError } from "../../errors.ts";
-import type { FleetCommand, FleetError, FleetReplies } from "../../fleet/commands.ts";
+import type { FleetCommand, FleetError, FleetQuery, FleetReplies } from "../../fleet/commands.ts";
 import type { FleetGroup } from "../../fleet/group.ts";
 import {
   FLEET_GROUP,
   FLEET_NAME,
+  type FleetNode,
   type FleetState,
   groupById,
   holdersOf,
@@ -48,7 +50,7 @@ import {
   type PeerState,
 } from "../../host/host.ts";
 import type { StateVersion } from "../../host/known-state.ts";
-import type { Replica } from "../../host/replica.ts";
+import { type Replica, resultValue } from "../../host/replica.ts";
 import { isClientNode } from "../../limits.ts";
 import {
   causeOfRefusal,
@@ -68,6 +70,7 @@ import {
 import type { RaftKVEventEmitter } from "../../logging/events.ts";
 import { consoleLogger, NodeLog } from "../../logging/node-log.ts";
 import { redactedMessage } from "../../logging/redaction.ts";
+import { Refusal } from "../../machine/machine.ts";
 import type { EngineOpener, NativeEngine } from "../../native/engine.ts";
 import { STREAM_REFUSAL } from "../../native/frames.ts";
 import { useNativeShards } from "../../native/shard-descriptor.ts";
@@ -80,6 +83,7 @@ import { ClusterController } from "./cluster-controller.ts";
 import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";
 import { routeUnavailableError, targetOf } from "./routes.ts";
 import { nodeDetails } from "./system-dump.ts";
+import { TransactionSupport } from "./transaction-support.ts";
 
 /**
  * Owns the engine, the replica runtime, the client and the cluster components, and routes engine
@@ -113,6 +117,7 @@ export class Core implements NodeContext, HostListener {
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
   readonly lines: NodeLog;
   readonly recovery: GroupRecovery;
+  readonly transactionSupport: TransactionSupport;
   /** The modules that the application has bound. */
   readonly modules: Set<string>;
   /** This node's id. */
@@ -241,6 +246,11 @@ export class Core implements NodeContext, HostListener {
     this.readings = new BackupScans(this, identity);
     this.conflicts = new ConflictChecks(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
+    this.transactionSupport = new TransactionSupport(this, {
+      latestNodes: () => this.latestNodes(),
+      isReachable: (node) => this.controller.isReachable(node),
+      missed: () => this.view?.missed(),
+    });
   }
 
   /**
@@ -367,6 +377,14 @@ export class Core implements NodeContext, HostListener {
       throw new RaftKVError(reply.code, reply.message, { outcome: "not applied" });
     }
     return reply as Exclude<FleetReplies[C["type"]], FleetError>;
+  }
+
+  /** Reads the fleet's nodes linearizably, since the local replica may lag. */
+  async latestNodes(): Promise<readonly FleetNode[]> {
+    const query = encodeValue({ type: "nodes" } satisfies FleetQuery);
+    const result = await this.reads.read(FLEET_GROUP, query, OWN_CALL, {});
+    if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
+    return resultValue(result) as readonly FleetNode[];
   }
 
   /** Registers newly bound modules in the fleet. */

@@ -1,14 +1,9 @@
 /** The member's side of a client's `openKeyspace` and `registerKeyspace`. */
 
-import { OWN_CALL } from "../../client/call.ts";
-import { encodeValue } from "../../codec/value.ts";
 import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../directory/state.ts";
 import { type ErrorCode, RaftKVError } from "../../errors.ts";
-import type { FleetQuery } from "../../fleet/commands.ts";
-import { FLEET_GROUP, type FleetNode, hasModule } from "../../fleet/state.ts";
-import { resultValue } from "../../host/replica.ts";
+import { hasModule } from "../../fleet/state.ts";
 import { isClientNode } from "../../limits.ts";
-import { Refusal } from "../../machine/machine.ts";
 import { checkKeyspaceName, checkPolicy } from "../../options/checks.ts";
 import { checkRaftOptions, type GroupOptions } from "../../options/raft-options.ts";
 import type { SplitMergePolicyFields } from "../../policy.ts";
@@ -182,7 +177,8 @@ export class OpenHandler {
   private async forward(request: OpenRequest): Promise<boolean> {
     const { nodeId, calls, controller } = this.core;
     const module = keyspaceModule(request.name);
-    const holders = (await this.latestNodes()).filter(
+    // The local replica may not know yet that a member has bound the module.
+    const holders = (await this.core.latestNodes()).filter(
       (it) => it.id !== nodeId && hasModule(it, module),
     );
     if (holders.length === 0) return false;
@@ -198,14 +194,6 @@ export class OpenHandler {
     }
     const message = `no member that runs keyspace ${request.name} is available; retry later`;
     throw refusal("NO_LEADER", message, request.name);
-  }
-
-  /** A linearizable read: the local replica may not know yet that a member has bound a module. */
-  private async latestNodes(): Promise<readonly FleetNode[]> {
-    const query = encodeValue({ type: "nodes" } satisfies FleetQuery);
-    const result = await this.core.reads.read(FLEET_GROUP, query, OWN_CALL, {});
-    if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
-    return resultValue(result) as readonly FleetNode[];
   }
 
   private entry(name: string): KeyspaceEntry | undefined {

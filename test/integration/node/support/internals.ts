@@ -2,13 +2,18 @@
 
 import { expect } from "vitest";
 import type { Replica } from "../../../../ts/host/replica.ts";
-import type { RaftKVNode } from "../../../../ts/index.ts";
+import type { RaftKVClient, RaftKVNode } from "../../../../ts/index.ts";
 import type { Core } from "../../../../ts/node/core/core.ts";
 import type { NodeLifecycle } from "../../../../ts/node/lifecycle.ts";
 import { eventually } from "./waiting.ts";
 
 export function coreOf(node: RaftKVNode): Core {
   return lifecycleOf(node).core();
+}
+
+/** The core through which a member or a client sends its calls. */
+export function gatewayCoreOf(node: RaftKVNode | RaftKVClient): Core {
+  return lifecycleOf(node as RaftKVNode).gateway().core;
 }
 
 /** Returns the keys of a keyspace that are in the node's cache of decoded values. */

@@ -1,0 +1,100 @@
+/** The cluster-wide switch for transactions and ordered keyspaces. */
+import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../client/call.ts";
+import type { NodeContext } from "../../cluster/node-context.ts";
+import { RaftKVError } from "../../errors.ts";
+import { type FleetNode, nodesWithoutTransactions } from "../../fleet/state.ts";
+import { isClientNode } from "../../limits.ts";
+
+/** Asks a member to enable the feature on behalf of a client. */
+const ENABLE_CALL = "enableTransactions";
+
+/** Dependencies of `TransactionSupport`. */
+export interface TransactionSupportPorts {
+  /** Reads the fleet's nodes linearizably. Only members may. */
+  latestNodes(): Promise<readonly FleetNode[]>;
+  isReachable(node: number): boolean;
+  /** Reports that this node's copy of the fleet may be stale. */
+  missed(): void;
+}
+
+/**
+ * Enables transactions and ordered keyspaces on first use, so that a cluster which uses neither can
+ * still be downgraded. Nothing may write their log entries before `require` has resolved.
+ */
+export class TransactionSupport {
+  private readonly core: NodeContext;
+  private readonly ports: TransactionSupportPorts;
+  /** The fleet has confirmed the feature, although the local copy may not show it yet. */
+  private isConfirmed = false;
+  private enabling: Promise<void> | undefined;
+
+  constructor(core: NodeContext, ports: TransactionSupportPorts) {
+    this.core = core;
+    this.ports = ports;
+    core.calls.handle(ENABLE_CALL, () => this.require(), { fromClients: true });
+  }
+
+  /** Whether this node knows that the feature is enabled. It may lag behind other nodes. */
+  get isEnabled(): boolean {
+    return this.isConfirmed || this.core.fleet.transactionsEnabled === true;
+  }
+
+  /**
+   * Enables the feature if necessary. Concurrent calls share one attempt.
+   *
+   * @throws `UPGRADE_REQUIRED` if any node, reachable or not, runs an older release.
+   * @throws `NO_LEADER` or `TIMEOUT` if the fleet is unavailable. The outcome is "not applied".
+   */
+  require(): Promise<void> {
+    if (this.isEnabled) return Promise.resolve();
+    this.enabling ??= this.enable().finally(() => {
+      this.enabling = undefined;
+    });
+    return this.enabling;
+  }
+
+  private async enable(): Promise<void> {
+    try {
+      await (isClientNode(this.core.nodeId) ? this.askMembers() : this.askFleet());
+    } catch (error) {
+      throw withOutcome(asError(error), "not applied");
+    }
+    this.isConfirmed = true;
+  }
+
+  /** The fleet refuses if an older node joins between the check and the command. */
+  private async askFleet(): Promise<void> {
+    do {
+      const older = nodesWithoutTransactions(await this.ports.latestNodes());
+      if (older.length > 0) throw upgradeRequired(older);
+    } while (!(await this.core.fleetRequest({ type: "enableTransactions" })).ok);
+  }
+
+  private async askMembers(): Promise<void> {
+    const { core, ports } = this;
+    const members = [...core.fleet.nodes.values()];
+    const rank = ({ id }: FleetNode) => (ports.isReachable(id) ? 0 : 1);
+    const upgraded = members.filter((it) => it.supportsTransactions);
+    let failure = upgradeRequired(nodesWithoutTransactions(members));
+    ports.missed();
+    for (const { id } of upgraded.sort((a, b) => rank(a) - rank(b))) {
+      try {
+        await core.calls.call(id, { type: ENABLE_CALL }, DEFAULT_CALL_MS + OWN_CALL.timeout);
+        return;
+      } catch (error) {
+        core.checkOpen();
+        failure = asError(error);
+        if (failure.code === "UPGRADE_REQUIRED") break;
+      }
+    }
+    throw failure;
+  }
+}
+
+function upgradeRequired(older: readonly FleetNode[]): RaftKVError {
+  const names = older.map(({ name }) => name).join(", ");
+  const message =
+    `transactions and ordered keyspaces are unavailable while these nodes run an older raft-kv: ${names}. ` +
+    "Upgrade them, or remove them from the cluster if they are gone for good";
+  return new RaftKVError("UPGRADE_REQUIRED", message);
+}
