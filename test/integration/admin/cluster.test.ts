@@ -31,6 +31,18 @@ describe("a cluster of three", () => {
   });
 });
 
+test("a node splits and merges shards that another has created a moment ago", async () => {
+  const { nodes } = await startCluster(3);
+  await waitForActiveNodes(nodes, 3);
+  for (const node of nodes) await node.kv.init();
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  // The others learn of a commit later than the node that sent the command.
+  await first.kv.openKeyspace("new", counterModule, null, { maxShards: 2 });
+  const { to } = await second.fleet.admin.split("new_0");
+  expect(await third.fleet.admin.merge(to)).toEqual({ from: to, to: "new_0" });
+  await expectCode(() => first.fleet.admin.split("absent_0"), "NO_SUCH_SHARD");
+});
+
 async function checkViews({ fleet, kv }: RaftKVNode, names: readonly string[]): Promise<void> {
   const { admin } = fleet;
   for (let at = 0; at < 20; at++) await kv.command("counts", `key-${at}`, "add");
