@@ -1,6 +1,6 @@
 /** Clusters of real processes, each running `programs/cluster-node.mjs`. */
 import { deserialize } from "node:v8";
-import { fleetImage } from "../../../../ts/fleet/state.ts";
+import { type FleetState, fleetImage } from "../../../../ts/fleet/state.ts";
 import { nextTargets } from "../../../../ts/fleet/targets.ts";
 import { freeAddresses } from "../../node/support/cluster.ts";
 import { eventually } from "../../node/support/waiting.ts";
@@ -198,14 +198,18 @@ export async function beginCounting<Node extends ProcessNode>(
   await waitForReplication(nodes, nodes.length);
   const [asked] = nodes as [Node];
   await eventually("the leaders that are wanted", async () => {
-    const image = deserialize(Buffer.from(await asked.call<string>("fleet"), "base64"));
-    const fleet = fleetImage.unpack(image);
+    const fleet = await fleetOf(asked);
     const isReached = fleet.groups.values().every((it) => it.confirmed === it.version);
     if (!isReached || nextTargets(fleet, 1).length > 0) return false;
     const groups = await asked.call<GroupInfo[]>("groups");
     return groups.every(({ leader, members }) => leader === members[0]);
   });
   return nodes;
+}
+
+/** A node's copy of the fleet's state. */
+export async function fleetOf(node: ProcessNode): Promise<FleetState> {
+  return fleetImage.unpack(deserialize(Buffer.from(await node.call<string>("fleet"), "base64")));
 }
 
 /** A node's view of a group. `voters` and `leader` come from its engine. */
