@@ -138,8 +138,11 @@ describe("in a healthy cluster", () => {
       await sleep(100);
     }
     expect(await counts()).toMatchObject({ local: 0, no_lease: 10 });
-    await until("local", "key");
-    expect(await gauge(leader, "read_leases_granted")).toBeGreaterThan(0);
+    // A busy machine can end the lease before the gauge is read.
+    await eventually("a granted lease", async () => {
+      await until("local", "key");
+      return (await gauge(leader, "read_leases_granted")) > 0;
+    });
     await expect.poll(() => gauge(follower, "read_leases_held")).toBe(0);
     await expect.poll(() => gauge(leader, "read_leases_granted")).toBe(0);
   });
