@@ -48,7 +48,7 @@ export type { DelayCloseOptions } from "./node/close-delays.ts";
 export type { MetricsOptions } from "./node/node-metrics.ts";
 export type { Readiness } from "./node/readiness.ts";
 export type { CallTrace } from "./node/traces.ts";
-export type { AdminOptions } from "./options/admin-options.ts";
+export type { AdminOptions, DashboardOptions } from "./options/admin-options.ts";
 export type { CallOptions, CommandOptions } from "./options/call-options.ts";
 export type { ClientOptions } from "./options/client-options.ts";
 export {

@@ -159,8 +159,10 @@ export const BACKUP_OWNER_POLL_MS = 50;
 
 /** Cells per keyspace in a load sample. With more shards, neighbours share a cell. */
 export const DASHBOARD_CELLS_MAX = 64;
+/** Cells of all keyspaces together in a load sample. */
+export const DASHBOARD_CELLS_TOTAL_MAX = 1_024;
 /** Keyspaces that the dashboard shows. */
-export const DASHBOARD_KEYSPACES_MAX = 8;
+export const DASHBOARD_KEYSPACES_MAX = 256;
 
 // Limits of `watch` and `waitFor`.
 

@@ -2,6 +2,7 @@
 
 import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Key } from "../codec/key.ts";
+import type { PreviewOptions } from "../codec/preview.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
 import type { BuiltInId, DirectoryState } from "../directory/state.ts";
 import type { RaftKVError } from "../errors.ts";
@@ -12,6 +13,7 @@ import type { Spool } from "../rpc/spool.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
 import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { BackupScans } from "./backup/scans.ts";
+import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports.ts";
 import type { ShardInformation } from "./types.ts";
 
@@ -92,6 +94,8 @@ export interface AdminPorts {
   canHost(builtIn: BuiltInId): boolean;
   /** Reads a stored value from the shard that owns the key. */
   value(keyspace: string, key: Key): Promise<{ value: unknown; size: number; shard: string }>;
+  /** Like `value`, but transfers only the beginning of its text. `null` for a missing key. */
+  preview(keyspace: string, key: Key, options: PreviewOptions): Promise<ValuePreview | null>;
   shards(keyspace: string): Promise<readonly ShardInformation[]>;
   /** About `limit` keys, starting at hash `from`. `next` is the next page's cursor. */
   keys(

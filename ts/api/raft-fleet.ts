@@ -35,7 +35,12 @@ import type { MetricsOptions } from "../node/node-metrics.ts";
 import type { Readiness } from "../node/readiness.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../node/traces.ts";
 import { createNodeContext } from "../node/wiring/node-context.ts";
-import { type AdminOptions, resolveAdmin, resolveDashboard } from "../options/admin-options.ts";
+import {
+  type AdminOptions,
+  type DashboardOptions,
+  resolveAdmin,
+  resolveDashboard,
+} from "../options/admin-options.ts";
 import {
   type CallOptions,
   type CommandOptions,
@@ -506,19 +511,19 @@ export class RaftFleetFunctions {
   }
 
   /**
-   * Starts a server for the live, read-only dashboard. The admin server has the same page at
+   * Starts a server for the live dashboard. The admin server has the same page at
    * `/dashboard`. The server does not keep the process alive, and the page shows when the node is
    * closed.
    *
    * @param options - Listen address (default 127.0.0.1:4481) and authentication, which is required
-   *   on a non-loopback address.
+   *   on a non-loopback address. The server is read-only and shows no data unless `data` is set.
    * @returns The server and its URL.
    * @throws `ADDRESS_IN_USE`, `INVALID_OPTION` or `NOT_ACTIVE`.
    */
-  async dashboard(options: AdminOptions = {}): Promise<RunningDashboard> {
+  async dashboard(options: DashboardOptions = {}): Promise<RunningDashboard> {
     await this.coreAfterYield();
     const settings = resolveDashboard(options);
-    const server = await this.lifecycle.serveDashboard(settings);
+    const server = await this.lifecycle.serveDashboard(settings, options.data === true);
     return {
       address: server.address,
       url: dashboardUrl(server.address, settings),

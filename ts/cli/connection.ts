@@ -62,26 +62,26 @@ export class Connection {
     args: Readonly<Record<string, unknown>> = {},
     signal?: AbortSignal,
   ): Promise<T> {
-    return this.run(operation, args, TIMEOUT_MS, signal);
+    return this.post(`/v1/${operation}`, args, signal);
+  }
+
+  /** Like `call`, for any path. */
+  post<T>(path: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<T> {
+    return this.run(path, args, TIMEOUT_MS, signal);
   }
 
   /** Runs a read-only operation with a short timeout, to detect a hung node quickly. */
   read<T>(operation: string, args: Readonly<Record<string, unknown>> = {}): Promise<T> {
-    return this.run(operation, args, READ_TIMEOUT_MS);
+    return this.run(`/v1/${operation}`, args, READ_TIMEOUT_MS);
   }
 
   private async run<T>(
-    operation: string,
+    path: string,
     args: Readonly<Record<string, unknown>>,
     timeoutMs: number,
     signal?: AbortSignal,
   ): Promise<T> {
-    const { status, type, bytes } = await this.send(
-      `/v1/${operation}`,
-      JSON.stringify(args),
-      timeoutMs,
-      signal,
-    );
+    const { status, type, bytes } = await this.send(path, JSON.stringify(args), timeoutMs, signal);
     let answer: unknown;
     try {
       answer = type === VALUE_TYPE ? decodeMessage(bytes) : JSON.parse(bytes.toString());

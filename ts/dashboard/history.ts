@@ -1,5 +1,10 @@
 /** The dashboard's time series. */
-import { DASHBOARD_CELLS_MAX, DASHBOARD_KEYSPACES_MAX } from "../limits.ts";
+import {
+  DASHBOARD_CELLS_MAX,
+  DASHBOARD_CELLS_TOTAL_MAX,
+  DASHBOARD_KEYSPACES_MAX,
+} from "../limits.ts";
+import { fairQuota } from "./quota.ts";
 import type { BoundaryChange, Rates, Sample } from "./types.ts";
 
 /** Load samples retained: five minutes. */
@@ -40,14 +45,19 @@ export class History {
     for (const { name, shards } of tracked) {
       fresh.push(...this.changes(at, name, new Set(shards.map(({ start }) => start))));
     }
+    const trackedNames = new Set(tracked.map(({ name }) => name));
     for (const name of this.boundaries.keys()) {
-      if (!tracked.some((one) => one.name === name)) this.boundaries.delete(name);
+      if (!trackedNames.has(name)) this.boundaries.delete(name);
     }
     this.names = new Set(
       keyspaces.filter(({ shards }) => shards.length > 0).map(({ name }) => name),
     );
+    const counts = tracked.map(({ shards }) => shards.length);
+    const cellsMax = fairQuota(counts, DASHBOARD_CELLS_MAX, DASHBOARD_CELLS_TOTAL_MAX);
     // A keyspace may be called `__proto__`, which cannot be assigned.
-    const cells = Object.fromEntries(tracked.map(({ name, shards }) => [name, cellsOf(shards)]));
+    const cells = Object.fromEntries(
+      tracked.map(({ name, shards }) => [name, cellsOf(shards, cellsMax)]),
+    );
     this.samples.push({ at, rates, cells });
     if (this.samples.length > DASHBOARD_SAMPLES_MAX) this.samples.shift();
     this.marks.push(...fresh);
@@ -76,8 +86,8 @@ export class History {
 }
 
 /** Aggregates adjacent shards into one cell if there are too many. */
-function cellsOf(shards: KeyspaceSample["shards"]): (number | null)[] {
-  const width = Math.max(1, Math.ceil(shards.length / DASHBOARD_CELLS_MAX));
+function cellsOf(shards: KeyspaceSample["shards"], cellsMax: number): (number | null)[] {
+  const width = Math.max(1, Math.ceil(shards.length / cellsMax));
   const cells: (number | null)[] = [];
   for (let first = 0; first < shards.length; first += width) {
     const some = shards.slice(first, first + width);

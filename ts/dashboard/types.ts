@@ -4,6 +4,12 @@ import type { SchedulesView } from "../admin/types.ts";
 /** The size of the hash space. */
 export const HASHES = 2 ** 27;
 
+/** The routes that expose or change stored data. The page uses no others. */
+export const DATA_PATHS = {
+  keys: "/dashboard/keys",
+  value: "/dashboard/value",
+} as const;
+
 /** Upper bounds in seconds, or `null` if there were no requests. */
 export interface Latency {
   readonly median: number | null;
@@ -100,6 +106,8 @@ export interface ShardSummary {
 /** A keyspace. */
 export interface KeyspaceSummary {
   readonly name: string;
+  /** The kind of its built-in module, or `null` for an application's. Older releases omit it. */
+  readonly kind?: string | null;
   /** How many shards there are; `shards` may list fewer. */
   readonly count: number;
   /** `null` until every shard has reported its count. */

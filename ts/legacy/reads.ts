@@ -69,7 +69,7 @@ function readValue(shard: ReadableShard, state: ShardState, read: ValueRead): Va
   if (read.hash < state.start || read.hash >= state.end) return outsideRefusal(state, read.hash);
   const entry = find(shard, read);
   const { value, size } = entry ?? { value: undefined, size: 0 };
-  return { type: "value", found: entry !== undefined, value, size };
+  return { type: "value", found: entry !== undefined, value, size, endsAt: 0 };
 }
 
 function find(shard: ReadableShard, { hash, fingerprint, key }: AnswerRead | ValueRead) {

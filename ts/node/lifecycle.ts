@@ -15,7 +15,6 @@ import {
 } from "../client/call.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
 import { Dashboard } from "../dashboard/dashboard.ts";
-import { dashboardRoutes } from "../dashboard/routes.ts";
 import { RaftKVError } from "../errors.ts";
 import { Deadline, pause } from "../flow/deadline.ts";
 import { scheduler } from "../flow/scheduler.ts";
@@ -60,7 +59,11 @@ import { type Readiness, readinessOf } from "./readiness.ts";
 import { SharedNode } from "./shared/shared-node.ts";
 import type { CallTrace } from "./traces.ts";
 import { NodeAdminPorts } from "./wiring/admin-ports.ts";
-import { type AdministeredNode, adminRoutes } from "./wiring/admin-routes.ts";
+import {
+  type AdministeredNode,
+  adminRoutes,
+  dashboardServerRoutes,
+} from "./wiring/admin-routes.ts";
 import { dashboardSource } from "./wiring/dashboard-source.ts";
 
 /** Poll interval while a leaving node waits for its calls in flight. */
@@ -426,9 +429,9 @@ export class NodeLifecycle implements AdministeredNode {
   }
 
   /** Starts a dashboard-only server, which the caller must close. */
-  async serveDashboard(settings: AdminSettings): Promise<AdminServer> {
+  async serveDashboard(settings: AdminSettings, hasData: boolean): Promise<AdminServer> {
     this.checkNotClient();
-    const server = await AdminServer.listen(settings, dashboardRoutes(this.dashboard));
+    const server = await AdminServer.listen(settings, dashboardServerRoutes(this, hasData));
     // Start sampling now, so that the first visitor sees some history.
     this.dashboard.start();
     return server;

@@ -40,6 +40,15 @@ export interface AdminOptions {
   readonly tls?: TlsOptions<string | Uint8Array> | undefined;
 }
 
+/** Options of `RaftFleet.dashboard`. */
+export interface DashboardOptions extends AdminOptions {
+  /**
+   * Enables the key browser and the queue actions, under the admin server's access rules. Default
+   * false: the server exposes no keys or values and changes nothing.
+   */
+  readonly data?: boolean | undefined;
+}
+
 const NAMES: readonly (keyof AdminOptions)[] = ["port", "host", "token", "readToken", "tls"];
 /** Long enough to resist guessing. */
 const TOKEN_LENGTH_MIN = 16;
@@ -69,7 +78,10 @@ export function resolveAdmin(
 
 /** Resolves the options of a dashboard server. */
 export function resolveDashboard(option: unknown): AdminSettings {
-  return resolve(option, {}, DASHBOARD);
+  const settings = resolve(option, {}, DASHBOARD);
+  const { data = false } = option as DashboardOptions;
+  if (typeof data !== "boolean") throw invalidOption("dashboard.data", data, "true or false");
+  return settings;
 }
 
 function resolve(
@@ -83,7 +95,7 @@ function resolve(
   if (!isRecord(option)) {
     throw invalidSecret(name, option, `an object such as { port: ${kind.port} }`);
   }
-  checkNames(`part of ${name}`, option, kind === ADMIN ? [...NAMES, "dataToken"] : NAMES);
+  checkNames(`part of ${name}`, option, [...NAMES, ...dataNames(kind, option)]);
   const [host, port] = option.port === undefined && listen !== "" ? split(listen) : [];
   const tls = resolveTls(option.tls, environment, "RAFT_KV_ADMIN_TLS", `${name}.tls`);
   const settings = {
@@ -103,6 +115,12 @@ function resolve(
     throw invalidOption(`${name}.token`, undefined, allowed);
   }
   return Object.freeze(settings);
+}
+
+/** A dashboard without data has no use for a data token. */
+function dataNames(kind: ServerKind, { data }: Record<string, unknown>): string[] {
+  if (kind === ADMIN) return ["dataToken"];
+  return data === true ? ["data", "dataToken"] : ["data"];
 }
 
 function split(listen: string): [host: string | undefined, port: number] {

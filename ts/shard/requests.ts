@@ -6,6 +6,7 @@
  * on this shard and nothing changed; for a repeated step it is equivalent to `done`.
  */
 
+import type { Preview, PreviewOptions } from "../codec/preview.ts";
 import type { SessionMark } from "../machine/machine.ts";
 import type { PackedRetainedResult } from "../machine/result.ts";
 import type { CopyProgress } from "./copy-progress.ts";
@@ -232,6 +233,8 @@ export interface ValueRead {
   readonly key: unknown;
   readonly hash: number;
   readonly fingerprint: number;
+  /** Asks for a preview in place of the value. Older releases and legacy shards ignore it. */
+  readonly preview?: PreviewOptions;
 }
 
 /** Answer to `status`. */
@@ -299,6 +302,10 @@ export interface ValueReply {
   readonly found: boolean;
   readonly value: unknown;
   readonly size: number;
+  /** If present, `value` is undefined. */
+  readonly preview?: Preview;
+  /** The expiry time in Unix milliseconds, or 0 for none. Older releases omit it. */
+  readonly endsAt?: number;
 }
 
 /** Answer to `feed` and `present`, encoded by the engine. */
@@ -348,11 +355,17 @@ export const shardRead = {
     isForKept,
   }),
   /** A key's stored value. */
-  value: (key: unknown, hash: number, fingerprint: number): ShardRead => ({
+  value: (
+    key: unknown,
+    hash: number,
+    fingerprint: number,
+    preview?: PreviewOptions,
+  ): ShardRead => ({
     type: "value",
     key,
     hash,
     fingerprint,
+    ...(preview && { preview }),
   }),
   /** A query on one key. */
   answer: (key: unknown, hash: number, fingerprint: number, argument: unknown): ShardRead => ({

@@ -75,7 +75,9 @@ async function call(node: RaftKVNode, operation: (typeof OPERATIONS)[number], ar
 test("the OpenAPI file lists exactly the data routes", () => {
   const names = (routes: readonly { method: string; path: string }[]) =>
     routes.map(({ method, path }) => `${method} ${path}`).sort();
-  expect(names(OPERATIONS)).toEqual(names(ROUTES.filter(({ access }) => access === "data")));
+  // The dashboard's own routes are not part of the API.
+  const data = ROUTES.filter(({ access, path }) => access === "data" && path.startsWith("/v1/"));
+  expect(names(OPERATIONS)).toEqual(names(data));
 });
 
 test("a node matches the OpenAPI file's examples, arguments and schemas", async () => {

@@ -17,7 +17,11 @@ import {
 } from "../../../ts/dashboard/history.ts";
 import { type Counters, DASHBOARD_RATE_SECONDS, RecentRates } from "../../../ts/dashboard/rates.ts";
 import { CELL_NUMBERS, type NodeState } from "../../../ts/dashboard/types.ts";
-import { DASHBOARD_CELLS_MAX, DASHBOARD_KEYSPACES_MAX } from "../../../ts/limits.ts";
+import {
+  DASHBOARD_CELLS_MAX,
+  DASHBOARD_CELLS_TOTAL_MAX,
+  DASHBOARD_KEYSPACES_MAX,
+} from "../../../ts/limits.ts";
 
 const RATES = new RecentRates().get();
 
@@ -76,6 +80,20 @@ describe("history", () => {
     const sum = (offset: number) =>
       cells.reduce<number>((a, b, at) => (at % CELL_NUMBERS === offset ? a + (b ?? 0) : a), 0);
     expect([sum(1), sum(2)]).toEqual([1000, 2000]);
+  });
+
+  test("bounds the cells of all keyspaces together, at the expense of the largest", () => {
+    const history = new History();
+    const keyspaces = Array.from({ length: 100 }, (_, at) => ({
+      name: `kv${at}`,
+      shards: Array.from({ length: at < 60 ? 3 : 64 }, (_, start) => ({ start, load: 1, keys: 1 })),
+    }));
+    history.add(1, RATES, keyspaces);
+    const counts = Object.values(history.samples[0]?.cells ?? {}).map(
+      ({ length }) => length / CELL_NUMBERS,
+    );
+    expect(counts.reduce((a, b) => a + b)).toBeLessThanOrEqual(DASHBOARD_CELLS_TOTAL_MAX);
+    expect(new Set(counts)).toEqual(new Set([3, 16]));
   });
 
   test("records unreported statistics as null, not zero", () => {

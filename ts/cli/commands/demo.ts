@@ -32,7 +32,7 @@ export const demo: CliCommand = {
       const chart = new ShardChart(screen);
       if (options.dashboard !== true) await play(library, chart);
       else {
-        const { url } = await RaftFleet.dashboard({ port: 0 });
+        const { url } = await RaftFleet.dashboard({ port: 0, data: true });
         screen.line(url);
         await Promise.race([waitForShutdown(), playForever(library, chart)]);
       }

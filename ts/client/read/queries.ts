@@ -1,5 +1,7 @@
 /** The start of the read path: routes the queries on one keyspace. */
+
 import { type Key, keyIdentity, writeKey } from "../../codec/key.ts";
+import type { PreviewOptions } from "../../codec/preview.ts";
 import { copyValue, encodePooled, encodeValue, isPrimitive } from "../../codec/value.ts";
 import { Writer } from "../../codec/writer.ts";
 import type { RaftKVError } from "../../errors.ts";
@@ -197,6 +199,7 @@ export class Queries {
   async stored(
     key: unknown,
     call: CallSettings = OWN_CALL,
+    preview?: PreviewOptions,
   ): Promise<{ readonly hash: number; readonly reply: unknown }> {
     const found = this.hashOf(key);
     if (found === null) {
@@ -204,7 +207,7 @@ export class Queries {
       throw this.keyspace.absence() ?? callError("NO_LEADER", "not applied", this.target);
     }
     const { hash, fingerprint, group } = found;
-    const request = encodeValue(shardRead.value(key, hash, fingerprint));
+    const request = encodeValue(shardRead.value(key, hash, fingerprint, preview));
     const reply = await this.send(hash, request, call, group);
     return { hash, reply };
   }

@@ -29,6 +29,13 @@ export function cellsOf(sample: Sample, keyspace: string): Cell[] {
   return found;
 }
 
+/** A keyspace's total in a sample; `null` if it is absent or a shard has not reported. */
+export function totalOf(sample: Sample, keyspace: string, metric: Metric): number | null {
+  const values = cellsOf(sample, keyspace).map((cell) => cell[metric]);
+  if (values.length === 0 || values.includes(null)) return null;
+  return values.reduce<number>((sum, value) => sum + (value ?? 0), 0);
+}
+
 /** The largest cell value in the samples, at least 1. */
 export function maxValue(samples: readonly Sample[], keyspace: string, metric: Metric): number {
   let max = 1;

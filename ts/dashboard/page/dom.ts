@@ -52,6 +52,17 @@ export function setText(element: Element, text: string): void {
   if (element.textContent !== shown) element.textContent = shown;
 }
 
+/** Like `setText`, but preserves line breaks. */
+export function setLines(element: Element, text: string): void {
+  element.textContent = text.split("\n").map(escapeControls).join("\n");
+}
+
+/** Marks a link as leading to the current page, or removes the mark. */
+export function markCurrent(link: Element, isCurrent: boolean): void {
+  if (isCurrent) setAttribute(link, "aria-current", "page");
+  else link.removeAttribute("aria-current");
+}
+
 /** Sets an attribute if it has changed. */
 export function setAttribute(element: Element, name: string, value: string): void {
   const shown = escapeControls(value);

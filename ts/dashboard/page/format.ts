@@ -28,6 +28,27 @@ export function duration(seconds: number): string {
   return `${trimmed(seconds)} s`;
 }
 
+/** A span of milliseconds in its two largest units, such as `3 h 20 min`. */
+export function age(milliseconds: number): string {
+  if (milliseconds < 1000) return `${Math.max(0, Math.floor(milliseconds))} ms`;
+  const seconds = Math.floor(milliseconds / 1000);
+  const parts = [
+    [Math.floor(seconds / 86_400), "d"],
+    [Math.floor(seconds / 3600) % 24, "h"],
+    [Math.floor(seconds / 60) % 60, "min"],
+    [seconds % 60, "s"],
+  ] as const;
+  const first = parts.findIndex(([value]) => value > 0);
+  const shown = parts.slice(first, first + 2).filter(([value]) => value > 0);
+  return shown.map(([value, unit]) => `${count(value)} ${unit}`).join(" ");
+}
+
+/** Names a keyspace's module. The stored kinds are phrases, such as "a queue". */
+export function kindName(kind: string | null | undefined): string {
+  if (kind === undefined) return "";
+  return kind === null ? "custom" : kind.replace(/^(?:a|the) /, "");
+}
+
 function trimmed(value: number): string {
   return String(Number(value.toFixed(1)));
 }

@@ -1,9 +1,8 @@
 /** The page header. */
-import { escapeControls } from "../../admin/escape.ts";
 import type { View } from "../types.ts";
 import type { Announcer } from "./announcer.ts";
 import { byId, setClass, setText } from "./dom.ts";
-import { clock, shortName } from "./format.ts";
+import { clock, per, shortName } from "./format.ts";
 import { healthOf } from "./health.ts";
 import type { ConnectionState } from "./stream.ts";
 import { fillState } from "./table.ts";
@@ -22,8 +21,6 @@ export class Header {
   update(view: View): void {
     this.at = view.at;
     setText(byId("cluster"), view.cluster);
-    const title = escapeControls(`${view.cluster} – raft-kv`);
-    if (document.title !== title) document.title = title;
     const { text, level } = healthOf(view);
     const chip = byId("health");
     chip.hidden = false;
@@ -32,8 +29,12 @@ export class Header {
       this.announcer.announce("health", `The cluster: ${text}`);
     }
     this.healthText = text;
+    const load = `Load is ${per(view.loadInterval)}.`;
     const served = `Served by ${shortName(view.node)}, raft-kv ${view.version}.`;
-    setText(byId("footer"), `${served} Rates and latencies cover this node's requests only.`);
+    setText(
+      byId("footer"),
+      `${served} Rates and latencies cover this node's requests only. ${load}`,
+    );
   }
 
   /** Shows the connection state. */

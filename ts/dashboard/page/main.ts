@@ -1,59 +1,60 @@
-/** The page's entry point: connects the panels to the event stream. */
+/** The page's entry point: connects the panels to the event stream and the URL. */
 import type { View } from "../types.ts";
 import { Announcer } from "./announcer.ts";
+import { DataClient } from "./data-client.ts";
 import { byId } from "./dom.ts";
 import { Events } from "./events.ts";
 import { pluralize } from "./format.ts";
 import { Groups } from "./groups.ts";
 import { Header } from "./header.ts";
+import { KeyspacePage } from "./keyspace-page.ts";
 import { Keyspaces } from "./keyspaces.ts";
 import { Model } from "./model.ts";
+import { showPage } from "./navigation.ts";
 import { Nodes } from "./nodes.ts";
+import { parseRoute } from "./route.ts";
 import { Schedules } from "./schedules.ts";
 import { type ConnectionState, Stream } from "./stream.ts";
 import { Summary } from "./summary.ts";
 import { themeSwitch } from "./theme.ts";
-import { initialToken, TokenForm } from "./token.ts";
+import { storedToken, TokenForm, takeTokenFromUrl } from "./token.ts";
 
+takeTokenFromUrl();
 const model = new Model();
 const announcer = new Announcer();
 const header = new Header(announcer);
 const content = byId("content");
-content.hidden = true;
-const parts = {
-  glance: new Summary(),
-  keyspaces: new Keyspaces(model, render),
-  nodes: new Nodes(),
-  events: new Events(),
-  schedules: new Schedules(),
-  groups: new Groups(render),
-};
+const overview = [new Summary(), new Keyspaces(render), new Nodes(), new Events()];
+const keyspace = new KeyspacePage(model, new DataClient(), render);
+const schedules = new Schedules();
+const groups = new Groups(render);
 const stream = new Stream(
   { onPast: (past) => model.setHistory(past), onView, onCondition },
-  initialToken(),
+  storedToken("page"),
 );
 const form = new TokenForm((token) => stream.start(token));
 
+/** Updates only the visible page. */
 function render(): void {
   const { view } = model;
   if (view === undefined) return;
+  const route = parseRoute(location.hash);
   header.update(view);
-  parts.glance.update(view, model);
-  parts.keyspaces.update(view, model);
-  parts.nodes.update(view);
-  parts.events.update(view);
-  parts.schedules.update(view);
-  parts.groups.update(view);
+  showPage(route, view);
+  if (route.page === "keyspace") keyspace.update(route, view, model);
+  else keyspace.leave();
+  if (route.page === "overview") for (const panel of overview) panel.update(view, model);
+  if (route.page === "schedules") schedules.update(view);
+  if (route.page === "groups") groups.update(view);
 }
 
 function onView(view: View): void {
-  const before = model.view;
+  const before = new Map(model.view?.keyspaces.map(({ name, count }) => [name, count]));
   model.setView(view);
   content.hidden = false;
   render();
   for (const { name, count } of view.keyspaces) {
-    const known = before?.keyspaces.find((keyspace) => keyspace.name === name);
-    if (known === undefined || known.count === count) continue;
+    if ((before.get(name) ?? count) === count) continue;
     announcer.announce(name, `${name} has ${pluralize(count, "shard")} now`);
   }
 }
@@ -68,7 +69,22 @@ function onCondition(condition: ConnectionState): void {
   if (condition.name === "live") form.hide();
 }
 
+function onNavigation(): void {
+  // Pasting a new link into an open tab changes only the fragment.
+  if (takeTokenFromUrl()) stream.start(storedToken("page"));
+  const focused = document.activeElement;
+  render();
+  // The link that was followed may now be hidden.
+  if (focused?.checkVisibility() === false) byId("main").focus();
+}
+
+addEventListener("hashchange", onNavigation);
+// Following the link would replace the page's address.
+byId("skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  byId("main").focus();
+});
 themeSwitch(render);
 // The range bar's labels depend on its width.
-new ResizeObserver(render).observe(byId("keyspace-list"));
+new ResizeObserver(render).observe(byId("charts"));
 stream.start();

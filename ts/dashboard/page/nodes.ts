@@ -1,6 +1,6 @@
 /** The nodes panel. */
 import type { NodeSummary, View } from "../types.ts";
-import { byId, createElement, KeyedList, setText } from "./dom.ts";
+import { byId, createElement, KeyedList, makeScrollable, setText } from "./dom.ts";
 import { compact, count, percent, pluralize, shortName } from "./format.ts";
 import { problemsOf, warningsOf } from "./health.ts";
 import { fillState } from "./table.ts";
@@ -27,6 +27,10 @@ export class Nodes {
     byId("zones"),
     ({ name }) => new ZonePart(name),
   );
+
+  constructor() {
+    makeScrollable(byId("nodes-box"), "List of nodes");
+  }
 
   update(view: View): void {
     const { nodes } = view;

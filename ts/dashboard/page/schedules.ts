@@ -10,9 +10,8 @@ interface Row extends ScheduleView {
   readonly now: number;
 }
 
-/** Lists schedules, unhealthy ones first. Hidden if there are none. */
+/** Lists schedules, unhealthy ones first. */
 export class Schedules {
-  private readonly panel = byId("schedules");
   private readonly more = byId("schedules-more");
   private readonly table = new Table<Row>("Schedules", [
     { title: "Schedule", kind: "mono", text: ({ name }) => name },
@@ -40,8 +39,12 @@ export class Schedules {
   }
 
   update({ schedules }: View): void {
-    this.panel.hidden = schedules === undefined;
-    if (schedules === undefined) return;
+    if (schedules === undefined) {
+      this.table.element.hidden = true;
+      this.more.hidden = true;
+      setText(byId("schedules-count"), "none");
+      return;
+    }
     const { at, total, lookedAt, inTrouble, shown, unreadable } = schedules;
     const looked = lookedAt < total ? `, ${count(lookedAt)} inspected` : "";
     const trouble = inTrouble === 0 ? "" : `, ${count(inTrouble)} unhealthy`;

@@ -23,7 +23,9 @@ export interface Segment {
 /** Returns segments that cover the hash space, in order. */
 export function segmentsOf(keyspace: KeyspaceSummary, sample: Sample, metric: Metric): Segment[] {
   const { name, shards, count } = keyspace;
-  if (count <= DASHBOARD_CELLS_MAX) return shards.map((shard) => segmentOf(shard, metric));
+  if (count <= DASHBOARD_CELLS_MAX && count === shards.length) {
+    return shards.map((shard) => segmentOf(shard, metric));
+  }
   return cellsOf(sample, name).map((cell) => {
     const { start, end, load, keys } = cell;
     const title = `several shards, ${share(start, end)} of the hash range, ${figures(keys, load)}`;

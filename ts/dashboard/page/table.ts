@@ -1,10 +1,11 @@
 /** The table component. */
-import { createElement, KeyedList, setClass, setText } from "./dom.ts";
+import { createElement, KeyedList, setAttribute, setClass, setText } from "./dom.ts";
 
 /** A column; the first one heads its row. */
 export interface Column<Row> {
   readonly title: string;
-  readonly kind?: "number" | "mono" | "long";
+  /** The class of its cells. */
+  readonly kind?: "number" | "mono" | "long" | "name" | "secondary" | "trend" | "key" | "value";
   /** Returns the cell's text. */
   readonly text?: (row: Row) => string;
   /** Renders the cell instead of `text`. */
@@ -56,6 +57,22 @@ export class Table<Row> {
     );
     return { element: createElement("tr", {}, cells), cells };
   }
+}
+
+/** Fills a cell with a link to another page of the dashboard. */
+export function fillLink(cell: HTMLElement, text: string, fragment: string): void {
+  const link = cell.firstElementChild ?? cell.appendChild(createElement("a"));
+  setText(link, text);
+  setAttribute(link, "href", fragment);
+}
+
+/** Fills a cell with a button that looks like a link. */
+export function fillButton(cell: HTMLElement, text: string, pressed: () => void): void {
+  const button =
+    cell.querySelector("button") ??
+    cell.appendChild(createElement("button", { class: "link", attributes: { type: "button" } }));
+  setText(button, text);
+  button.onclick = pressed;
 }
 
 /** Fills a cell with a state: a word and a shape. */

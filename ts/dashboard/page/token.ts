@@ -1,24 +1,43 @@
-/** The access token: read from the URL fragment or a form, and stored per tab. */
+/** The access tokens: read from the URL fragment or a form, and stored per tab. */
 import { byId, setText } from "./dom.ts";
 
-const STORAGE_KEY = "raft-kv-token";
+/** The page's token opens the event stream. The data token, if any, opens keys and jobs. */
+export type TokenKind = "page" | "data";
 
-/** Takes the token from the URL and removes it there, or falls back to the stored token. */
-export function initialToken(): string | undefined {
+const STORAGE_KEYS = { page: "raft-kv-token", data: "raft-kv-data-token" } as const;
+/** Serves until the next reload if the browser has no storage. */
+const tokens = new Map<TokenKind, string>();
+
+/** Moves a token from the URL to the tab's storage. Returns whether there was one. */
+export function takeTokenFromUrl(): boolean {
   const given = new URLSearchParams(location.hash.slice(1)).get("token");
-  if (given !== null && given !== "") {
-    history.replaceState(null, "", location.pathname + location.search);
-    storeToken(given);
-    return given;
-  }
+  if (location.hash.startsWith("#/") || given === null || given === "") return false;
+  history.replaceState(null, "", location.pathname + location.search);
+  storeToken("page", given);
+  storeToken("data", "");
+  return true;
+}
+
+/** Returns `undefined` if no such token was given. */
+export function storedToken(kind: TokenKind): string | undefined {
   try {
-    return sessionStorage.getItem(STORAGE_KEY) ?? undefined;
+    return (tokens.get(kind) ?? sessionStorage.getItem(STORAGE_KEYS[kind])) || undefined;
   } catch {
     return undefined;
   }
 }
 
-/** The form that asks for a token. */
+/** Remembers a token for this tab. An empty one forgets it. */
+export function storeToken(kind: TokenKind, token: string): void {
+  tokens.set(kind, token);
+  try {
+    sessionStorage.setItem(STORAGE_KEYS[kind], token);
+  } catch {
+    // Without storage, the form appears again after a reload.
+  }
+}
+
+/** The form that asks for the page's token. */
 export class TokenForm {
   private readonly form = byId<HTMLFormElement>("token");
   private readonly input = byId<HTMLInputElement>("token-text");
@@ -28,7 +47,7 @@ export class TokenForm {
     this.form.addEventListener("submit", (event) => {
       event.preventDefault();
       const token = this.input.value.trim();
-      storeToken(token);
+      storeToken("page", token);
       this.asked = true;
       given(token);
     });
@@ -44,13 +63,5 @@ export class TokenForm {
 
   hide(): void {
     this.form.hidden = true;
-  }
-}
-
-function storeToken(token: string): void {
-  try {
-    sessionStorage.setItem(STORAGE_KEY, token);
-  } catch {
-    // Without storage, the form appears again after a reload.
   }
 }

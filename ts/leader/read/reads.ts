@@ -1,4 +1,5 @@
 /** Answers read requests on a native shard, without going through the log. */
+
 import {
   decodeValue,
   encodePooled,
@@ -11,6 +12,7 @@ import {
   Writer,
   writeKey,
 } from "../../codec/index.ts";
+import { previewOf } from "../../codec/preview.ts";
 import { FEED_BATCH_BYTES } from "../../limits.ts";
 import { EncodedResult, type Fetched, Refusal, type Result } from "../../machine/machine.ts";
 import { describeThrown } from "../../module/describe.ts";
@@ -183,7 +185,7 @@ function readOne(
   }
   // On a follower, the key may have moved since the range check.
   if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
-  if (read.type === "value") return readValue(entry && shard.unexpired(entry));
+  if (read.type === "value") return readValue(entry && shard.unexpired(entry), read);
   if (read.waiting !== undefined) shard.subscriptions.note(hash, read.waiting);
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
 }
@@ -195,10 +197,15 @@ function readStatus(shard: ReadShard): StatusReply {
   return { type: "status", status, start, end, keys, size, parked: 0 };
 }
 
-function readValue(found: CommittedKey | Refusal | undefined): ValueReply | Refusal {
+function readValue(
+  found: CommittedKey | Refusal | undefined,
+  { preview }: ValueRead,
+): ValueReply | Refusal {
   if (found instanceof Refusal) return found;
-  const { value, size } = found ?? { value: undefined, size: 0 };
-  return { type: "value", found: value !== undefined, value, size };
+  const { value, size, ends } = found ?? { value: undefined, size: 0, ends: 0 };
+  const reply = { type: "value", found: value !== undefined, value, size, endsAt: ends } as const;
+  if (preview === undefined) return reply;
+  return { ...reply, value: undefined, preview: previewOf(value, preview) };
 }
 
 function readKeys(

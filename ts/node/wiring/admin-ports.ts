@@ -1,5 +1,6 @@
 /** Connects the admin layer to a node. */
 
+import type { ValuePreview } from "../../admin/browse-types.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import type { ShardInformation } from "../../admin/types.ts";
 import type { KeyspaceDescription } from "../../backup/ports.ts";
@@ -7,6 +8,7 @@ import { type CallSettings, OWN_CALL } from "../../client/call.ts";
 import { FOR_HOSTS, groupRoute } from "../../client/write/requests.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
 import type { Key } from "../../codec/key.ts";
+import { type PreviewOptions, previewOf } from "../../codec/preview.ts";
 import { decodeValue, encodeValue } from "../../codec/value.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../../directory/commands.ts";
 import { type BuiltInId, DIRECTORY_NAME, type DirectoryState } from "../../directory/state.ts";
@@ -220,9 +222,27 @@ export class NodeAdminPorts implements AdminPorts {
     const local = this.keyspaces.get(keyspace);
     const { hash, reply } = await local.queries.stored(key);
     const { value, size } = reply as ValueReply;
+    return { value, size, shard: this.shardOf(keyspace, hash) };
+  }
+
+  async preview(keyspace: string, key: Key, options: PreviewOptions): Promise<ValuePreview | null> {
+    const { hash, reply } = await this.keyspaces
+      .get(keyspace)
+      .queries.stored(key, OWN_CALL, options);
+    const { found, value, preview, endsAt } = reply as ValueReply;
+    if (!found) return null;
+    const shown = {
+      ...(preview ?? previewOf(value, options)),
+      shard: this.shardOf(keyspace, hash),
+    };
+    if (endsAt === undefined) return shown;
+    const ttl = endsAt === 0 ? null : Math.max(0, endsAt - this.core.engine.timeOfDay());
+    return { ...shown, ttl };
+  }
+
+  private shardOf(keyspace: string, hash: number): string {
     const shards = this.directory().keyspaces.get(keyspace)?.shards ?? [];
-    const shard = shards.find(({ start, end }) => start <= hash && hash < end);
-    return { value, size, shard: shard?.name ?? "" };
+    return shards.find(({ start, end }) => start <= hash && hash < end)?.name ?? "";
   }
 
   async shards(keyspace: string): Promise<readonly ShardInformation[]> {

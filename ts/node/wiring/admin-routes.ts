@@ -8,7 +8,9 @@ import { operationRoutes } from "../../admin/http/operations.ts";
 import type { Route } from "../../admin/http/route.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import type { Dashboard } from "../../dashboard/dashboard.ts";
+import { dataRoutes, disabledDataRoutes } from "../../dashboard/data-routes.ts";
 import { dashboardRoutes } from "../../dashboard/routes.ts";
+import { DATA_PATHS } from "../../dashboard/types.ts";
 import type { Gateway } from "../cluster-client.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
@@ -39,6 +41,17 @@ export function adminRoutes(node: AdministeredNode): Route[] {
     () => node.adminPorts().spool,
   );
   const watch = watchRoutes(() => node.gateway());
-  const dashboard = dashboardRoutes(node.dashboard);
+  const dashboard = [...dashboardRoutes(node.dashboard), ...dataRoutes(() => node.adminPorts())];
   return [...operationRoutes(node.admin), ...backup, ...health, ...watch, ...dashboard];
+}
+
+/** The routes of a server that has only the dashboard. */
+export function dashboardServerRoutes(node: AdministeredNode, hasData: boolean): Route[] {
+  if (hasData) {
+    const paths: readonly string[] = Object.values(DATA_PATHS);
+    const data = adminRoutes(node).filter(({ path }) => paths.includes(path));
+    return [...dashboardRoutes(node.dashboard), ...data];
+  }
+  const remedy = "pass { data: true } to RaftFleet.dashboard, or run `npx raft-kv dashboard`";
+  return [...dashboardRoutes(node.dashboard), ...disabledDataRoutes(remedy)];
 }

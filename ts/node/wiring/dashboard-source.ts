@@ -7,6 +7,7 @@ import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
 import type { DashboardNode, DashboardSource } from "../../dashboard/dashboard.ts";
 import type { EventReport } from "../../dashboard/event-log.ts";
 import { type KeyspaceSample, total } from "../../dashboard/history.ts";
+import { fairQuota } from "../../dashboard/quota.ts";
 import type { Counters, HistogramCounts } from "../../dashboard/rates.ts";
 import type {
   GroupSummary,
@@ -34,6 +35,8 @@ import { NodeScheduleReads } from "./schedule-reads.ts";
 const DASHBOARD_GROUPS_MAX = 500;
 /** Shards of a keyspace that the dashboard lists. */
 const DASHBOARD_SHARDS_MAX = 500;
+/** Shards that the dashboard lists for all keyspaces together. */
+const DASHBOARD_SHARDS_TOTAL_MAX = 4_000;
 
 /** The active node. */
 export interface ActiveNode {
@@ -202,6 +205,9 @@ function stateOf(
   const leaders = new Map(groups.map(({ name, leader }) => [name, leader]));
   const known = [...(keyspaces.directory?.keyspaces.values() ?? [])].sort(byName);
   const workflows = keyspaces.directory?.workflows ?? new Map();
+  const listed = known.slice(0, DASHBOARD_KEYSPACES_MAX);
+  const counts = listed.map(({ shards }) => shards.length);
+  const shardsMax = fairQuota(counts, DASHBOARD_SHARDS_MAX, DASHBOARD_SHARDS_TOTAL_MAX);
   return {
     node: core.nameOf(core.memberId),
     cluster: core.settings.clusterName,
@@ -210,9 +216,7 @@ function stateOf(
     groupCount: groups.length,
     groups: shown.slice(0, DASHBOARD_GROUPS_MAX),
     keyspaceCount: known.length,
-    keyspaces: known
-      .slice(0, DASHBOARD_KEYSPACES_MAX)
-      .map((keyspace) => keyspaceOf(keyspace, workflows, leaders)),
+    keyspaces: listed.map((keyspace) => keyspaceOf(keyspace, workflows, leaders, shardsMax)),
     loadInterval: core.settings.statsCollectionInterval,
   };
 }
@@ -294,9 +298,10 @@ function groupState(group: FleetGroup, isLeaderless: boolean): GroupSummary["sta
 }
 
 function keyspaceOf(
-  { name, policy, shards }: KeyspaceEntry,
+  { name, policy, settings, shards }: KeyspaceEntry,
   workflows: DirectoryState["workflows"],
   leaders: ReadonlyMap<string, string | null>,
+  shardsMax: number,
 ): KeyspaceSummary {
   const doing = (lock: number | null) => {
     const workflow = lock === null ? undefined : workflows.get(lock);
@@ -304,9 +309,10 @@ function keyspaceOf(
   };
   return {
     name,
+    kind: settings.builtIn?.kind ?? settings.holds ?? null,
     count: shards.length,
     keys: total(shards.map(({ statistics }) => statistics?.keys ?? null)),
-    shards: shards.slice(0, DASHBOARD_SHARDS_MAX).map(({ statistics, lock, ...shard }) => ({
+    shards: shards.slice(0, shardsMax).map(({ statistics, lock, ...shard }) => ({
       name: shard.name,
       start: shard.start,
       end: shard.end,

@@ -1,5 +1,6 @@
 /** The dashboard in a real Chromium. Skipped if none is installed. */
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import type { Page } from "playwright-core";
+import { describe, expect, test } from "vitest";
 import { escapeControls } from "../../../ts/admin/escape.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { ODD_KEYSPACES, ODD_NAMES } from "../admin/support/odd-names.ts";
@@ -7,41 +8,12 @@ import { mapModule } from "../node/support/modules.ts";
 import { newNode, openNode, QUICK } from "../node/support/nodes.ts";
 import { sumModule } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
-import { Chromium, findChromium, type Page } from "./support/chromium.ts";
+import { overflowOf, textsOf, useChromium, waitForText } from "./support/chromium.ts";
 
 const TOKEN = "a-token-that-is-long-enough";
 const PHONE = 390;
 
-let browser: Chromium;
-let reason = "no Chromium here: install one, or name it by RAFT_KV_TEST_CHROMIUM";
-
-beforeAll(async () => {
-  const path = findChromium();
-  if (path === undefined) return;
-  reason = "";
-  await Chromium.start(path).then(
-    (started) => {
-      browser = started;
-    },
-    (error) => {
-      reason = `${path} does not start: ${error}`;
-    },
-  );
-});
-
-afterAll(() => browser?.close());
-
-beforeEach(({ skip }) => {
-  skip(reason !== "", reason);
-});
-
-/** Waits until an element's text matches. */
-function waitForText(page: Page, selector: string, pattern: RegExp): Promise<string> {
-  return eventually(`${selector} shows ${pattern}`, async () => {
-    const text = await page.text(selector);
-    return pattern.test(text) && text;
-  });
-}
+const open = useChromium();
 
 /** The README example's keyspace with its 200 keys. */
 async function fill(node: RaftKVNode): Promise<void> {
@@ -67,19 +39,20 @@ function heatMapPixels(page: Page): Promise<{ colours: number; inked: number }> 
   })()`);
 }
 
-/** How many pixels the page is wider than its window. */
-function overflow(page: Page): Promise<number> {
-  return page.evaluate("document.documentElement.scrollWidth - innerWidth");
-}
-
 describe("in Chromium", () => {
   test("shows the README example's splits and merges, and contacts no other server", async () => {
     const node = await openNode(QUICK);
     const { address, url } = await node.fleet.dashboard({ port: 0, token: TOKEN });
-    const page = await browser.open(url, 1280, 900);
-    await waitForText(page, "#keyspace-list + .card", /There is no keyspace yet/);
+    const { page, errors, requests } = await open(url);
+    await waitForText(page, "#keyspace-list", /There is no keyspace yet/);
+    // The token is removed from the URL, where it could be seen or shared.
+    expect(page.url()).toBe(`http://${address}/dashboard`);
     await fill(node);
-    await waitForText(page, ".keyspace .meta", /^3 shards, 200 keys/);
+    await waitForText(page, "#keyspace-list tbody", /^kv\s+custom\s+200\s+3\s/);
+    const splits = await waitForText(page, "#events", /(Split[^:]*gave half[\s\S]*){2}/);
+    expect(splits).toMatch(/kv_0 gave half of its range to kv_67108864/);
+    await page.getByRole("link", { name: "kv", exact: true }).click();
+    await waitForText(page, "#keyspace-meta", /^3 shards, 200 keys/);
     const band = ".band .shard b";
     const names = `[...document.querySelectorAll("${band}")].map((one) => one.innerText)`;
     await eventually(
@@ -87,43 +60,77 @@ describe("in Chromium", () => {
       async () => (await page.evaluate<string[]>(names)).length === 3,
     );
     expect(await page.evaluate<string[]>(names)).toContain("kv_67108864");
-    const splits = await waitForText(page, "#events", /(Split[^:]*gave half[\s\S]*){2}/);
-    expect(splits).toMatch(/kv_0 gave half of its range to kv_67108864/);
     const title = `document.querySelector(".waterfall").getAttribute("aria-label")`;
     expect(await page.evaluate<string>(title)).toContain("2 splits, 0 merges");
     const picture = await heatMapPixels(page);
     expect(picture.colours).toBeGreaterThan(3);
     expect(picture.inked).toBeGreaterThan(20);
-    await waitForText(page, ".keyspace table", /kv_67108864\s+25 %|kv_67108864\s+50 %/);
+    await waitForText(page, ".charts table", /kv_67108864\s+25 %|kv_67108864\s+50 %/);
 
     await empty(node);
-    await waitForText(page, ".keyspace .meta", /^1 shard, 0 keys/);
+    await waitForText(page, "#keyspace-meta", /^1 shard, 0 keys/);
+    await page.evaluate(`document.querySelector(".charts details:last-of-type").open = true`);
+    await waitForText(page, ".charts details:last-of-type table", /Hottest range/);
+    await page.goBack();
     await waitForText(page, "#events", /(Merge[\s\S]*){2}/);
-    await page.evaluate(`document.querySelector(".keyspace details:last-of-type").open = true`);
-    await waitForText(page, ".keyspace details:last-of-type table", /Hottest range/);
 
-    expect(page.errors).toEqual([]);
-    const places = new Set(page.requests.map((asked) => new URL(asked).origin));
+    expect(errors).toEqual([]);
+    const places = new Set(requests.map((asked) => new URL(asked).origin));
     expect([...places].filter((origin) => origin !== "null")).toEqual([`http://${address}`]);
-    // The token is removed from the URL, where it could be seen or shared.
-    expect(await page.evaluate("location.href")).toBe(`http://${address}/dashboard`);
   });
 
-  test("shows the schedules panel only if there are schedules", async () => {
+  test("the overview fits one screen with many keyspaces, and each has its own address", async () => {
     const node = await openNode();
     const { url } = await node.fleet.dashboard({ port: 0 });
-    const page = await browser.open(url, 1280, 900);
+    const { page, errors } = await open(url, 1366, 768);
+    const addKeyspaces = async (from: number, to: number) => {
+      for (let at = from; at < to; at++) {
+        await node.kv.registerKeyspace(`kv${at}`, mapModule, null, { maxShards: 1 });
+      }
+      await waitForText(page, "#keyspaces-count", new RegExp(`^${to}$`));
+      expect(await overflowOf(page)).toEqual([0, 0]);
+    };
+    const hiddenPixels = `(({ scrollHeight, clientHeight }) => scrollHeight - clientHeight)(
+      document.querySelector("#keyspace-list"))`;
+    await addKeyspaces(0, 6);
+    expect(await page.evaluate(hiddenPixels)).toBe(0);
+    await addKeyspaces(6, 40);
+    expect(await page.evaluate(hiddenPixels)).toBeGreaterThan(0);
+    await page.fill("#keyspaces-filter", "kv39");
+    await waitForText(page, "#keyspaces-count", /^1 of 40$/);
+    await page.getByRole("link", { name: "kv39" }).click();
+    await waitForText(page, ".charts table", /kv39_0/);
+    expect(page.url()).toBe(`${url}#/keyspaces/kv39`);
+    expect(await page.title()).toBe("kv39 – raft-kv – raft-kv");
+    await page.goBack();
+    await waitForText(page, "#keyspaces-count", /^1 of 40$/);
+    await page.goForward();
+    await page.reload();
+    await waitForText(page, ".charts table", /kv39_0/);
+    await node.kv.deregisterKeyspace("kv39");
+    await waitForText(page, "#keyspace-missing", /^There is no keyspace kv39\.$/);
+    await page.goto(`${url}#/no/such/page%`);
+    await waitForText(page, "#keyspaces-count", /^39$/);
+    expect(errors).toEqual([]);
+  });
+
+  test("links to the schedules only if there are schedules", async () => {
+    const node = await openNode();
+    const { url } = await node.fleet.dashboard({ port: 0 });
+    const { page, errors } = await open(url);
     await waitForText(page, "#connection", /^Live$/);
-    expect(await page.text("#schedules")).toBe("");
+    expect(await page.isVisible("#schedules-link")).toBe(false);
     const jobs = await node.kv.openSchedules("jobs");
     await jobs.run("tidy", { every: 86_400_000 }, () => undefined);
     await jobs.run("fails", { every: 100 }, () => {
       throw new Error("no paper");
     });
+    await waitForText(page, "#schedules-link", /1 unhealthy/);
+    await page.click("#schedules-link");
     await waitForText(page, "#schedules-count", /^2, 1 unhealthy$/);
-    await waitForText(page, "#schedules tbody tr:first-child", /^fails\s+jobs\s+failed/);
-    await waitForText(page, "#schedules tbody tr:last-child", /^tidy\s+jobs\s+waiting/);
-    expect(page.errors).toEqual([]);
+    await waitForText(page, "#schedules-page tbody tr:first-child", /^fails\s+jobs\s+failed/);
+    await waitForText(page, "#schedules-page tbody tr:last-child", /^tidy\s+jobs\s+waiting/);
+    expect(errors).toEqual([]);
   });
 
   test("renders untrusted names as text", async () => {
@@ -132,7 +139,7 @@ describe("in Chromium", () => {
     await node.fleet.activate(zone);
     await node.kv.init();
     const { url } = await node.fleet.dashboard({ port: 0 });
-    const page = await browser.open(url, 1280, 900);
+    const { page, errors } = await open(url);
     await waitForText(page, "#connection", /^Live$/);
     // Earlier samples lack these keyspaces.
     for (const name of ODD_KEYSPACES) {
@@ -146,13 +153,14 @@ describe("in Chromium", () => {
       page.evaluate<string[]>(
         `[...document.querySelectorAll(${JSON.stringify(selector)})].map((one) => one.textContent)`,
       );
-    await eventually("all keyspaces with their keys", async () => {
-      const counted = (await texts(".keyspace .meta")).filter((text) =>
-        /^1 shard, 1 key,/.test(text),
-      );
-      return counted.length === ODD_KEYSPACES.length;
-    });
-    expect((await texts(".keyspace h3")).sort()).toEqual([...ODD_KEYSPACES].sort());
+    for (const name of ODD_KEYSPACES) {
+      await page.getByRole("link", { name, exact: true }).click();
+      await waitForText(page, "#keyspace-meta", /^1 shard, 1 key,/);
+      expect(await textsOf(page, "#keyspace-title")).toEqual([name]);
+      expect((await overflowOf(page))[0]).toBe(0);
+      await page.goBack();
+    }
+    await page.click("#groups-link");
     const groups = await eventually("all groups", async () => {
       const shown = await texts("#groups tbody th");
       return shown.length === 2 + ODD_KEYSPACES.length + ODD_NAMES.length && shown;
@@ -161,14 +169,14 @@ describe("in Chromium", () => {
     expect(await texts("#cluster")).toEqual(["<b>one</b>\\u202e\\ncluster"]);
     expect(await texts(".zone h3")).toEqual(["<img src=x>\\u2067"]);
     expect(await texts("#content img, #content th b, h1 b")).toEqual([]);
-    expect(page.errors).toEqual([]);
+    expect(errors).toEqual([]);
   });
 
   test("prompts for the token, reports a disconnect and reconnects", async () => {
     const node = newNode();
     await node.fleet.activate("zone");
     const { address } = await node.fleet.dashboard({ port: 0, token: TOKEN });
-    const page = await browser.open(`http://${address}/`, 1280, 900);
+    const { page } = await open(`http://${address}/`);
     const give = (token: string) =>
       page.evaluate(`(() => {
         document.querySelector("#token-text").value = ${JSON.stringify(token)};
@@ -180,7 +188,7 @@ describe("in Chromium", () => {
     await give(TOKEN);
     await waitForText(page, "#connection", /^Live$/);
     await waitForText(page, "#nodes-count", /^1 in 1 zone$/);
-    expect(await page.text("#token")).toBe("");
+    expect(await page.isVisible("#token")).toBe(false);
     await node.close();
     await waitForText(page, "#connection", /^Not live, as of .* Retrying$/);
     await waitForText(page, "#announcer", /connection to the node is lost/);
@@ -193,40 +201,48 @@ describe("in Chromium", () => {
     const node = await openNode(QUICK);
     await fill(node);
     const { url } = await node.fleet.dashboard({ port: 0 });
-    const page = await browser.open(url, PHONE, 844);
-    await waitForText(page, ".keyspace .meta", /^3 shards/);
-    expect(await overflow(page)).toBeLessThanOrEqual(0);
+    const { page } = await open(url, PHONE, 844);
+    await waitForText(page, "#keyspace-list tbody", /^kv\s+200\s+3\s/);
+    expect((await overflowOf(page))[0]).toBe(0);
     const paper = "getComputedStyle(document.body).backgroundColor";
-    await page.prefer("light");
+    await page.emulateMedia({ colorScheme: "light" });
     const light = await page.evaluate(paper);
-    await page.prefer("dark");
+    await page.emulateMedia({ colorScheme: "dark" });
     const dark = await page.evaluate(paper);
     expect(dark).not.toBe(light);
+    await waitForText(page, "#theme", /^Light$/);
     await page.evaluate(`document.querySelector("#theme").click()`);
     expect(await page.evaluate(paper)).toBe(light);
-    expect(await page.text("#theme")).toBe("Dark");
+    expect(await page.textContent("#theme")).toBe("Dark");
 
     // Every control has a name and is reachable by Tab, in order.
-    const focused: string[] = [];
-    await page.evaluate("document.activeElement.blur()");
-    for (let at = 0; at < 10; at++) {
-      await page.press("Tab");
-      focused.push(
-        await page.evaluate(`(() => {
+    const expectTabOrder = async (names: readonly string[]) => {
+      for (const name of names) {
+        await page.keyboard.press("Tab");
+        const focused = await page.evaluate(`(() => {
           const { activeElement: one } = document;
           const name = one.getAttribute("aria-label") ?? one.labels?.[0]?.innerText ?? "";
           const style = getComputedStyle(one.matches("[name=metric]") ? one.nextElementSibling : one);
           return [name.trim() || one.innerText.trim(), style.outlineStyle].join(": ");
-        })()`),
-      );
-    }
-    const names = ["Skip to the content", "Use dark colours", "Rates as a table", "Load"];
-    names.push("Shards as a table", "Shards as a table", "Recent history as a table");
-    names.push("Events", "Filter the groups by name, leader or state", "Groups");
-    expect(focused).toEqual(names.map((name) => `${name}: solid`));
+        })()`);
+        expect(focused).toBe(`${name}: solid`);
+      }
+    };
+    await expectTabOrder([
+      ...["Skip to the content", "Overview", "Groups", "Use dark colours", "Rates as a table"],
+      ...["Filter the keyspaces by name or type", "List of keyspaces", "kv"],
+    ]);
+    await page.keyboard.press("Enter");
+    await waitForText(page, "#keyspace-meta", /^3 shards/);
+    expect((await overflowOf(page))[0]).toBe(0);
+    await expectTabOrder([
+      ...["Shards", "Keys", "Load", "Shards as a table", "Shards as a table"],
+      "Recent history as a table",
+    ]);
+    await page.press("#skip", "Enter");
+    expect(page.url()).toBe(`${url}#/keyspaces/kv`);
     // Reduced motion disables animation.
-    const features = [{ name: "prefers-reduced-motion", value: "reduce" }];
-    await page.send("Emulation.setEmulatedMedia", { features });
+    await page.emulateMedia({ reducedMotion: "reduce" });
     const moves = `getComputedStyle(document.querySelector(".shard")).transitionDuration`;
     expect(await page.evaluate(moves)).toBe("0s");
   });
@@ -235,34 +251,36 @@ describe("in Chromium", () => {
     const node = await openNode(QUICK);
     await fill(node);
     const { url } = await node.fleet.dashboard({ port: 0 });
-    const page = await browser.open(url, 1280, 900);
-    await waitForText(page, ".keyspace .meta", /200 keys/);
-    await page.send("Accessibility.enable");
-    const { nodes } = (await page.send("Accessibility.getFullAXTree")) as {
-      nodes: { role?: { value: string }; name?: { value: string }; ignored: boolean }[];
+    const { page } = await open(url);
+    const session = await page.context().newCDPSession(page);
+    const readTree = async () => {
+      const { nodes } = await session.send("Accessibility.getFullAXTree");
+      const named = (role: string): string[] =>
+        nodes
+          .filter((one) => !one.ignored && one.role?.value === role)
+          .map((one) => one.name?.value ?? "");
+      for (const landmark of ["banner", "main", "contentinfo", "status"]) {
+        expect(named(landmark), landmark).toHaveLength(1);
+      }
+      for (const role of ["image", "button", "link", "searchbox", "region", "radio", "table"]) {
+        expect(named(role), role).not.toContain("");
+      }
+      return named;
     };
-    const seen = nodes
-      .filter(({ ignored }) => !ignored)
-      .map(({ role, name }) => [role?.value ?? "", name?.value ?? ""] as const);
-    const named = (role: string) => seen.filter(([one]) => one === role).map(([, name]) => name);
-    for (const landmark of ["banner", "main", "contentinfo", "status"]) {
-      expect(named(landmark), landmark).toHaveLength(1);
-    }
-    expect(new Set(named("heading"))).toEqual(
+    await waitForText(page, "#keyspace-list tbody", /200/);
+    expect(new Set((await readTree())("heading"))).toEqual(
       new Set([
-        ...["raft-kv", "Rates and latencies of this node's requests", "Keyspaces", "kv", "Nodes"],
-        ...["zone", "Events", "Groups and their leaders"],
+        ...["raft-kv", "Rates and latencies of this node's requests", "Keyspaces", "Nodes"],
+        ...["zone", "Events"],
       ]),
     );
+    await page.goto(`${url}#/keyspaces/kv`);
+    await waitForText(page, "#keyspace-meta", /200 keys/);
+    const named = await readTree();
+    expect(new Set(named("heading"))).toEqual(new Set(["raft-kv", "kv", "Shards by hash range"]));
     expect(named("table")).toContain("Shards of kv");
     const pictures = named("image").concat(named("img"));
     expect(pictures.some((name) => name.startsWith("Hash range of kv: "))).toBe(true);
     expect(pictures.some((name) => name.startsWith("Load of kv over"))).toBe(true);
-    for (const role of ["image", "img", "button", "searchbox", "region", "radio", "table"]) {
-      expect(
-        named(role).filter((name) => name === ""),
-        role,
-      ).toEqual([]);
-    }
   });
 });

@@ -1,4 +1,4 @@
-/** The card of one keyspace. */
+/** The charts of the shards of one keyspace. */
 import type { KeyspaceSummary, ShardSummary, View } from "../types.ts";
 import { maxValue } from "./cells.ts";
 import { ColourScale } from "./colours.ts";
@@ -26,9 +26,9 @@ const SAMPLE_MS = 1_000;
 const OPEN_SHARDS_MAX = 16;
 
 /** Shows a keyspace's range bar and heat map, each with an equivalent table. */
-export class KeyspaceCard {
+export class ShardCharts {
+  readonly keyspace: string;
   readonly element: HTMLElement;
-  private readonly meta = createElement("p", { class: "meta" });
   private readonly rangeBar = new RangeBar();
   private readonly hoverText = createElement("span", { class: "pointed" });
   private readonly heatMap: HeatMap;
@@ -45,37 +45,29 @@ export class KeyspaceCard {
   private shownSpan = 0;
 
   constructor({ name, count: shards }: KeyspaceSummary) {
+    this.keyspace = name;
     this.heatMap = new HeatMap((text) => setText(this.hoverText, text));
     this.shards = shardTable(name);
     this.slices = sliceTable(name);
-    const title = createElement("h3", { text: name, class: "mono" });
     this.ramp.append(...Array.from({ length: 6 }, (_, at) => swatch(at)));
     const table = collapsible("Shards as a table", this.shards.element);
     table.open = shards <= OPEN_SHARDS_MAX;
     table.append(this.more);
     this.past = collapsible("Recent history as a table", this.slices.element);
     const picture = [this.rangeBar.element, this.heatMap.element, this.times];
-    this.element = createElement(
-      "article",
-      { class: "card keyspace", attributes: { "aria-label": name } },
-      [
-        createElement("div", { class: "heading" }, [title, this.meta]),
-        createElement("div", { class: "picture" }, picture),
-        axis(),
-        this.legend(),
-        table,
-        this.past,
-      ],
-    );
+    this.element = createElement("div", { class: "charts" }, [
+      createElement("div", { class: "picture" }, picture),
+      axis(),
+      this.legend(),
+      table,
+      this.past,
+    ]);
   }
 
   update(keyspace: KeyspaceSummary, view: View, model: Model): void {
-    const { name, count: all, keys } = keyspace;
+    const { name, count: all } = keyspace;
     const { metric, samples } = model;
-    const load = keyspace.shards.reduce((sum, shard) => sum + (shard.load ?? 0), 0);
     const interval = per(view.loadInterval);
-    const counted = keys === null ? "keys are being counted" : pluralize(keys, "key");
-    setText(this.meta, `${pluralize(all, "shard")}, ${counted}, load ${compact(load)} ${interval}`);
     const past = (view.at - (samples[0]?.at ?? view.at)) / 1000;
     const span = spanOf(past);
     this.showTimes(span.labels, span.seconds);

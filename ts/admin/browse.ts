@@ -1,0 +1,156 @@
+/** Pages of keys with previews of their values, for the dashboard's key browser. */
+import { type Key, writeKey } from "../codec/key.ts";
+import type { PreviewOptions } from "../codec/preview.ts";
+import { Writer } from "../codec/writer.ts";
+import type { KeyspaceEntry } from "../directory/state.ts";
+import { RaftKVError } from "../errors.ts";
+import { HASH_END, KEYS_PAGE } from "../limits.ts";
+import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
+import { fromJson, toJson } from "./json.ts";
+import { findKeyspace } from "./lookup.ts";
+import type { AdminPorts } from "./ports.ts";
+import type { Json } from "./types.ts";
+
+/** Keys on a page. Keys with the same hash stay together, so a page can have a few more. */
+export const BROWSE_PAGE_KEYS = 50;
+/** Keys that one request compares with a prefix, if the keyspace is not ordered. */
+export const BROWSE_SCAN_KEYS_MAX = 20_000;
+/** No further page of keys is requested after this time. */
+const BROWSE_SCAN_MS_MAX = 3_000;
+/** Values read concurrently. Each is decoded in full on its leader. */
+const VALUES_AT_ONCE_MAX = 10;
+
+const IN_TABLE: PreviewOptions = { charactersMax: 200, isIndented: false };
+const IN_DETAIL: PreviewOptions = { charactersMax: 65_536, isIndented: true };
+
+/** The keys that a page covers, and the continuation. */
+interface Selection extends Omit<BrowsedPage, "entries"> {
+  readonly keys: readonly Key[];
+}
+
+/** Selects a page. `prefix` is the text that the operator typed. */
+export interface BrowseOptions {
+  readonly prefix?: string | undefined;
+  readonly cursor?: string | undefined;
+}
+
+/** Reads one page. @throws `NO_SUCH_KEYSPACE`, `INVALID_ARGUMENT` */
+export async function browse(
+  ports: AdminPorts,
+  name: string,
+  { prefix = "", cursor }: BrowseOptions,
+): Promise<BrowsedPage> {
+  const keyspace = findKeyspace(ports, name);
+  const { keys, ...page } = await scan(ports, keyspace, parsePrefix(prefix), cursor);
+  const entries: BrowsedKey[] = [];
+  for (let at = 0; at < keys.length; at += VALUES_AT_ONCE_MAX) {
+    const batch = keys.slice(at, at + VALUES_AT_ONCE_MAX);
+    const read = await Promise.all(batch.map((key) => readEntry(ports, name, key, IN_TABLE)));
+    entries.push(...read.filter((entry) => entry !== null));
+  }
+  return { ...page, entries };
+}
+
+/** Reads one key with a longer preview. Returns `null` if it does not exist. */
+export function inspectKey(ports: AdminPorts, name: string, key: Json): Promise<BrowsedKey | null> {
+  findKeyspace(ports, name);
+  return readEntry(ports, name, fromJson(key) as Key, IN_DETAIL);
+}
+
+async function readEntry(
+  ports: AdminPorts,
+  keyspace: string,
+  key: Key,
+  options: PreviewOptions,
+): Promise<BrowsedKey | null> {
+  const found = await ports.preview(keyspace, key, options);
+  return found && { key: toJson(key), ...found };
+}
+
+/** Filters the keys in hash order. The cursor is the hash to continue from. */
+async function scan(
+  ports: AdminPorts,
+  keyspace: KeyspaceEntry,
+  prefix: Key | undefined,
+  cursor = "0",
+): Promise<Selection> {
+  let next = Number(cursor);
+  if (!/^\d+$/.test(cursor) || next >= HASH_END) {
+    throw invalidArgument("the cursor is not valid for this keyspace: start from the first page");
+  }
+  const keys: Key[] = [];
+  let scanned = 0;
+  const until = performance.now() + BROWSE_SCAN_MS_MAX;
+  const selection = (from: number): Selection => {
+    return { keys, order: "hash", scanned, cursor: from < HASH_END ? String(from) : null };
+  };
+  do {
+    const limit = prefix === undefined ? BROWSE_PAGE_KEYS + 1 : KEYS_PAGE;
+    const page = await ports.keys(keyspace.name, next, limit);
+    for (const key of page.keys as readonly Key[]) {
+      if (prefix === undefined || hasPrefix(key, prefix)) {
+        const last = keys[BROWSE_PAGE_KEYS - 1];
+        if (last !== undefined) {
+          const hash = hashOf(ports, keyspace, key);
+          if (hash !== hashOf(ports, keyspace, last)) return selection(hash);
+        }
+        keys.push(key);
+      }
+      scanned++;
+    }
+    next = page.next;
+  } while (next < HASH_END && scanned < BROWSE_SCAN_KEYS_MAX && performance.now() < until);
+  return selection(next);
+}
+
+function hashOf(ports: AdminPorts, { name, number }: KeyspaceEntry, key: Key): number {
+  const place = ports.hashOf(number, encodeKey(key));
+  if (place !== null) return place.hash;
+  throw new RaftKVError("NO_SUCH_KEYSPACE", `the keyspace ${name} was removed`, { keyspace: name });
+}
+
+/** Plain text is a string. JSON selects other key types, as in the CLI. */
+function parsePrefix(text: string): Key | undefined {
+  if (text === "") return undefined;
+  if (!/^(?:["[]|\{\s*"\$)/.test(text)) return text;
+  const forms =
+    'write plain text, a string such as "[eu]", an array such as ["users"], or {"$bytes":"AQID"}';
+  let json: Json;
+  try {
+    json = JSON.parse(text) as Json;
+  } catch {
+    throw invalidArgument(`the prefix looks like JSON but is invalid: ${forms}`);
+  }
+  const prefix = fromJson(json);
+  if (typeof prefix !== "string" && !Array.isArray(prefix) && !(prefix instanceof Uint8Array)) {
+    throw invalidArgument(`only strings, arrays and bytes have prefixes: ${forms}`);
+  }
+  // Rejects the elements that no key can have.
+  encodeKey(prefix);
+  return prefix;
+}
+
+function hasPrefix(key: Key, prefix: Key): boolean {
+  if (typeof prefix === "string") return typeof key === "string" && key.startsWith(prefix);
+  if (prefix instanceof Uint8Array) {
+    return key instanceof Uint8Array && isSameKey(key.subarray(0, prefix.length), prefix);
+  }
+  const parts = prefix as readonly Key[];
+  if (!Array.isArray(key) || key.length < parts.length) return false;
+  return parts.every((part, at) => isSameKey(key[at], part));
+}
+
+function isSameKey(a: Key, b: Key): boolean {
+  if (typeof a !== "object" || typeof b !== "object") return a === b;
+  return Buffer.compare(encodeKey(a), encodeKey(b)) === 0;
+}
+
+function encodeKey(key: unknown): Uint8Array {
+  const writer = new Writer(64);
+  writeKey(writer, key);
+  return writer.copy();
+}
+
+function invalidArgument(message: string): RaftKVError {
+  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+}

@@ -1,0 +1,74 @@
+/** The page of one keyspace. */
+import type { KeyspaceSummary, View } from "../types.ts";
+import { totalOf } from "./cells.ts";
+import type { DataClient } from "./data-client.ts";
+import { byId, markCurrent, setAttribute, setText } from "./dom.ts";
+import { compact, kindName, per, pluralize } from "./format.ts";
+import { KeyBrowser } from "./key-browser.ts";
+import type { Model } from "./model.ts";
+import { type KeyspaceRoute, keyspaceLink, type Tab } from "./route.ts";
+import { ShardCharts } from "./shards.ts";
+
+const TABS: readonly Tab[] = ["shards", "keys"];
+
+/** Shows a keyspace's heading and the selected tab. */
+export class KeyspacePage {
+  private readonly keys: KeyBrowser;
+  private charts: ShardCharts | undefined;
+
+  constructor(model: Model, client: DataClient, changed: () => void) {
+    this.keys = new KeyBrowser(client);
+    byId("metric").addEventListener("change", ({ target }) => {
+      if (!(target instanceof HTMLInputElement)) return;
+      model.metric = target.value === "keys" ? "keys" : "load";
+      changed();
+    });
+  }
+
+  update(route: KeyspaceRoute, view: View, model: Model): void {
+    const name = route.keyspace;
+    const keyspace = view.keyspaces.find((one) => one.name === name);
+    // A keyspace beyond the list's limit has no statistics, but its keys can be browsed.
+    const mayExist = keyspace !== undefined || view.keyspaceCount > view.keyspaces.length;
+    setText(byId("keyspace-title"), name);
+    setText(byId("keyspace-meta"), keyspace === undefined ? "" : summaryOf(keyspace, view));
+    byId("tabs").hidden = !mayExist;
+    const shown = mayExist && (keyspace !== undefined || route.tab !== "shards") ? route.tab : null;
+    for (const tab of TABS) {
+      const link = byId(`${tab}-tab`);
+      setAttribute(link, "href", keyspaceLink(name, tab));
+      markCurrent(link, tab === route.tab);
+      byId(`${tab}-panel`).hidden = tab !== shown;
+    }
+    const missing = byId("keyspace-missing");
+    missing.hidden = shown !== null;
+    const reason = mayExist
+      ? `Only the first ${pluralize(view.keyspaces.length, "keyspace")} have charts.`
+      : `There is no keyspace ${name}.`;
+    setText(missing, reason);
+    if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
+    if (shown === "keys") this.keys.show(name, route.prefix);
+    else this.keys.leave();
+  }
+
+  /** Drops the stored data that the page has read. */
+  leave(): void {
+    this.keys.leave();
+  }
+
+  private showCharts(keyspace: KeyspaceSummary, view: View, model: Model): void {
+    if (this.charts?.keyspace !== keyspace.name) {
+      this.charts = new ShardCharts(keyspace);
+      byId("charts").replaceChildren(this.charts.element);
+    }
+    this.charts.update(keyspace, view, model);
+  }
+}
+
+function summaryOf({ name, kind, count, keys }: KeyspaceSummary, view: View): string {
+  const counted = keys === null ? "keys are being counted" : pluralize(keys, "key");
+  const load = totalOf(view.sample, name, "load");
+  const parts = [pluralize(count, "shard"), counted];
+  if (load !== null) parts.push(`load ${compact(load)} ${per(view.loadInterval)}`);
+  return [kind ? `Type: ${kindName(kind)}` : "", parts.join(", ")].filter(Boolean).join(" · ");
+}
