@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (e26c5181be1e20ed) by `npm run build`. Private.
+// Generated from crates/addon/src (5a2560acf33a227d) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -284,6 +284,10 @@ export declare class NativeEngine {
    * id. Returns null if there is no such shard.
    */
   lookupId(group: number, key: Uint8Array, request: number): Buffer | null
+  /** Whether a transaction may be changing a key, so that its record must not be served. */
+  mayBeLocked(group: number, key: Uint8Array): boolean
+  /** Returns the shard's intents and commit records, or null if it has none. */
+  describeTransactions(group: number): Buffer | null
   /**
    * Collects a bounded batch of the expiries and alarms due at `now`. With `notifyHook`, the
    * expiries produce hook events. The limits apply only if they exceed the defaults.
@@ -356,6 +360,10 @@ export declare class NativeStandaloneShard {
   precheckCommand(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /** Looks up an idempotency key. `group` is this shard's group id. */
   lookupId(group: number, key: Uint8Array, request: number): Buffer
+  /** Whether a transaction is changing a key. */
+  mayBeLocked(key: Uint8Array): boolean
+  /** Returns the intents and commit records, or null if there are none. */
+  describeTransactions(): Buffer | null
   /** Measures the unacknowledged results and pending hook events that would move with a range. */
   handoffSize(start: number, end: number): NativeHandoffSize
   /** The latest entry timestamp, in Unix ms. */

@@ -13,6 +13,13 @@ export type {
   RunningDashboard,
 } from "./api/raft-fleet.ts";
 export type { GivenModule, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
+export type {
+  AtomicOperation,
+  CallResult,
+  CallTypes,
+  Transaction,
+  TransactionKeyspace,
+} from "./api/transactions.ts";
 export type * from "./backup/types.ts";
 export type { GroupWithoutLeader, MemberState } from "./cluster/groups/group-survey.ts";
 export type { Key, KeyRefusal } from "./codec/key.ts";
@@ -49,7 +56,7 @@ export type { MetricsOptions } from "./node/node-metrics.ts";
 export type { Readiness } from "./node/readiness.ts";
 export type { CallTrace } from "./node/traces.ts";
 export type { AdminOptions, DashboardOptions } from "./options/admin-options.ts";
-export type { CallOptions, CommandOptions } from "./options/call-options.ts";
+export type { CallOptions, CommandOptions, TransactionOptions } from "./options/call-options.ts";
 export type { ClientOptions } from "./options/client-options.ts";
 export {
   type ArgumentOf,

@@ -30,6 +30,7 @@ export type BudgetName =
   | "backups"
   | "rebuilds"
   | "transfer_bytes"
+  | "transaction_bytes"
   | "admin_requests"
   | "cache_waiters"
   | "message_bytes"
@@ -48,6 +49,7 @@ const ACTIONS = {
   CLOSED: "reopen",
   CLUSTER_MISMATCH: "fix",
   COMMAND_FAILED: "fix",
+  CONFLICT: "retry",
   DATA_CLONE: "fix",
   DATA_CORRUPTED: "report",
   DATA_DIR_LOCKED: "fix",
@@ -80,6 +82,7 @@ const ACTIONS = {
   STORAGE_FAILED: "reopen",
   STORAGE_FULL: "reopen",
   TIMEOUT: "retry",
+  TRANSACTION_TOO_LARGE: "fix",
   UPGRADE_REQUIRED: "fix",
 } as const satisfies Record<string, ErrorAction>;
 

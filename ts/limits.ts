@@ -244,3 +244,8 @@ export const FIRST_CLIENT_NODE: number = 2 ** 53 - 2 ** 51;
 export function isClientNode(node: number): boolean {
   return node >= FIRST_CLIENT_NODE;
 }
+
+/** Distinct keys in one transaction. */
+export const TRANSACTION_KEYS_MAX = 1_000;
+/** Bytes of a transaction's arguments, and of its new values and results on each shard. */
+export const TRANSACTION_BYTES_MAX: number = 4 * 1024 * 1024;

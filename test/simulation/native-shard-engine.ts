@@ -166,6 +166,14 @@ export class NativeShardEngine extends EngineCore implements NativeShards {
     return this.shard(group)?.lookupId(group, key, request) ?? null;
   }
 
+  mayBeLocked(group: number, key: Uint8Array): boolean {
+    return this.shard(group)?.mayBeLocked(key) ?? true;
+  }
+
+  describeTransactions(group: number): Buffer | null {
+    return this.shard(group)?.describeTransactions() ?? null;
+  }
+
   handoffSize(group: number, start: number, end: number): HandoffSize {
     return this.shard(group)?.handoffSize(start, end) ?? { bytes: 0, senders: [] };
   }

@@ -1,4 +1,5 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
+
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../fleet/group.ts";
@@ -12,6 +13,7 @@ import { deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";
 import { missingCodeProblems } from "./diagnostics/missing-code.ts";
 import { rangeProblems } from "./diagnostics/range-mismatch.ts";
+import { sumTransactions } from "./diagnostics/transactions.ts";
 import { zoneWarnings } from "./diagnostics/zones.ts";
 import { dependentGroups } from "./maintenance.ts";
 import { type Memberships, membershipsOf } from "./members.ts";
@@ -61,6 +63,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     ...missingCodeProblems(ports.fleet()),
     ...reportedProblems(ports, found.reports),
   ];
+  const transactions = sumTransactions([...found.reports.values()].map((it) => it?.transactions));
   const sum = (of: "shards" | "keys" | "load") =>
     keyspaces.reduce((total, keyspace) => total + keyspace[of], 0);
   return {
@@ -91,6 +94,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     transfers: ports.hasDirectory ? transferViews(ports.directory()) : [],
     schedules,
     hookCallsWaiting: hookCallsIn(found.reports),
+    ...(transactions && { transactions }),
   };
 }
 

@@ -10,6 +10,8 @@ import type { NodeRpc } from "../rpc/node-rpc.ts";
 import { VERSION } from "../version.ts";
 import type { DeploymentReport } from "./diagnostics/deployment.ts";
 import { catchUpProblems, lagProblems } from "./diagnostics/lag.ts";
+import { lockProblems } from "./diagnostics/transactions.ts";
+import type { TransactionsView } from "./types.ts";
 
 /** Timeout for computing a replica's checksum on request. */
 const VERIFY_CALL_MS = 20_000;
@@ -49,6 +51,7 @@ export interface NodeReport {
   readonly damaged?: ReadonlyMap<number, "snapshot" | "state">;
   /** Pending calls of retried hooks, by keyspace or group. */
   readonly hookCallsWaiting?: ReadonlyMap<string, number>;
+  readonly transactions?: TransactionsView;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -95,6 +98,7 @@ export interface ReportsContext {
   requestsInFlight(): number;
   hookCallsWaiting(): ReadonlyMap<string, number>;
   cacheHits(): number | null;
+  transactions(): TransactionsView;
   /** The memory limit for keys and values. */
   readonly keysBytesMax: number;
   /** Diagnostics for `sysdump`, without secrets. */
@@ -237,9 +241,11 @@ export class NodeReports {
         leads.push(group);
     };
     await Promise.all([...storedGroups()].map(one));
+    const transactions = this.context.transactions();
     return {
       leads,
       damaged,
+      transactions,
       isCatchingUp: statistics.groupsCatchingUp > statistics.groupsStranded,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),
@@ -253,6 +259,7 @@ export class NodeReports {
         ...this.context.problems(),
         ...catchUpProblems(statistics),
         ...lagProblems(statistics),
+        ...lockProblems(transactions.oldestLockMs),
       ],
       hookCallsWaiting: this.context.hookCallsWaiting(),
     };

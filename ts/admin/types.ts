@@ -65,6 +65,22 @@ export interface StatusView {
   readonly schedules: SchedulesView;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
   readonly hookCallsWaiting: Readonly<Record<string, number>>;
+  /** Absent until a member has seen a transaction. */
+  readonly transactions?: TransactionsView | undefined;
+}
+
+/** Transactions since the members started. The first three counts omit those of clients. */
+export interface TransactionsView {
+  readonly commits: number;
+  /** Attempts that lost to another write. */
+  readonly conflicts: number;
+  /** Attempts that were repeated for any reason, including conflicts. */
+  readonly retries: number;
+  /** Intents that a leader resolved because no outcome arrived in time. */
+  readonly recoveries: number;
+  /** Keys that are locked now, and the age of the oldest lock. */
+  readonly lockedKeys: number;
+  readonly oldestLockMs: number;
 }
 
 /** A schedule's summary. Times are in ISO 8601. */

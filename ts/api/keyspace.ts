@@ -22,7 +22,10 @@ import {
 import { checkKeyspaceName } from "../options/checks.ts";
 import { checkWait, type WaitOptions } from "../options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../options/watch-options.ts";
+import type { PlannedKeyspace } from "../transactions/plan.ts";
 import { checkArguments } from "../validation.ts";
+
+const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
 /** A handle to a keyspace, typed by its module. Obtain one from `RaftKV.openKeyspace`. */
 export class Keyspace<K, Command, Ret, Query, QueryRet> {
@@ -262,6 +265,19 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     } catch (error) {
       return refuse(error);
     }
+  }
+
+  /** @internal Validates a call in a transaction of `lifecycle`, and describes the keyspace. */
+  planCall(lifecycle: NodeLifecycle, isCommand: boolean, arg: unknown): PlannedKeyspace {
+    const { name } = this;
+    if (lifecycle !== this.lifecycle) {
+      const message = `keyspace ${name} was opened on another node or client. Start the transaction there, or open the keyspace here`;
+      throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
+    }
+    const { number, checks } = this.find();
+    checks?.[isCommand ? "commands" : "queries"].check(arg);
+    const settings = lifecycle.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
+    return { name, number, rank: DURABILITY_RANK[settings?.durability ?? "fsync"] };
   }
 
   /** Resolves the keyspace on the active node, or throws if it cannot be called. */

@@ -2,7 +2,7 @@
 
 import { markSchedules } from "../admin/schedules.ts";
 import type { ShardInformation } from "../admin/types.ts";
-import { inTurn } from "../client/call.ts";
+import { inTurn, refuse } from "../client/call.ts";
 import type { Key, KeyRefusal } from "../codec/key.ts";
 import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
@@ -18,6 +18,8 @@ import {
   type CallOptions,
   type CommandOptions,
   resolveCallOptions,
+  resolveTransactionOptions,
+  type TransactionOptions,
 } from "../options/call-options.ts";
 import {
   checkKeyspaceName,
@@ -36,8 +38,16 @@ import type { SplitMergePolicy, SplitMergePolicyInput } from "../policy.ts";
 import { scheduleModule } from "../schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../schedules/options.ts";
 import { Schedules } from "../schedules/schedules.ts";
+import {
+  TRANSACTION_IDS_KEYSPACE,
+  TRANSACTION_IDS_POLICY,
+  transactionIdsModule,
+} from "../transactions/ids.ts";
+import { InteractiveRun } from "../transactions/run.ts";
 import { checkArguments } from "../validation.ts";
 import { Keyspace } from "./keyspace.ts";
+import { NodeTransactionHost } from "./transaction-host.ts";
+import { AtomicOperation, Transaction } from "./transactions.ts";
 
 /** Schedules are few, and small. */
 const ONE_SHARD = { maxShards: 1 };
@@ -61,10 +71,21 @@ export type GivenModule<Module, K, Calls, Plain> = (
  */
 export class RaftKVFunctions {
   private readonly lifecycle: NodeLifecycle;
+  private readonly transactions: NodeTransactionHost;
   private readonly opened = new Map<string, Keyspace<Key, unknown, unknown, unknown, unknown>>();
 
   constructor(lifecycle: NodeLifecycle) {
     this.lifecycle = lifecycle;
+    this.transactions = new NodeTransactionHost(lifecycle, {
+      keyspace: (name) => this.keyspace(name),
+      openIds: () =>
+        this.openKeyspace(
+          TRANSACTION_IDS_KEYSPACE,
+          transactionIdsModule,
+          null,
+          TRANSACTION_IDS_POLICY,
+        ),
+    });
   }
 
   /** The node's events, such as `warning`, `split` and `leaderChange`. */
@@ -347,6 +368,64 @@ export class RaftKVFunctions {
    */
   query(keyspace: string, key: Key, arg: unknown, options?: CallOptions): Promise<unknown> {
     return this.keyspace(keyspace).query(key, arg, options);
+  }
+
+  /**
+   * Starts a one-shot transaction: commands and queries on any keys of any keyspaces, which take
+   * effect together or not at all. Prefer it to `transaction` if no call depends on another's result.
+   *
+   * @returns An operation to add calls to. Nothing happens until its `commit`.
+   * @example
+   * ```ts
+   * const [left] = await RaftKV.atomic()
+   *   .command(counters, "stock", { add: -1 })
+   *   .command(counters, "sales", { add: 1 })
+   *   .commit({ id: "order-17" });
+   * ```
+   */
+  atomic(): AtomicOperation {
+    checkArguments(arguments, {
+      usage: "RaftKV.atomic()",
+      count: 0,
+      remedy: "Pass options to its commit(), or a callback to transaction().",
+    });
+    return new AtomicOperation(this.transactions);
+  }
+
+  /**
+   * Runs an interactive transaction: strictly serializable, and applied exactly once. The callback
+   * runs again if a key that it used has changed, so it must have no other effects.
+   *
+   * @param callback - Makes its calls through `tx`. If it throws, nothing is applied.
+   * @param options - Total timeout, abort signal and idempotency key.
+   * @returns The callback's result, once its changes are committed.
+   * @throws `CONFLICT` if other writes keep interfering until the timeout.
+   * @throws The callback's exception, or as `AtomicOperation.commit`.
+   * @example
+   * ```ts
+   * await RaftKV.transaction(async (tx) => {
+   *   const stock = await tx.query(counters, "stock", "total");
+   *   if (stock) await tx.command(counters, "stock", { add: -1 });
+   * });
+   * ```
+   */
+  transaction<Result>(
+    callback: (tx: Transaction) => Result | PromiseLike<Result>,
+    options?: TransactionOptions,
+  ): Promise<Result> {
+    try {
+      if (typeof callback !== "function") {
+        const message = "transaction takes a function such as async (tx) => { ... }";
+        throw new RaftKVError("INVALID_ARGUMENT", message);
+      }
+      const { transactions: host, lifecycle } = this;
+      const run = new InteractiveRun(host, resolveTransactionOptions(options), (calls) =>
+        callback(new Transaction(host, calls)),
+      );
+      return lifecycle.delays.follow(run.run()) as Promise<Result>;
+    } catch (error) {
+      return refuse(error);
+    }
   }
 
   /**

@@ -102,7 +102,8 @@ const ADVICE = {
   NO_LEADER:
     "no leader answered; a majority of the group's nodes, or all nodes that have its module, may be down. Try again later",
   TIMEOUT: "the call timed out. The node may be overloaded or its disk slow",
-  SHARD_TRANSITION_TIMEOUT: "the key's shard is being split or merged. Try again",
+  SHARD_TRANSITION_TIMEOUT:
+    "the key's shard is being split or merged, or a transaction has locked the key. Try again",
   SESSION_EXPIRED:
     "the shard can no longer tell whether an earlier attempt took effect, so it refused the retry. Check the key before repeating the command, or give commands an id",
   STORAGE_FAILED: "the node's storage failed; close the node and open it again",
@@ -134,6 +135,12 @@ export function callError(
   const make = () =>
     new RaftKVError(code, ADVICE[code] + suffixOf(target, outcome), { outcome, cause, ...target });
   return shouldSkipStack() ? withoutStack(make) : make();
+}
+
+/** The error of a query whose key stayed locked. */
+export function lockTimeout(target: CallTarget): RaftKVError {
+  const message = `a transaction has locked the key, and another of its shards is unavailable. Check \`npx raft-kv status\` and try again${suffixOf(target, "not applied")}`;
+  return new RaftKVError("TIMEOUT", message, { outcome: "not applied", ...target });
 }
 
 /** The error of a call that was rejected because `budget` is exhausted. */

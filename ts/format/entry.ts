@@ -28,6 +28,7 @@ import {
   writeSizedValue,
 } from "./fields.ts";
 import { writeNativeCertificate } from "./migration.ts";
+import { readVerdict, type Verdict } from "./transactions.ts";
 
 /** The entry buffer's initial capacity, and the largest capacity kept for reuse. */
 const BUFFER_BYTES = 16 * 1024;
@@ -217,6 +218,13 @@ export class EntryWriter {
   addStep(step: StepCommand): void {
     const section = this.beginSection(kindOfStep(step));
     writeStep(this.entry, step);
+    endSized(this.entry, section);
+  }
+
+  /** Adds a section whose content `write` supplies. It may add nested sections through `writer`. */
+  addSection(kind: number, write: (content: Writer, writer: EntryWriter) => void): void {
+    const section = this.beginSection(kind);
+    write(this.entry, this);
     endSized(this.entry, section);
   }
 
@@ -490,7 +498,7 @@ export type Answer = Result | typeof RUN_AGAIN | typeof PARKED;
  * The outcome of a section other than plain acceptance: an answer for each command, a reply, or the
  * log index of a checksum request.
  */
-export type Effect = readonly Answer[] | ShardReply | Refusal | number;
+export type Effect = readonly Answer[] | ShardReply | Verdict | Refusal | number;
 
 /** A command that is no longer parked. */
 export interface Released {
@@ -626,7 +634,7 @@ function outcomeOf(kind: number, bytes: Uint8Array): Result {
   return new Refusal(kind === 1 ? "COMMAND_FAILED" : "REJECTED", Buffer.from(bytes).toString());
 }
 
-function readReply(r: Reader): ShardReply | Refusal | number {
+function readReply(r: Reader): ShardReply | Verdict | Refusal | number {
   switch (readVarint(r)) {
     case 0:
       return { type: "done" };
@@ -640,6 +648,8 @@ function readReply(r: Reader): ShardReply | Refusal | number {
       return { type: "handedOver", certificate: { encoded: readPart(r) } };
     case 6:
       return readLong(r);
+    case 7:
+      return readVerdict(r);
     default:
       return new Refusal("REJECTED", Buffer.from(readPart(r)).toString());
   }

@@ -21,7 +21,7 @@ import { isFinal } from "../machine/sessions.ts";
 import type { CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ShardObserver } from "../module/observer.ts";
-import type { NativeEngine } from "../native/engine-types.ts";
+import type { KeyHash, NativeEngine } from "../native/engine-types.ts";
 import type { HostedShard } from "../shard/hosted-shard.ts";
 import { unreadableRefusal } from "../shard/refusals.ts";
 import type { ShardCommand, ShardReply } from "../shard/requests.ts";
@@ -39,10 +39,12 @@ import {
 } from "./intake/calls.ts";
 import { Intake, OpenTickets } from "./intake/intake.ts";
 import { acknowledgeBelow, type Sender, Senders } from "./intake/senders.ts";
-import type { LocalSpool } from "./node-context.ts";
+import type { LocalSpool, TransactionPeers } from "./node-context.ts";
 import { beingMoved } from "./read/reads.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";
 import { ShardClock } from "./shard-clock.ts";
+import type { Pause } from "./transactions/pauses.ts";
+import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
@@ -65,6 +67,9 @@ export interface LeadershipContext {
   readonly hasOthers: () => boolean;
   readonly spool: LocalSpool;
   readonly subscriptions: Subscriptions;
+  readonly transactionPeers: TransactionPeers;
+  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
+  readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
   /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
   readonly onlyKey: CachedKey | null;
   readonly runner: CommandRunner;
@@ -96,6 +101,7 @@ export class Leadership {
   readonly clock: ShardClock;
   readonly intake: Intake;
   readonly queryExpiry: QueryExpiry;
+  readonly transactions: ShardTransactions;
   private readonly context: LeadershipContext;
   private readonly queues: KeyQueues;
   private readonly bulk: BulkOperations;
@@ -197,6 +203,39 @@ export class Leadership {
       bulk,
       flush: () => this.writeNow(),
     });
+    this.transactions = this.createTransactions();
+  }
+
+  private createTransactions(): ShardTransactions {
+    const { context, queues, bulk, queryExpiry } = this;
+    const { engine, shard, keys, runner, time, hashOf, subscriptions } = context;
+    return new ShardTransactions({
+      engine,
+      shard,
+      keys,
+      runner,
+      time,
+      hashOf,
+      queues,
+      bulk,
+      queryExpiry,
+      peers: context.transactionPeers,
+      run: (work) =>
+        this.runOutsideEvent(() => {
+          work();
+          bulk.advance();
+        }),
+      changed: ({ hash }) => subscriptions.changed(hash),
+      scheduleDue: (due, isAlarm) => this.scanner.expect(due, isAlarm),
+      deliverHookEvents: (index) => shard.observer && this.deliverHookEvents(shard.observer, index),
+      returnWaitingCommands: (key) => {
+        // Each holds a ticket, and a sender has only a few for the whole shard.
+        for (const call of key.takeWaiting()) {
+          if (call.ticket === null) key.wait(call);
+          else this.sendCall(call);
+        }
+      },
+    });
   }
 
   /** A key's committed state. */
@@ -247,6 +286,7 @@ export class Leadership {
   begin(): void {
     this.clock.lead(this.queues.inFlight.hasUnanswered);
     this.scanner.start();
+    this.transactions.begin();
   }
 
   /** Runs a command from the local fast path. */
@@ -307,6 +347,7 @@ export class Leadership {
       this.context.subscriptions.notifyAll();
       this.context.moved();
       this.context.missed();
+      this.transactions.abandonedEntryApplied(index);
     }
     const { effects, released, needsFence } = readApplyResult(result);
     this.queues.sessions.enablesFence = needsFence && this.context.whyUnfenced() === null;
@@ -327,6 +368,23 @@ export class Leadership {
 
   /** Replicates a transfer step. @throws `NO_LEADER`, even if the step may have been applied */
   step(step: StepCommand): Promise<ShardReply | Refusal> {
+    const pause = step.type === "handOver" ? this.transactions.pauseForHandoff() : null;
+    return pause === null ? this.logStep(step) : this.handOverAfter(pause, step);
+  }
+
+  /** Intents and commit records do not move, so the handoff waits for them. Its caller retries. */
+  private async handOverAfter(pause: Pause, step: StepCommand): Promise<ShardReply | Refusal> {
+    try {
+      if (!(await pause.drained) || !pause.isHeld()) return hasTransactions();
+      const reply = this.logStep(step);
+      this.runOutsideEvent(() => undefined);
+      return await reply;
+    } finally {
+      pause.release();
+    }
+  }
+
+  private logStep(step: StepCommand): Promise<ShardReply | Refusal> {
     return new Promise((resolve, reject) => {
       const giveUp = () => reject(noLeader());
       const onResult = (effect: unknown) => {
@@ -383,6 +441,8 @@ export class Leadership {
     this.queues.clear();
     this.alarms.clear();
     this.scanner.stop();
+    this.transactions.stop();
+    this.transactions.reset();
   }
 
   /** Reports an unexpected error and abandons all pending work. */
@@ -394,6 +454,7 @@ export class Leadership {
   stepDown(): void {
     this.queues.hookQueue.stop();
     this.scanner.stop();
+    this.transactions.stop();
     this.giveUp(this.queues.busy());
   }
 
@@ -411,6 +472,7 @@ export class Leadership {
     this.bulk.clear();
     this.alarms.clear();
     this.scanner.startAgain();
+    this.transactions.reset();
     this.senders.clear();
     this.own = null;
     this.tickets.giveUp();
@@ -437,10 +499,14 @@ export class Leadership {
   }
 
   private resume(take: () => void): void {
+    this.queues.deferred.isBacklogged = true;
+    this.runOutsideEvent(take);
+  }
+
+  private runOutsideEvent(work: () => void): void {
     try {
       this.clock.tick();
-      this.queues.deferred.isBacklogged = true;
-      take();
+      work();
       this.flush();
       this.context.heap.trim();
     } catch (error) {
@@ -472,7 +538,7 @@ export class Leadership {
     else this.settled(call, this.context.outside(call.hash) ?? beingMoved());
   }
 
-  /** Logs a command on a key that the shard does not own, to be parked or redirected. */
+  /** Logs a command on an unowned or locked key, to be parked, redirected or retried. */
   private sendCall(call: Call): void {
     this.queues.send({
       call,
@@ -540,6 +606,10 @@ export class Leadership {
     }
     this.tickets.settled(ticket, call, result);
   }
+}
+
+function hasTransactions(): Refusal {
+  return new Refusal("REJECTED", "the shard has unfinished transactions");
 }
 
 function membersOnly(): Refusal {

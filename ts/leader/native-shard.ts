@@ -25,6 +25,7 @@ import type { KeyIndex, ShardEntry } from "../shard/entry.ts";
 import type { EntryImage } from "../shard/entry-codec.ts";
 import type { HostedShard, LookupKey } from "../shard/hosted-shard.ts";
 import { movedTo, outsideRefusal } from "../shard/ownership.ts";
+import { keyLocked } from "../shard/refusals.ts";
 import type { PlacedReply, ShardReply, StatisticsReply } from "../shard/requests.ts";
 import { planRestore } from "../shard/restore.ts";
 import type { HashRange } from "../shard/status.ts";
@@ -45,6 +46,7 @@ import {
 } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
 import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
+import type { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { BackupReader } from "./transfer/backup-reader.ts";
 import { RangeCopy } from "./transfer/range-copy.ts";
 
@@ -174,11 +176,18 @@ export class NativeShard extends NativeMachine implements HostedShard {
       gaveUp: () => this.returnCalls(),
       missed: () => this.deliverHookEvents(),
       spool: place.spool,
+      transactionPeers: place.transactionPeers,
+      hashOf: options.hashOf ?? (() => null),
       failed: place.failed,
       whyUnfenced: place.whyUnfenced,
       mayGrantLeases: () => this.localReads.isAllowed && place.hasOthers(),
       sendResults: place.sendResults,
     });
+  }
+
+  /** The shard's part in transactions, which it serves only while this node leads. */
+  get transactions(): ShardTransactions {
+    return this.leadership.transactions;
   }
 
   get observer(): ShardObserver | null {
@@ -432,6 +441,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   answer(entry: ShardEntry, argument: unknown): unknown {
     const key = entry as CachedKey;
     key.isInUse = true;
+    if (!key.isFresh && key.state === "locked") return keyLocked();
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
     if (typeof found.value !== "object") return this.answerFrom(key, found, argument);
@@ -473,6 +483,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
 
   unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined {
     const key = entry as CachedKey;
+    if (key.state === "locked") return keyLocked();
     const found = this.committed(key);
     if (found.value === undefined) return undefined;
     if (found.ends === 0 || found.ends > this.now) return found;

@@ -3,6 +3,11 @@
 import type { AlarmSupportCheck, TtlSupportCheck } from "../module/command.ts";
 import type { NativeEngine } from "../native/engine-types.ts";
 import type { SpooledKeys } from "../shard/requests.ts";
+import type {
+  RecoverRequest,
+  ResolveRequest,
+  TransactionReply,
+} from "../shard/transaction-messages.ts";
 import type { CacheEvictor } from "./cache/key-cache.ts";
 import type { Callers, SendResults } from "./intake/calls.ts";
 import type { DecodeLimiter } from "./read/key-lookup.ts";
@@ -12,6 +17,17 @@ import type { ProposalLimiter } from "./write/proposals.ts";
 export interface LocalSpool {
   hold(bytes: Uint8Array): SpooledKeys["handle"];
   find(id: string): Uint8Array | undefined;
+}
+
+/** A leader's connection to the other shards of a transaction. */
+export interface TransactionPeers {
+  /** Sends a request to the owner of a hash. A removed keyspace answers "done". Never rejects. */
+  sendToOwner(
+    keyspace: number,
+    hash: number,
+    request: ResolveRequest | RecoverRequest,
+  ): Promise<TransactionReply>;
+  readonly metrics: { recoveries: number };
 }
 
 /** A native shard's dependencies on its node. */
@@ -31,6 +47,7 @@ export interface NodeContext {
   readonly heap: CacheEvictor;
   readonly limiter: ProposalLimiter;
   readonly spool: LocalSpool;
+  readonly transactionPeers: TransactionPeers;
   readonly decodeLimiter: DecodeLimiter;
   /** Reports an unexpected error. */
   readonly failed: (error: unknown) => void;

@@ -332,6 +332,10 @@ export interface NativeShards {
    * Returns null if there is no such shard.
    */
   lookupId(group: number, key: Uint8Array, request: number): Buffer | null;
+  /** Whether a transaction may be changing a key, so that its record must not be served. */
+  mayBeLocked(group: number, key: Uint8Array): boolean;
+  /** Returns the shard's intents and commit records, or null if it has none. */
+  describeTransactions(group: number): Buffer | null;
   /** Measures the unacknowledged results and pending hook events that would move with a range. */
   handoffSize(group: number, start: number, end: number): HandoffSize;
   /**

@@ -354,6 +354,14 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return callNative(() => this.#native.lookupId(group, key, request));
   }
 
+  mayBeLocked(group: number, key: Uint8Array): boolean {
+    return callNative(() => this.#native.mayBeLocked(group, key));
+  }
+
+  describeTransactions(group: number): Buffer | null {
+    return callNative(() => this.#native.describeTransactions(group));
+  }
+
   handoffSize(group: number, start: number, end: number): HandoffSize {
     return callNative(() => this.#native.handoffSize(group, start, end));
   }

@@ -30,6 +30,7 @@ export function nodeMetrics(
     [{ version: VERSION, node_version: process.version, node: core.nodeName }, 1],
   ]);
   calls(out, core, keyspaces);
+  transactions(out, core, keyspaces);
   engine(out, core);
   cache(out, keyspaces);
   groups(out, core);
@@ -106,6 +107,29 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
     "OVERLOADED errors raised in this process, by exhausted budget.",
     [...overloadCounts].map(([budget, count]) => [{ budget }, count]),
   );
+}
+
+function transactions(out: Exposition, { coordinator }: Core, keyspaces: LocalKeyspaces): void {
+  const { commits, retries, failures, recoveries } = coordinator.metrics;
+  const { lockedKeys, oldestLockMs } = keyspaces.transactionLocks();
+  out.counter("transactions_total", "Transactions of this node that succeeded.", commits);
+  out.counter(
+    "transaction_retries_total",
+    "Attempts that did not complete their transaction, by reason.",
+    Object.entries(retries).map(([reason, count]) => [{ reason }, count]),
+  );
+  out.counter(
+    "transaction_failures_total",
+    "Transactions that failed, by the error's code.",
+    [...failures].map(([code, count]) => [{ code }, count]),
+  );
+  out.counter(
+    "transaction_recoveries_total",
+    "Intents that this leader resolved because no outcome arrived in time.",
+    recoveries,
+  );
+  out.gauge("transaction_locked_keys", "Keys locked on the shards led here.", lockedKeys);
+  out.gauge("transaction_oldest_lock_seconds", "Age of the oldest such lock.", oldestLockMs / 1000);
 }
 
 function engine(out: Exposition, core: Core): void {

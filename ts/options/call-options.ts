@@ -2,6 +2,7 @@
 import { type CallSettings, DEFAULT_CALL } from "../client/call.ts";
 import { RaftKVError } from "../errors.ts";
 import { COMMAND_ID_LENGTH_MAX, OPTION_TIME_MAX_MS } from "../limits.ts";
+import type { TransactionSettings } from "../transactions/run.ts";
 import {
   checkNames,
   describeInput,
@@ -40,6 +41,22 @@ export interface CommandOptions extends CallOptions {
   readonly id?: string | undefined;
 }
 
+/** Options of one transaction. */
+export interface TransactionOptions {
+  /** The time for all attempts together, in milliseconds. Default 10,000. */
+  readonly timeout?: number | undefined;
+  /** Aborts the transaction. */
+  readonly signal?: AbortSignal | undefined;
+  /**
+   * An idempotency key. For 24 hours, a transaction with the same id, from any node, returns the
+   * first result instead of being applied again.
+   */
+  readonly id?: string | undefined;
+}
+
+const TRANSACTION_TIMEOUT_MS = 10_000;
+const TRANSACTION_NAMES = ["timeout", "signal", "id"] as const;
+
 const NAMES = [
   "timeout",
   "retry",
@@ -68,6 +85,23 @@ export function resolveCallOptions(options: CallOptions | undefined): CallSettin
       throw new RaftKVError("INVALID_OPTION", "Only a command on one value can have an id.");
     }
     return complete(options);
+  });
+}
+
+/** Validates a transaction's options and adds defaults. @throws `INVALID_OPTION` */
+export function resolveTransactionOptions(
+  options: TransactionOptions | undefined,
+): TransactionSettings {
+  if (options === undefined)
+    return { timeout: TRANSACTION_TIMEOUT_MS, signal: undefined, id: undefined };
+  return validateInput("INVALID_OPTION", "The options of a transaction", () => {
+    const { timeout, signal } = complete(options, TRANSACTION_NAMES);
+    const id = options.id === undefined ? undefined : checkedId(options.id);
+    return {
+      timeout: options.timeout === undefined ? TRANSACTION_TIMEOUT_MS : timeout,
+      signal,
+      id,
+    };
   });
 }
 

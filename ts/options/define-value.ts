@@ -122,6 +122,8 @@ export function defineValue<Value, Key, Commands, Queries>(functions: {
   CalledAs<{
     readonly command: ExactCall<Key, Commands, never, CommandOptions>;
     readonly query: ExactCall<Key, Queries, undefined>;
+    /** Types the results of calls in transactions. It never exists at run time. */
+    readonly "~functions"?: { readonly command: Commands; readonly query: Queries };
   }> {
   return validateInput("INVALID_MODULE", "The module", () => new NamedModule(functions)) as never;
 }

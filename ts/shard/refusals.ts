@@ -42,3 +42,15 @@ export const CLIENT_WRITES_UNAVAILABLE = "clients cannot write yet";
 export function needsUpgrade({ code, message }: Refusal): boolean {
   return code === "REJECTED" && message.startsWith(CLIENT_WRITES_UNAVAILABLE);
 }
+
+const KEY_LOCKED = "the key is locked by a transaction";
+
+/** The refusal for a call that would have to wait longer for a transaction. */
+export function keyLocked(): Refusal {
+  return new Refusal("NOT_YET", KEY_LOCKED);
+}
+
+/** Whether a call was refused because of a transaction's lock. */
+export function isKeyLocked({ code, message }: Refusal): boolean {
+  return code === "NOT_YET" && message === KEY_LOCKED;
+}

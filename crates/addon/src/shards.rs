@@ -151,6 +151,22 @@ impl NativeEngine {
         Ok(info.as_ref().map(encode_id_lookup))
     }
 
+    /// Whether a transaction may be changing a key, so that its record must not be served.
+    #[napi(catch_unwind)]
+    pub fn may_be_locked(&self, group: f64, key: &[u8]) -> Result<bool> {
+        let group = id("group", group)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.may_be_locked(group, key)))
+    }
+
+    /// Returns the shard's intents and commit records, or null if it has none.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn describe_transactions(&self, group: f64) -> Result<Option<Buffer>> {
+        let group = id("group", group)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.describe_transactions(group).map(Into::into)))
+    }
+
     /// Collects a bounded batch of the expiries and alarms due at `now`. With `notifyHook`, the
     /// expiries produce hook events. The limits apply only if they exceed the defaults.
     #[napi(catch_unwind, ts_return_type = "Promise<Buffer>")]

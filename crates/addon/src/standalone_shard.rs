@@ -122,6 +122,19 @@ impl NativeStandaloneShard {
         Ok(encode_id_lookup(&self.shard.lookup_id(group, key, request)))
     }
 
+    /// Whether a transaction is changing a key.
+    #[napi(catch_unwind)]
+    pub fn may_be_locked(&self, key: &[u8]) -> bool {
+        self.shard.is_write_locked(key)
+    }
+
+    /// Returns the intents and commit records, or null if there are none.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn describe_transactions(&self) -> Option<Buffer> {
+        let has_any = self.shard.has_transactions();
+        has_any.then(|| self.shard.describe_transactions().into())
+    }
+
     /// Measures the unacknowledged results and pending hook events that would move with a range.
     #[napi(catch_unwind)]
     pub fn handoff_size(&self, start: u32, end: u32) -> NativeHandoffSize {

@@ -28,6 +28,30 @@ pub enum Guard {
     Results,
     /// Steps of a finished transfer have no effect.
     Over,
+    /// Only its transaction changes a locked key.
+    Locked,
+    /// The shard owns all keys of a prepare or decision.
+    KeysOwned,
+    /// No other attempt has locked a key of a prepare or decision.
+    KeysUnlocked,
+    /// The keys of a prepare or decision still have their base versions.
+    KeysCurrent,
+    /// Only the owner of a hash decides, recovers or acknowledges a resolve for it.
+    StepOwner,
+    /// A resolve applies only to the intent at the recorded position.
+    Position,
+    /// A refused decision is retained, so that a duplicate cannot commit.
+    LoggedRefusal,
+    /// The eviction fence applies to decisions.
+    DecisionStamp,
+    /// Recovery refuses an undecided attempt for good.
+    RecoveryRefusal,
+    /// Recovery's refusal outlasts the eviction of the session.
+    RecoveryStamp,
+    /// Recovery records no refusal for an attempt whose outcome may have been evicted.
+    RecoveryFloor,
+    /// A shard with intents or commit records hands off no range.
+    Drained,
 }
 
 #[cfg(not(any(test, feature = "testing")))]

@@ -18,6 +18,8 @@
 //! - **A key has one owner.** A receiver opens a range only after the sender's handoff, with
 //!   exactly the keys, results and watermarks that were handed off. Duplicate and late steps have
 //!   no effect.
+//! - **A transaction commits on all its shards or on none.** Only its resolve changes a locked key,
+//!   and an attempt that was refused or recovered never commits.
 //! - **An entry is fully decoded before it is applied.** One with an unknown mandatory section
 //!   changes nothing and stops the replica.
 //! - **A failed read of evicted keys poisons the state.** Later applies and snapshots fail.
@@ -54,16 +56,17 @@ mod tests;
 pub use amount::Amount;
 pub use encoding::Malformed;
 pub use entry::{
-    CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, ENTRY_FORMAT, Entry,
-    EntryError, EvictionMarks, Fence, Mutation, Origin, Outcome, RetainedRequest, Section,
-    SessionFence, SessionMark, StampRange, Step, Transfer, put_chunk,
+    Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
+    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, Mutation, Origin, Outcome,
+    RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step, TransactionStep,
+    Transfer, Writes, put_chunk,
 };
 #[cfg(feature = "testing")]
 pub use guards::{Guard, without};
 pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
 pub use shard::{
     Answer, ApplyResult, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, HookEventQuery, HookEvents,
-    KeyChange, OwnedRecords, Parked, Rejection, Reply, Shard, Status, TransferOutcome,
+    KeyChange, OwnedRecords, Parked, Rejection, Reply, Shard, Status, TransferOutcome, Verdict,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{

@@ -50,6 +50,12 @@ export const status: CliCommand = {
       const text = hooks.map(([keyspace, calls]) => `${keyspace} ${count(calls)}`).join(", ");
       rows.push(["hooks", `pending calls: ${text}`]);
     }
+    if (view.transactions !== undefined) {
+      const { commits, conflicts, retries, lockedKeys, oldestLockMs } = view.transactions;
+      const oldest = lockedKeys > 0 ? `, oldest for ${count(oldestLockMs)} ms` : "";
+      const totals = `${count(commits)} transactions, ${count(conflicts)} conflicts, ${count(retries)} retries`;
+      rows.push(["commits", `${totals}; ${pluralize(lockedKeys, "key")} locked${oldest}`]);
+    }
     for (const [name, ...text] of rows) screen.line(`${name.padEnd(10)} `, ...text);
     for (const problem of view.problems) screen.line(screen.paint(`! ${problem}`, "red"));
     for (const warning of view.warnings ?? []) screen.line(screen.paint(`! ${warning}`, "yellow"));

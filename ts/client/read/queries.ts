@@ -17,6 +17,7 @@ import { Histogram, QUERY_BUCKETS } from "../../metrics/histogram.ts";
 import type { KeyHash, NativeEngine } from "../../native/engine.ts";
 import { findEntry, type KeyIndex, type ShardEntry } from "../../shard/entry.ts";
 import { type HostedShard, isShard, type LookupKey } from "../../shard/hosted-shard.ts";
+import { isKeyLocked } from "../../shard/refusals.ts";
 import { shardRead } from "../../shard/requests.ts";
 import {
   afterTurn,
@@ -25,6 +26,7 @@ import {
   callError,
   commandError,
   DEFAULT_CALL,
+  lockTimeout,
   OWN_CALL,
   overloadError,
   queryError,
@@ -426,6 +428,7 @@ export class Queries {
     let moved = first ?? undefined;
     let moves = 0;
     let sent = 0;
+    let isLocked = false;
     for (;;) {
       reads.checkOpen();
       this.checkCallable(hash);
@@ -450,6 +453,7 @@ export class Queries {
         } else {
           miss = "transfer";
           moved = this.followed(attempt.result);
+          isLocked = isKeyLocked(attempt.result);
           // A lagging replica's redirects may be out of date, so ask leaders from now on.
           settings = { ...call, consistency: "linearizable" };
           if (moved !== undefined && moves++ < REDIRECTS_MAX) continue;
@@ -465,10 +469,12 @@ export class Queries {
       }
       moves = 0;
       transferSince ??= now;
-      const left = transferSince + transferLimit - now;
+      const left = isLocked ? latest - transferLimit - now : transferSince + transferLimit - now;
       if (left < 0) {
         attempts.giveUp();
-        throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
+        throw isLocked
+          ? lockTimeout(target)
+          : callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }
       reads.missed();
       const transfer = { name: `transfer ${group}`, group, interval: TRANSFER_POLL_MS };

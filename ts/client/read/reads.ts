@@ -105,7 +105,7 @@ export class Reads {
   private readonly host: Host;
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
-  private readonly hints: LeaderHints;
+  readonly hints: LeaderHints;
   private readonly remote: RemoteReads;
   private waiting = 0;
 

@@ -1,4 +1,5 @@
 /** The start of the write path: submits the commands of this node's callers. */
+import type { KeyIdentity } from "../../codec/key.ts";
 import { captureValue, encodeCaptured, TOO_LARGE } from "../../codec/value.ts";
 import type { BudgetName, RaftKVError } from "../../errors.ts";
 import { untilCalled } from "../../flow/abort-signals.ts";
@@ -101,6 +102,8 @@ export class Client {
   private readonly pending: InFlightRequests;
   readonly stamps: StampClock;
   private encoding = false;
+  /** The number of requests from `reserve`. */
+  private reserved = 0;
   private readonly retries: RetryBatcher;
   private readonly cancellations: Cancellations;
   private readonly bursts: BurstProgress;
@@ -237,6 +240,46 @@ export class Client {
     const resolve = isFirst ? this.metrics.timed(captured, call.route) : captured;
     this.addFast(buffer, resolve, settings);
     return promise;
+  }
+
+  /**
+   * Numbers a request that is sent by other means: a transaction's attempt. Shards retain its
+   * outcome until `release`.
+   */
+  reserve(): number {
+    // A buffer's request numbers are consecutive, so the gap ends this buffer.
+    this.flush();
+    const request = this.requests.next;
+    this.requests.add(() => undefined);
+    this.reserved++;
+    this.clock.start();
+    return request;
+  }
+
+  release(request: number): void {
+    this.reserved--;
+    this.requests.take(request);
+  }
+
+  /** Whether any command is unsettled. */
+  get hasCommands(): boolean {
+    return this.inFlight > this.reserved;
+  }
+
+  /** Resolves once the commands called so far on these keys have settled. */
+  afterCommands(keys: readonly { route: number; identity: KeyIdentity }[]): Promise<unknown> {
+    this.flush();
+    const lanes = new Set(keys.map(({ route, identity }) => laneName(route, identity)));
+    const earlier = this.pending.onKeys(new Set(keys.map(({ route }) => route)), lanes);
+    const settled = (state: SlowRequest) =>
+      new Promise<void>((resolve) => {
+        const { onSettled } = state;
+        state.onSettled = () => {
+          onSettled?.();
+          resolve();
+        };
+      });
+    return Promise.all(earlier.map(settled));
   }
 
   /** Rejects a command before submission and counts the failure. */

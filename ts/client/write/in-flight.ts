@@ -263,6 +263,14 @@ export class InFlightRequests {
     return this.inLanes((lane) => shared.has(lane)).filter(({ waiting }) => !waiting);
   }
 
+  /** The requests in these lanes, which belong to these routes. */
+  onKeys(routes: ReadonlySet<number>, lanes: ReadonlySet<string>): SlowRequest[] {
+    return this.matching(
+      ({ lane }) => lanes.has(lane),
+      (buffer, request) => routes.has(buffer.route(request)) && lanes.has(buffer.lane(request)),
+    );
+  }
+
   private inLanes(isMeant: (lane: string) => boolean): SlowRequest[] {
     return this.matching(
       ({ lane }) => isMeant(lane),

@@ -52,7 +52,11 @@ export type KeyState =
   /** It waits for capacity in the heap or the log (`Admission`). */
   | "throttled"
   /** It waits for event-loop time (`DeferredKeys`). */
-  | "deferred";
+  | "deferred"
+  /** A transaction holds it (`KeyLocks`). */
+  | "held"
+  /** A transaction may be changing it, so reads wait too. Its value is not loaded. */
+  | "locked";
 
 /** A cache that owns keys. */
 export interface KeyHolder {

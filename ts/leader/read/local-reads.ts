@@ -29,7 +29,7 @@ const FOR_LEADER = new Refusal("NOT_YET", "the query needs the shard's clock");
 /** How many linearizable queries a keyspace's followers answered, or forwarded and why. */
 export class FollowerReadCounts {
   local = 0;
-  /** The key, or one that shares its slot, has a write that is not applied here yet. */
+  /** The key, or one that shares its slot, has a lock or a write that is not applied here yet. */
   written = 0;
   /** The shard no longer owns the key. */
   moved = 0;
@@ -123,6 +123,8 @@ export class LocalReads implements LeaseHolder {
     const { hash } = sought;
     const { stamp } = lease;
     if (!lease.covers(hash, stamp)) return this.forwardUncovered(lease, hash);
+    // Checked before the load, since the lease does not report the resolve that unlocks a key.
+    if (this.engine.mayBeLocked(this.shard.group, sought.encoded)) return this.forward("written");
     const key = this.load(sought);
     if (key === null) return this.forward("loading");
     // The replica may have closed, handed the key off or received a write during the load.

@@ -25,6 +25,7 @@ import { isUnreadable } from "../../native/errors.ts";
 import { andThen, type MaybePromise } from "../../native/pages.ts";
 import type { ShardEntry } from "../../shard/entry.ts";
 import type { HostedShard, LookupKey } from "../../shard/hosted-shard.ts";
+import { keyLocked } from "../../shard/refusals.ts";
 import type {
   AnswerRead,
   FeedRead,
@@ -48,6 +49,15 @@ const writer = new Writer(256);
 /** The offset of the resume index in the engine's change feed reply. */
 const NEXT_ENTRY_AT = 1;
 
+/** The keys that transactions may be changing; see `KeyLocks`. */
+export interface LockedKeys {
+  lockedKeys(isRelevant: (key: CachedKey) => boolean): CachedKey[];
+  afterRelease(
+    keys: readonly CachedKey[],
+    resume: (outcome: "unlocked" | "locked" | "lost") => void,
+  ): void;
+}
+
 /** The shard that is read. */
 export interface ReadShard extends HostedShard {
   readonly info: NativeShardInfo;
@@ -55,6 +65,7 @@ export interface ReadShard extends HostedShard {
   readonly lookup: KeyLookup;
   readonly heap: Pick<CacheEvictor, "calls">;
   readonly subscriptions: Subscriptions;
+  readonly transactions: { readonly locks: LockedKeys };
   /** Whether the engine has closed the group. Lookups then miss, even before the runtime knows. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -119,7 +130,15 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
     case "statistics":
       return shard.statistics();
     case "keys":
-      return shard.outside(read.from) ?? readKeys(shard, engine, read.from, read.limit, waits);
+      return (
+        shard.outside(read.from) ??
+        afterLocks(
+          shard,
+          ({ hash }) => hash >= read.from,
+          waits,
+          () => readKeys(shard, engine, read.from, read.limit, waits),
+        )
+      );
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
@@ -135,6 +154,23 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
     case "changes":
       return shard.rangeCopy.changes(read, waits);
   }
+}
+
+/**
+ * Runs a scan once the relevant keys that are locked now have been released. Later locks belong to
+ * transactions that had not committed when the scan arrived.
+ */
+export function afterLocks<T>(
+  { transactions: { locks } }: Pick<ReadShard, "transactions">,
+  isRelevant: (key: CachedKey) => boolean,
+  waits: boolean,
+  scan: () => MaybePromise<T>,
+): MaybePromise<T | Refusal> {
+  const keys = locks.lockedKeys(isRelevant);
+  if (keys.length === 0) return scan();
+  if (waits) return keyLocked();
+  const outcome = new Promise((resolve) => locks.afterRelease(keys, resolve));
+  return outcome.then<T | Refusal>((it) => (it === "unlocked" ? scan() : keyLocked()));
 }
 
 function readFeed(
@@ -183,11 +219,32 @@ function readOne(
   if (entry === null) {
     return shard.lookup.turns.get(identity) ?? engine.fetchRecord(shard.group, writer.copy());
   }
+  if (!waits && (entry as CachedKey | undefined)?.state === "locked")
+    return readUnlocked(shard, engine, read, entry as CachedKey);
   // On a follower, the key may have moved since the range check.
   if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.unexpired(entry), read);
   if (read.waiting !== undefined) shard.subscriptions.note(hash, read.waiting);
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
+}
+
+/** Answers at the moment of the key's release, before the next transaction can lock it. */
+function readUnlocked(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "fetchRecord">,
+  read: AnswerRead | ValueRead,
+  key: CachedKey,
+): Promise<Fetched> {
+  return new Promise((resolve) => {
+    shard.transactions.locks.afterRelease([key], (outcome) => {
+      if (outcome === "lost") return resolve(undefined);
+      try {
+        resolve({ result: resultOf(shard, read, readOne(shard, engine, read, true)) });
+      } catch (thrown) {
+        resolve({ result: refusalOf(shard, thrown) });
+      }
+    });
+  });
 }
 
 function readStatus(shard: ReadShard): StatusReply {

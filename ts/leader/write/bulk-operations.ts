@@ -8,6 +8,7 @@ import type { ValuePerKey } from "../../module/module.ts";
 import type { NativeEngine } from "../../native/engine-types.ts";
 import type { Page } from "../../native/pages.ts";
 import type { EntryImage } from "../../shard/entry-codec.ts";
+import { keyLocked } from "../../shard/refusals.ts";
 import type { ShardCommand, ShardReply } from "../../shard/requests.ts";
 import {
   MALFORMED_ENTRY,
@@ -109,7 +110,7 @@ export class BulkOperations {
   /** Runs the next operation if possible, or releases the blocked work. */
   advance(): void {
     const { queues, keys } = this.context;
-    while (queues.isIdle) {
+    while (queues.isIdle && queues.held.size === 0) {
       const next = this.waiting[0];
       if (next === undefined || next.disk === "is read") break;
       const [hasRun, added] = keys.addedBy(() => this.run(next));
@@ -127,6 +128,11 @@ export class BulkOperations {
       if (this.isBlocking) this.hold(work);
       else work();
     }
+  }
+
+  /** Asks the senders of operations that have not started to retry, which unblocks the shard. */
+  refuseWaiting(): void {
+    for (const { call } of this.waiting.splice(0)) this.context.settled(call, keyLocked());
   }
 
   clear(): void {

@@ -287,7 +287,7 @@ export function writeBatch(
 }
 
 /** The refusal for a command whose new value cannot be stored. */
-function unstorable(thrown: unknown): Refusal {
+export function unstorable(thrown: unknown): Refusal {
   return new Refusal("COMMAND_FAILED", `nextValue cannot be stored: ${describeThrown(thrown)}`);
 }
 

@@ -38,6 +38,7 @@ import { evictIds } from "../intake/idempotency.ts";
 import { acknowledgeBelow, type Sender, sessionIn } from "../intake/senders.ts";
 import { EntrySessions } from "./entry-sessions.ts";
 import { callsWithCaller, Executor, type ExecutorContext, isLate, writeBatch } from "./executor.ts";
+import { KeyClaim } from "./key-claim.ts";
 import {
   Admission,
   type AdmissionContext,
@@ -121,6 +122,10 @@ export class KeyQueues {
   /** Keys whose batches have not been proposed yet. */
   private open: CachedKey[] = [];
   private sections: ControlSection[] = [];
+  /** Sections that are flushed like batches, because later commands may precede them in the log. */
+  private batched: ControlSection[] = [];
+  /** The keys that transactions hold. */
+  readonly held: Set<CachedKey> = new Set();
   readonly sessions: EntrySessions = new EntrySessions();
   readonly inFlight: InFlightEntries = new InFlightEntries();
   private readonly flushPolicy = new FlushPolicy();
@@ -183,6 +188,10 @@ export class KeyQueues {
 
   /** Runs a command now, or queues it on its key. */
   take(key: CachedKey, call: Call): void {
+    if (call.hasNoCaller && call instanceof KeyClaim) {
+      this.claim(key, call);
+      return;
+    }
     if (key.isEarly(call)) {
       this.context.settled(call, notYet());
       return;
@@ -194,6 +203,41 @@ export class KeyQueues {
     if (key.isReady) this.prepare(key);
     if (key.isReady) this.run(key, call);
     else this.wait(key, call);
+  }
+
+  private claim(key: CachedKey, claim: KeyClaim): void {
+    if (claim.isCancelled) return;
+    key.seal();
+    if (key.isReady) this.prepare(key);
+    if (key.isReady) this.grant(key, claim);
+    else this.wait(key, claim);
+  }
+
+  /** Gives an idle key to a transaction. */
+  grant(key: CachedKey, claim: KeyClaim): void {
+    key.state = "held";
+    this.held.add(key);
+    claim.onGranted(key);
+  }
+
+  /** Takes keys back from a transaction and resumes their queues. */
+  release(keys: readonly CachedKey[]): void {
+    this.deferred.begin();
+    for (const key of keys) {
+      this.held.delete(key);
+      key.overtaken = null;
+      this.resumeKey(key, NO_CALLS);
+    }
+  }
+
+  /** Runs application code outside a batch. Commands that it sends wait until it has returned. */
+  runExclusively<T>(work: () => T): T {
+    this.executor.isRunning = true;
+    try {
+      return work();
+    } finally {
+      this.executor.isRunning = false;
+    }
   }
 
   private wait(key: CachedKey, call: Call): void {
@@ -274,15 +318,20 @@ export class KeyQueues {
 
   /** Whether nothing is queued or in flight. */
   get isIdle(): boolean {
-    const isWritten = this.open.length + this.sections.length + this.inFlight.size === 0;
+    const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
     return isWritten && this.loader.isIdle && this.admission.isIdle && this.deferred.isIdle;
+  }
+
+  private get unproposed(): number {
+    return this.open.length + this.batched.length;
   }
 
   /** The keys with running or queued commands. */
   busy(): CachedKey[] {
     const written = this.inFlight.parts.filter((part) => part instanceof CachedKey);
-    const { open, loader, admission, deferred } = this;
-    return [...open, ...written, ...loader.loading, ...admission.waiting, ...deferred.waiting];
+    const { open, loader, admission, deferred, held } = this;
+    const waiting = [...loader.loading, ...admission.waiting, ...deferred.waiting, ...held];
+    return [...open, ...written, ...waiting];
   }
 
   /** Calls back once the latest entry is applied. Returns `false` if it already is. */
@@ -343,6 +392,11 @@ export class KeyQueues {
     this.sections.push(part);
   }
 
+  /** Queues a section that is not urgent and has no command. */
+  batch(part: ControlSection): void {
+    this.batched.push(part);
+  }
+
   /** Evicts excess idempotency keys with the next entry. */
   evictIds(): void {
     evictIds(this.context, this.sessions.senders);
@@ -375,9 +429,9 @@ export class KeyQueues {
   }
 
   private waitsForLimiter(): boolean {
-    const { open, sections, member, context } = this;
-    if (sections.length > 0 || open.length === 0) return false;
-    const isSmall = open.length < ENTRY_MUTATIONS_MIN;
+    const { unproposed, sections, member, context } = this;
+    if (sections.length > 0 || unproposed === 0) return false;
+    const isSmall = unproposed < ENTRY_MUTATIONS_MIN;
     if (isSmall && context.limiter.linger(member, context.isReplicated)) return true;
     return !context.limiter.admits(member);
   }
@@ -392,9 +446,11 @@ export class KeyQueues {
 
   /** Proposes all pending batches and sections. */
   flush(): void {
-    const parts = [...this.open, ...this.sections];
-    if (parts.length === 0) return;
+    const { open, batched, sections } = this;
+    if (open.length + batched.length + sections.length === 0) return;
+    const parts = [...open, ...batched, ...sections];
     this.open = [];
+    if (batched.length > 0) this.batched = [];
     this.sections = [];
     for (let from = 0; from < parts.length; ) from = this.write(parts, from);
     this.sessions.clear();
@@ -444,6 +500,8 @@ export class KeyQueues {
   clear(): void {
     this.open = [];
     this.sections = [];
+    this.batched = [];
+    this.held.clear();
     this.sessions.clear();
     this.idle = [];
     this.loader.clear();

@@ -78,6 +78,8 @@ import type { LogLevel } from "../../options/logger.ts";
 import type { NodeSettings } from "../../options/node-options.ts";
 import { NodeRpc } from "../../rpc/node-rpc.ts";
 import { Spool } from "../../rpc/spool.ts";
+import { Coordinator } from "../../transactions/coordinator.ts";
+import { TransactionRouter } from "../../transactions/router.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
 import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";
@@ -118,6 +120,8 @@ export class Core implements NodeContext, HostListener {
   readonly lines: NodeLog;
   readonly recovery: GroupRecovery;
   readonly transactionSupport: TransactionSupport;
+  readonly transactionRouter: TransactionRouter;
+  readonly coordinator: Coordinator;
   /** The modules that the application has bound. */
   readonly modules: Set<string>;
   /** This node's id. */
@@ -237,6 +241,10 @@ export class Core implements NodeContext, HostListener {
       }),
       requestsInFlight: () => this.client.inFlight,
       hookCallsWaiting: () => this.keyspaces?.hookCallsWaiting() ?? new Map(),
+      transactions: () => ({
+        ...this.coordinator.metrics.totals(),
+        ...(this.keyspaces?.transactionLocks() ?? { lockedKeys: 0, oldestLockMs: 0 }),
+      }),
       cacheHits: () => this.keyspaces?.cacheHits() ?? null,
       keysBytesMax: settings.memory,
       electionTimeout: settings.electionTimeout,
@@ -250,6 +258,24 @@ export class Core implements NodeContext, HostListener {
       latestNodes: () => this.latestNodes(),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.view?.missed(),
+    });
+    const { host, calls, reads, client, transactionSupport: support } = this;
+    const absence = (keyspace: number) => this.keyspaces?.absence(keyspace);
+    this.transactionRouter = new TransactionRouter({
+      engine,
+      host,
+      calls,
+      reads,
+      support,
+      absence,
+    });
+    this.coordinator = new Coordinator({
+      engine,
+      client,
+      router: this.transactionRouter,
+      absence,
+      missed: known.missed,
+      checkOpen: () => this.checkOpen(),
     });
   }
 

@@ -19,6 +19,8 @@ export interface KeyspacesPort {
   leaderChanged(replica: Replica): void;
   /** The number of pending `untilDone` hook calls, by keyspace or group. */
   hookCallsWaiting(): ReadonlyMap<string, number>;
+  /** The keys that intents have locked on the shards led here, and the age of the oldest lock. */
+  transactionLocks(): { readonly lockedKeys: number; readonly oldestLockMs: number };
   /** The fingerprint of the module of each keyspace that is open here. */
   fingerprints(): ReadonlyMap<string, string>;
   /** The cache hit ratio of calls executed on this node. */

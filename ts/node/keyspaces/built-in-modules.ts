@@ -2,9 +2,13 @@
 import type { BuiltInId } from "../../directory/state.ts";
 import type { ValuePerKey } from "../../module/module.ts";
 import { scheduleModule } from "../../schedules/module.ts";
+import { transactionIdsModule } from "../../transactions/ids.ts";
 import type { ModuleIdentity } from "./open-request.ts";
 
-const catalogue: ValuePerKey[] = [scheduleModule as ValuePerKey];
+const catalogue: ValuePerKey[] = [
+  scheduleModule as ValuePerKey,
+  transactionIdsModule as ValuePerKey,
+];
 
 /** Called by the package's entry point, because the parts are in a higher layer. */
 export function addBuiltInModules(modules: readonly ValuePerKey[]): void {

@@ -250,6 +250,17 @@ export class LocalKeyspaces implements KeyspacesPort {
     return waiting;
   }
 
+  transactionLocks(): { readonly lockedKeys: number; readonly oldestLockMs: number } {
+    const total = { lockedKeys: 0, oldestLockMs: 0 };
+    for (const { machine, leading } of this.core.host.all()) {
+      if (!leading || !(machine instanceof NativeShard)) continue;
+      const { lockedKeys, oldestLockMs } = machine.transactions.statistics;
+      total.lockedKeys += lockedKeys;
+      total.oldestLockMs = Math.max(total.oldestLockMs, Math.round(oldestLockMs));
+    }
+    return total;
+  }
+
   fingerprints(): Map<string, string> {
     const fingerprints = new Map<string, string>();
     for (const { name, module } of this.byNumber.values()) {

@@ -44,6 +44,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     failed,
     hasOthers: () => (core.fleet.groups.get(group)?.members.length ?? 0) > 1,
     spool: core.spool,
+    transactionPeers: core.transactionRouter,
     limiter: proposalLimiterOf(core),
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),

@@ -209,6 +209,18 @@ impl Engine {
         self.shard(group, |shard| shard.lookup_id(group, key, request))
     }
 
+    /// Whether a transaction may be changing a key. Does not block.
+    #[must_use]
+    pub fn may_be_locked(&self, group: u32, key: &[u8]) -> bool {
+        self.shard(group, |shard| shard.may_be_locked(key)) != Some(false)
+    }
+
+    /// See [`raft_kv_state::Shard::describe_transactions`]. `None` if the shard has none.
+    #[must_use]
+    pub fn describe_transactions(&self, group: u32) -> Option<Vec<u8>> {
+        self.shard(group, |shard| shard.describe_transactions())?
+    }
+
     /// Size of the handoff state for the hashes `start..end`; see
     /// [`raft_kv_state::Shard::handoff_size`].
     #[must_use]

@@ -1,5 +1,6 @@
 //! Key lookups in a native shard.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_kv_state::{Lookup, ReadMode, Record, TrackedRecord, Unreadable};
@@ -29,12 +30,24 @@ impl NativeShard {
     }
 
     /// Looks up a key together with the applied index. Returns `None` if the shard does not own the
-    /// key, or instead of blocking.
+    /// key or a transaction is changing it, or instead of blocking.
     pub(crate) fn try_find_owned(&self, key: &[u8]) -> Option<(u64, Option<Record>)> {
         let state = self.state.try_lock().filter(|_| self.is_loaded())?;
         let (applied, lookup) = (state.applied, state.shard.seek_owned(key)?);
         drop(state);
         Some((applied, lookup.try_record()?))
+    }
+
+    /// Whether a transaction may be changing the key. Returns `true` instead of blocking.
+    pub(crate) fn may_be_locked(&self, key: &[u8]) -> bool {
+        self.has_transactions.load(Ordering::SeqCst)
+            && (self.state.try_lock()).is_none_or(|state| state.shard.is_write_locked(key))
+    }
+
+    /// The encoded intents and commit records, if there are any.
+    pub(crate) fn describe_transactions(&self) -> Option<Vec<u8>> {
+        let has_any = self.has_transactions.load(Ordering::SeqCst);
+        has_any.then(|| self.state.lock().shard.describe_transactions())
     }
 
     /// Whether the state lock's holder may be blocked on disk.

@@ -69,6 +69,8 @@ pub(crate) struct NativeShard {
     pub(crate) is_snapshotting: AtomicBool,
     /// Some keys are evicted to disk.
     has_evicted_keys: AtomicBool,
+    /// The shard has intents or commit records.
+    has_transactions: AtomicBool,
     /// `false` until the snapshot is loaded, and after it is found corrupt.
     is_loaded: AtomicBool,
     /// The state was rebuilt from the leader and is in no snapshot yet.
@@ -132,6 +134,7 @@ impl NativeShard {
             shrinking: ShrinkDetector::default(),
             is_snapshotting: AtomicBool::new(false),
             has_evicted_keys: AtomicBool::new(false),
+            has_transactions: AtomicBool::new(false),
             is_loaded: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
             awaits_rebuild: AtomicBool::new(false),
@@ -215,6 +218,8 @@ impl NativeShard {
         self.shrinking.changed(state.shard.weight());
         self.has_evicted_keys
             .store(state.shard.has_evicted_keys(), Ordering::Relaxed);
+        self.has_transactions
+            .store(state.shard.has_transactions(), Ordering::SeqCst);
         self.read_lease.set_range(state.shard.range());
         *self.info.lock() = state.info();
     }

@@ -6,6 +6,7 @@ mod mutation;
 mod outcome;
 mod stamps;
 mod step;
+mod transaction;
 
 pub use chunk_patch::{ChunkPatch, put_chunk};
 pub use commands::Commands;
@@ -15,6 +16,8 @@ pub use outcome::Outcome;
 pub use stamps::{EvictionMarks, Fence, SessionFence, StampRange};
 pub use step::{Call, Certificate, RetainedRequest, Step, Transfer};
 pub(crate) use step::{put_range, read_range};
+pub(crate) use transaction::Write;
+pub use transaction::{Action, Decision, TransactionStep, Writes};
 
 use crate::encoding::{Malformed, Reader, put_bytes, put_varint};
 use crate::limits::SESSIONS_MAX;
@@ -99,6 +102,8 @@ pub enum Section<'a> {
     Call(Call<'a>),
     /// A step of a range transfer.
     Step(Step<'a>),
+    /// A step of a transaction.
+    Transaction(TransactionStep<'a>),
     /// Asks every replica for the checksum of its state after this entry.
     Check,
     /// Queues a hook event for the preceding mutation, which has at most one command.
@@ -162,7 +167,8 @@ impl<'a> Entry<'a> {
         let (mut entry, reader) = Self::read_header(bytes)?;
         let expected = reader.remaining().div_ceil(SECTION_BYTES);
         let mut sections = Vec::with_capacity(expected.min(PREALLOCATED_SECTIONS_MAX));
-        entry.read_sections(reader, |section| sections.push(section))?;
+        let validator = Validator::new(&entry.sessions)?;
+        Self::read_sections(validator, reader, |section| sections.push(section))?;
         entry.sections = sections;
         Ok(entry)
     }
@@ -170,7 +176,7 @@ impl<'a> Entry<'a> {
     /// Validates an encoded entry without collecting its sections.
     pub fn verify(bytes: &'a [u8]) -> Result<(), EntryError> {
         let (entry, reader) = Self::read_header(bytes)?;
-        entry.read_sections(reader, drop)
+        Self::read_sections(Validator::new(&entry.sessions)?, reader, drop)
     }
 
     /// Whether an encoded entry has a fragment or content of the eviction fence, which releases
@@ -196,7 +202,7 @@ impl<'a> Entry<'a> {
         false
     }
 
-    /// Passes each key that an encoded entry may change to `take`. Returns `false` if the entry may
+    /// Passes each key that an encoded entry may change or lock to `take`. Returns `false` if the entry may
     /// also change other keys or the owned range, or cannot be read.
     pub fn changed_keys(bytes: &'a [u8], mut take: impl FnMut(&'a [u8])) -> bool {
         let Ok((_, mut reader)) = Self::read_header(bytes) else {
@@ -213,6 +219,16 @@ impl<'a> Entry<'a> {
                     };
                     take(key);
                 }
+                transaction::PREPARE | transaction::DECIDE => {
+                    let step = TransactionStep::read(kind, &mut Reader::new(content));
+                    let Ok(writes) = step.and_then(|step| step.writes().decode()) else {
+                        return false;
+                    };
+                    let changes = writes.iter().filter(|(it, _)| it.change != Change::Keep);
+                    changes.for_each(|(mutation, _)| take(mutation.key));
+                }
+                // A resolve changes only locked keys, which no replica serves.
+                transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
                 _ => return false,
             }
@@ -244,11 +260,10 @@ impl<'a> Entry<'a> {
 
     /// Validates each known section and passes it to `take`.
     fn read_sections(
-        &self,
+        mut validator: Validator<'a>,
         mut reader: Reader<'a>,
         mut take: impl FnMut(Section<'a>),
     ) -> Result<(), EntryError> {
-        let mut validator = Validator::new(&self.sessions)?;
         while !reader.is_empty() {
             let kind = reader.varint()?;
             let mut content = Reader::new(reader.bytes()?);
@@ -261,6 +276,8 @@ impl<'a> Entry<'a> {
                 let mutation = Mutation::read(kind, &mut content)?;
                 validator.mutation(&mutation)?;
                 take(Section::Mutation(mutation));
+            } else if validator.is_nested && kind != HOOK {
+                return Err(Malformed("a transaction has a section that is no write").into());
             } else if let Some(section) = Section::read(kind, content)? {
                 validator.section(&section)?;
                 take(section);
@@ -315,6 +332,7 @@ impl<'a> Section<'a> {
                 step::CALL
             }
             Self::Step(step) => step.put(out),
+            Self::Transaction(step) => step.put(out),
             Self::Check => CHECK,
             Self::Stamps(ranges) => {
                 ranges.iter().for_each(|range| range.put(out));
@@ -345,6 +363,11 @@ impl<'a> Section<'a> {
     fn read(kind: u64, mut content: Reader<'a>) -> Result<Option<Self>, EntryError> {
         let section = match kind {
             step::CALL => Self::Call(Call::read(&mut content)?),
+            transaction::PREPARE
+            | transaction::DECIDE
+            | transaction::RECOVER
+            | transaction::RESOLVE
+            | transaction::FORGET => Self::Transaction(TransactionStep::read(kind, &mut content)?),
             CHECK => Self::Check,
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
@@ -378,6 +401,8 @@ struct Validator<'a> {
     key: Option<&'a [u8]>,
     /// Whether a hook section may follow that mutation.
     may_hook: bool,
+    /// Whether the sections are the writes of a transaction, which cannot nest further.
+    is_nested: bool,
 }
 
 impl<'a> Validator<'a> {
@@ -393,7 +418,18 @@ impl<'a> Validator<'a> {
             sessions: sessions.len(),
             key: None,
             may_hook: false,
+            is_nested: false,
         })
+    }
+
+    /// Validates a transaction's writes, whose commands all name session 0.
+    fn nested() -> Self {
+        Self {
+            sessions: 1,
+            key: None,
+            may_hook: false,
+            is_nested: true,
+        }
     }
 
     #[inline(always)]
@@ -423,6 +459,7 @@ impl<'a> Validator<'a> {
                 mutation::check_session(call.session, self.sessions)
             }
             Section::Step(step) => step.check(),
+            Section::Transaction(step) => step.check(),
             Section::Stamps(ranges) => match ranges.len() == self.sessions {
                 true => Ok(()),
                 false => Err(Malformed("its stamps do not match its sessions")),

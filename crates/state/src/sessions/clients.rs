@@ -63,7 +63,7 @@ impl Sessions {
     }
 
     /// Adds a client's session to the index, or updates its size. Ignores other nodes.
-    pub(super) fn index_client(&mut self, node: u64) {
+    pub(crate) fn index_client(&mut self, node: u64) {
         if !is_client(node) {
             return;
         }

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use crate::entry::{EvictionMarks, Fence, SessionFence, SessionMark, StampRange};
+use crate::guards::{Guard, is_enabled};
 use crate::limits::SESSIONS_MAX;
 
 use super::clients::is_client;
@@ -72,6 +73,18 @@ impl Sessions {
             }
         }
         refused
+    }
+
+    /// Makes the eviction of a node's session fence off `stamp`. Returns whether the session still
+    /// admits it.
+    pub(crate) fn cover_stamp(&mut self, node: u64, stamp: u32) -> bool {
+        let Some(Session { fence, .. }) = self.table_mut(node).get_mut(&node) else {
+            return false;
+        };
+        if is_enabled(Guard::RecoveryStamp) {
+            fence.highest = fence.highest.max(stamp);
+        }
+        stamp >= fence.floor || !is_enabled(Guard::RecoveryFloor)
     }
 
     /// Removes a session and raises its table's eviction mark.

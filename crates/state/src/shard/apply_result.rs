@@ -8,6 +8,7 @@ use crate::table::{Record, Scan};
 
 use super::parking::Parked;
 use super::status::TransferOutcome;
+use super::transactions::Verdict;
 
 /// The response to a command that did not take effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,11 +49,11 @@ pub enum Effect {
     Accepted,
     /// The mutation was refused, or the section is an unexecuted call. Has one answer per command.
     Refused(Vec<Answer>),
-    /// The reply to a transfer step or checksum request.
+    /// The reply to a step or checksum request.
     Replied(Reply),
 }
 
-/// The result of a transfer step or checksum request. Steps are idempotent.
+/// The result of a step or checksum request. Steps are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The step took effect, now or earlier.
@@ -78,6 +79,8 @@ pub enum Reply {
         /// The entry's index.
         index: u64,
     },
+    /// The reply to a transaction step.
+    Verdict(Verdict),
 }
 
 /// The reason why a transfer step was rejected.
@@ -93,6 +96,9 @@ pub enum Rejection {
     /// upwards.
     #[error("the range does not align with the shard's own range")]
     Range,
+    /// The sender has intents or commit records, which do not move.
+    #[error("the shard has unfinished transactions")]
+    Transactions,
     /// The copied keys are malformed or outside the range.
     #[error("the copied keys are malformed or outside the range")]
     Keys,
@@ -219,6 +225,10 @@ impl Reply {
             Self::Checked { index } => {
                 put_varint(out, 6);
                 put_varint(out, *index);
+            }
+            Self::Verdict(verdict) => {
+                put_varint(out, 7);
+                verdict.put(out);
             }
         }
     }

@@ -48,8 +48,8 @@ pub struct ExpiryLimits {
 }
 
 impl Shard {
-    /// Collects owned keys that have expired or have an alarm due at `now_ms`. If `notify_hook` is
-    /// set, each expiry also queues a hook event.
+    /// Collects owned keys that have expired or have an alarm due at `now_ms`, except locked ones.
+    /// If `notify_hook` is set, each expiry also queues a hook event.
     pub fn collect_due(
         &self,
         now_ms: u64,
@@ -64,6 +64,9 @@ impl Shard {
         let (mut alarms, mut values_bytes) = (0, 0);
         let parts = self.range.into_iter().flat_map(|own| rotate(own, now_ms));
         for record in parts.flat_map(|part| self.table.due(part, now_ms)) {
+            if self.intents.is_locked(&record.key) {
+                continue;
+            }
             values_bytes += record.value.length();
             let is_over_budget =
                 values_bytes >= EXPIRY_BATCH_VALUE_BYTES.max(limits.bytes as usize);

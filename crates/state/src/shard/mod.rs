@@ -7,12 +7,14 @@ mod fragments;
 mod hook_event;
 mod hook_query;
 mod hook_queue;
+mod intents;
 mod keys;
 mod mutations;
 mod owned;
 mod parking;
 mod read_ahead;
 mod status;
+mod transactions;
 mod transfer_receiver;
 mod transfer_sender;
 mod transfer_steps;
@@ -28,6 +30,7 @@ use crate::table::{DamageFlag, Lookup, Table};
 use crate::tally::Tally;
 
 pub(crate) use hook_queue::HookQueue;
+pub(crate) use intents::Intents;
 use mutations::MutationApplier;
 
 pub use apply_result::{Answer, ApplyResult, Effect, KeyChange, Rejection, Reply};
@@ -39,6 +42,7 @@ pub use owned::OwnedRecords;
 pub use parking::Parked;
 pub(crate) use parking::Parking;
 pub use status::{Status, TransferOutcome};
+pub use transactions::Verdict;
 pub use transfer_sender::CopyBatch;
 #[cfg(test)]
 pub(crate) use {
@@ -66,6 +70,7 @@ pub struct Shard {
     pub(crate) tombstones: Table,
     pub(crate) sessions: Sessions,
     pub(crate) hooks: HookQueue,
+    pub(crate) intents: Intents,
     /// The fragments received so far of an entry that is not complete yet.
     pub(crate) fragments: Vec<Arc<[u8]>>,
     /// The change counter: the version of the latest key change.
@@ -96,6 +101,7 @@ impl Shard {
             tombstones: Table::default(),
             sessions: Sessions::default(),
             hooks: HookQueue::default(),
+            intents: Intents::default(),
             fragments: Vec::new(),
             changes: 0,
             now_ms: 0,
@@ -164,6 +170,9 @@ impl Shard {
                 }
                 Section::Step(step) => {
                     Effect::Replied(applier.shard.step(index, step, &mut applied))
+                }
+                Section::Transaction(step) => {
+                    Effect::Replied(Reply::Verdict(applier.transact(index, step)))
                 }
                 Section::Check => {
                     applied.needs_checksum = true;
@@ -260,12 +269,13 @@ impl Shard {
             .seek(self.hasher.hash(key), key, self.damage.clone())
     }
 
-    /// Like [`Shard::seek`], but only for a key in the owned range.
+    /// Like [`Shard::seek`], but only for an owned key that no transaction is changing.
     #[must_use]
     pub fn seek_owned<'a>(&self, key: &'a [u8]) -> Option<Lookup<'a>> {
         let hash = self.hasher.hash(key);
         let is_owned = self.range?.contains(hash.hash);
-        is_owned.then(|| self.table.seek(hash, key, self.damage.clone()))
+        (is_owned && !self.is_write_locked(key))
+            .then(|| self.table.seek(hash, key, self.damage.clone()))
     }
 
     /// Whether a read of evicted keys has failed, which makes the state unusable.

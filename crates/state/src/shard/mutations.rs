@@ -2,7 +2,7 @@
 
 use raft_kv_routing::KeyHash;
 
-use crate::entry::{CHAINED_BASE, Change, Command, Entry, Mutation, Origin, Section};
+use crate::entry::{CHAINED_BASE, Change, Command, Entry, Mutation, Origin, Section, Write};
 use crate::guards::{Guard, is_enabled};
 use crate::limits::PREFETCH_KEYS;
 use crate::small_bytes::SmallBytes;
@@ -101,21 +101,19 @@ impl<'a> MutationApplier<'a> {
         let present = self.shard.table.get(hash, mutation.key);
         let is_dependency_met = self.was_accepted || !mutation.depends_on_previous();
         let is_fenced = self.has_fenced && !is_chained && mutation.commands.is_empty();
-        let can_apply =
-            is_dependency_met && !is_fenced && precondition_holds(mutation, present, now_ms);
-        let old = present
-            .filter(|_| can_apply)
-            .and_then(|record| match mutation.change {
-                Change::Set { .. } => Some((record.key.clone(), None)),
-                Change::Patch { .. } => Some((record.key.clone(), Some(record.value.clone()))),
-                Change::Keep | Change::Delete | Change::Expire => None,
-            });
+        let is_locked = self.shard.intents.is_locked(mutation.key) && is_enabled(Guard::Locked);
+        let can_apply = is_dependency_met
+            && !is_fenced
+            && !is_locked
+            && precondition_holds(mutation, present, now_ms);
+        let old = reused_parts(mutation, present.filter(|_| can_apply));
         let before = hook.map(|_| BeforeImage::new(present));
         let is_owned = self.shard.owns(hash.hash);
         self.was_accepted =
             can_apply && is_owned && (is_chained || self.commands_are_valid(at, mutation, hash));
         if self.was_accepted {
-            self.accept(mutation, hash, old);
+            self.record_results(mutation, hash);
+            self.change_key(mutation, hash, old);
             if let (Some((index, argument)), Some(before)) = (hook, before) {
                 self.shard.hooks.add(index, mutation, argument, before);
             }
@@ -134,6 +132,20 @@ impl<'a> MutationApplier<'a> {
                 .expect_retry(self.origin(command), hash.hash);
         }
         Effect::Refused(answers)
+    }
+
+    /// Applies the writes of a committed transaction, at log index `index`.
+    pub(super) fn install(&mut self, index: u64, writes: &[Write<'_>]) {
+        for (mutation, hook) in writes {
+            let hash = self.shard.hasher.hash(mutation.key);
+            let present = self.shard.table.get(hash, mutation.key);
+            let event = hook.map(|argument| (argument, BeforeImage::new(present)));
+            let old = reused_parts(mutation, present);
+            self.change_key(mutation, hash, old);
+            if let Some((argument, before)) = event {
+                self.shard.hooks.add(index, mutation, argument, before);
+            }
+        }
     }
 
     fn origin(&self, command: &Command<'_>) -> Origin {
@@ -172,14 +184,8 @@ impl<'a> MutationApplier<'a> {
         commands_are_valid
     }
 
-    /// Applies a validated mutation. For an update, `old` holds the stored key, which is reused,
-    /// and the old value if the change is a patch.
-    fn accept(
-        &mut self,
-        mutation: &Mutation<'_>,
-        hash: KeyHash,
-        old: Option<(SmallBytes, Option<Value>)>,
-    ) {
+    #[inline(always)]
+    fn record_results(&mut self, mutation: &Mutation<'_>, hash: KeyHash) {
         for commands in mutation.commands.chunk_by(|a, b| a.session == b.session) {
             let first = self.origin(&commands[0]);
             let outcomes = commands.iter().map(|it| (it.request, it.outcome));
@@ -187,6 +193,11 @@ impl<'a> MutationApplier<'a> {
                 .sessions
                 .record_results(first, hash.hash, outcomes);
         }
+    }
+
+    /// Applies the change of a validated mutation.
+    #[inline(always)]
+    fn change_key(&mut self, mutation: &Mutation<'_>, hash: KeyHash, old: Option<ReusedParts>) {
         let shard = &mut *self.shard;
         shard.load += mutation.load.get();
         let (key, before) = old.unzip();
@@ -229,6 +240,19 @@ impl<'a> MutationApplier<'a> {
             before: existed.then_some(&record),
             after: Some(&after),
         });
+    }
+}
+
+/// The stored key of an updated record, and its value if the change is a patch.
+type ReusedParts = (SmallBytes, Option<Value>);
+
+#[inline(always)]
+fn reused_parts(mutation: &Mutation<'_>, present: Option<&Record>) -> Option<ReusedParts> {
+    let record = present?;
+    match mutation.change {
+        Change::Set { .. } => Some((record.key.clone(), None)),
+        Change::Patch { .. } => Some((record.key.clone(), Some(record.value.clone()))),
+        Change::Keep | Change::Delete | Change::Expire => None,
     }
 }
 

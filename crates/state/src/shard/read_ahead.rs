@@ -21,11 +21,19 @@ impl Shard {
         let Ok(entry) = Entry::decode(entry) else {
             return false;
         };
+        let intents = &self.intents;
         let mut keys = Vec::with_capacity(entry.sections.len());
         for section in &entry.sections {
             match section {
                 Section::Mutation(mutation) if keys.len() < PRELOAD_KEYS_MAX => {
                     keys.push((self.hasher.hash(mutation.key), mutation.key));
+                }
+                Section::Transaction(step) => {
+                    let writes = intents.writes_of(step).validated().into_iter();
+                    keys.extend(writes.map(|(it, _)| (self.hasher.hash(it.key), it.key)));
+                    if keys.len() > PRELOAD_KEYS_MAX {
+                        return false;
+                    }
                 }
                 Section::Hook { .. } | Section::HookDelivered { .. } | Section::Stamps(_) => {}
                 _ => return false,
@@ -37,9 +45,14 @@ impl Shard {
     /// Starts [read-ahead](Lookup::read_ahead) for the keys of upcoming entries.
     pub fn read_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) -> Vec<Lookup<'a>> {
         let sections = entries.flat_map(Entry::decode).flat_map(|it| it.sections);
-        Lookup::read_ahead(sections.filter_map(|section| match section {
-            Section::Mutation(mutation) => Some(self.seek(mutation.key)),
-            _ => None,
-        }))
+        let mutations = sections.flat_map(|section| {
+            let (mutation, writes) = match section {
+                Section::Mutation(mutation) => (Some(mutation), Vec::new()),
+                Section::Transaction(step) => (None, step.writes().validated()),
+                _ => (None, Vec::new()),
+            };
+            writes.into_iter().map(|(it, _)| it).chain(mutation)
+        });
+        Lookup::read_ahead(mutations.map(|mutation| self.seek(mutation.key)))
     }
 }

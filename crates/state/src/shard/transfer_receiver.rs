@@ -125,6 +125,7 @@ impl Shard {
                 }
                 Answer::NotYet
             }
+            None if self.intents.is_locked(call.key) => Answer::NotYet,
             answer => answer.unwrap_or(Answer::RunAgain),
         };
         self.sessions.expect_retry(origin, hash.hash);

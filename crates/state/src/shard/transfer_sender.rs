@@ -11,6 +11,7 @@ use raft_kv_routing::HashRange;
 
 use crate::encoding::put_varint;
 use crate::entry::{Certificate, Transfer};
+use crate::guards::{Guard, is_enabled};
 use crate::sessions::HandoffSize;
 use crate::table::{MergedScan, Unreadable};
 
@@ -144,6 +145,9 @@ impl Shard {
             Status::Copying { transfer, since } if transfer.number == number => (*transfer, *since),
             _ => return self.reject_for_status(),
         };
+        if self.has_transactions() && is_enabled(Guard::Drained) {
+            return Reply::Rejected(Rejection::Transactions);
+        }
         let certificate = Arc::new(Certificate {
             tally: self.table.tally(Some(transfer.range)),
             changes: self.changes,

@@ -8,7 +8,7 @@ use crate::encoding::{Malformed, Reader, TRUNCATED};
 use crate::entry::read_range;
 use crate::limits::NUMBER_MAX;
 use crate::sessions::{RetainedResult, Sessions};
-use crate::shard::{Parked, Shard, Status, TransferOutcome};
+use crate::shard::{Intents, Parked, Shard, Status, TransferOutcome};
 use crate::small_bytes::SmallBytes;
 use crate::table::{BackingStore, Record, Run, Table, add_to_runs};
 use crate::tally::Tally;
@@ -225,6 +225,7 @@ impl SnapshotLoader {
             }
             frame::PARKED => shard.parking.add(Parked::read(&mut reader)?),
             frame::FRAGMENT => shard.fragments.push(reader.rest().into()),
+            frame::INTENTS => shard.intents = Intents::read(&mut reader)?,
             frame::HOOK => shard.hooks.read(&mut reader, None)?,
             frame::RECORD | frame::DELETED | frame::TOMBSTONE => {
                 let is_removed = kind == frame::TOMBSTONE;

@@ -60,6 +60,8 @@ mod frame {
     pub(super) const RUNS: u64 = 11;
     /// Only while a fragmented entry is incomplete.
     pub(super) const FRAGMENT: u64 = 12;
+    /// Only while a transaction is unfinished.
+    pub(super) const INTENTS: u64 = 13;
 }
 
 /// The shard's own keys followed by received keys, merged in order with deletions.
@@ -303,6 +305,10 @@ impl Snapshot {
                     return Some(frame::FRAGMENT);
                 }
                 self.next = Cursor::Hook(HookCursor::default());
+                if self.shard.has_transactions() {
+                    self.shard.intents.put(content);
+                    return Some(frame::INTENTS);
+                }
             }
             Cursor::Hook(cursor) => {
                 if hooks.put_next_item(cursor, !self.is_checksum_only, content) {

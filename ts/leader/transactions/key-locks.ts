@@ -1,0 +1,142 @@
+/** The keys that transactions hold on a shard's leader, and the reads that wait for them. */
+import type { CachedKey } from "../cache/cached-key.ts";
+import type { Call } from "../intake/calls.ts";
+import { KeyClaim } from "../write/key-claim.ts";
+import type { KeyQueues } from "../write/key-queues.ts";
+
+/** A read that has waited this long goes back to its sender at the next check. */
+const READ_WAIT_MS = 100;
+
+/** How a read's wait ended. After `lost`, this node may no longer lead. */
+export type WaitOutcome = "unlocked" | "locked" | "lost";
+
+interface WaitingRead {
+  readonly since: number;
+  /** The number of keys that it still waits for. */
+  left: number;
+  readonly resume: (outcome: WaitOutcome) => void;
+}
+
+/** A request's claims on its keys. All are queued at once, so requests cannot deadlock in a shard. */
+export class KeyHold {
+  readonly keys: readonly CachedKey[];
+  readonly claims: readonly KeyClaim[];
+  /** The keys whose turn has come. */
+  readonly granted = new Set<CachedKey>();
+
+  constructor(keys: readonly CachedKey[], onComplete: () => void) {
+    this.keys = keys;
+    const onGranted = (key: CachedKey) => {
+      if (this.granted.add(key).size === keys.length) onComplete();
+    };
+    this.claims = keys.map((key) => new KeyClaim(key, onGranted));
+  }
+
+  get isComplete(): boolean {
+    return this.granted.size === this.keys.length;
+  }
+}
+
+/**
+ * Commands wait for a *held* key. Once its transaction may commit a change, the key is *locked*, and
+ * reads wait too. Waiting reads run at the moment of release, so transactions cannot starve them.
+ */
+export class KeyLocks {
+  private readonly queues: KeyQueues;
+  private readonly locked = new Set<CachedKey>();
+  private readonly reads = new Map<CachedKey, WaitingRead[]>();
+
+  constructor(queues: KeyQueues) {
+    this.queues = queues;
+  }
+
+  /** Whether another request holds or has claimed one of the keys. */
+  areContended(keys: readonly CachedKey[]): boolean {
+    const isClaim = (call: Call) => call instanceof KeyClaim;
+    return keys.some((key) => this.queues.held.has(key) || key.waiting.some(isClaim));
+  }
+
+  /** Queues a hold's claims. */
+  claim({ claims }: KeyHold): void {
+    for (const claim of claims) this.queues.take(claim.key as CachedKey, claim);
+  }
+
+  /** Holds keys of an emptied cache at once, for an intent that the engine already has. */
+  seize(keys: readonly CachedKey[]): KeyHold {
+    const hold = new KeyHold(keys, () => undefined);
+    for (const claim of hold.claims) this.queues.grant(claim.key as CachedKey, claim);
+    return hold;
+  }
+
+  /** Makes reads wait for a held key. Queries test the state only of keys that are not fresh. */
+  lock(key: CachedKey): void {
+    key.unload();
+    key.state = "locked";
+    this.locked.add(key);
+  }
+
+  /** Withdraws a hold's claims and frees its keys. `onUnlocked` runs before any waiting read. */
+  release({ claims, granted }: KeyHold, onUnlocked?: (key: CachedKey) => void): void {
+    for (const claim of claims) {
+      claim.isCancelled = true;
+      const key = claim.key as CachedKey;
+      if (!granted.has(key) && key.waiting.includes(claim))
+        key.waiting = key.waiting.filter((call) => call !== claim);
+    }
+    const keys = [...granted];
+    granted.clear();
+    const unlocked = keys.filter((key) => this.locked.delete(key));
+    for (const key of unlocked) {
+      key.state = "held";
+      onUnlocked?.(key);
+    }
+    if (this.reads.size > 0) for (const key of unlocked) this.resumeReads(key);
+    this.queues.release(keys);
+  }
+
+  /** The locked keys that satisfy `isRelevant`. */
+  lockedKeys(isRelevant: (key: CachedKey) => boolean): CachedKey[] {
+    return this.locked.size === 0 ? [] : [...this.locked].filter(isRelevant);
+  }
+
+  /** Calls back once each of the locked keys has been released, or when the wait ends otherwise. */
+  afterRelease(keys: readonly CachedKey[], resume: (outcome: WaitOutcome) => void): void {
+    const read = { since: performance.now(), left: keys.length, resume };
+    for (const key of keys) {
+      const reads = this.reads.get(key);
+      if (reads === undefined) this.reads.set(key, [read]);
+      else reads.push(read);
+    }
+  }
+
+  /** Ends long waits, so that a reply never takes as long as that of an unresponsive node. */
+  expireReads(now: number): void {
+    for (const [key, reads] of this.reads) {
+      for (const read of reads) if (now - read.since > READ_WAIT_MS) end(read, "locked");
+      const waiting = reads.filter(({ left }) => left > 0);
+      this.reads.set(key, waiting);
+    }
+  }
+
+  /** Forgets all locks. The key cache resets the keys. */
+  clear(): void {
+    for (const reads of this.reads.values()) for (const read of reads) end(read, "lost");
+    this.reads.clear();
+    this.locked.clear();
+  }
+
+  private resumeReads(key: CachedKey): void {
+    const reads = this.reads.get(key) ?? [];
+    this.reads.delete(key);
+    for (const read of reads) {
+      if (read.left === 1) end(read, "unlocked");
+      else if (read.left > 1) read.left--;
+    }
+  }
+}
+
+function end(read: WaitingRead, outcome: WaitOutcome): void {
+  if (read.left === 0) return;
+  read.left = 0;
+  read.resume(outcome);
+}

@@ -1,0 +1,74 @@
+/** Validates the transaction requests of other nodes, including untrusted clients. */
+import { copyKey, type Key } from "../codec/key.ts";
+import { HASH_END, isClientNode, TRANSACTION_KEYS_MAX } from "../limits.ts";
+import type { Caller } from "../rpc/node-rpc.ts";
+import type { TransactionRequest } from "../shard/transaction-messages.ts";
+
+const WORD_END: number = 2 ** 32;
+const NUMBER_END: number = 2 ** 53;
+
+/** Whether a request is well formed, and its caller may send it. */
+export function isAllowed(given: unknown, caller: Caller): given is TransactionRequest {
+  const it = Object(given) as Readonly<Record<string, unknown>>;
+  const isMember = !isClientNode(caller.node);
+  switch (it.type) {
+    case "dryRun":
+      return areKeys(it.keys);
+    case "prepare":
+      return isBelow(it.request, NUMBER_END) && isHome(it.home) && areKeys(it.keys);
+    case "decide":
+      return (
+        isBelow(it.request, NUMBER_END) &&
+        isBelow(it.acknowledged, it.request + 1) &&
+        isHome(it.home) &&
+        areKeys(it.keys) &&
+        isList(it.participants, (one) => isTuple(one, [WORD_END, HASH_END, NUMBER_END]))
+      );
+    case "resolve": {
+      if (!isAttempt(it.attempt) || typeof it.isCommitted !== "boolean") return false;
+      const isOwnAbort = !it.isCommitted && it.attempt[0] === caller.node;
+      return isTuple([it.hash, it.position], [HASH_END, NUMBER_END]) && (isMember || isOwnAbort);
+    }
+    case "recover":
+      return isMember && isAttempt(it.attempt) && isHome(it.home);
+    default:
+      return false;
+  }
+}
+
+function isBelow(value: unknown, end: number): value is number {
+  return Number.isInteger(value) && (value as number) >= 0 && (value as number) < end;
+}
+
+function isTuple(value: unknown, ends: readonly number[]): value is number[] {
+  const isSized = Array.isArray(value) && value.length === ends.length;
+  return isSized && ends.every((end, at) => isBelow(value[at], end));
+}
+
+function isAttempt(value: unknown): value is number[] {
+  return isTuple(value, [NUMBER_END, WORD_END, NUMBER_END]);
+}
+
+function isHome(value: unknown): boolean {
+  return isTuple(value, [WORD_END, HASH_END, WORD_END]);
+}
+
+/** `every` would skip the holes of a sparse array. */
+function isList(value: unknown, isItem: (item: unknown) => boolean): value is unknown[] {
+  if (!Array.isArray(value) || value.length > TRANSACTION_KEYS_MAX + 1) return false;
+  return [...value].every(isItem);
+}
+
+/** Operations and drafts are checked when they are evaluated. */
+function areKeys(value: unknown): boolean {
+  return isList(value, (plan) => Array.isArray(plan) && isKey(plan[0])) && value.length > 0;
+}
+
+function isKey(value: unknown): boolean {
+  try {
+    copyKey(value as Key);
+    return true;
+  } catch {
+    return false;
+  }
+}
