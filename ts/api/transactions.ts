@@ -16,7 +16,9 @@ import { describeInput } from "../validation.ts";
 import { Keyspace } from "./keyspace.ts";
 
 /** A keyspace in a transaction: its handle, or its name for untyped calls. */
-export type TransactionKeyspace = string | Keyspace<never, never, unknown, never, unknown>;
+export type TransactionKeyspace =
+  | string
+  | Pick<Keyspace<Key, unknown, unknown, unknown, unknown>, "name" | "shards">;
 
 /** The key, argument and result types of a keyspace's calls. */
 export type CallTypes<Space> =
@@ -63,7 +65,7 @@ export class AtomicOperation<Results extends unknown[] = []> {
    * @param arg - The argument for the module's `command`. It is copied now.
    * @returns This operation.
    */
-  command<Space extends TransactionKeyspace, Arg extends CallTypes<Space>["command"]>(
+  command<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["command"]>(
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
@@ -79,7 +81,7 @@ export class AtomicOperation<Results extends unknown[] = []> {
    * @param arg - The argument for the module's `query`. It is copied now.
    * @returns This operation.
    */
-  query<Space extends TransactionKeyspace, Arg extends CallTypes<Space>["query"]>(
+  query<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["query"]>(
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
@@ -140,7 +142,7 @@ export class Transaction {
    * @returns The module's result.
    * @throws `COMMAND_FAILED` if the module throws. If caught, the transaction continues without it.
    */
-  command<Space extends TransactionKeyspace, Arg extends CallTypes<Space>["command"]>(
+  command<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["command"]>(
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
@@ -157,7 +159,7 @@ export class Transaction {
    * @returns The module's result, or `undefined` if the key does not exist.
    * @throws `QUERY_FAILED` if the module throws.
    */
-  query<Space extends TransactionKeyspace, Arg extends CallTypes<Space>["query"]>(
+  query<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["query"]>(
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
