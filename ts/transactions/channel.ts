@@ -67,7 +67,9 @@ export class TransactionChannel {
     if (!Array.isArray(requests) || !requests.every(Array.isArray))
       throw new RaftKVError("INVALID_ARGUMENT", "malformed transaction request");
     const name = `${caller.node}/${caller.incarnation}`;
-    const mailbox = this.mailboxes.get(name) ?? new Mailbox(() => this.mailboxes.delete(name));
+    // A late flush reports an idle mailbox again, when it may already have a successor.
+    const onIdle = () => this.mailboxes.get(name) === mailbox && this.mailboxes.delete(name);
+    const mailbox: Mailbox = this.mailboxes.get(name) ?? new Mailbox(onIdle);
     this.mailboxes.set(name, mailbox);
     for (const [id, group, request] of requests) {
       const reply = mailbox.isFull
