@@ -255,12 +255,15 @@ async fn pings_detect_a_silent_peer_and_requests_in_flight_fail() {
     relay.state.send_replace(2);
 }
 
-/// Waits until a stream has sent nothing for many ping intervals.
+/// Waits until a stream has sent nothing for many ping intervals. They are slept one by one, so a
+/// stall of the process does not count as silence.
 async fn until_idle(peer: &Peer, ping_interval: Duration) {
     within(async {
         loop {
             let sent = peer.statistics().sent_frames;
-            tokio::time::sleep(20 * ping_interval).await;
+            for _ in 0..20 {
+                tokio::time::sleep(ping_interval).await;
+            }
             if peer.statistics().sent_frames == sent {
                 return;
             }
@@ -282,15 +285,61 @@ async fn an_idle_stream_pings_again_once_it_has_sent_something() {
     let peer = a.transport.peer(2, &relay.address);
     assert_responds(&peer).await;
     until_idle(&peer, interval).await;
-    let sent = peer.statistics().sent_frames;
+    let (sent, begun) = (peer.statistics().sent_frames, Instant::now());
     assert_responds(&peer).await;
     until_idle(&peer, interval).await;
-    let frames = peer.statistics().sent_frames - sent;
-    assert_eq!(frames, 1, "the ping shares the request's frame");
+    let statistics = peer.statistics();
+    // Another ping is due for each interval that the pong takes.
+    let due = (statistics.last_heard.unwrap() - begun).as_nanos() / interval.as_nanos();
+    assert!(
+        u128::from(statistics.sent_frames - sent) <= 1 + due,
+        "the first ping shares the request's frame"
+    );
     relay.black_hole().await;
     let body = Bytes::new();
     peer.note(1, Note { kind: 1, body }).unwrap();
     a.handler.until_down(2).await;
+}
+
+/// Proxies one connection, and delays everything that the peer sends.
+async fn delayed_link_to(to: String, delay: Duration) -> String {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        let (mut from_dialer, mut to_dialer) = listener.accept().await?.0.into_split();
+        let (mut from_peer, mut to_peer) = tokio::net::TcpStream::connect(to).await?.into_split();
+        let (sender, mut delayed) = tokio::sync::mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
+        tokio::spawn(async move { copy(&mut from_dialer, &mut to_peer).await });
+        tokio::spawn(async move {
+            while let Some((due, part)) = delayed.recv().await {
+                tokio::time::sleep_until(due.into()).await;
+                to_dialer.write_all(&part).await?;
+            }
+            std::io::Result::Ok(())
+        });
+        let mut part = vec![0; 20_000];
+        while let length @ 1.. = from_peer.read(&mut part).await? {
+            let _ = sender.send((Instant::now() + delay, part[..length].to_vec()));
+        }
+        std::io::Result::Ok(())
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_stream_becomes_idle_although_a_ping_is_always_in_flight() {
+    let interval = Duration::from_millis(20);
+    let a = start_with(TransportOptions {
+        ping_interval: interval,
+        idle_ping_spacing: Duration::MAX,
+        ..options(1)
+    });
+    let b = start(2);
+    let link = delayed_link_to(b.address(), 5 * interval).await;
+    let peer = a.transport.peer(2, &link);
+    assert_responds(&peer).await;
+    until_idle(&peer, interval).await;
+    assert_eq!(a.handler.states(2), [PeerState::Up]);
 }
 
 #[tokio::test]

@@ -199,7 +199,8 @@ impl Outbox {
         self.state.lock().window = Some(window);
     }
 
-    /// Marks the stream as idle unless the peer owes a response or a pong. Returns whether it did.
+    /// Marks the stream as idle if the peer owes no response and has acknowledged all data. Returns
+    /// whether it did.
     pub(crate) fn enter_idle(&self) -> bool {
         let mut state = self.state.lock();
         let is_settled = state.waiting.is_empty() && !state.has_items();

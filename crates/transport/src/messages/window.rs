@@ -98,10 +98,10 @@ impl Window {
         }
     }
 
-    /// Marks the stream as idle if all data and pings are acknowledged. Returns whether it did.
+    /// Marks the stream as idle if all data is acknowledged. Returns whether it did. A ping may still
+    /// be in flight: one always is if the round trip exceeds the ping interval.
     pub(super) fn enter_idle(&mut self) -> bool {
-        let has_pinged = !self.pinged.is_zero();
-        let is_idle = has_pinged && self.answered == self.pinged && self.acknowledged == self.sent;
+        let is_idle = !self.answered.is_zero() && self.acknowledged == self.sent;
         if is_idle {
             self.busy_since = None;
         }

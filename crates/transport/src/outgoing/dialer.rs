@@ -246,7 +246,8 @@ async fn drive_stream(
                 next_ping.set(sleep_until((pinged_at + interval).into()));
             }
             () = &mut next_ping => {
-                is_idle = !is_idle && becomes_idle();
+                // A peer that has been silent since the last ping may have failed.
+                is_idle = !is_idle && unanswered == 0 && becomes_idle();
                 if is_idle {
                     next_ping.set(sleep(core.idle_ping_interval()));
                     continue;
