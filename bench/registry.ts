@@ -11,6 +11,7 @@ import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
 import { growing } from "./workloads/growing.ts";
 import { idle, idleMembers } from "./workloads/idle.ts";
+import { importing } from "./workloads/import.ts";
 import { large } from "./workloads/large.ts";
 import { largeAnswers } from "./workloads/large-answers.ts";
 import { largeValues } from "./workloads/large-values.ts";
@@ -36,7 +37,7 @@ export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[store, sessions, limits, cache, queue, waiting, cluster, failover, rolling, outage, bursts],
-  ...[client, overload, largeAnswers, backups, idle, idleMembers],
+  ...[client, overload, largeAnswers, backups, importing, idle, idleMembers],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */

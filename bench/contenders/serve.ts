@@ -6,7 +6,7 @@ import { freePorts, LOOPBACK, type Network, type Server, startServer } from "./p
 
 export const MEMBERS = 3;
 /** This program is bundled into bench/dist. */
-const CLI = join(import.meta.dirname, "../../dist/cli.mjs");
+export const CLI = join(import.meta.dirname, "../../dist/cli.mjs");
 
 /** The options of one member per port. */
 export function memberOptions(
