@@ -35,11 +35,26 @@ interface EncoderState {
   readonly seen: Set<object>;
   /** The remainder of `EXPANSION_CHARACTERS_MAX`. */
   budget: number;
+  readonly encodeFirst?: PartEncoder;
 }
+
+/** Encodes a part in its own way, or returns `undefined` for the standard one. */
+type PartEncoder = (part: object | bigint) => Json | undefined;
+/** Decodes a further tag, or returns `undefined` for any other. */
+type TagDecoder = (tag: string, json: Json) => unknown;
 
 /** Encodes a value as tagged JSON. */
 export function toJson(value: unknown): Json {
-  return encode(value, { ancestors: new Set(), seen: new Set(), budget: EXPANSION_CHARACTERS_MAX });
+  return encode(value, newState());
+}
+
+/** `toJson` with further tags. */
+export function toExtendedJson(value: unknown, encodeFirst: PartEncoder): Json {
+  return encode(value, { ...newState(), encodeFirst });
+}
+
+function newState(): EncoderState {
+  return { ancestors: new Set(), seen: new Set(), budget: EXPANSION_CHARACTERS_MAX };
 }
 
 /** Decodes tagged JSON. @throws `INVALID_ARGUMENT` */
@@ -47,7 +62,12 @@ export function fromJson(json: Json | undefined): unknown {
   return read(json, new Set());
 }
 
-function read(json: Json | undefined, ancestors: Set<object>): unknown {
+/** `fromJson` with further tags. @throws `INVALID_ARGUMENT` */
+export function fromExtendedJson(json: Json, decodeFirst: TagDecoder): unknown {
+  return read(json, new Set(), decodeFirst);
+}
+
+function read(json: Json | undefined, ancestors: Set<object>, decodeFirst?: TagDecoder): unknown {
   if (typeof json !== "object" || json === null) return json;
   if (ancestors.has(json))
     throw invalidArgument("a circular structure is not valid JSON: pass a copy without the cycle");
@@ -57,12 +77,16 @@ function read(json: Json | undefined, ancestors: Set<object>): unknown {
     );
   }
   ancestors.add(json);
-  const value = readParts(json, (part) => read(part, ancestors));
+  const value = readParts(json, (part) => read(part, ancestors, decodeFirst), decodeFirst);
   ancestors.delete(json);
   return value;
 }
 
-function readParts(json: object, readPart: (part: Json) => unknown): unknown {
+function readParts(
+  json: object,
+  readPart: (part: Json) => unknown,
+  decodeFirst?: TagDecoder,
+): unknown {
   if (Array.isArray(json)) return json.map(readPart);
   const kind = objectKind(json);
   if (kind !== "plain") {
@@ -72,7 +96,7 @@ function readParts(json: object, readPart: (part: Json) => unknown): unknown {
   const entries = Object.entries(json) as [string, Json][];
   const [only] = entries;
   if (entries.length === 1 && only?.[0].startsWith("$"))
-    return decodeTag(only[0], only[1], readPart);
+    return decodeFirst?.(only[0], only[1]) ?? decodeTag(only[0], only[1], readPart);
   return Object.fromEntries(entries.map(([name, part]) => [name, readPart(part)]));
 }
 
@@ -85,11 +109,11 @@ function encode(value: unknown, state: EncoderState): Json {
       if (Number.isFinite(value) && !Object.is(value, -0)) return value;
       return { $number: Object.is(value, -0) ? "-0" : String(value) };
     case "bigint":
-      return { $bigint: String(value) };
+      return state.encodeFirst?.(value) ?? { $bigint: String(value) };
     case "undefined":
       return { $undefined: true };
     case "object":
-      return value === null ? null : encodeObject(value, state);
+      return value === null ? null : (state.encodeFirst?.(value) ?? encodeObject(value, state));
     default:
       return { $shown: kindOf(value) };
   }
@@ -184,7 +208,7 @@ function decodeTag(tag: string, json: Json, readPart: (part: Json) => unknown): 
 }
 
 /** Accepts both alphabets and line breaks. `Buffer` would silently skip invalid characters. */
-function isBase64(text: string): boolean {
+export function isBase64(text: string): boolean {
   const digits = text.replace(/\s/g, "").replace(/==?$/, "");
   return !/[^\w+/-]/.test(digits) && digits.length % 4 !== 1;
 }

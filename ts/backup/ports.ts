@@ -62,6 +62,8 @@ export interface OpenedRange {
    * its split has stale copies of their keys.
    */
   readonly overlaps?: boolean;
+  /** Whether entries come in hash order. Not set by legacy shards and older releases. */
+  readonly isSorted?: boolean;
 }
 
 /** Encoded entries in the shard transfer format. */
@@ -98,6 +100,8 @@ export interface PlacedEntries {
   readonly equal: number;
   /** Keys with a different value. Without `overwrite`, some entries were then not written. */
   readonly differing: number;
+  /** With `keepExisting`: keys with a different value, which are then not in `differing`. */
+  readonly kept?: number;
   /** The first such key, formatted for messages. */
   readonly example: string;
 }
@@ -114,6 +118,14 @@ export interface RestoreTarget {
   begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
   /** A dry run of `place` without `overwrite`. */
   check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries>;
-  /** Writes entries to their current owners. Idempotent. */
-  place(keyspace: Registration, entries: Uint8Array, overwrite: boolean): Promise<PlacedEntries>;
+  /**
+   * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
+   * value is skipped instead of being a conflict. Legacy shards and older releases ignore that.
+   */
+  place(
+    keyspace: Registration,
+    entries: Uint8Array,
+    overwrite: boolean,
+    keepExisting?: boolean,
+  ): Promise<PlacedEntries>;
 }

@@ -1,18 +1,10 @@
 /** Restores a backup. */
 import { RaftKVError } from "../errors.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
-import { isLargeChunk } from "./format.ts";
-import {
-  describeKeyspace,
-  type EntryChunk,
-  type PlacedEntries,
-  type RestoreTarget,
-} from "./ports.ts";
+import { describeKeyspace, type EntryChunk, type RestoreTarget } from "./ports.ts";
 import { readChunks, verifyBackup } from "./reader.ts";
+import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
-
-/** Backup pieces restored concurrently. */
-const RESTORE_PIECES_AT_ONCE = 4;
 
 /**
  * Restores in three passes: verifies the files, looks for conflicts, and writes the entries.
@@ -43,15 +35,21 @@ export async function restoreBackup(
             keys: before + keys,
             done: (before + keys) / total,
           });
-        const send = async (entries: Uint8Array) => {
+        const result = { name, keys: keyspace.keys, placed: 0, equal: 0, overwritten: 0 };
+        let done = 0;
+        const send = async ({ count, entries }: EntryChunk) => {
           const reply = await (step === "check"
             ? target.check(into(keyspace), entries)
             : target.place(into(keyspace), entries, overwrite));
           if (reply.differing > 0 && !overwrite) throw conflict(name, reply.example, isBegun);
-          return reply;
+          result.placed += reply.placed;
+          result.equal += reply.equal;
+          result.overwritten += reply.differing;
+          done += count;
+          report(done);
         };
-        const work = new KeyspaceRestore(send, keyspace, report);
-        results.push(await work.run(readChunks(directory, keyspace), signal));
+        await sendChunks(readChunks(directory, keyspace), send, { signal });
+        results.push(result);
         before += keyspace.keys;
       }
       return { directory, keys: total, keyspaces: results };
@@ -68,68 +66,6 @@ export async function restoreBackup(
     throw new RaftKVError(code, message, { cause: error, keyspace, outcome: "unknown" });
   }
 }
-
-/** Checks or writes one keyspace's entries, with a bounded number of chunks in flight. */
-class KeyspaceRestore {
-  private readonly send: Send;
-  private readonly keyspace: BackupKeyspace;
-  private readonly onDone: OnDone;
-  private readonly running = new Set<Promise<void>>();
-  private failure: { readonly error: unknown } | undefined;
-  private done = 0;
-  private placed = 0;
-  private equal = 0;
-  private overwritten = 0;
-
-  constructor(send: Send, keyspace: BackupKeyspace, onDone: OnDone) {
-    this.send = send;
-    this.keyspace = keyspace;
-    this.onDone = onDone;
-  }
-
-  async run(
-    chunks: AsyncIterable<EntryChunk>,
-    signal: AbortSignal | undefined,
-  ): Promise<RestoredKeyspace> {
-    try {
-      for await (const chunk of chunks) {
-        signal?.throwIfAborted();
-        while (this.running.size >= RESTORE_PIECES_AT_ONCE) await Promise.race(this.running);
-        if (this.failure !== undefined) break;
-        this.begin(chunk);
-        // Each large value takes several times its size in memory while it is in flight.
-        if (isLargeChunk(chunk.entries)) await Promise.all(this.running);
-      }
-    } finally {
-      await Promise.all(this.running);
-    }
-    if (this.failure !== undefined) throw this.failure.error;
-    const { placed, equal, overwritten } = this;
-    const { name, keys } = this.keyspace;
-    return { name, keys, placed, equal, overwritten };
-  }
-
-  private begin(chunk: EntryChunk): void {
-    const work = this.place(chunk)
-      .catch((error: unknown) => {
-        this.failure ??= { error };
-      })
-      .finally(() => this.running.delete(work));
-    this.running.add(work);
-  }
-
-  private async place({ count, entries }: EntryChunk): Promise<void> {
-    const { placed, equal, differing } = await this.send(entries);
-    this.placed += placed;
-    this.equal += equal;
-    this.overwritten += differing;
-    this.done += count;
-    this.onDone(this.done);
-  }
-}
-
-type Send = (entries: Uint8Array) => Promise<PlacedEntries>;
-type OnDone = (keys: number) => void;
 
 function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
   const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";

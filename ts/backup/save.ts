@@ -12,7 +12,7 @@ import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
 
 /** Attempts to back up a range whose stream is interrupted. */
-const BACKUP_ATTEMPTS = 10;
+export const BACKUP_ATTEMPTS = 10;
 
 /**
  * Saves each keyspace range by range. Each range runs from the next unsaved hash to the end of the
@@ -92,7 +92,8 @@ async function saveRange(
   }
 }
 
-async function* fetchChunks(
+/** Reads an open scan to its end. */
+export async function* fetchChunks(
   source: BackupSource,
   { reading }: OpenedRange,
   reportProgress: () => void,
@@ -116,6 +117,6 @@ async function* fetchChunks(
 }
 
 /** Local disk errors would recur, so they are not retried. */
-function isRetryable(error: unknown): boolean {
+export function isRetryable(error: unknown): boolean {
   return error instanceof RaftKVError && error.action === "retry" && error.code !== "BACKUP_FAILED";
 }

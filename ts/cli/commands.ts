@@ -6,7 +6,9 @@ import { dashboard } from "./commands/dashboard.ts";
 import { command, get, keys, query } from "./commands/data.ts";
 import { demo } from "./commands/demo.ts";
 import { drain } from "./commands/drain.ts";
+import { exportData } from "./commands/export.ts";
 import { groups } from "./commands/groups.ts";
+import { importData } from "./commands/import.ts";
 import { init } from "./commands/init.ts";
 import { keyspaces } from "./commands/keyspaces.ts";
 import { nodes } from "./commands/nodes.ts";
@@ -27,7 +29,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, split, merge],
-  Data: [keys, get, query, command],
+  Data: [keys, get, query, command, exportData, importData],
   "Backup and recovery": [backup, restore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],

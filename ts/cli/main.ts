@@ -52,7 +52,9 @@ function find(name: string): CliCommand {
 }
 
 function report(error: unknown, json: boolean): ExitCode {
-  const message = error instanceof Error ? error.message : String(error);
+  const text = error instanceof Error ? error.message : String(error);
+  // A usage error can quote a misplaced URL with its password.
+  const message = error instanceof UsageError ? text.replace(/:\/\/.*@/s, "://***@") : text;
   if (json && !(error instanceof UsageError)) {
     const { code = null, action = null, outcome } = isTyped(error) ? error : {};
     errors.json({ error: { code, message, action, outcome } }, 0);

@@ -1,4 +1,4 @@
-/** Backup and restore over HTTP. */
+/** The cluster interfaces of backup, restore, export and import, over HTTP. */
 import { randomUUID } from "node:crypto";
 import { isLargeChunk } from "../backup/format.ts";
 import type {
@@ -14,6 +14,7 @@ import type {
 } from "../backup/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import { chunksOf } from "../rpc/spool.ts";
+import type { ConflictRule } from "../shard/requests.ts";
 import { CallFailed, type Connection } from "./connection.ts";
 
 /** The response of older releases, which always send one chunk in base64. */
@@ -70,9 +71,10 @@ export class RemoteCluster implements BackupSource {
         // Older releases omit the list.
         return begun.keyspaces ?? [];
       },
-      check: (keyspace, entries) => this.send("restore/check", keyspace, entries, false),
-      place: (keyspace, entries, overwrite) =>
-        this.send("restore/place", keyspace, entries, overwrite),
+      check: (keyspace, entries) =>
+        this.send("restore/check", keyspace, entries, { overwrite: false }),
+      place: (keyspace, entries, overwrite, keepExisting) =>
+        this.send("restore/place", keyspace, entries, { overwrite, keepExisting }),
     };
   }
 
@@ -80,9 +82,9 @@ export class RemoteCluster implements BackupSource {
     operation: string,
     { name, number }: Registration,
     entries: Uint8Array,
-    overwrite: boolean,
+    rule: ConflictRule,
   ): Promise<PlacedEntries> {
-    const request = { keyspace: name, number, overwrite };
+    const request = { keyspace: name, number, ...rule };
     const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString("base64");
     if (!isLargeChunk(entries))
       return this.call(operation, { ...request, entries: base64(entries) });

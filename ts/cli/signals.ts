@@ -7,15 +7,29 @@ const KEEP_ALIVE_MS = 60_000;
 const reader = new AbortController();
 /** Aborted when the reader of stdout closes the pipe. */
 export const stdoutClosed: AbortSignal = reader.signal;
+/** Write errors that their caller handles. The stream emits them as well. */
+const reported = new WeakSet<Error>();
 
 /** Lets the command finish, discarding its output, if a reader such as `head` exits early. */
 export function ignoreBrokenPipes(): void {
   for (const output of [process.stdout, process.stderr]) {
     output.on("error", (error: NodeJS.ErrnoException) => {
-      if (error.code !== "EPIPE") throw error;
-      if (output === process.stdout) reader.abort();
+      if (error.code !== "EPIPE" && !reported.has(error)) throw error;
+      if (error.code === "EPIPE" && output === process.stdout) reader.abort();
     });
   }
+}
+
+/** Resolves once stdout has taken the text or its reader has gone. Rejects on other errors. */
+export function writeToStdout(text: string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    process.stdout.write(text, (error?: NodeJS.ErrnoException | null) => {
+      if (error?.code === "EPIPE") reader.abort();
+      if (!error || error.code === "EPIPE") return resolve();
+      reported.add(error);
+      reject(error);
+    });
+  });
 }
 
 /** Keeps the process alive until SIGINT, SIGTERM or a closed stdout. */

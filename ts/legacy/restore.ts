@@ -10,8 +10,9 @@ const TTL_UNSUPPORTED =
   "It migrates automatically once all nodes run this release";
 
 /** Applies a `place` command. */
-export function place(state: ShardState, command: PlaceCommand): TransferReply {
-  const plan = planRestore(command, state, 0, (image) => find(state, image));
+export function place(state: ShardState, { entries, overwrite }: PlaceCommand): TransferReply {
+  // Every replica runs this, so honoring `keepExisting` would diverge from older releases.
+  const plan = planRestore({ entries, overwrite }, state, 0, (image) => find(state, image));
   if (plan === null) return rejected(state, MALFORMED_ENTRY);
   const hasTtlOrAlarms = ({ ends, alarms }: EntryImage) => ends !== 0 || alarms !== null;
   if (plan.taken.some(hasTtlOrAlarms)) return rejected(state, TTL_UNSUPPORTED);

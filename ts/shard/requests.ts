@@ -35,17 +35,19 @@ export interface EncodedCertificate {
 /** Returned by `handOver` and passed to `open`. */
 export type HandoffCertificate = Certificate | EncodedCertificate;
 
+/** How `place` treats a key that has a different value. By default, it then writes nothing. */
+export interface ConflictRule {
+  readonly overwrite: boolean;
+  /** Skips such keys and writes the others. Legacy shards and older releases ignore this. */
+  readonly keepExisting?: boolean | undefined;
+}
+
 /** A command without a key. */
 export type ShardCommand =
   | { readonly type: "all"; readonly argument: unknown }
-  | { readonly type: "place"; readonly entries: Uint8Array; readonly overwrite: boolean }
+  | ({ readonly type: "place"; readonly entries: Uint8Array } & ConflictRule)
   /** `place` for entries that were uploaded to the leader's spool. */
-  | {
-      readonly type: "placeSpooled";
-      readonly id: string;
-      readonly length: number;
-      readonly overwrite: boolean;
-    }
+  | ({ readonly type: "placeSpooled"; readonly id: string; readonly length: number } & ConflictRule)
   | ({ readonly type: "allWithin"; readonly argument: unknown } & HashRange)
   | ExpectCommand
   | ({ readonly type: "begin"; readonly transfer: number; readonly to: number } & HashRange)
@@ -94,6 +96,8 @@ export interface PlacedReply extends HashRange {
    * writes.
    */
   readonly differing: number;
+  /** With `keepExisting`: conflicting entries that were skipped. They are not in `differing`. */
+  readonly kept?: number;
   /** The first conflicting key. */
   readonly example: unknown;
 }

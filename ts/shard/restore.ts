@@ -39,7 +39,7 @@ type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
  * expired at `now`. Returns `null` if an entry is malformed.
  */
 export function planRestore(
-  { entries, overwrite }: Omit<PlaceCommand, "type">,
+  { entries, overwrite, keepExisting }: Omit<PlaceCommand, "type">,
   { start, end }: HashRange,
   now: number,
   find: (image: EntryImage) => CurrentEntry | undefined,
@@ -65,12 +65,14 @@ export function planRestore(
         continue;
       }
       if (winner !== "saved" && differing++ === 0) example = image.key;
+      if (winner !== "saved" && keepExisting) continue;
     }
     taken.push(image);
   }
-  if (differing > 0 && !overwrite) taken.length = 0;
+  if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
   const placed = taken.length;
-  return { taken, reply: { type: "placed", start, end, placed, equal, differing, example } };
+  const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
+  return { taken, reply: { type: "placed", start, end, placed, equal, ...conflicts, example } };
 }
 
 function resolveConflict(

@@ -35,6 +35,7 @@ export const LAYERS: Readonly<Record<string, readonly string[]>> = {
   admin: ["fleet", "rpc", "backup", "schedules"],
   dashboard: ["admin"],
   options: ["feeds", "admin", "transactions"],
+  "import-export": ["admin"],
   logging: ["options"],
   cluster: ["logging"],
   node: ["cluster", "dashboard", "legacy", "resharding"],
@@ -44,7 +45,7 @@ export const LAYERS: Readonly<Record<string, readonly string[]>> = {
   index: ["parts"],
   adapters: ["index"],
   testing: ["index"],
-  cli: ["dashboard"],
+  cli: ["dashboard", "import-export"],
   demo: ["index"],
 };
 

@@ -45,6 +45,8 @@ export interface OpenedScan {
   readonly index: number;
   /** Upper bound on the number of keys. */
   readonly keys: number;
+  /** Whether entries come in hash order. Older releases omit this. */
+  readonly isSorted?: boolean;
   /** Unix time in milliseconds. */
   readonly at: number;
 }
@@ -159,7 +161,8 @@ export class BackupScans {
     const reading = ++this.lastScanId;
     this.open.set(reading, { ...range, group, timer: this.scheduleExpiry(reading) });
     const { start, end, keys } = range.entries;
-    return { reading, start, end, keys, index: range.index, at: Date.now() };
+    const isSorted = range.entries instanceof BackupReader;
+    return { reading, start, end, keys, isSorted, index: range.index, at: Date.now() };
   }
 
   private rangeOf(replica: Replica, from: number): Range {

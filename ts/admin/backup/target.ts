@@ -19,7 +19,12 @@ import {
 import { describeKey } from "../../module/describe.ts";
 import { timeoutForPayload } from "../../rpc/spool.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/entry-codec.ts";
-import { type PlacedReply, shardCommand, shardRead } from "../../shard/requests.ts";
+import {
+  type ConflictRule,
+  type PlacedReply,
+  shardCommand,
+  shardRead,
+} from "../../shard/requests.ts";
 import { NOTHING_PLACED } from "../../shard/restore.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
@@ -99,9 +104,15 @@ export class ClusterTarget implements RestoreTarget {
     });
   }
 
-  place(keyspace: Registration, entries: Uint8Array, overwrite: boolean): Promise<PlacedEntries> {
+  place(
+    keyspace: Registration,
+    entries: Uint8Array,
+    overwrite: boolean,
+    keepExisting = false,
+  ): Promise<PlacedEntries> {
+    const rule = { overwrite, ...(keepExisting && { keepExisting }) };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
-      this.write(group, bytes, overwrite),
+      this.write(group, bytes, rule),
     );
   }
 
@@ -114,7 +125,7 @@ export class ClusterTarget implements RestoreTarget {
   ): Promise<PlacedEntries> {
     const { ports } = this;
     const deadline = new Deadline(timeoutForPayload(BACKUP_OWNER_WAIT_MS, entries.length));
-    const total = { placed: 0, equal: 0, differing: 0, example: "" };
+    const total = { placed: 0, equal: 0, differing: 0, kept: 0, example: "" };
     let left = this.hashEntries(keyspace, entries);
     for (;;) {
       let failure: unknown;
@@ -143,12 +154,12 @@ export class ClusterTarget implements RestoreTarget {
   private async write(
     group: number,
     entries: Uint8Array,
-    overwrite: boolean,
+    rule: ConflictRule,
   ): Promise<PlacedReply> {
     const { ports } = this;
     const { length } = entries;
     if (length <= PLACED_ENTRY_BYTES_MAX) {
-      const command = shardCommand.place(new Uint8Array(entries), overwrite);
+      const command = { ...shardCommand.place(new Uint8Array(entries), rule.overwrite), ...rule };
       return (await ports.shardCommand(group, command)) as PlacedReply;
     }
     const reason = await ports.spool.whyUnsupported(ports.fleet().nodes.values(), "reject");
@@ -161,7 +172,7 @@ export class ClusterTarget implements RestoreTarget {
     const leader = await ports.leader(group);
     if (leader === 0) return NOTHING_PLACED;
     const place = (id: string) =>
-      ports.shardCommand(group, { type: "placeSpooled", id, length, overwrite });
+      ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule });
     return (await ports.spool.withUpload(leader, entries, place)) as PlacedReply;
   }
 
@@ -246,13 +257,15 @@ function splitBySize(entries: readonly HashedEntry[]): HashedEntry[][] {
 }
 
 function add(
-  total: { placed: number; equal: number; differing: number; example: string },
+  total: { placed: number; equal: number; differing: number; kept: number; example: string },
   reply: PlacedReply,
 ): void {
   total.placed += reply.placed;
   total.equal += reply.equal;
-  if (reply.differing > 0 && total.differing === 0) total.example = describeKey(reply.example);
-  total.differing += reply.differing;
+  const { differing, kept = 0 } = reply;
+  if (differing + kept > 0 && total.differing === 0) total.example = describeKey(reply.example);
+  total.differing += differing;
+  total.kept += kept;
 }
 
 /** `NO_SUCH_SHARD` is retryable here: the keys of a merged shard have a new owner. */

@@ -52,7 +52,12 @@ export function backupRoutes(
     }),
     postEntries("/v1/restore/check", (body) => target().check(registration(body), entries(body))),
     postEntries("/v1/restore/place", (body) =>
-      target().place(registration(body), entries(body), body.overwrite === true),
+      target().place(
+        registration(body),
+        entries(body),
+        body.overwrite === true,
+        body.keepExisting === true,
+      ),
     ),
   ];
 }

@@ -1,5 +1,6 @@
 /** The store's commands and queries. */
 import { isDeepStrictEqual, types } from "node:util";
+import { checkKeySize } from "../../codec/store-key.ts";
 import {
   type CommandContext,
   type CommandOutcome,
@@ -9,7 +10,6 @@ import {
   type ValuePerKey,
 } from "../../core-api.ts";
 import { checkDuration, invalid, isPlainObject, unknownRequest } from "../validation.ts";
-import { checkKeySize } from "./key-size.ts";
 
 /** Nodes of other versions and HTTP clients send these, so the names are permanent. */
 export type StoreCommand = { readonly ttl?: number | undefined } & (

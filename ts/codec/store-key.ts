@@ -1,5 +1,6 @@
-/** The size limit of the store's keys. */
-import { type Key, RaftKVError } from "../../core-api.ts";
+/** The size limit of the store's keys, which the store and imports into it enforce. */
+import { RaftKVError } from "../errors.ts";
+import type { Key } from "./key.ts";
 
 /**
  * Lower than a keyspace's limit, so that every stored key fits a 2 KiB entry of an ordered index

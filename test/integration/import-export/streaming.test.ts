@@ -1,0 +1,125 @@
+/** Order, backpressure and interrupted scans, on real nodes behind delayed or failing calls. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ClusterSource } from "../../../ts/admin/backup/source.ts";
+import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { findDestination } from "../../../ts/import-export/destination.ts";
+import { exportLines } from "../../../ts/import-export/export.ts";
+import { importRecords } from "../../../ts/import-export/import.ts";
+import { JsonLinesSource } from "../../../ts/import-export/json-lines.ts";
+import { openStore, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
+import { lifecycleOf } from "../node/support/internals.ts";
+import { setLegacyShards } from "../node/support/legacy-shards.ts";
+import { mapModule } from "../node/support/modules.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { collect, sleep } from "../node/support/waiting.ts";
+import { linesOf, numbered } from "./support.ts";
+
+/** The backup interfaces of a node, and both operations on the keyspace "store". */
+function transfersOf(node: RaftKVNode) {
+  const ports = lifecycleOf(node).adminPorts();
+  const [source, target] = [new ClusterSource(ports), new ClusterTarget(ports)];
+  const load = async (records: Iterable<object>, overwrite = false) => {
+    async function* input() {
+      for (const record of records) yield Buffer.from(linesOf([record]));
+    }
+    const rules = { create: false, mustBeStore: false };
+    const destination = findDestination(await source.describe(), "store", rules);
+    const options = { overwrite, isDryRun: false, onProgress: () => undefined };
+    return importRecords(new JsonLinesSource(input(), "input"), target, destination, options);
+  };
+  const lines = async () => exportLines(source, (await source.describe()).keyspaces[0]!);
+  const exportedKeys = async () => {
+    const text = (await collect(await lines())).map(({ text }) => text).join("");
+    return [...text.matchAll(/^\{"key":(\d+)/gm)].map(([, key]) => Number(key));
+  };
+  return { source, target, load, lines, exportedKeys };
+}
+
+/** Ends every scan after its first batch, and runs `between` before it can be reopened. */
+function interruptScans(source: ClusterSource, between?: () => Promise<unknown>) {
+  const next = source.next.bind(source);
+  const begun = new Set<string>();
+  vi.spyOn(source, "next").mockImplementation(async (reading, pieces) => {
+    if (begun.has(reading)) {
+      await between?.();
+      await source.close(reading);
+    }
+    begun.add(reading);
+    // Two chunks, or the last one with its end.
+    return next(reading, Math.max(2, pieces ?? 1));
+  });
+  return begun;
+}
+
+test.each([
+  [false, "first"],
+  [true, "last"],
+])("with overwrite %s, the %s record of a key wins", async (overwrite, winner) => {
+  const node = await openNode();
+  const { target, load } = transfersOf(node);
+  const place = target.place.bind(target);
+  vi.spyOn(target, "place").mockImplementationOnce(async (...args) => {
+    await sleep(300);
+    return place(...args);
+  });
+  const twice = (value: string) => ["near", "far"].map((key) => ({ key, value }));
+  const [first, last] = [twice("first"), twice("last")];
+  const counts = await load([...first, last[0]!, ...numbered(1_000), last[1]!], overwrite);
+  expect(counts).toMatchObject({ created: 1_002, [overwrite ? "overwritten" : "kept"]: 2 });
+  const store = await openStore({ kv: node.kv });
+  expect(await store.getMany(["near", "far"])).toEqual([winner, winner]);
+});
+
+test("an import reads only a few chunks ahead of the cluster", async () => {
+  const { target, load } = transfersOf(await openNode());
+  let [read, written, lead] = [0, 0, 0];
+  const place = target.place.bind(target);
+  vi.spyOn(target, "place").mockImplementation(async (...args) => {
+    const reply = await place(...args);
+    written += reply.placed;
+    return reply;
+  });
+  function* records() {
+    for (const record of numbered(5_000)) {
+      lead = Math.max(lead, ++read - written);
+      yield record;
+    }
+  }
+  expect(await load(records())).toMatchObject({ created: 5_000 });
+  expect(lead).toBeLessThan(700);
+});
+
+test("interrupted scans resume without a repeat or a gap, across splits and merges", async () => {
+  const node = await openNode();
+  const { source, load, exportedKeys } = transfersOf(node);
+  await load(numbered(4_000));
+  const { admin } = node.fleet;
+  await node.kv.setKeyspacePolicy("store", { maxShards: 2 });
+  const steps = [() => admin.split("store_0"), () => admin.merge(`store_${2 ** 26}`)];
+  const scans = interruptScans(source, async () => steps.shift()?.());
+  expect((await exportedKeys()).sort((a, b) => a - b)).toEqual([...Array(4_000).keys()]);
+  expect(scans.size).toBeGreaterThan(10);
+});
+
+test("an export gives up on a scan that never advances, and closes one that is abandoned", async () => {
+  const { source, load, lines, exportedKeys } = transfersOf(await openNode());
+  await load(numbered(1_000));
+  // A node serves four scans at a time.
+  for (let round = 0; round < 5; round++) for await (const _ of await lines()) break;
+  expect(await exportedKeys()).toHaveLength(1_000);
+  vi.spyOn(source, "next").mockRejectedValue(new RaftKVError("NO_LEADER", "gone"));
+  await expect(exportedKeys()).rejects.toThrow("gone");
+});
+
+test("a legacy keyspace fails where it can neither keep keys nor resume a scan", async () => {
+  setLegacyShards(true);
+  onTestFinished(() => setLegacyShards(false));
+  const node = await openNode();
+  await node.kv.openKeyspace("store", mapModule, null, { maxShards: 1 });
+  const { source, load, exportedKeys } = transfersOf(node);
+  await load(numbered(1_000));
+  expect(await exportedKeys()).toHaveLength(1_000);
+  await expect(load(numbered(1, "other"))).rejects.toMatchObject({ code: "RESTORE_CONFLICT" });
+  interruptScans(source);
+  await expect(exportedKeys()).rejects.toMatchObject({ code: "NO_LEADER" });
+});
