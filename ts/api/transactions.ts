@@ -109,11 +109,16 @@ export class AtomicOperation<Results extends unknown[] = []> {
     }
   }
 
+  /** @internal Records an invalid call, so that the operation cannot commit without it. */
+  invalidate(error: unknown): void {
+    this.invalid ??= { error };
+  }
+
   private add(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): never {
     try {
       this.calls.push(captureCall(this.host, keyspace, key, isCommand, arg));
     } catch (error) {
-      this.invalid ??= { error };
+      this.invalidate(error);
     }
     return this as never;
   }

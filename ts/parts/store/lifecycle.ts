@@ -63,6 +63,11 @@ export class StoreLifecycle {
 /** Rejects a call on a closed store. */
 export async function rejectClosed(): Promise<never> {
   await nextTurn();
+  throw closedError();
+}
+
+/** The error of a call on a closed store. */
+export function closedError(): RaftKVError {
   const message = "the store is closed: call openStore to open it again";
-  throw new RaftKVError("CLOSED", message, { outcome: "not applied" });
+  return new RaftKVError("CLOSED", message, { outcome: "not applied" });
 }

@@ -11,12 +11,22 @@ import {
 } from "../../core-api.ts";
 import { checkDuration, invalid, isPlainObject, unknownRequest } from "../validation.ts";
 
-/** Nodes of other versions and HTTP clients send these, so the names are permanent. */
+/** Inclusive limits for the result of an increment. */
+interface Bounds {
+  readonly min?: number | bigint | undefined;
+  readonly max?: number | bigint | undefined;
+}
+
+/**
+ * Nodes of other versions and HTTP clients send these, so the names are permanent. The store sends
+ * `check`, `min` and `max` only in transactions, which require that all nodes know them.
+ */
 export type StoreCommand = { readonly ttl?: number | undefined } & (
   | { readonly type: "set" | "setIfAbsent"; readonly value: unknown }
   | { readonly type: "compareAndSet"; readonly expected: unknown; readonly value: unknown }
-  | { readonly type: "increment"; readonly amount: number | bigint }
+  | ({ readonly type: "increment"; readonly amount: number | bigint } & Bounds)
   | { readonly type: "expire" | "delete" }
+  | { readonly type: "check"; readonly expected: unknown }
 );
 
 type StoreQuery = "get" | "ttl";
@@ -24,14 +34,18 @@ type StoreQuery = "get" | "ttl";
 /** The keyspace behind a store. */
 export type StoreKeyspace = Keyspace<Key, StoreCommand, unknown, StoreQuery, unknown>;
 
-/** The required fields of each command, besides `type`. */
-const FIELDS = new Map<unknown, readonly string[]>([
-  ["set", ["value"]],
-  ["setIfAbsent", ["value"]],
-  ["compareAndSet", ["expected", "value"]],
-  ["increment", ["amount"]],
-  ["expire", ["ttl"]],
-  ["delete", []],
+/** Aborts a transaction. Callers of any version match this text, so it is permanent. */
+export const CHECK_FAILED = "a check of the store failed";
+
+/** The fields of each command, besides `type`. */
+const FIELDS = new Map<unknown, { required: readonly string[]; optional: readonly string[] }>([
+  ["set", { required: ["value"], optional: ["ttl"] }],
+  ["setIfAbsent", { required: ["value"], optional: ["ttl"] }],
+  ["compareAndSet", { required: ["expected", "value"], optional: ["ttl"] }],
+  ["increment", { required: ["amount"], optional: ["ttl", "min", "max"] }],
+  ["expire", { required: ["ttl"], optional: [] }],
+  ["delete", { required: [], optional: [] }],
+  ["check", { required: ["expected"], optional: [] }],
 ]);
 
 /**
@@ -59,6 +73,9 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
         return write(true, command.value, command.ttl, context);
       case "increment": {
         const total = add(current, command.amount);
+        if (total < (command.min ?? total) || total > (command.max ?? total)) {
+          throw new Error(`${CHECK_FAILED}: the total would be out of bounds`);
+        }
         return write(total, total, exists ? undefined : command.ttl, context);
       }
       case "expire":
@@ -66,6 +83,12 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
         return write(exists, current, command.ttl, context);
       case "delete":
         return [exists, 1, undefined, 0];
+      case "check":
+        if (!isEqual(current, command.expected)) {
+          throw new Error(`${CHECK_FAILED}: the key does not have the expected value`);
+        }
+        context.unchanged = true;
+        return write(true, current, undefined, context);
     }
   },
   query(value, _size, _key, query, context) {
@@ -78,15 +101,23 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
 /** Validates a command's key and arguments. @throws `INVALID_KEY`, `INVALID_OPTION` */
 export function checkCommand(key: Key, command: StoreCommand): void {
   const { type, ttl } = command;
-  if (type !== "delete" && type !== "expire") checkKeySize(key);
+  if (type !== "delete" && type !== "expire" && type !== "check") checkKeySize(key);
   if ((ttl !== undefined || type === "expire") && ttl !== Infinity) checkDuration("ttl", ttl);
   if ((type === "set" || type === "setIfAbsent") && command.value === undefined) {
     throw invalid("The value", undefined, "defined: store null, or call delete to remove the key");
   }
-  if (type !== "increment" || typeof command.amount === "bigint") return;
-  if (!Number.isFinite(command.amount)) {
-    throw invalid("The amount", command.amount, "a finite number or a bigint");
+  if (type !== "increment") return;
+  checkNumeric("The amount", command.amount);
+  if (command.min !== undefined) checkNumeric("The option min", command.min);
+  if (command.max !== undefined) checkNumeric("The option max", command.max);
+  if ((command.min ?? -Infinity) > (command.max ?? Infinity)) {
+    throw invalid("The option min", command.min, `at most max, which is ${command.max}`);
   }
+}
+
+function checkNumeric(name: string, value: unknown): void {
+  if (typeof value === "bigint" || Number.isFinite(value)) return;
+  throw invalid(name, value, "a finite number or a bigint");
 }
 
 /** An unknown field may be a typo or a newer version's condition, so it must not be ignored. */
@@ -94,10 +125,13 @@ function checkFields(command: unknown): void {
   if (isPlainObject(command)) {
     const fields = FIELDS.get(command.type);
     const isKnown = (name: string) =>
-      name === "type" || (name === "ttl" && command.type !== "delete") || fields?.includes(name);
-    if (fields?.every((name) => name in command) && Object.keys(command).every(isKnown)) return;
+      name === "type" || fields?.required.includes(name) || fields?.optional.includes(name);
+    const isComplete = fields?.required.every((name) => name in command);
+    if (isComplete && Object.keys(command).every(isKnown)) return;
   }
-  const forms = [...FIELDS].map(([type, names]) => `{${[`type: "${type}"`, ...names].join(", ")}}`);
+  const forms = [...FIELDS].map(
+    ([type, { required }]) => `{${[`type: "${type}"`, ...required].join(", ")}}`,
+  );
   throw unknownRequest("command", forms.join(" or "));
 }
 

@@ -1,5 +1,11 @@
 /** Opens a store, on an existing node or on one of its own. */
-import { createNode, type NodeOptions, type Policy, type RaftKVFunctions } from "../../core-api.ts";
+import {
+  createNode,
+  type NodeOptions,
+  type Policy,
+  RaftKV,
+  type RaftKVFunctions,
+} from "../../core-api.ts";
 import { openPart } from "../part.ts";
 import { invalid, isPlainObject } from "../validation.ts";
 import { StoreLifecycle } from "./lifecycle.ts";
@@ -50,7 +56,7 @@ export async function openStore<Value = unknown>(
   if ("kv" in others) {
     // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
     const keyspace = await openPart(name, storeModule, { ...others, ...own }, OWN_OPTIONS);
-    return new Store(keyspace, new StoreLifecycle());
+    return new Store(others.kv ?? RaftKV, keyspace, new StoreLifecycle());
   }
   const { zone = "default", ...nodeOptions } = others;
   const node = createNode(nodeOptions);
@@ -58,7 +64,7 @@ export async function openStore<Value = unknown>(
     await node.fleet.activate(zone);
     await node.kv.init();
     const keyspace = await openPart(name, storeModule, { kv: node.kv, ...own }, OWN_OPTIONS);
-    return new Store(keyspace, new StoreLifecycle(node));
+    return new Store(node.kv, keyspace, new StoreLifecycle(node));
   } catch (error) {
     await node.close();
     throw error;

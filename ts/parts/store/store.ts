@@ -1,8 +1,19 @@
 /** The plain key-value store. */
-import type { CallOptions, CommandOptions, Key, WatchOptions } from "../../core-api.ts";
+import type {
+  AtomicOperation,
+  CallOptions,
+  CommandOptions,
+  Key,
+  RaftKVFunctions,
+  Transaction,
+  TransactionOptions,
+  WatchOptions,
+} from "../../core-api.ts";
 import { checkArguments, checkOptions, invalid } from "../validation.ts";
-import type { StoreLifecycle } from "./lifecycle.ts";
+import { StoreAtomicOperation } from "./atomic.ts";
+import { closedError, type StoreLifecycle } from "./lifecycle.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
+import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
 
 /** Options of a write to a {@link Store}. */
@@ -32,11 +43,13 @@ const READS_IN_FLIGHT_MAX = 256;
  * errors of `RaftKV.command` or `RaftKV.query`.
  */
 export class Store<Value = unknown> implements AsyncDisposable {
+  private readonly kv: RaftKVFunctions;
   private readonly keyspace: StoreKeyspace;
   private readonly lifecycle: StoreLifecycle;
 
   /** @internal Created by `openStore`. */
-  constructor(keyspace: StoreKeyspace, lifecycle: StoreLifecycle) {
+  constructor(kv: RaftKVFunctions, keyspace: StoreKeyspace, lifecycle: StoreLifecycle) {
+    this.kv = kv;
     this.keyspace = keyspace;
     this.lifecycle = lifecycle;
   }
@@ -186,6 +199,84 @@ export class Store<Value = unknown> implements AsyncDisposable {
    */
   expire(key: Key, ttl: number, options?: CommandOptions): Promise<boolean> {
     return this.lifecycle.run(() => this.send(key, { type: "expire", ttl }, options));
+  }
+
+  /**
+   * Starts a one-shot transaction: checks, reads and writes that take effect together or not at all.
+   *
+   * @param operation - An operation from `kv.atomic()` of the store's node or client. The steps are
+   *   appended to it, so that they commit together with those on other keyspaces.
+   * @returns A builder. Nothing is sent before its `commit`.
+   * @throws `INVALID_OPTION` if `operation` is of another type.
+   * @example
+   * ```ts
+   * const { ok } = await store
+   *   .atomic()
+   *   .check(["emails", email], undefined)
+   *   .set(["emails", email], id)
+   *   .set(["users", id], { email })
+   *   .commit();
+   * ```
+   */
+  atomic<Results extends unknown[] = []>(
+    operation?: AtomicOperation<Results>,
+  ): StoreAtomicOperation<Value, Results> {
+    if (operation !== undefined && typeof operation?.invalidate !== "function") {
+      throw invalid("The argument of atomic", operation, "the result of kv.atomic(), or omitted");
+    }
+    return new StoreAtomicOperation(this.keyspace, this.lifecycle, operation ?? this.kv.atomic());
+  }
+
+  /**
+   * Runs an interactive transaction. Its reads and writes take effect at one instant, or not at all.
+   *
+   * @param callback - Reads and writes through `tx`. It runs again after a conflict, so it must have
+   *   no other side effects. If it throws, nothing changes.
+   * @param options - Idempotency key, timeout and abort signal.
+   * @returns The callback's result, once the transaction has committed.
+   * @throws The callback's error, or the errors of `RaftKV.transaction`.
+   * @example
+   * ```ts
+   * await store.transaction(async (tx) => {
+   *   const cart = (await tx.get<string[]>("cart")) ?? [];
+   *   await tx.set("cart", [...cart, "lamp"]);
+   *   await tx.increment(["reserved", "lamp"]);
+   * });
+   * ```
+   */
+  transaction<Result>(
+    callback: (tx: StoreTransaction<Value>) => Result | PromiseLike<Result>,
+    options?: TransactionOptions,
+  ): Promise<Result> {
+    return this.lifecycle.run(() => {
+      if (typeof callback !== "function") {
+        throw invalid("The callback", callback, "a function such as async (tx) => { ... }");
+      }
+      const run = async (tx: Transaction) => callback(new StoreTransaction(this.keyspace, tx));
+      return this.kv.transaction(run, options);
+    });
+  }
+
+  /**
+   * Joins a transaction that also uses other stores or keyspaces.
+   *
+   * @param tx - The callback's argument in `kv.transaction` of the store's node or client.
+   * @returns This store's methods, as part of that transaction.
+   * @throws `INVALID_OPTION` if `tx` is of another type, or `CLOSED`.
+   * @example
+   * ```ts
+   * await RaftKV.transaction(async (tx) => {
+   *   await stock.in(tx).increment("lamp", -1);
+   *   await orders.in(tx).set(7, { article: "lamp" });
+   * });
+   * ```
+   */
+  in(tx: Transaction): StoreTransaction<Value> {
+    if (typeof tx?.query !== "function" || "commit" in tx) {
+      throw invalid("The transaction", tx, "the argument of a kv.transaction callback");
+    }
+    if (this.lifecycle.isClosed) throw closedError();
+    return new StoreTransaction(this.keyspace, tx);
   }
 
   /**

@@ -1,0 +1,173 @@
+/** The store's one-shot transactions. */
+import {
+  type AtomicOperation,
+  type Key,
+  RaftKVError,
+  type TransactionOptions,
+} from "../../core-api.ts";
+import { invalid } from "../validation.ts";
+import type { StoreLifecycle } from "./lifecycle.ts";
+import { CHECK_FAILED, checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
+import { deleteCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
+
+/** The outcome of an atomic operation: one result per step, or a failed check and no change. */
+export type StoreCommitResult<Results extends unknown[] = unknown[]> =
+  | { readonly ok: true; readonly results: Results }
+  | { readonly ok: false };
+
+/** Options of an increment in a {@link StoreAtomicOperation}. */
+export interface StoreIncrementOptions extends StoreTtlOptions {
+  /** The lowest allowed result. A lower one counts as a failed check. */
+  readonly min?: number | bigint | undefined;
+  /** The highest allowed result. A higher one counts as a failed check. */
+  readonly max?: number | bigint | undefined;
+}
+
+/**
+ * Steps on a store's keys that take effect together or not at all. Create one with `Store.atomic`.
+ *
+ * Each method appends a step and returns this same object. The steps on a key run in order, so each
+ * sees the earlier ones. An invalid argument makes `commit` reject.
+ */
+export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = []> {
+  private readonly keyspace: StoreKeyspace;
+  private readonly lifecycle: StoreLifecycle;
+  private readonly operation: AtomicOperation<unknown[]>;
+
+  /** @internal Created by `Store.atomic`. */
+  constructor(
+    keyspace: StoreKeyspace,
+    lifecycle: StoreLifecycle,
+    operation: AtomicOperation<unknown[]>,
+  ) {
+    this.keyspace = keyspace;
+    this.lifecycle = lifecycle;
+    this.operation = operation;
+  }
+
+  /**
+   * Requires that a key has a value. The step's result is `true`.
+   *
+   * @param key - The key to check.
+   * @param expected - A deeply equal value, or `undefined` to require that the key does not exist.
+   */
+  check(key: Key, expected: Value | undefined): StoreAtomicOperation<Value, [...Results, true]> {
+    const count = arguments.length;
+    return this.append(key, () => {
+      // A forgotten argument must not turn into a check for absence.
+      if (count !== 2) throw invalid("The number of arguments", count, "2: key, expected value");
+      return { type: "check", expected };
+    });
+  }
+
+  /**
+   * Reads a key. The step's result is the value, or `undefined` if the key does not exist.
+   *
+   * @param key - The key to read.
+   */
+  get<T extends Value = Value>(key: Key): StoreAtomicOperation<Value, [...Results, T | undefined]> {
+    this.operation.query(this.keyspace, key, "get");
+    return this as never;
+  }
+
+  /**
+   * Writes a key, replacing its value and its TTL. The step's result is `true`.
+   *
+   * @param key - The key to write.
+   * @param value - Any storable value except `undefined`.
+   * @param options - The TTL. Default: none.
+   */
+  set(
+    key: Key,
+    value: Value,
+    options?: StoreTtlOptions,
+  ): StoreAtomicOperation<Value, [...Results, true]> {
+    return this.append(key, () => withOptions({ type: "set", value }, options));
+  }
+
+  /**
+   * Adds to a number. A missing key counts as 0. The step's result is the new value.
+   *
+   * @param key - The key to update.
+   * @param amount - A finite number, which may be negative. Default: 1.
+   * @param options - Bounds for the new value, and a TTL that applies if the step creates the key.
+   */
+  increment(
+    key: Key,
+    amount?: number,
+    options?: StoreIncrementOptions,
+  ): StoreAtomicOperation<Value, [...Results, number]>;
+  /**
+   * Adds to a bigint. A missing key counts as `0n`. The step's result is the new value.
+   *
+   * @param key - The key to update.
+   * @param amount - The amount, which may be negative.
+   * @param options - Bounds for the new value, and a TTL that applies if the step creates the key.
+   */
+  increment(
+    key: Key,
+    amount: bigint,
+    options?: StoreIncrementOptions,
+  ): StoreAtomicOperation<Value, [...Results, bigint]>;
+  increment(key: Key, amount: number | bigint = 1, options?: StoreIncrementOptions): unknown {
+    const known = ["ttl", "min", "max"];
+    return this.append(key, () => withOptions({ type: "increment", amount }, options, known));
+  }
+
+  /**
+   * Deletes a key. The step's result is whether the key existed.
+   *
+   * @param key - The key to delete.
+   */
+  delete(key: Key): StoreAtomicOperation<Value, [...Results, boolean]> {
+    const given = arguments;
+    return this.append(key, () => deleteCommand(given));
+  }
+
+  /**
+   * Replaces a key's TTL. The step's result is whether the key exists.
+   *
+   * @param key - The key to update.
+   * @param ttl - Milliseconds from now, or `Infinity` to clear the TTL.
+   */
+  expire(key: Key, ttl: number): StoreAtomicOperation<Value, [...Results, boolean]> {
+    return this.append(key, () => ({ type: "expire", ttl }));
+  }
+
+  /**
+   * Applies all steps, or none if a check fails.
+   *
+   * @param options - Idempotency key, timeout and abort signal.
+   * @returns `{ ok: true, results }` with the steps' results in order, or `{ ok: false }`.
+   * @throws `INVALID_KEY`, `INVALID_OPTION` or `DATA_CLONE` if a step has an invalid argument.
+   * @throws `CLOSED` after the store's `close`, and the errors of `AtomicOperation.commit`.
+   */
+  async commit(options?: TransactionOptions): Promise<StoreCommitResult<Results>> {
+    try {
+      const results = await this.lifecycle.run(() => this.operation.commit(options));
+      return { ok: true, results: results as Results };
+    } catch (error) {
+      if (isFailedCheck(error)) return { ok: false };
+      throw error;
+    }
+  }
+
+  private append(key: Key, build: () => StoreCommand): never {
+    try {
+      const command = build();
+      checkCommand(key, command);
+      this.operation.command(this.keyspace, key, command);
+    } catch (error) {
+      this.operation.invalidate(error);
+    }
+    return this as never;
+  }
+}
+
+function isFailedCheck(error: unknown): boolean {
+  return (
+    error instanceof RaftKVError &&
+    error.code === "COMMAND_FAILED" &&
+    error.message.includes(CHECK_FAILED)
+  );
+}
