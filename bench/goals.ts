@@ -1,6 +1,6 @@
 /** Performance goals, and their evaluation against a run. */
 import { ratioOf } from "./statistics.ts";
-import type { Case, Entry, Result } from "./suite.ts";
+import type { Case, Entry, Measure, Result } from "./suite.ts";
 
 /** A throughput goal for one case, relative to another contender in the same run. */
 export interface RatioGoal {
@@ -70,12 +70,20 @@ export interface GoalResult {
 export function evaluateGoals(results: readonly Result[]): GoalResult[] {
   return results.flatMap(({ workload, outcome }) => [
     ...outcome.cases.flatMap((one) => evaluateCase(workload, one)),
-    ...outcome.measures.flatMap(({ what, unit, values, goal }) => {
+    ...outcome.measures.flatMap((measure) => {
+      const { what, unit, values, goal = Infinity, minimum = -Infinity } = measure;
       const value = [...values].sort((a, b) => a - b)[values.length >> 1];
-      if (goal === undefined || value === undefined) return [];
-      return [{ what, goal: `<= ${goal} ${unit}`, value, unit, isReached: value <= goal }];
+      const bound = boundText(measure);
+      if (bound === "" || value === undefined) return [];
+      return [{ what, goal: bound, value, unit, isReached: value >= minimum && value <= goal }];
     }),
   ]);
+}
+
+/** A measure's goal for the report, or an empty string. */
+export function boundText({ goal, minimum, unit }: Measure): string {
+  if (goal !== undefined) return `<= ${goal} ${unit}`;
+  return minimum === undefined ? "" : `>= ${minimum} ${unit}`;
 }
 
 function evaluateCase(workload: string, one: Case): GoalResult[] {

@@ -78,7 +78,7 @@ async function main(): Promise<void> {
   };
   process.once("SIGINT", stop).once("SIGTERM", stop);
   try {
-    const context = { extent, directory, peers, log };
+    const context = { extent, directory, peers, plan, log };
     if (flags.against !== undefined) {
       return await compare(flags.against, flags.three, flags.isolated, context);
     }

@@ -30,6 +30,7 @@ import { split } from "./workloads/split.ts";
 import { splits } from "./workloads/splits.ts";
 import { store } from "./workloads/store.ts";
 import { structured } from "./workloads/structured.ts";
+import { transactions } from "./workloads/transactions.ts";
 import { waiting } from "./workloads/waiting.ts";
 import { watching } from "./workloads/watching.ts";
 
@@ -38,6 +39,7 @@ export const WORKLOADS: readonly Workload[] = [
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[store, sessions, limits, cache, queue, waiting, cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, importing, idle, idleMembers],
+  transactions,
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */

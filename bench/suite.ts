@@ -2,6 +2,7 @@
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Peers } from "./contenders/peers.ts";
+import type { Plan } from "./headline/run.ts";
 import { type Operation, type OtherCpu, runClients } from "./loop.ts";
 import { type Figures, type Summary, summaryOf } from "./statistics.ts";
 
@@ -91,11 +92,15 @@ export interface Measure {
   readonly values: readonly number[];
   /** The upper bound for the median value. */
   readonly goal?: number;
+  /** The lower bound for the median value. */
+  readonly minimum?: number;
 }
 
 export interface Outcome {
   readonly cases: readonly Case[];
   readonly measures: readonly Measure[];
+  /** Lines of Markdown, for results that are neither cases nor measures. */
+  readonly tables?: readonly string[];
 }
 
 /** The environment passed to a workload. */
@@ -104,6 +109,8 @@ export interface Context {
   /** An empty temporary directory. */
   readonly directory: string;
   readonly peers: Peers;
+  /** The headline options, for a workload that uses the headline's deployments. */
+  readonly plan?: Plan;
   log(line: string): void;
 }
 

@@ -22,7 +22,15 @@ interface Put {
   exec(): Promise<unknown>;
 }
 
-interface Client {
+export interface EtcdTxnReply {
+  readonly succeeded: boolean;
+  readonly responses: readonly {
+    response_range?: { kvs: { key: Buffer; value: Buffer; mod_revision: string }[] };
+  }[];
+}
+
+export interface EtcdClient {
+  kv: { txn(request: object): Promise<EtcdTxnReply> };
   put(key: string): { value(value: string): Put };
   if(
     key: string,
@@ -60,12 +68,12 @@ export async function startEtcdCluster(
   return { servers: await Promise.all(servers), urls };
 }
 
-function connectEtcd(peers: PackageLoader, hosts: readonly string[]): Client {
-  const { Etcd3 } = peers.load("etcd3") as { Etcd3: new (options: object) => Client };
+function connectEtcd(peers: PackageLoader, hosts: readonly string[]): EtcdClient {
+  const { Etcd3 } = peers.load("etcd3") as { Etcd3: new (options: object) => EtcdClient };
   return new Etcd3({ hosts });
 }
 
-function operationsOf(client: Client): Pick<Contender, "get" | "set"> {
+export function operationsOf(client: EtcdClient): Pick<Contender, "get" | "set"> {
   return {
     set: (key, value) => client.put(key).value(value).exec(),
     get: (key) => client.get(key).string(),
@@ -76,12 +84,12 @@ function operationsOf(client: Client): Pick<Contender, "get" | "set"> {
 export async function connectEtcdLeader(
   peers: PackageLoader,
   urls: readonly string[],
-): Promise<Pick<Contender, "get" | "set">> {
+): Promise<EtcdClient> {
   for (const end = performance.now() + START_MS_MAX; performance.now() < end; await sleep(100)) {
     for (const url of urls) {
       const client = connectEtcd(peers, [url]);
       const status = await client.maintenance.status().catch(() => null);
-      if (status !== null && status.leader === status.header.member_id) return operationsOf(client);
+      if (status !== null && status.leader === status.header.member_id) return client;
       client.close();
     }
   }

@@ -17,7 +17,10 @@ const WAIT_MS_MAX = 5000;
 
 type Command = readonly (string | number)[];
 
-interface Client {
+/** Blocks until one replica has the connection's writes, and returns the number that have them. */
+export const WAIT_FOR_REPLICA: Command = ["wait", 1, WAIT_MS_MAX];
+
+export interface RedisClient {
   set(key: string, value: string): Promise<unknown>;
   get(key: string): Promise<string | null>;
   incr(key: string): Promise<unknown>;
@@ -34,7 +37,7 @@ interface PendingWrite {
   reject(error: unknown): void;
 }
 
-type ClientClass = new (options: object) => Client;
+type ClientClass = new (options: object) => RedisClient;
 
 /** Starts a server with `appendfsync always`, as a replica if `primary` is given. */
 export async function startRedis(
@@ -59,7 +62,7 @@ export async function connectRedis(
   peers: PackageLoader,
   port: number,
   { host = LOOPBACK.dial, enableAutoPipelining = true } = {},
-): Promise<Client> {
+): Promise<RedisClient> {
   const loaded = peers.load("ioredis") as { Redis: ClientClass };
   const client = new loaded.Redis({ host, port, enableAutoPipelining });
   client.on("error", () => {});
@@ -104,7 +107,7 @@ export async function startReplicatedRedis(
  * blocks the connection, so the writes that arrive meanwhile share the next pipeline and its `WAIT`.
  */
 export async function replicatedWriter(
-  client: Client,
+  client: RedisClient,
 ): Promise<(command: Command) => Promise<unknown>> {
   await client.set("first", "");
   if ((await client.wait(2, 6 * WAIT_MS_MAX)) < 2) {
@@ -126,13 +129,24 @@ export async function replicatedWriter(
     });
 }
 
-async function writeBatch(client: Client, batch: readonly PendingWrite[]): Promise<void> {
+/** Sends commands in one round trip, and returns their replies. Rejects if any of them fails. */
+export async function runPipeline(
+  client: RedisClient,
+  commands: readonly Command[],
+): Promise<unknown[]> {
+  const replies = await client.pipeline(commands).exec();
+  return replies.map(([error, reply]) => {
+    if (error !== null) throw error;
+    return reply;
+  });
+}
+
+async function writeBatch(client: RedisClient, batch: readonly PendingWrite[]): Promise<void> {
   try {
-    const commands = [...batch.map(({ command }) => command), ["wait", 1, WAIT_MS_MAX]];
-    const replies = await client.pipeline(commands).exec();
-    for (const [error] of replies) if (error !== null) throw error;
-    if (!(Number(replies.at(-1)?.[1]) >= 1)) throw new Error("no replica acknowledged");
-    for (const [at, { resolve }] of batch.entries()) resolve(replies[at]?.[1]);
+    const commands = [...batch.map(({ command }) => command), WAIT_FOR_REPLICA];
+    const replies = await runPipeline(client, commands);
+    if (!(Number(replies.at(-1)) >= 1)) throw new Error("no replica acknowledged");
+    for (const [at, { resolve }] of batch.entries()) resolve(replies[at]);
   } catch (error) {
     for (const { reject } of batch) reject(error);
   }

@@ -4,6 +4,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { packageLoader } from "../contenders/peers.ts";
+import { Tellers, type TransferLoad } from "../transactions/tellers.ts";
 import {
   blockPeriodically,
   runCallers,
@@ -16,6 +17,7 @@ import { forEachKey, newValue } from "./data.ts";
 import { sessionOf, startService } from "./http-service.ts";
 
 let connection: Connection;
+let tellers: Tellers;
 
 /** Metrics are collected this long before the window, to keep their cost out of it. */
 const METRICS_LEAD_MS = 50;
@@ -47,6 +49,13 @@ const calls = {
     if (createsSessions) await forEachKey((id) => state.createSession(id, sessionOf(id)));
     return startService(state);
   },
+  async openBank({ fills }: { fills: boolean }) {
+    tellers = new Tellers(await connection.openBank());
+    if (fills) await tellers.bank.fill();
+  },
+  transfer: (load: TransferLoad) => tellers.run(load),
+  ledger: async (_: null) => tellers.ledger,
+  balances: (_: null) => tellers.bank.balances(),
 };
 
 export type Calls = typeof calls;

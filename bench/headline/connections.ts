@@ -2,9 +2,13 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, createNode, type NodeOptions, openStore, type RaftKVFunctions } from "raft-kv";
 import { openLimiter, openSessions } from "raft-kv/parts";
-import { connectEtcdLeader } from "../contenders/etcd.ts";
+import { connectEtcdLeader, operationsOf } from "../contenders/etcd.ts";
 import type { PackageLoader } from "../contenders/peers.ts";
 import { connectRedis, replicatedWriter } from "../contenders/redis.ts";
+import type { Bank } from "../transactions/bank.ts";
+import { etcdBank } from "../transactions/etcd-bank.ts";
+import { raftKvBank } from "../transactions/raft-kv-bank.ts";
+import { redisBank } from "../transactions/redis-bank.ts";
 import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
 import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
 import { PROCESSES, SHARDS } from "./scenarios.ts";
@@ -25,6 +29,7 @@ export type Endpoint =
 
 export interface Connection {
   readonly store: KeyValueStore;
+  openBank(): Promise<Bank>;
   followerReads?(): Promise<FollowerReads>;
   openServiceState?(): Promise<ServiceState>;
 }
@@ -47,8 +52,10 @@ export async function openConnection(
     }
     case "redis":
       return openRedis(packages, endpoint.host, endpoint.port);
-    case "etcd":
-      return { store: await connectEtcdLeader(packages, endpoint.urls) };
+    case "etcd": {
+      const client = await connectEtcdLeader(packages, endpoint.urls);
+      return { store: operationsOf(client), openBank: async () => etcdBank(client) };
+    }
   }
 }
 
@@ -68,7 +75,7 @@ async function openRaftKv(kv: RaftKVFunctions): Promise<Connection> {
       consume: async (user) => (await limiter.consume(user)).remaining,
     };
   };
-  return { store, openServiceState };
+  return { store, openServiceState, openBank: async () => raftKvBank(kv, store) };
 }
 
 function followerReadsOf(metrics: string): FollowerReads {
@@ -124,5 +131,5 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
     get: (key) => reader.get(key),
     set: (key, value) => write(["set", key, value]),
   };
-  return { store, openServiceState };
+  return { store, openServiceState, openBank: () => redisBank(packages, host, port) };
 }

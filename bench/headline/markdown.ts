@@ -25,7 +25,7 @@ export function timesText(ratio: number | null): string {
   return ratio === null ? "–" : `${ratio.toFixed(ratio >= 100 ? 0 : ratio >= 10 ? 1 : 2)}×`;
 }
 
-function timeText(milliseconds: number | null): string {
+export function timeText(milliseconds: number | null): string {
   if (milliseconds === null) return "–";
   const isShort = milliseconds < 0.9995;
   return isShort ? `${numberText(milliseconds * 1000)} µs` : `${numberText(milliseconds)} ms`;
@@ -43,7 +43,7 @@ export function contendersOf({ rounds }: ScenarioResult): ContenderName[] {
   return CONTENDER_NAMES.filter((name) => rounds[name] !== undefined);
 }
 
-function table(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
+export function table(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
   if (rows.length === 0) return [];
   const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;
   return ["", line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)];

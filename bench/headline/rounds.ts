@@ -55,7 +55,7 @@ async function httpLoad({ applications }: Deployment, timing: Timing): Promise<L
   return async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
 }
 
-function windowAfter(warmUpSeconds: number, seconds: number): Window {
+export function windowAfter(warmUpSeconds: number, seconds: number): Window {
   const from = sharedNow() + warmUpSeconds * 1000;
   return { from, to: from + seconds * 1000 };
 }
@@ -67,7 +67,7 @@ export async function warmUp(deployment: Deployment, { jitSeconds }: Timing): Pr
 }
 
 /** The mean number of cores used during the window, given a meter of CPU microseconds. */
-async function coresUsed(cpu: () => number, { from, to }: Window): Promise<number> {
+export async function coresUsed(cpu: () => number, { from, to }: Window): Promise<number> {
   await sleep(Math.max(0, from - sharedNow()));
   const [start, before] = [sharedNow(), cpu()];
   await sleep(Math.max(0, to - sharedNow()));

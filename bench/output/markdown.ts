@@ -1,5 +1,5 @@
 /** The Markdown report, with one table per workload. */
-import { evaluateGoals, type GoalResult, goalOf } from "../goals.ts";
+import { boundText, evaluateGoals, type GoalResult, goalOf } from "../goals.ts";
 import { ratioOf } from "../statistics.ts";
 import type { Case, Measure, Result } from "../suite.ts";
 
@@ -41,9 +41,10 @@ function caseRows(workload: string, one: Case): string[] {
   });
 }
 
-function measureRow({ what, unit, values, goal }: Measure): string {
+function measureRow(measure: Measure): string {
+  const { what, unit, values } = measure;
   const shown = values.map((value) => value.toPrecision(3)).join(", ");
-  return `| ${what} | ${shown} ${unit} | ${goal === undefined ? "" : `<= ${goal} ${unit}`} |`;
+  return `| ${what} | ${shown} ${unit} | ${boundText(measure)} |`;
 }
 
 function goalRow({ what, goal, value, unit, isReached }: GoalResult): string {
@@ -82,6 +83,7 @@ export function markdown(
       lines.push("", "| metric | rounds | goal |", "|---|---|---|");
       lines.push(...outcome.measures.map(measureRow));
     }
+    lines.push(...(outcome.tables ?? []));
   }
   return lines;
 }

@@ -56,6 +56,14 @@ test("members and clients complete store and HTTP workloads", async () => {
   }
 });
 
+test("members and clients complete the transaction workload", async () => {
+  const run = start("--only transactions");
+  expect(await run.code, run.output).toBe(0);
+  const text = readFileSync(join(folder, "report.md"), "utf8");
+  expect(text.match(/^\| raft-kv (members|clients), `(atomic|transaction)` /gm)).toHaveLength(8);
+  expect(text).toContain("| latency of `atomic`, two shards, vs a command | <= 2.5 times |");
+});
+
 test("the delayed network delays calls", async ({ skip }) => {
   const run = start("--only write --contenders members --delay 60 --seconds 1");
   expect(await run.code, run.output).toBe(0);
