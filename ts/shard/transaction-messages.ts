@@ -81,6 +81,8 @@ export interface DraftReply {
   readonly exists: boolean;
   /** Whether the draft has a change or a hook event to commit. */
   readonly isWrite: boolean;
+  /** The key has a sliding TTL, which only the commit or the validation renews. */
+  readonly isSliding?: true;
 }
 
 /**

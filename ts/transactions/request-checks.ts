@@ -1,4 +1,5 @@
 /** Validates the transaction requests of other nodes, including untrusted clients. */
+import { isUint8Array } from "node:util/types";
 import { copyKey, type Key } from "../codec/key.ts";
 import { HASH_END, isClientNode, TRANSACTION_KEYS_MAX } from "../limits.ts";
 import type { Caller } from "../rpc/node-rpc.ts";
@@ -22,7 +23,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
         isBelow(it.acknowledged, it.request + 1) &&
         isHome(it.home) &&
         areKeys(it.keys) &&
-        isList(it.participants, (one) => isTuple(one, [WORD_END, HASH_END, NUMBER_END]))
+        isList(it.participants, isParticipant)
       );
     case "resolve": {
       if (!isAttempt(it.attempt) || typeof it.isCommitted !== "boolean") return false;
@@ -53,15 +54,29 @@ function isHome(value: unknown): boolean {
   return isTuple(value, [WORD_END, HASH_END, WORD_END]);
 }
 
+/** Position 0 would stand for any intent. */
+function isParticipant(value: unknown): boolean {
+  return isTuple(value, [WORD_END, HASH_END, NUMBER_END]) && value[2] !== 0;
+}
+
 /** `every` would skip the holes of a sparse array. */
 function isList(value: unknown, isItem: (item: unknown) => boolean): value is unknown[] {
   if (!Array.isArray(value) || value.length > TRANSACTION_KEYS_MAX + 1) return false;
   return [...value].every(isItem);
 }
 
-/** Operations and drafts are checked when they are evaluated. */
 function areKeys(value: unknown): boolean {
-  return isList(value, (plan) => Array.isArray(plan) && isKey(plan[0])) && value.length > 0;
+  return isList(value, isPlan) && value.length > 0;
+}
+
+function isPlan(value: unknown): boolean {
+  if (!Array.isArray(value)) return false;
+  const [key, operations, draft] = value as unknown[];
+  if (!Array.isArray(operations) || (draft !== undefined && !isUint8Array(draft))) return false;
+  // An argument is both decoded and copied into hook events, which must see the same bytes.
+  for (const operation of operations)
+    if (!Array.isArray(operation) || !isUint8Array(operation[1])) return false;
+  return isKey(key);
 }
 
 function isKey(value: unknown): boolean {

@@ -239,7 +239,10 @@ export class InteractiveRun extends TransactionRun {
       const earlier = this.hasId ? await this.findEarlier() : undefined;
       if (earlier !== undefined) return earlier.result;
       const run = new CallbackRun(this.ports, this.limit);
-      const outcome = await settle(run, this.callback);
+      const outcome = await this.limit.wait(settle(run, this.callback)).catch((error: unknown) => {
+        run.end().catch(() => undefined);
+        throw error;
+      });
       try {
         if (!run.isOutdated && (await this.conclude(run.plan, outcome))) {
           if (outcome.status === "rejected") throw outcome.reason;
@@ -264,7 +267,7 @@ export class InteractiveRun extends TransactionRun {
     const commit = commits ? this.withId(keys, () => outcome.value) : { keys };
     const isReadOnly = commit.keys === keys && !keys.some(({ read }) => read?.isWrite);
     // A single key was consistent when it was last read.
-    if (isReadOnly && keys.length <= 1) return true;
+    if (isReadOnly && keys.length <= 1 && !keys[0]?.read?.isSliding) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
     const needsLocks = !isReadOnly || keys.some(({ read }) => !read?.exists);
     for (;;) {

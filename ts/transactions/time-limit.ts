@@ -60,9 +60,8 @@ export class TimeLimit {
       case "overloaded":
         return overloadError("transaction_bytes", target, outcome);
       default:
-        return this.lastFailure === undefined || outcome === "unknown"
-          ? callError("TIMEOUT", outcome, target)
-          : conflict(this.retries);
+        if (outcome === "unknown") return callError("TIMEOUT", outcome, target);
+        return this.lastFailure === undefined ? tooSlow(target) : conflict(this.retries);
     }
   }
 }
@@ -73,4 +72,10 @@ export function conflict(attempts: number): RaftKVError {
     `the transaction conflicted with other writes in ${attempts} attempts and was not applied. ` +
     "Retry it, raise its timeout, or use atomic(), which queues for contended keys";
   return new RaftKVError("CONFLICT", message, { outcome: "not applied" });
+}
+
+function tooSlow(target: CallTarget): RaftKVError {
+  const message =
+    "the transaction reached its timeout and was not applied. Its callback may be slow, or the cluster overloaded";
+  return new RaftKVError("TIMEOUT", message, { outcome: "not applied", ...target });
 }

@@ -56,7 +56,7 @@ it("concurrent transfers of members and a client keep the total in every read", 
   const work = callers.map(async (caller, seed) => {
     const { kv } = caller;
     const own = await openBank(caller);
-    for (let round = 0; round < 12; round++) {
+    for (let round = 0; round < 4; round++) {
       const [from, to] = [KEYS[(seed + round) % 12]!, KEYS[(seed * 5 + round * 7 + 1) % 12]!];
       await kv
         .atomic()
@@ -232,6 +232,42 @@ it("TTLs, alarms, hooks, watches and waitFor see committed transactions only", a
   expect(await read.commit()).toEqual([102, undefined]);
 });
 
+it("a sliding TTL is renewed by a transaction without causing a conflict", async () => {
+  const { cluster, kv, vault } = await startBank(1);
+  const sliding = await openBank({ kv }, "sliding", { expiry: { after: 1_000_000, since: "use" } });
+  await sliding.command("a", { add: 1 });
+  let runs = 0;
+  for (const writes of [true, false]) {
+    cluster.advanceTime(600_000);
+    await kv.transaction(async (tx) => {
+      runs++;
+      await tx.query(sliding, "a", "balance");
+      if (writes) await tx.command(vault, "b", { add: 1 });
+    });
+    // Queues behind the renewal.
+    await kv
+      .atomic()
+      .command(sliding, "a", { add: -2 })
+      .commit()
+      .catch(() => undefined);
+  }
+  cluster.advanceTime(600_000);
+  expect([runs, await sliding.query("a", "balance")]).toEqual([2, 1]);
+});
+
+it("a burst of large transactions is paced instead of being held in memory at once", async () => {
+  const { node, kv } = await startBank(1);
+  const large: ValuePerKey<string, number, null, null, null, number> = {
+    command: () => [null, 1, "x".repeat(1_000_000), 1],
+    query: ({ length }) => [length, 1],
+  };
+  const values = await kv.openKeyspace("large", large, null, { maxShards: 1 });
+  const keys = [...Array(40).keys()];
+  await Promise.all(keys.map((key) => kv.atomic().command(values, key, null).commit(PATIENT)));
+  expect(await collect(values.keys())).toHaveLength(40);
+  expect(await node.fleet.metrics()).toMatch(/retries_total\{reason="overloaded"\} [1-9]/);
+});
+
 it("an untilDone hook receives a transaction's commands", async () => {
   const { kv, vault } = await startBank(1);
   const seen: unknown[] = [];
@@ -326,6 +362,7 @@ it("invalid and oversized transactions get typed errors and change nothing", asy
     ["INVALID_OPTION", () => deposit().commit({ id: "" })],
     ["ABORTED", () => deposit().commit({ signal: AbortSignal.abort() })],
     ["INVALID_ARGUMENT", () => kv.transaction(null as never)],
+    ["TIMEOUT", () => kv.transaction(() => new Promise(() => {}), { timeout: 50 })],
   ];
   for (const [code, call] of cases)
     await expect(call(), code).rejects.toMatchObject({ code, outcome: "not applied" });

@@ -118,11 +118,13 @@ it("a client can neither forge a draft nor resolve or recover intents", async ()
     replies.push(
       await send(group, { type: "recover", attempt, home }, 0),
       await send(group, { type: "resolve", attempt, hash: 0, position: 1, isCommitted: true }, 0),
+      await send(group, { ...request, participants: [[home[0], 0, 0]] }, 0),
+      await send(group, { ...request, keys: [["a", [[true, { length: 0 } as never]]]] }, 0),
       await send(group, { ...request, keys: [[keys[0]![0], [], forged]] }, bytes),
     );
     return replies.at(-1) as never;
   };
   await client.kv.transaction((tx) => tx.command("bank", "a", { add: 1 }));
-  expect(replies).toMatchObject([{ type: "rejected" }, { type: "rejected" }, { type: "retry" }]);
+  expect(replies).toMatchObject([...Array(4).fill({ type: "rejected" }), { type: "retry" }]);
   expect(await bank.query("a", "balance")).toBe(1);
 });

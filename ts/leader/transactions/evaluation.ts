@@ -78,6 +78,8 @@ export class Evaluator {
         const message = `the transaction cannot be read: ${describeThrown(thrown)}`;
         evaluation.failure = { type: "rejected", code: "INVALID_ARGUMENT", message };
       }
+      key.value = undefined;
+      queues.unloadIfHeavy(key.cached);
       if (evaluation.failure !== null) break;
     }
     return evaluation;
@@ -111,21 +113,30 @@ export class Evaluator {
     if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
     if (!environment.isFinal && operations.length > 0)
       evaluation.drafts.push(this.draftOf(key, isClient));
+    else this.renewTtl(key);
     return environment.isFinal && key.isWrite ? this.hookBacklogFailure() : null;
   }
 
+  /** Not in a dry run, because a renewal changes the version that its draft relies on. */
+  private renewTtl({ cached, changes }: StagedKey): void {
+    const { shard, queryExpiry, time } = this.context;
+    if (shard.expiry?.since === "use" && changes === 0)
+      queryExpiry.extendTtl(cached, shard.expiry, time.now);
+  }
+
   private query(key: StagedKey, encodedArgument: Uint8Array): Result {
-    const { shard, runner, time, queryExpiry } = this.context;
+    const { shard, runner } = this.context;
     const context = this.queryContext;
     const argument = decodeValue(encodedArgument);
     key.decode();
     if (key.value === undefined) return shard.answerMissing();
-    const { keyspace, observer, expiry } = shard;
+    const { keyspace } = shard;
+    // The hook sees only committed values.
+    const observer = key.isWrite ? null : shard.observer;
     const { module } = runner;
     const result = runQueryWithExpiry(keyspace, module, shard, key, argument, observer, context);
     // The query may have modified the cached object.
     if (result instanceof Refusal) key.cached.invalidate();
-    else if (expiry?.since === "use") queryExpiry.extendTtl(key.cached, expiry, time.now);
     const isObject = typeof result === "object" && result !== null && !(result instanceof Refusal);
     return isObject ? new EncodedResult(encodeValue(result)) : (result as Result);
   }
@@ -146,7 +157,8 @@ export class Evaluator {
   /** The key as it was read, without any change. */
   private readOf(key: StagedKey, isClient: boolean): DraftReply {
     const draft = this.encodeDraft(key, [key.version, 0, this.isObserved, []], isClient);
-    return { draft, exists: key.version !== 0, isWrite: false };
+    const isSliding = this.context.shard.expiry?.since === "use" && key.cached.ends !== 0;
+    return { draft, exists: key.version !== 0, isWrite: false, ...(isSliding && { isSliding }) };
   }
 
   private encodeDraft(key: StagedKey, draft: Draft, isClient: boolean): Uint8Array {

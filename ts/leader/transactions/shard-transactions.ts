@@ -51,7 +51,7 @@ const LOCK_WAIT_MS = 1_000;
 const STUCK_MS = 2_500;
 /** The longest that a handoff waits for unfinished transactions, and then for its own entry. */
 const HANDOFF_PAUSE_MS = 2_000;
-/** Bytes of intents and commit records above which a shard takes no more. */
+/** Bytes of requests in flight, intents and commit records above which a shard takes no more. */
 const UNFINISHED_BYTES_MAX: number = 8 * 1024 * 1024;
 /** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
 const STAMP_LEAD_SECONDS_MAX = 60;
@@ -87,6 +87,8 @@ class PendingRequest {
   hold: KeyHold | null = null;
   /** Whether its section may be in the log. */
   isProposed = false;
+  /** Its share of `proposedBytes`. */
+  bytes = 0;
 
   constructor(request: TransactionRequest, caller: SessionId, reply: PendingRequest["reply"]) {
     this.request = request;
@@ -110,6 +112,8 @@ export class ShardTransactions {
   private readonly pending = new Set<PendingRequest>();
   /** The steps in flight. */
   private steps = 0;
+  /** The size of the evaluated requests in flight. */
+  private proposedBytes = 0;
   /** Work for the end of the tick, when no command or batch is half done. */
   private work: (() => void)[] = [];
   private readonly batcher = new Batcher(() => this.runWork());
@@ -166,6 +170,12 @@ export class ShardTransactions {
     return this.beginPause("handoff", HANDOFF_PAUSE_MS);
   }
 
+  /** Stops all new requests and also waits for commit records, before the shard is removed. */
+  pauseForRemoval(milliseconds: number): Pause {
+    this.later(() => this.forgetResolved());
+    return this.beginPause("handoff", milliseconds);
+  }
+
   /** Starts leading, with the intents and records of earlier leaders. */
   begin(): void {
     this.isLeading = true;
@@ -182,7 +192,7 @@ export class ShardTransactions {
     for (const { isProposed, reply } of this.pending) reply(isProposed ? UNKNOWN : ELSEWHERE);
     this.pending.clear();
     this.work = [];
-    this.steps = 0;
+    this.steps = this.proposedBytes = 0;
     this.locks.clear();
     this.intents.clear();
     this.records.clear();
@@ -195,16 +205,18 @@ export class ShardTransactions {
   /** Catches up with an entry that was applied although it had been abandoned. */
   abandonedEntryApplied(index: number): void {
     if (!this.isLeading) return;
-    for (const key of this.context.queues.held) key.invalidate();
+    const { held, values } = this.context.queues;
+    for (const key of held) {
+      key.invalidate();
+      if (key.state === "held") values.refresh(key);
+    }
     const { intents, records } = this.stored();
     for (const record of records) this.records.add(record);
     for (const { attempt, position, keys } of intents) {
-      // Its coordinator never got the vote, so it cannot commit.
+      // Its coordinator never got the vote, so it cannot commit. No bulk operation may run first.
       if (position !== index) continue;
       const hash = keys[0]?.hash ?? 0;
-      this.later(() =>
-        this.resolve({ type: "resolve", attempt, hash, position, isCommitted: false }),
-      );
+      this.resolve({ type: "resolve", attempt, hash, position, isCommitted: false });
     }
     if (records.length > 0) this.watch();
   }
@@ -268,15 +280,15 @@ export class ShardTransactions {
     }
     pending.hold = new KeyHold(keys, () => this.later(() => this.evaluate(pending)));
     this.locks.claim(pending.hold);
+    // Before the next request loads its values, so that a burst meets the limit in time.
+    this.evaluate(pending);
   }
 
   /** Returns the request's keys, or the reason why it cannot claim them. */
   private admit(request: KeyedRequest): CachedKey[] | TransactionReply {
     const isPrepare = request.type === "prepare";
     if (isPrepare ? this.pauses.isAny : this.pauses.has("handoff")) return retryFor("moved");
-    const addsState = isPrepare || (request.type === "decide" && request.participants.length > 0);
-    if (addsState && this.intents.bytes + this.records.bytes > UNFINISHED_BYTES_MAX)
-      return retryFor("overloaded");
+    if (this.isOverloadedFor(request)) return retryFor("overloaded");
     const current = Math.floor(this.context.time.now / 1000);
     if (isPrepare && request.home[2] >= current + STAMP_LEAD_SECONDS_MAX)
       return { type: "badStamp", current };
@@ -287,6 +299,14 @@ export class ShardTransactions {
       keys.push(cached);
     }
     return isPrepare && !request.waits && this.locks.areContended(keys) ? retryFor("locked") : keys;
+  }
+
+  /** Stuck intents and records must not block the transactions that stay within this shard. */
+  private isOverloadedFor(request: KeyedRequest): boolean {
+    if (request.type === "dryRun") return false;
+    const isLocal = request.type === "decide" && request.participants.length === 0;
+    const storedBytes = isLocal ? 0 : this.intents.bytes + this.records.bytes;
+    return this.proposedBytes + storedBytes > UNFINISHED_BYTES_MAX;
   }
 
   /** Returns `null` if the shard does not own the key. */
@@ -302,15 +322,16 @@ export class ShardTransactions {
 
   private evaluate(pending: PendingRequest): void {
     const { hold, caller } = pending;
-    if (hold === null || !this.pending.has(pending)) return;
+    if (!hold?.isComplete || pending.isProposed || !this.pending.has(pending)) return;
     const { queues, time, shard } = this.context;
     const request = pending.request as KeyedRequest;
-    if (!hold.keys.every(({ hash }) => shard.owns(hash))) {
-      this.refuse(pending, retryFor("moved"));
+    const isOwned = hold.keys.every(({ hash }) => shard.owns(hash));
+    if (!isOwned || this.isOverloadedFor(request)) {
+      this.refuse(pending, retryFor(isOwned ? "overloaded" : "moved"));
       return;
     }
     // An expiry or alarm may have become due while other keys were awaited. It goes first.
-    if (hold.keys.some((key) => queues.values.refresh(key).isDue(time.now))) {
+    if (hold.keys.some((key) => key.isDue(time.now))) {
       this.releaseKeys(pending);
       this.start(pending);
       return;
@@ -323,6 +344,8 @@ export class ShardTransactions {
     else if (request.type === "dryRun")
       this.finish(pending, { type: "done", results, drafts, bytes });
     else {
+      pending.bytes = bytes;
+      this.proposedBytes += bytes;
       for (const key of keys) if (key.changes > 0) this.locks.lock(key.cached);
       if (request.type === "prepare") this.prepare(pending, request, evaluation);
       else this.decide(pending, request, evaluation);
@@ -344,6 +367,7 @@ export class ShardTransactions {
 
   private finish(pending: PendingRequest, reply: TransactionReply): void {
     this.pending.delete(pending);
+    this.proposedBytes -= pending.bytes;
     this.releaseKeys(pending);
     pending.reply(reply);
   }

@@ -217,7 +217,13 @@ export class KeyQueues {
   grant(key: CachedKey, claim: KeyClaim): void {
     key.state = "held";
     this.held.add(key);
+    this.unloadIfHeavy(key);
     claim.onGranted(key);
+  }
+
+  /** Held keys cannot be evicted, so a full cache drops their large values instead. */
+  unloadIfHeavy(key: CachedKey): void {
+    this.admission.unloadIfHeavy(key);
   }
 
   /** Takes keys back from a transaction and resumes their queues. */

@@ -292,8 +292,13 @@ export class Admission {
     if (this.waiting.length === 0 && !this.isOverQuota && !this.isLogBehind) return true;
     key.state = "throttled";
     this.waiting.push(key);
-    if (key.bytes > LIGHT_VALUE_BYTES_MAX && this.context.heap.isOverfull) key.unload();
+    this.unloadIfHeavy(key);
     return false;
+  }
+
+  /** Releases the large value of a key without a batch, if the cache is overfull. */
+  unloadIfHeavy(key: CachedKey): void {
+    if (key.bytes > LIGHT_VALUE_BYTES_MAX && this.context.heap.isOverfull) key.unload();
   }
 
   /** Accounts for an executed command. `before` is the batch's previous `extraBytes`. */
