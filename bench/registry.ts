@@ -16,6 +16,7 @@ import { large } from "./workloads/large.ts";
 import { largeAnswers } from "./workloads/large-answers.ts";
 import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
+import { listing, orderedFilling } from "./workloads/listing.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { outage } from "./workloads/outage.ts";
 import { overload } from "./workloads/overload.ts";
@@ -37,6 +38,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
+  ...[orderedFilling, listing],
   ...[store, sessions, limits, cache, queue, waiting, cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, importing, idle, idleMembers],
   transactions,

@@ -226,6 +226,12 @@ export declare class NativeEngine {
    */
   shardKeys(group: number, from: number, limit: number, now: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
   /**
+   * Reads up to `limit` records in key order: those unexpired at `now`, with a hash in
+   * `start..end` and an ordered key in `lower..upper`. Returns null if the shard does not own
+   * `start` or has no complete ordered index.
+   */
+  listShard(group: number, start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
+  /**
    * Opens a cursor over the records from hash `from` onward that are unexpired at `now`. Returns
    * null if the shard does not own `from`.
    */
@@ -370,6 +376,8 @@ export declare class NativeStandaloneShard {
   get time(): number
   /** Returns the shard's status. */
   info(): NativeShardStatus
+  /** Reads records in key order, as `NativeEngine.listShard` does. */
+  list(start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number): Buffer | null
   /** Reads keys of an outgoing range, or returns null if the transfer sends nothing from here. */
   copy(transfer: number, after: number, from: number, maxBytes: number): Buffer | null
   /** Lists keys in hash order, or returns null if the shard does not own `from`. */
@@ -555,6 +563,8 @@ export interface NativeShardStatus {
   size: number
   /** Whether releases without the eviction fence cannot read the state. */
   isExtended: boolean
+  /** The hash below which all keys are in the ordered index; 0 without an index. */
+  indexedBelow: number
 }
 
 /** Counters since the engine was opened, and current gauges. */
@@ -652,6 +662,9 @@ export interface NativeUnacknowledgedResults {
   /** The approximate size in bytes. */
   bytes: number
 }
+
+/** Converts an encoded key to bytes that sort in key order. Returns null if it is not a key. */
+export declare function orderedKey(key: Uint8Array): Buffer | null
 
 /**
  * Derives certificates accepted by every node that shares one of these 32-byte seeds. Peers that

@@ -35,6 +35,7 @@ export {
 } from "./errors.ts";
 export type { Change, Watch } from "./feeds/watch.ts";
 export type {
+  IndexProgress,
   RaftKVEventEmitter,
   RaftKVEvents,
   ReplicaDivergence,
@@ -64,10 +65,13 @@ export {
   type CommandFunction,
   defineValue,
   type ExactCall,
+  type ExactEntries,
+  type ExactList,
   type NamedCall,
   type QueryFunction,
   type RetOf,
 } from "./options/define-value.ts";
+export type { ListEntry, ListOptions, ListPage } from "./options/list-options.ts";
 export type { Logger, LogLevel } from "./options/logger.ts";
 export type { NodeOptions, NodeSettings } from "./options/node-options.ts";
 export type { GroupConfig, GroupOptions, RaftOptions } from "./options/raft-options.ts";

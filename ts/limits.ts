@@ -249,3 +249,6 @@ export function isClientNode(node: number): boolean {
 export const TRANSACTION_KEYS_MAX = 1_000;
 /** Bytes of a transaction's arguments, and of its new values and results on each shard. */
 export const TRANSACTION_BYTES_MAX: number = 4 * 1024 * 1024;
+
+/** Entries in one page of an ordered listing. */
+export const LIST_ENTRIES_MAX = 1_000;

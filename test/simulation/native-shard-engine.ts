@@ -4,6 +4,7 @@ import { loadBinding } from "../../ts/native/binding.ts";
 import type {
   ExpiryLimits,
   HandoffSize,
+  NativeEngine,
   NativeShardCursor,
   NativeShardInfo,
   NativeShardState,
@@ -267,6 +268,12 @@ export class NativeShardEngine extends EngineCore implements NativeShards {
 
   shardKeys(group: number, from: number, limit: number, now: number, waits: boolean): Page {
     return this.page(waits, () => this.shard(group)?.keys(from, limit, now));
+  }
+
+  listShard(...args: Parameters<NativeEngine["listShard"]>): Page {
+    const [group, start, end, lower, upper, reverse, limit, now, waits] = args;
+    const list = () => this.shard(group)?.list(start, end, lower, upper, reverse, limit, now);
+    return this.page(waits, list);
   }
 
   readShard(group: number, from: number, now: number): NativeShardCursor | null {

@@ -1,6 +1,6 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
 
-import type { DirectoryState } from "../directory/state.ts";
+import { type DirectoryState, HASH_SPACE, type ShardEntry } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { isOnProbation } from "../fleet/safety.ts";
@@ -95,6 +95,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     schedules,
     hookCallsWaiting: hookCallsIn(found.reports),
     ...(transactions && { transactions }),
+    indexing: ports.hasDirectory ? indexProgress(ports.directory(), found.reports) : {},
   };
 }
 
@@ -114,6 +115,21 @@ function hookCallsIn(reports: ReportsByNode): Record<string, number> {
     }
   }
   return Object.fromEntries(waiting);
+}
+
+/** A shard without a leader counts as complete: it is reported as a problem already. */
+function indexProgress(directory: DirectoryState, reports: ReportsByNode): Record<string, number> {
+  const leaders = leadersOf(reports);
+  const missingHashes = ({ group, start, end }: ShardEntry) => {
+    const report = reports.get(leaders.get(group) ?? 0);
+    const below = report === undefined ? end : (report.indexedBelow?.get(group) ?? 0);
+    return Math.max(0, end - Math.max(start, below));
+  };
+  const incomplete = [...directory.keyspaces.values()].flatMap(({ name, settings, shards }) => {
+    const missing = settings.ordered ? shards.reduce((sum, it) => sum + missingHashes(it), 0) : 0;
+    return missing > 0 ? [[name, 1 - missing / HASH_SPACE] as const] : [];
+  });
+  return Object.fromEntries(incomplete);
 }
 
 /** All nodes, sorted by zone and name. */
@@ -141,6 +157,7 @@ export function keyspaceViews(directory: DirectoryState): KeyspaceView[] {
       replicas: settings.replicas,
       durability: settings.durability ?? null,
       electionTimeout: settings.electionTimeout ?? null,
+      ...(settings.ordered && { ordered: true as const }),
       policy: Object.fromEntries(set) as Record<string, number>,
     };
   });

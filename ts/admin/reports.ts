@@ -52,6 +52,8 @@ export interface NodeReport {
   /** Pending calls of retried hooks, by keyspace or group. */
   readonly hookCallsWaiting?: ReadonlyMap<string, number>;
   readonly transactions?: TransactionsView;
+  /** For the groups in `leads` that have an ordered index, the hash below which it is complete. */
+  readonly indexedBelow?: ReadonlyMap<number, number>;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -233,12 +235,15 @@ export class NodeReports {
     const statistics = engine.statistics();
     const leads: number[] = [];
     const damaged = new Map<number, "snapshot" | "state">();
+    const indexedBelow = new Map<number, number>();
     const one = async (group: number) => {
       const what = engine.damaged(group);
       if (what !== null) damaged.set(group, what);
       const replica = host.replica(group);
-      if (replica !== undefined && (await isEstablished(replica, electionTimeout)))
-        leads.push(group);
+      if (replica === undefined || !(await isEstablished(replica, electionTimeout))) return;
+      leads.push(group);
+      const below = engine.shardInfo(group)?.indexedBelow ?? 0;
+      if (below > 0) indexedBelow.set(group, below);
     };
     await Promise.all([...storedGroups()].map(one));
     const transactions = this.context.transactions();
@@ -246,6 +251,7 @@ export class NodeReports {
       leads,
       damaged,
       transactions,
+      indexedBelow,
       isCatchingUp: statistics.groupsCatchingUp > statistics.groupsStranded,
       version: VERSION,
       uptimeSeconds: Math.round(process.uptime()),

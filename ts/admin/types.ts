@@ -65,6 +65,8 @@ export interface StatusView {
   readonly schedules: SchedulesView;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
   readonly hookCallsWaiting: Readonly<Record<string, number>>;
+  /** The progress, from 0 to 1, of each keyspace whose ordered index is being built. */
+  readonly indexing?: Readonly<Record<string, number>>;
   /** Absent until a member has seen a transaction. */
   readonly transactions?: TransactionsView | undefined;
 }
@@ -199,6 +201,8 @@ export interface KeyspaceView {
   readonly durability: string | null;
   /** The election timeout in milliseconds, or `null` if each node's option applies. */
   readonly electionTimeout: number | null;
+  /** Set if the keyspace has an ordered index, or is building one. */
+  readonly ordered?: true;
   /** Its `SplitMergePolicy`. */
   readonly policy: { readonly [field: string]: number };
 }

@@ -8,7 +8,9 @@ import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
 import { Watch } from "../feeds/watch.ts";
 import { CachedKey } from "../leader/cache/cached-key.ts";
+import { LIST_ENTRIES_MAX } from "../limits.ts";
 import { checkCall, type DelayCloseOptions } from "../node/close-delays.ts";
+import type { MergedPage } from "../node/keyspaces/listing.ts";
 import type { LocalKeyspace } from "../node/keyspaces/local-keyspace.ts";
 import type { NodeLifecycle } from "../node/lifecycle.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../node/traces.ts";
@@ -20,6 +22,16 @@ import {
   resolveCommandOptions,
 } from "../options/call-options.ts";
 import { checkKeyspaceName } from "../options/checks.ts";
+import {
+  checkListOptions,
+  cursorOf,
+  LIST_ENTRIES_DEFAULT,
+  type ListEntry,
+  type ListOptions,
+  type ListPage,
+  type ListPlan,
+  resumedAt,
+} from "../options/list-options.ts";
 import { checkWait, type WaitOptions } from "../options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../options/watch-options.ts";
 import type { PlannedKeyspace } from "../transactions/plan.ts";
@@ -169,6 +181,76 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     const service = await this.lifecycle.access();
     this.find();
     yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
+  }
+
+  /**
+   * Reads one page of a keyspace that was opened with `ordered: true`, in key order: byte arrays,
+   * strings, bigints, numbers, booleans, then arrays element by element.
+   *
+   * A page reflects every write that was acknowledged before the call. A key that exists throughout
+   * appears on exactly one page, even during splits and merges. A listing is not a snapshot.
+   *
+   * @param options - The key range, direction, page size and cursor. `query` is the argument for
+   *   the module's `query`, whose answer becomes each entry's `value`; omit it to list only keys.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `NOT_ORDERED`, `INVALID_CURSOR`, `INVALID_OPTION` or `INVALID_KEY`.
+   * @throws `SHARD_BUSY` while the index is being built; otherwise as `query`.
+   * @example
+   * ```ts
+   * const { entries, cursor } = await counters.list({ prefix: "sales:", query: "total" });
+   * ```
+   */
+  list(options?: ListOptions & { readonly query?: undefined }): Promise<ListPage<K, undefined>>;
+  list(options: ListOptions & { readonly query: Query }): Promise<ListPage<K, QueryRet>>;
+  async list(options: ListOptions = {}): Promise<ListPage<unknown, unknown>> {
+    try {
+      const plan = checkListOptions(this.name, options, "page");
+      const { entries, resume } = await this.readPage(plan);
+      return resume === null ? { entries } : { entries, cursor: cursorOf(plan, resume) };
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Iterates over what `list` returns page by page, with the same guarantees.
+   *
+   * @param options - As for `list`, except that `limit` is the total number of entries.
+   * @returns The entries in key order.
+   * @throws As `list`, during iteration.
+   * @example
+   * ```ts
+   * for await (const { key, value } of counters.entries({ query: "total" })) {
+   *   console.log(key, value);
+   * }
+   * ```
+   */
+  entries(
+    options?: ListOptions & { readonly query?: undefined },
+  ): AsyncGenerator<ListEntry<K, undefined>, void, undefined>;
+  entries(
+    options: ListOptions & { readonly query: Query },
+  ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
+  async *entries(
+    options: ListOptions = {},
+  ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+    let plan = checkListOptions(this.name, options, "iteration");
+    // Pages start small, in case the caller leaves the loop early.
+    for (let [left, size] = [plan.limit, LIST_ENTRIES_DEFAULT]; left > 0; size *= 2) {
+      const limit = Math.min(left, size, LIST_ENTRIES_MAX);
+      const { entries, resume } = await this.readPage({ ...plan, limit });
+      yield* entries;
+      if (resume === null) return;
+      left -= entries.length;
+      plan = resumedAt(plan, resume);
+    }
+  }
+
+  private async readPage(plan: ListPlan): Promise<MergedPage> {
+    const service = await this.lifecycle.access();
+    const { checks } = this.find();
+    if (plan.query !== undefined) checks?.queries.check(plan.query);
+    return service.list(this.name, plan);
   }
 
   /**

@@ -28,6 +28,7 @@ import {
   checkPolicy,
 } from "../options/checks.ts";
 import type { CalledAs } from "../options/define-value.ts";
+import type { ListOptions, ListPage } from "../options/list-options.ts";
 import {
   checkGroupOptions,
   checkRaftOptions,
@@ -110,7 +111,7 @@ export class RaftKVFunctions {
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
    * @param policy - When shards split and merge.
-   * @param raftOptions - Replica count, durability, default TTL and local reads.
+   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
    * @returns A typed handle, once the keyspace can serve.
    * @throws `ALREADY_REGISTERED` if the name is taken.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
@@ -159,7 +160,7 @@ export class RaftKVFunctions {
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
    * @param policy - When shards split and merge.
-   * @param raftOptions - Replica count, durability, default TTL and local reads.
+   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
    * @returns A typed handle to the keyspace.
    * @throws `NO_LEADER` if no shard can serve.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
@@ -510,6 +511,21 @@ export class RaftKVFunctions {
       remedy: "Keys are in hash order: filter them, or leave the loop early.",
     });
     return this.keyspace(keyspace).keys();
+  }
+
+  /**
+   * Reads one page of an ordered keyspace in key order, like `Keyspace.list`.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param options - The key range, direction, page size, cursor and query.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `NO_SUCH_KEYSPACE`, or as `Keyspace.list`.
+   */
+  list(
+    keyspace: string,
+    options: ListOptions & { readonly query?: unknown } = {},
+  ): Promise<ListPage<Key, unknown>> {
+    return this.keyspace(keyspace).list(options as ListOptions & { readonly query: unknown });
   }
 
   /**

@@ -8,13 +8,20 @@ import type { BackupKeyspace } from "./types.ts";
 
 /** The settings needed to recreate a keyspace. */
 export type KeyspaceDescription = GroupOverrides &
-  Pick<BackupKeyspace, "name" | "policy" | "replicas" | "builtIn" | "isHosted">;
+  Pick<BackupKeyspace, "name" | "policy" | "replicas" | "builtIn" | "isHosted" | "ordered">;
 
 /** Copies only the fields of a `KeyspaceDescription`. */
 export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescription {
-  const { name, policy, replicas, builtIn, isHosted } = keyspace;
+  const { name, policy, replicas, builtIn, isHosted, ordered } = keyspace;
   const part = { ...(builtIn && { builtIn }), ...(isHosted && { isHosted }) };
-  return { name, policy, replicas, ...pickOverrides(keyspace), ...part };
+  return {
+    name,
+    policy,
+    replicas,
+    ...pickOverrides(keyspace),
+    ...part,
+    ...(ordered && { ordered }),
+  };
 }
 
 /**

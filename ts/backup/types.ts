@@ -34,6 +34,8 @@ export interface BackupKeyspace extends GroupOverrides {
   readonly builtIn?: { readonly kind: string; readonly version: number };
   /** Set if the members hosted that part for clients. */
   readonly isHosted?: true;
+  /** Set if the keyspace has an ordered index. A restore builds it again. */
+  readonly ordered?: true;
   readonly keys: number;
   /** Name of the file with its entries, in the directory of the backup. */
   readonly file: string;

@@ -59,7 +59,8 @@ export interface SetKeyspaceOptions {
   readonly type: "setKeyspaceOptions";
   readonly name: string;
   /** Omitted options are unchanged. */
-  readonly options: GroupOverrides & KeyspaceLabels & { readonly replicas?: number };
+  readonly options: GroupOverrides &
+    KeyspaceLabels & { readonly replicas?: number; readonly ordered?: true };
 }
 
 /** Statistics of the shards that a node leads. */

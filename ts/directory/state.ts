@@ -67,6 +67,8 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly builtIn?: BuiltInId;
   /** A client has opened this built-in keyspace, so every member binds its module. */
   readonly isHosted?: true;
+  /** The shards keep an ordered index, or are building it. Never unset. */
+  readonly ordered?: true;
   readonly [option: string]: unknown;
 }
 

@@ -43,6 +43,7 @@ const HOOK_DELIVERED = 33;
 const CALL = 15;
 const FRAGMENT = 37;
 const STAMPS = 39;
+const INDEX_KEYS = 61;
 
 const FRAGMENT_BYTES = 1024 * 1024;
 
@@ -259,6 +260,11 @@ export class EntryWriter {
   /** Makes every replica compute its state checksum after this entry. */
   addCheck(): void {
     endSized(this.entry, this.beginSection(CHECK));
+  }
+
+  /** Creates the ordered index if necessary, and adds the next batch of existing keys to it. */
+  addIndexKeys(): void {
+    endSized(this.entry, this.beginSection(INDEX_KEYS));
   }
 
   private beginSection(kind: number): number {

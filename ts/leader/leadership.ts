@@ -412,6 +412,23 @@ export class Leadership {
     this.queues.send({ call: null, write: (writer) => writer.addStep(step), onResult });
   }
 
+  /** Replicates a step of building the ordered index. Also resolves if it may have been lost. */
+  indexKeys(): Promise<void> {
+    return new Promise((resolve) => {
+      const onResult = () => {
+        this.steps.delete(onResult);
+        resolve();
+      };
+      const send = () => {
+        this.clock.now();
+        this.queues.sendAlone({ call: null, write: (writer) => writer.addIndexKeys(), onResult });
+      };
+      this.steps.add(onResult);
+      if (this.bulk.isBlocking) this.bulk.hold(send);
+      else send();
+    });
+  }
+
   get bytesLogged(): number {
     return this.queues.inFlight.bytes;
   }

@@ -32,10 +32,12 @@ import type { HashRange } from "../shard/status.ts";
 import { CachedKey } from "./cache/cached-key.ts";
 import { type CommittedKey, readCommitted } from "./cache/committed.ts";
 import { type CacheEvictor, KeyCache } from "./cache/key-cache.ts";
+import { IndexBuilder } from "./index-builder.ts";
 import type { Call, Callers } from "./intake/calls.ts";
 import { Leadership } from "./leadership.ts";
 import type { NodeContext } from "./node-context.ts";
 import { KeyLookup } from "./read/key-lookup.ts";
+import { ABSENT } from "./read/listing.ts";
 import { KeyspaceFollowers, LocalReads } from "./read/local-reads.ts";
 import {
   answerRead,
@@ -86,6 +88,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   readonly group: number;
   isListed = true;
   readonly rangeCopy: RangeCopy;
+  readonly indexBuilder: IndexBuilder;
   readonly hasOthers: () => boolean;
   readonly lookup: KeyLookup;
   readonly localReads: LocalReads;
@@ -153,6 +156,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.notifyOfEntry = (to, after) => place.notifyOfEntry(to, group, after);
     this.hasOthers = place.hasOthers;
     this.rangeCopy = new RangeCopy(engine, group, place.spool, () => this.leadership.bytesLogged);
+    this.indexBuilder = new IndexBuilder({
+      isLeading: () => this.leaderInfo !== null,
+      indexedBelow: () => this.indexedBelow,
+      step: () => this.leadership.indexKeys(),
+      failed: place.failed,
+    });
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
       onlyKey: this.onlyKey,
@@ -229,6 +238,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.engine.shardInfo(this.group)?.changes ?? 0;
   }
 
+  get indexedBelow(): number {
+    return this.engine.shardInfo(this.group)?.indexedBelow ?? 0;
+  }
+
   get applied(): number {
     return this.reach.applied;
   }
@@ -290,6 +303,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
         this.lookup.followerCache.clear();
         this.refreshInfo();
         this.leadership.begin();
+        this.indexBuilder.resume();
         this.deliverHookEvents();
       } else {
         this.leaderInfo = null;
@@ -409,6 +423,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   end(): void {
     this.lookup.followerCache.clear();
     this.subscriptions.notifyAll();
+    this.indexBuilder.close();
     this.leadership.close();
   }
 
@@ -473,6 +488,20 @@ export class NativeShard extends NativeMachine implements HostedShard {
       if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.watchTurn();
     }
     return answer;
+  }
+
+  answerListed(found: CommittedKey, argument: unknown): unknown {
+    const { keyspace, module, context } = this;
+    return runQueryWithExpiry(keyspace, module, this, found, argument, null, context);
+  }
+
+  answerListedChunks(sought: LookupKey, argument: unknown): unknown {
+    if (!this.owns(sought.hash)) return beingMoved();
+    const key = this.lookUp(sought, true) as CachedKey | undefined;
+    const found = key && this.unexpired(key);
+    if (key === undefined || found === undefined) return this.isClosed ? beingMoved() : ABSENT;
+    if (found instanceof Refusal) return found;
+    return runTracked(this.engine, key, () => this.answerListed(found, argument));
   }
 
   /** The shard's monotonic time, as known locally. */

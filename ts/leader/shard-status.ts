@@ -19,6 +19,7 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   applied: 0,
   time: 0,
   isExtended: false,
+  indexedBelow: 0,
 };
 
 /** The status name that applications see. */

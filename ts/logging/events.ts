@@ -33,10 +33,19 @@ export interface ReplicaDivergence {
   readonly leaderChecksum: string;
 }
 
+/** The progress of building the ordered index of an existing keyspace. */
+export interface IndexProgress {
+  readonly keyspace: string;
+  /** The share of the keys that is indexed, from 0 to 1. */
+  readonly progress: number;
+}
+
 /** The events of `RaftKV.events`, each with the arguments of its listeners. */
 export interface RaftKVEvents {
   split: [ShardMove];
   merge: [ShardMove];
+  /** Emitted while opening a keyspace waits for its ordered index, and finally with 1. */
+  indexProgress: [IndexProgress];
   /** A group's leader changed. `node` is `null` while it has none. */
   leaderChange: [{ readonly group: string; readonly node: string | null }];
   nodeUnreachable: [{ readonly node: string; readonly since: Date }];
@@ -54,6 +63,7 @@ export interface RaftKVEvents {
 const CHANNELS: Readonly<Record<keyof RaftKVEvents, Channel>> = {
   split: channel("raft-kv:split"),
   merge: channel("raft-kv:merge"),
+  indexProgress: channel("raft-kv:indexProgress"),
   leaderChange: channel("raft-kv:leaderChange"),
   nodeUnreachable: channel("raft-kv:nodeUnreachable"),
   nodePurged: channel("raft-kv:nodePurged"),

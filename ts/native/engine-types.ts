@@ -345,6 +345,22 @@ export interface NativeShards {
    */
   shardKeys(group: number, from: number, limit: number, now: number, blocking: boolean): Page;
   /**
+   * Reads up to `limit` records in key order: those unexpired at `now`, with a hash in `start..end`
+   * and an ordered key in `lower..upper`. Returns null if the shard does not own `start` or has no
+   * complete ordered index.
+   */
+  listShard(
+    group: number,
+    start: number,
+    end: number,
+    lower: Uint8Array,
+    upper: Uint8Array,
+    reverse: boolean,
+    limit: number,
+    now: number,
+    blocking: boolean,
+  ): Page;
+  /**
    * Opens a cursor over the records from hash `from` onward that are unexpired at `now`. Returns
    * null if the shard does not own `from`.
    */

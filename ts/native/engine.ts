@@ -291,6 +291,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return readNativePage(() => this.#native.shardKeys(...args));
   }
 
+  listShard(...args: Parameters<NativeEngine["listShard"]>): Page {
+    return readNativePage(() => this.#native.listShard(...args));
+  }
+
   readShard(group: number, from: number, now: number): NativeShardCursor | null {
     const cursor = callNative(() => this.#native.readShard(group, from, now));
     if (cursor === null) return null;

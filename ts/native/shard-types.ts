@@ -44,6 +44,8 @@ export interface NativeShardInfo {
   readonly time: number;
   /** Whether releases without the eviction fence cannot read the state. */
   readonly isExtended: boolean;
+  /** The hash below which all keys are in the ordered index; 0 without an index. */
+  readonly indexedBelow: number;
 }
 
 /** The frequently used fields of a shard's status. */

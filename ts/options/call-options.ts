@@ -57,7 +57,8 @@ export interface TransactionOptions {
 const TRANSACTION_TIMEOUT_MS = 10_000;
 const TRANSACTION_NAMES = ["timeout", "signal", "id"] as const;
 
-const NAMES = [
+/** @internal */
+export const CALL_OPTION_NAMES = [
   "timeout",
   "retry",
   "retryInterval",
@@ -66,7 +67,10 @@ const NAMES = [
   "signal",
   "consistency",
 ] as const satisfies readonly (keyof CallOptions)[];
-const COMMAND_NAMES = ["id", ...NAMES] as const satisfies readonly (keyof CommandOptions)[];
+const COMMAND_NAMES = [
+  "id",
+  ...CALL_OPTION_NAMES,
+] as const satisfies readonly (keyof CommandOptions)[];
 
 /** Validates a single-value command's options and adds defaults. @throws `INVALID_OPTION` */
 export function resolveCommandOptions(options: CommandOptions | undefined): CallSettings {
@@ -110,7 +114,10 @@ function checkedId(id: unknown): string {
   throw invalidOption("id", id, `a string of 1 to ${COMMAND_ID_LENGTH_MAX} characters`);
 }
 
-function complete(options: CallOptions, names: readonly string[] = NAMES): CallSettings {
+function complete(
+  options: CallOptions,
+  names: readonly string[] = CALL_OPTION_NAMES,
+): CallSettings {
   if (!isRecord(options)) {
     throw new RaftKVError(
       "INVALID_OPTION",

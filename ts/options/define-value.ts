@@ -11,6 +11,7 @@ import type {
 } from "../module/module.ts";
 import { describeInput, isRecord, noSuchName, validateInput } from "../validation.ts";
 import type { CallOptions, CommandOptions } from "./call-options.ts";
+import type { ListEntry, ListOptions, ListPage } from "./list-options.ts";
 
 /** A named command: `ValuePerKey.command` with its own argument type. */
 export type CommandFunction<Value, Key> = (
@@ -73,6 +74,28 @@ export type ExactCall<Key, Functions, Missing, Options = CallOptions> = {
   ? Each
   : never;
 
+/** A keyspace's `list`, with one overload per named query. */
+export type ExactList<Key, Queries> = {
+  [Name in keyof Queries]: (
+    list: (
+      options: ListOptions & { readonly query: NamedCall<Name, Queries[Name]> },
+    ) => Promise<ListPage<Key, RetOf<Queries[Name]>>>,
+  ) => void;
+}[keyof Queries] extends (list: infer Each) => void
+  ? Each
+  : never;
+
+/** A keyspace's `entries`, with one overload per named query. */
+export type ExactEntries<Key, Queries> = {
+  [Name in keyof Queries]: (
+    entries: (
+      options: ListOptions & { readonly query: NamedCall<Name, Queries[Name]> },
+    ) => AsyncGenerator<ListEntry<Key, RetOf<Queries[Name]>>, void, undefined>,
+  ) => void;
+}[keyof Queries] extends (entries: infer Each) => void
+  ? Each
+  : never;
+
 /** Carries a module's call signatures for the compiler. The property never exists at run time. */
 export interface CalledAs<Calls> {
   readonly "~calls"?: Calls;
@@ -122,6 +145,8 @@ export function defineValue<Value, Key, Commands, Queries>(functions: {
   CalledAs<{
     readonly command: ExactCall<Key, Commands, never, CommandOptions>;
     readonly query: ExactCall<Key, Queries, undefined>;
+    readonly list: ExactList<Key, Queries>;
+    readonly entries: ExactEntries<Key, Queries>;
     /** Types the results of calls in transactions. It never exists at run time. */
     readonly "~functions"?: { readonly command: Commands; readonly query: Queries };
   }> {

@@ -36,6 +36,12 @@ export interface RaftOptions extends GroupOverrides {
    * true for the store, caches and sessions, and false for other modules.
    */
   readonly localReads?: boolean | undefined;
+  /**
+   * Keeps an index of the keys in key order, for `Keyspace.list`. For an existing keyspace, opening
+   * builds the index and emits `indexProgress` events meanwhile. The setting is stored with the
+   * keyspace and cannot be turned off. Default false.
+   */
+  readonly ordered?: boolean | undefined;
 }
 
 /** The configuration of a consensus group. */
@@ -90,8 +96,9 @@ export function checkRaftOptions(options: unknown): void {
       "checkDeterminism",
       "expiry",
       "localReads",
+      "ordered",
     ]);
-    for (const name of ["checkDeterminism", "localReads"]) {
+    for (const name of ["checkDeterminism", "localReads", "ordered"]) {
       const flag = options[name];
       if (flag !== undefined && typeof flag !== "boolean") {
         throw invalidOption(name, flag, "true or false");

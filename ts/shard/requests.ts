@@ -8,7 +8,7 @@
 
 import type { Preview, PreviewOptions } from "../codec/preview.ts";
 import type { SessionMark } from "../machine/machine.ts";
-import type { PackedRetainedResult } from "../machine/result.ts";
+import type { PackedAnswer, PackedRetainedResult } from "../machine/result.ts";
 import type { CopyProgress } from "./copy-progress.ts";
 import type { HashRange, StatusImage, TallyImage } from "./status.ts";
 
@@ -161,6 +161,8 @@ export type ShardRead =
   | { readonly type: "status" }
   | { readonly type: "statistics" }
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
+  | ListRead
+  | { readonly type: "indexed"; readonly from: number }
   | FeedRead
   | { readonly type: "present"; readonly from: number; readonly maxBytes: number }
   | ChunkRead
@@ -218,6 +220,48 @@ export interface FeedSelection {
 export interface FeedRead extends Partial<FeedSelection> {
   readonly type: "feed";
   readonly after: number;
+}
+
+/** Bounds on ordered keys (`orderedKey`): `lower` is inclusive and `upper` exclusive. */
+export interface KeyBounds {
+  readonly lower: string;
+  readonly upper: string;
+}
+
+/** Reads the keys with a hash in a range in key order. The shard must own `start`. */
+export interface ListRead extends HashRange, KeyBounds {
+  readonly type: "list";
+  readonly reverse: boolean;
+  readonly limit: number;
+  /** The argument of the module's query, or `undefined` for keys only. */
+  readonly query: unknown;
+}
+
+/** An ordered key, its key, and the query's answer or failure. */
+export type ListedEntry = readonly [
+  ordered: string,
+  key: unknown,
+  value?: unknown,
+  failure?: PackedAnswer,
+];
+
+/** Answer to `list`. */
+export interface ListReply {
+  readonly type: "list";
+  /** The reply covers the hashes from the request's `start` to below this one. */
+  readonly end: number;
+  readonly entries: readonly ListedEntry[];
+  /** If more keys may follow, the bound that replaces the one at which the scan began. */
+  readonly resume: string | null;
+}
+
+/** Answer to `indexed`, and to `list` while the ordered index is incomplete. */
+export interface IndexedReply {
+  readonly type: "indexed";
+  /** All of the shard's keys with a lower hash are indexed. `HASH_END` once it is complete. */
+  readonly below: number;
+  /** End of the shard's range. */
+  readonly end: number;
 }
 
 /** A query forwarded by another node. */
@@ -325,6 +369,8 @@ export type ShardReadReply =
   | StatusReply
   | StatisticsReply
   | KeysReply
+  | ListReply
+  | IndexedReply
   | ChunkReply
   | ChangesReply
   | FeedReply

@@ -18,6 +18,7 @@ mod handoff;
 mod key_calls;
 mod leases;
 mod limits;
+mod listing;
 mod members;
 mod network;
 mod options;
@@ -39,6 +40,7 @@ static MEMORY: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub use clock::lease_clock;
 pub use engine::NativeEngine;
+pub use listing::ordered_key;
 pub use members::{NativeGroupStatus, NativeMember, NativeMemberStatus};
 pub use network::{NativeAddressResponse, NativeListenOptions, NativeTls, shared_tls};
 pub use options::{NativeIdentity, NativeOptions, NativeStatistics, NativeStoredGroup};

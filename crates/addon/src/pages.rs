@@ -18,6 +18,7 @@ use crate::{
     engine::NativeEngine,
     errors::Result,
     limits::{HASH_MAX, ID_MAX},
+    listing::{encode_list_page, list_query},
     promise::promise,
     shard_bytes::{encode_copy_batch, keys_page},
     shards::js_result,
@@ -109,6 +110,37 @@ impl NativeEngine {
                 return Ok(None);
             };
             Ok(Some(keys_page(records, limit)?))
+        })
+    }
+
+    /// Reads up to `limit` records in key order: those unexpired at `now`, with a hash in
+    /// `start..end` and an ordered key in `lower..upper`. Returns null if the shard does not own
+    /// `start` or has no complete ordered index.
+    #[napi(
+        catch_unwind,
+        ts_return_type = "Buffer | null | Promise<Buffer | null>"
+    )]
+    #[allow(
+        clippy::too_many_arguments,
+        reason = "numbers cross faster than an object"
+    )]
+    pub fn list_shard<'env>(
+        &self,
+        env: &'env Env,
+        group: f64,
+        start: f64,
+        end: f64,
+        lower: &[u8],
+        upper: &[u8],
+        reverse: bool,
+        limit: f64,
+        now: f64,
+        blocking: bool,
+    ) -> Result<Page<'env>> {
+        let group = id("group", group)?;
+        let query = list_query((start, end), (lower, upper), reverse, limit, now)?;
+        self.page(env, group, blocking, move |engine| {
+            Ok(engine.list_shard(group, &query)?.map(encode_list_page))
         })
     }
 

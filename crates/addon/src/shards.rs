@@ -295,6 +295,8 @@ pub struct NativeShardStatus {
     pub size: f64,
     /// Whether releases without the eviction fence cannot read the state.
     pub is_extended: bool,
+    /// The hash below which all keys are in the ordered index; 0 without an index.
+    pub indexed_below: u32,
 }
 
 impl From<NativeShardInfo> for NativeShardStatus {
@@ -315,6 +317,7 @@ impl From<NativeShardInfo> for NativeShardStatus {
             keys: info.keys as f64,
             size: info.size,
             is_extended: info.is_extended,
+            indexed_below: info.indexed_below.unwrap_or(0),
         }
     }
 }

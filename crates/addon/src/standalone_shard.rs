@@ -12,6 +12,7 @@ use crate::{
     feeds::feed_query,
     handoff::NativeHandoffSize,
     limits::{HASH_MAX, ID_MAX},
+    listing::{encode_list_page, list_query},
     pages::NativeShardCursor,
     rebuilds::NativeShardState,
     shard_bytes::{
@@ -152,6 +153,23 @@ impl NativeStandaloneShard {
     #[napi(catch_unwind)]
     pub fn info(&self) -> NativeShardStatus {
         NativeShardInfo::of(&self.shard, self.applied).into()
+    }
+
+    /// Reads records in key order, as `NativeEngine.listShard` does.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    #[allow(clippy::too_many_arguments, reason = "it mirrors the engine's method")]
+    pub fn list(
+        &self,
+        start: f64,
+        end: f64,
+        lower: &[u8],
+        upper: &[u8],
+        reverse: bool,
+        limit: f64,
+        now: f64,
+    ) -> Result<Option<Buffer>> {
+        let query = list_query((start, end), (lower, upper), reverse, limit, now)?;
+        Ok(js_result(self.shard.list(&query))?.map(encode_list_page))
     }
 
     /// Reads keys of an outgoing range, or returns null if the transfer sends nothing from here.

@@ -101,3 +101,6 @@ pub const EXISTING_GROUPS_MAX: usize = 1024 * 1024;
 
 /// Maximum queued log messages. Further ones are dropped.
 pub const QUEUED_LOGS_MAX: usize = 1024;
+
+/// The entry size that a write stall assumes for a step of building an ordered index.
+pub(crate) const INDEX_STEP_BYTES: u64 = 64 * 1024;

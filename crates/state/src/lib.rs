@@ -1,4 +1,5 @@
-//! The replicated state machine of one shard. Keys, values and results are opaque bytes.
+//! The replicated state machine of one shard. Values and results are opaque bytes, and so are
+//! keys, except to the ordered index.
 //!
 //! A shard's leader executes commands and logs their results as mutations. This crate applies those
 //! entries on every replica. It runs no application code and has no access to Raft, the network or
@@ -33,7 +34,7 @@
 //! - `snapshot`: writes and loads snapshots, and reads evicted keys from them
 //! - `shard`: the whole state: applies entries and serves reads
 //! - `sessions`: request deduplication and retry ordering
-//! - `table`: keys and values in hash order
+//! - `table`: keys and values in hash order, and the optional index in key order
 //! - `entry`: the log entry format
 //! - `small_bytes`: compact storage for keys, values and results
 
@@ -57,7 +58,7 @@ pub use amount::Amount;
 pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
-    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, Mutation, Origin, Outcome,
+    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, FormatLevel, Mutation, Origin, Outcome,
     RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step, TransactionStep,
     Transfer, Writes, put_chunk,
 };
@@ -66,13 +67,15 @@ pub use guards::{Guard, without};
 pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
 pub use shard::{
     Answer, ApplyResult, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, HookEventQuery, HookEvents,
-    KeyChange, OwnedRecords, Parked, Rejection, Reply, Shard, Status, TransferOutcome, Verdict,
+    KeyChange, ListPage, ListQuery, OwnedRecords, Parked, Rejection, Reply, Shard, Status,
+    TransferOutcome, Verdict,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{
     IndexBuilder, PIECE_LENGTH, Snapshot, SnapshotError, SnapshotFile, SnapshotLoader,
 };
 pub use table::{
-    ALARM, Lookup, NonBlockingScan, ReadMode, Record, Scan, TrackedRecord, Unreadable, Value,
+    ALARM, Direction, Lookup, NonBlockingScan, ReadMode, Record, Scan, TrackedRecord, Unreadable,
+    Value, ordered_key,
 };
 pub use tally::Tally;

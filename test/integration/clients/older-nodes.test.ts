@@ -4,6 +4,7 @@ import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts"
 import type { JoiningNode } from "../../../ts/fleet/commands.ts";
 import { createNode } from "../../../ts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
+import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { newClient, ONE_SHARD, startMembers } from "./members.ts";
 
@@ -72,4 +73,17 @@ it("an older node is refused once a client has enabled transactions", async () =
   await expect(joinAsOlder(seeds[0]!, "supportsTransactions")).rejects.toMatchObject({
     code: "CLUSTER_MISMATCH",
   });
+});
+
+it("no keyspace becomes ordered while an older node is in the cluster", async () => {
+  const { member, seeds } = await startMembers(1);
+  await joinAsOlder(seeds[0]!, "supportsTransactions");
+  for (const { kv } of [member, await newClient(seeds)]) {
+    for (const name of ["counts", "new"]) {
+      const opening = kv.openKeyspace(name, counterModule, null, ONE_SHARD, { ordered: true });
+      await expect(opening).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
+    }
+    await expect(kv.list("counts")).rejects.toMatchObject({ code: "NOT_ORDERED" });
+    expect(await kv.listKeyspaces()).toEqual(["counts"]);
+  }
 });

@@ -64,7 +64,9 @@ export class ClusterTarget implements RestoreTarget {
     for (const keyspace of keyspaces) this.checkModule(keyspace);
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
-      if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
+      const lacksIndex = keyspace.ordered && !known?.settings.ordered;
+      if (known === undefined || known.shards.length === 0 || lacksIndex)
+        await ports.register(keyspace);
     }
     return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
   }

@@ -62,6 +62,10 @@ export const status: CliCommand = {
     for (const { kind, from, to, step } of view.transfers) {
       screen.line(screen.paint(`~ ${kind} of ${from} into ${to}: ${step}`, "yellow"));
     }
+    for (const [keyspace, progress] of Object.entries(view.indexing ?? {})) {
+      const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
+      screen.line(screen.paint(text, "yellow"));
+    }
     printSchedules(screen, view.schedules);
     return code;
   },

@@ -28,6 +28,8 @@ const CLIENT_READS: ReadonlySet<unknown> = new Set([
   "answer",
   "value",
   "keys",
+  "list",
+  "indexed",
   "status",
   "statistics",
   "feed",

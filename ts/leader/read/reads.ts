@@ -43,6 +43,7 @@ import { QueryAccess } from "../cache/watched-map.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
 import type { KeyLookup } from "./key-lookup.ts";
+import { isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 
 const writer = new Writer(256);
@@ -59,7 +60,7 @@ export interface LockedKeys {
 }
 
 /** The shard that is read. */
-export interface ReadShard extends HostedShard {
+export interface ReadShard extends HostedShard, ListedShard {
   readonly info: NativeShardInfo;
   readonly rangeCopy: RangeCopy;
   readonly lookup: KeyLookup;
@@ -85,7 +86,10 @@ export interface ReadShard extends HostedShard {
   unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined;
 }
 
-type Engine = Pick<NativeEngine, "shardKeys" | "changes" | "currentRecords" | "fetchRecord">;
+type Engine = Pick<
+  NativeEngine,
+  "shardKeys" | "changes" | "currentRecords" | "fetchRecord" | "listShard" | "findChunks"
+>;
 
 /** Answers a read. Unless `waits` allows blocking, disk reads and queued keys return a promise. */
 export function answerRead(
@@ -139,6 +143,18 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
           () => readKeys(shard, engine, read.from, read.limit, waits),
         )
       );
+    case "list":
+      return (
+        shard.outside(read.start) ??
+        afterLocks(
+          shard,
+          (key) => isListed(key, read),
+          waits,
+          () => readList(shard, engine, read, waits),
+        )
+      );
+    case "indexed":
+      return shard.outside(read.from) ?? readIndexed(shard);
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);

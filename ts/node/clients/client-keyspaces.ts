@@ -34,10 +34,14 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   /** Has a member open or register a keyspace, and fetches its routes. */
   async open(request: OpenRequest, module: ValuePerKey): Promise<void> {
+    const { ordered } = request.options;
+    // An older member would reject the option as unknown.
+    if (ordered) await this.core.transactionSupport.require();
     await this.askMember(request, OPEN_TIMEOUT_MS);
     this.checkMembers(request.name);
     this.checkNative(request.name);
     this.useValidators(request.name, module);
+    if (ordered) await this.waitUntilIndexed(request.name);
   }
 
   /** Prepares calls on a keyspace, which need not exist yet. */

@@ -1,5 +1,5 @@
 /** Paginated key scans. */
-import { callError, OWN_CALL } from "../../client/call.ts";
+import { type CallSettings, callError, OWN_CALL, queryError } from "../../client/call.ts";
 import { type Miss, missError, ReadAttempts } from "../../client/read/remote-reads.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
 import { type Key, writeKey } from "../../codec/key.ts";
@@ -83,31 +83,46 @@ export class KeyPages {
   async from(keyspace: KeyspaceEntry, from: number, limit: number): Promise<Page | undefined> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
+    const request = encodeValue(shardRead.keys(from, limit));
+    const reply = await this.readOwner(keyspace, from, request, OWN_CALL, PAGE_WAIT_MS);
+    return reply && { bytes: reply.length, ...(decodeValue(reply) as KeysReply) };
+  }
+
+  /** Sends a read to the shard that owns a hash, following moves. Returns the encoded reply. */
+  readOwner(
+    keyspace: KeyspaceEntry,
+    hash: number,
+    request: Uint8Array,
+    call: CallSettings,
+    timeoutMs: number,
+  ): Promise<Uint8Array | undefined> {
     const attempts = new ReadAttempts();
-    return this.core.reads.counted(this.seek(attempts, keyspace, from, limit), attempts);
+    const reading = this.seek(attempts, keyspace, hash, request, call, timeoutMs);
+    return this.core.reads.counted(reading, attempts);
   }
 
   private async seek(
     attempts: ReadAttempts,
     keyspace: KeyspaceEntry,
     from: number,
-    limit: number,
-  ): Promise<Page | undefined> {
+    request: Uint8Array,
+    call: CallSettings,
+    timeoutMs: number,
+  ): Promise<Uint8Array | undefined> {
     const { core } = this;
-    const end = core.reads.clock.now() + PAGE_WAIT_MS;
-    const request = encodeValue(shardRead.keys(from, limit));
+    const end = core.reads.clock.now() + timeoutMs;
     const target = { keyspace: keyspace.name };
     let group = core.engine.findGroup(keyspace.number, from);
     for (;;) {
       if (this.isGone(keyspace)) return undefined;
       let miss: Miss | undefined;
       if (group !== null) {
-        const attempt = await core.reads.attempt(group, request, OWN_CALL, end, target, attempts);
+        const attempt = await core.reads.attempt(group, request, call, end, target, attempts);
         if (typeof attempt === "string") miss = attempt;
         const reply = typeof attempt === "object" ? attempt.result : undefined;
-        if (reply instanceof EncodedResult) {
-          return { bytes: reply.bytes.length, ...(decodeValue(reply.bytes) as KeysReply) };
-        }
+        if (reply instanceof EncodedResult) return reply.bytes;
+        if (reply instanceof Refusal && reply.code === "QUERY_FAILED")
+          throw queryError(reply, target);
         if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
           group = reply.group;
           continue;
@@ -115,7 +130,7 @@ export class KeyPages {
       }
       core.checkOpen();
       // An attempt with almost no time left would wrongly blame the leader.
-      const left = end - OWN_CALL.timeout - core.reads.clock.now();
+      const left = end - Math.min(call.timeout, OWN_CALL.timeout) - core.reads.clock.now();
       const isUnrecoverable = group !== null && isBeyondRepair(core, group);
       if (left < 0 || isUnrecoverable) {
         attempts.giveUp();
@@ -128,9 +143,10 @@ export class KeyPages {
         attempts,
         { name, group, interval: SHARD_POLL_MS },
         left,
-        undefined,
+        call.signal,
       );
       core.checkOpen();
+      if (call.signal?.aborted) throw callError("ABORTED", "not applied", target);
       group = core.engine.findGroup(keyspace.number, from);
     }
   }

@@ -12,11 +12,13 @@ import {
 import { RaftKVError } from "../../errors.ts";
 import { scheduler } from "../../flow/scheduler.ts";
 import { HASH_END, KEYS_PAGE } from "../../limits.ts";
+import type { ListPlan } from "../../options/list-options.ts";
 import { SplitMergePolicy } from "../../policy.ts";
 import { describeInput } from "../../validation.ts";
 import type { Core } from "../core/core.ts";
 import { BulkCommands } from "./bulk-commands.ts";
 import { KeyPages } from "./key-pages.ts";
+import { Listing, type MergedPage } from "./listing.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
 
 /** A shard with its keyspace. */
@@ -31,12 +33,14 @@ export abstract class KeyspaceAccess {
   protected readonly keyspaces: LocalKeyspaces;
   private readonly bulkCommands: BulkCommands;
   private readonly pages: KeyPages;
+  private readonly listing: Listing;
 
   protected constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
     this.keyspaces = keyspaces;
     this.bulkCommands = new BulkCommands(core, (name) => this.missing(name));
     this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
+    this.listing = new Listing(core, this.pages, (name) => this.missing(name));
   }
 
   /** Describes a keyspace's shards, in range order. */
@@ -92,6 +96,23 @@ export abstract class KeyspaceAccess {
         yield* page.keys.slice(at, at + KEYS_PAGE) as Key[];
       }
     }
+  }
+
+  /** One page of an ordered keyspace. @throws `NOT_ORDERED` */
+  async list(name: string, plan: ListPlan): Promise<MergedPage> {
+    // Local pages resolve immediately and would starve the event loop.
+    await scheduler.yieldIfDue();
+    // Another node may just have changed the setting.
+    if (!this.requireEntry(name).settings.ordered) await this.catchUp(plan.call);
+    const entry = this.requireEntry(name);
+    if (entry.settings.ordered) return this.listing.page(entry, plan);
+    const message = `keyspace ${name} has no ordered index: open it with { ordered: true }, or use keys()`;
+    throw new RaftKVError("NOT_ORDERED", message, { keyspace: name });
+  }
+
+  /** Waits until an ordered keyspace can be listed, and emits `indexProgress` events meanwhile. */
+  waitUntilIndexed(name: string): Promise<void> {
+    return this.listing.waitUntilIndexed(this.requireEntry(name));
   }
 
   /** Runs a command on every key of a shard. */

@@ -44,6 +44,7 @@ import { HostedKeyspaces } from "./hosted-keyspaces.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
 import { hostedLabels, OpenHandler } from "./open-handler.ts";
+import type { StoredOptions } from "./open-request.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-waits.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
@@ -136,19 +137,21 @@ export class KeyspaceService extends KeyspaceAccess {
     const labels = hosted ? hostedLabels(hosted) : { ...(builtIn && { builtIn }) };
     await this.create(name, policy, options ?? {}, labels, randomUUID());
     await this.waitUntilCreated(name);
+    if (options?.ordered) await this.waitUntilIndexed(name).catch(afterEffect);
   }
 
   /** Adds a keyspace to the directory. Repeating it with the same `token` succeeds. */
   async create(
     name: string,
     policy: SplitMergePolicyFields,
-    options: GroupOptions,
+    options: StoredOptions,
     labels: KeyspaceLabels,
     token: string,
   ): Promise<void> {
     this.checkShardNamesFree(name);
     const own = pickOverrides(options);
     checkGroupOptionsSupported(this.core, own);
+    if (options.ordered) await this.core.transactionSupport.require();
     await this.directory({
       type: "register",
       name,
@@ -158,6 +161,7 @@ export class KeyspaceService extends KeyspaceAccess {
         ...own,
         isKept: this.ports.keepsShards(),
         ...labels,
+        ...(options.ordered && { ordered: true }),
       },
       token,
       ...this.ownership(),
@@ -168,6 +172,18 @@ export class KeyspaceService extends KeyspaceAccess {
   async label(name: string, labels: KeyspaceLabels): Promise<void> {
     checkOneVersion(this.core.fleet);
     await this.directory({ type: "setKeyspaceOptions", name, options: labels });
+  }
+
+  /** Has the shards of a keyspace build and keep an ordered index. @throws `UPGRADE_REQUIRED` */
+  async order(name: string): Promise<void> {
+    const { settings, shards } = this.requireEntry(name);
+    if (settings.ordered) return;
+    await this.core.transactionSupport.require();
+    if (settings.isKept !== true || shards.some(({ isToConvert }) => isToConvert)) {
+      const message = `keyspace ${name} uses the legacy format, which has no ordered index. It migrates automatically: open it with { ordered: true } afterwards`;
+      throw new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name });
+    }
+    await this.directory({ type: "setKeyspaceOptions", name, options: { ordered: true } });
   }
 
   /** Waits until a new keyspace serves and has its initial shards. */
@@ -192,6 +208,9 @@ export class KeyspaceService extends KeyspaceAccess {
       }
     }
     await this.waitUntilReady(name);
+    if (!options?.ordered) return;
+    await this.order(name);
+    await this.waitUntilIndexed(name);
   }
 
   /**

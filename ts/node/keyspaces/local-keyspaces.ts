@@ -400,7 +400,7 @@ export class LocalKeyspaces implements KeyspacesPort {
 
   private follow({ name, number, shards }: KeyspaceEntry): void {
     const image = shards.map(({ start, group }) => `${start}:${group}`).join();
-    this.setMissingLoad(name);
+    this.configureShards(name);
     if (shards.length === 0 || this.routes.get(number) === image) return;
     const starts = Uint32Array.from(shards, ({ start }) => start);
     const groups = Uint32Array.from(shards, ({ group }) => group);
@@ -455,10 +455,12 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.core.emitWarning(new RaftKVError("INVALID_MODULE", message, { keyspace }));
   }
 
-  private setMissingLoad(name: string): void {
-    const load = this.directory?.keyspaces.get(name)?.policy.loadPerQueryToMissingKey ?? 0;
+  /** Passes a keyspace's policy and settings to its local shards. */
+  private configureShards(name: string): void {
+    const { policy, settings } = this.directory?.keyspaces.get(name) ?? {};
     for (const shard of this.byName.get(name)?.shards.values() ?? []) {
-      shard.loadPerQueryToMissingKey = load;
+      shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
+      if (settings?.ordered && shard instanceof NativeShard) shard.indexBuilder.enable();
     }
   }
 
@@ -492,7 +494,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     }
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);
-    this.setMissingLoad(keyspace.name);
+    this.configureShards(keyspace.name);
     return shard;
   }
 }

@@ -5,7 +5,7 @@ import { type ErrorCode, RaftKVError } from "../../errors.ts";
 import { hasModule } from "../../fleet/state.ts";
 import { isClientNode } from "../../limits.ts";
 import { checkKeyspaceName, checkPolicy } from "../../options/checks.ts";
-import { checkRaftOptions, type GroupOptions } from "../../options/raft-options.ts";
+import { checkRaftOptions } from "../../options/raft-options.ts";
 import type { SplitMergePolicyFields } from "../../policy.ts";
 import type { RpcMessage } from "../../rpc/node-rpc.ts";
 import { scheduleModule } from "../../schedules/module.ts";
@@ -19,6 +19,7 @@ import {
   OPEN_TIMEOUT_MS,
   type OpenReply,
   type OpenRequest,
+  type StoredOptions,
 } from "./open-request.ts";
 
 /** Without this limit, a single keyspace could exhaust the members despite the quota. */
@@ -33,11 +34,12 @@ interface Registry {
   create(
     name: string,
     policy: SplitMergePolicyFields,
-    options: GroupOptions,
+    options: StoredOptions,
     labels: KeyspaceLabels,
     token: string,
   ): Promise<void>;
   label(name: string, labels: KeyspaceLabels): Promise<void>;
+  order(name: string): Promise<void>;
   waitUntilCreated(name: string): Promise<void>;
   waitUntilReady(name: string): Promise<void>;
 }
@@ -98,6 +100,7 @@ export class OpenHandler {
     if (mode === "register" && entry.token !== token) {
       throw refusal("ALREADY_REGISTERED", `keyspace ${name} is registered already`, name);
     }
+    if (request.options.ordered) await this.registry.order(name);
     return { number: entry.number };
   }
 

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { pickOverrides } from "../../group-overrides.ts";
 import { GROUP_WAIT_MS_MAX } from "../../limits.ts";
 import type { ValuePerKey } from "../../module/module.ts";
-import type { GroupOptions } from "../../options/raft-options.ts";
+import type { GroupOptions, RaftOptions } from "../../options/raft-options.ts";
 import type { SplitMergePolicyFields } from "../../policy.ts";
 
 /** Longer than a member waits for shards, so that the client receives the member's error. */
@@ -14,6 +14,9 @@ export interface ModuleIdentity extends Pick<ValuePerKey, "kind"> {
   readonly builtInVersion?: number | undefined;
 }
 
+/** The options that are stored with a keyspace. */
+export type StoredOptions = GroupOptions & Pick<RaftOptions, "ordered">;
+
 /** Asks a member to make a keyspace available. It can be retried on any member. */
 export type OpenRequest = {
   readonly type: "openKeyspace";
@@ -22,7 +25,7 @@ export type OpenRequest = {
   readonly name: string;
   readonly module: ModuleIdentity;
   readonly policy: SplitMergePolicyFields;
-  readonly options: GroupOptions;
+  readonly options: StoredOptions;
   /** Lets a retry recognize the keyspace that an earlier attempt created. */
   readonly token: string;
 };
@@ -39,9 +42,9 @@ export function openRequest(
   name: string,
   { kind, builtInVersion }: ModuleIdentity,
   policy: SplitMergePolicyFields,
-  options: GroupOptions = {},
+  options: StoredOptions = {},
 ): OpenRequest {
-  const { replicas } = options;
+  const { replicas, ordered } = options;
   return {
     type: "openKeyspace",
     mode,
@@ -51,7 +54,11 @@ export function openRequest(
       ...(builtInVersion !== undefined && { builtInVersion }),
     },
     policy,
-    options: { ...(replicas !== undefined && { replicas }), ...pickOverrides(options) },
+    options: {
+      ...(replicas !== undefined && { replicas }),
+      ...pickOverrides(options),
+      ...(ordered && { ordered }),
+    },
     token: randomUUID(),
   };
 }

@@ -202,7 +202,12 @@ export class NodeAdminPorts implements AdminPorts {
       electionTimeout: isAllowed ? electionTimeout : undefined,
     });
     const service = await this.service();
-    await service.registerIfMissing(name, fields, { replicas, ...own }, this.partToHost(keyspace));
+    await service.registerIfMissing(
+      name,
+      fields,
+      { replicas, ...own, ordered: keyspace.ordered === true },
+      this.partToHost(keyspace),
+    );
   }
 
   canHost(builtIn: BuiltInId): boolean {

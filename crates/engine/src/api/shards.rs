@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Answer, CopyBatch, ExpiryBatch, ExpiryLimits, HandoffSize, HookEventQuery, HookEvents,
-    IdempotencyLookup, NonBlockingScan, Origin, OwnedRecords, ReadMode, Record, Snapshot,
-    TrackedRecord,
+    IdempotencyLookup, ListPage, ListQuery, NonBlockingScan, Origin, OwnedRecords, ReadMode,
+    Record, Snapshot, TrackedRecord,
 };
 
 use crate::api::engine::Engine;
@@ -148,6 +148,16 @@ impl Engine {
     #[must_use]
     pub fn records(&self, group: u32, from: u32, now_ms: u64) -> Option<OwnedRecords> {
         Some(self.shard(group, |shard| shard.records(from, now_ms))??.1)
+    }
+
+    /// Reads records in key order; see [`raft_kv_state::Shard::list`].
+    pub fn list_shard(
+        &self,
+        group: u32,
+        query: &ListQuery,
+    ) -> Result<Option<ListPage>, EngineError> {
+        let page = self.shard(group, |shard| shard.list(query));
+        page.unwrap_or(Ok(None)).map_err(|_| unreadable(group))
     }
 
     /// Collects a bounded batch of keys that expire by `now_ms`. `has_hook` says whether the

@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::entries::has_commands_from;
 use crate::host::Event;
+use crate::limits::INDEX_STEP_BYTES;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::builder::{SnapshotBuilder, SnapshotJob, StoredSnapshot, install};
 use crate::raft::snapshot::reclaim::schedule_reclaim;
@@ -169,7 +170,11 @@ impl StateMachine {
             self.begin_if_wanted(shard);
         }
         let helps = || !self.scheduler.is_idle() && is_running();
-        let bytes = commands.entry().len() as u64;
+        let entry = commands.entry();
+        let bytes = match raft_kv_state::Entry::indexes_keys(&entry) {
+            true => entry.len() as u64 + INDEX_STEP_BYTES,
+            false => entry.len() as u64,
+        };
         shard.memory.throttle(bytes, helps).await;
     }
 

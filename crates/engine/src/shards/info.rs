@@ -1,6 +1,6 @@
 //! The status that a native shard reports.
 
-use raft_kv_state::{Shard, Transfer};
+use raft_kv_state::{FormatLevel, Shard, Transfer};
 
 /// A summary of a native shard's state.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,8 +27,10 @@ pub struct NativeShardInfo {
     pub keys: u64,
     /// The sum of their sizes, in the user's unit.
     pub size: f64,
-    /// See [`Shard::is_extended`].
+    /// Whether the state needs more than [`FormatLevel::Base`].
     pub is_extended: bool,
+    /// See [`Shard::indexed_below`].
+    pub indexed_below: Option<u32>,
 }
 
 impl NativeShardInfo {
@@ -48,7 +50,8 @@ impl NativeShardInfo {
             now_ms: shard.now_ms(),
             keys: tally.keys,
             size: tally.size().get(),
-            is_extended: shard.is_extended(),
+            is_extended: shard.format_level() > FormatLevel::Base,
+            indexed_below: shard.indexed_below(),
         }
     }
 }

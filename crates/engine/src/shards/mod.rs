@@ -28,8 +28,8 @@ use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Answer, CopyBatch, ENTRY_FORMAT, EntryError, ExpiryBatch, ExpiryLimits, HandoffSize,
-    HookEventQuery, HookEvents, IdempotencyLookup, Origin, OwnedRecords, Shard, Snapshot,
-    SnapshotLoader, Unreadable,
+    HookEventQuery, HookEvents, IdempotencyLookup, ListPage, ListQuery, Origin, OwnedRecords,
+    Shard, Snapshot, SnapshotLoader, Unreadable,
 };
 use shrinking::ShrinkDetector;
 
@@ -73,7 +73,8 @@ pub(crate) struct NativeShard {
     has_transactions: AtomicBool,
     /// `false` until the snapshot is loaded, and after it is found corrupt.
     is_loaded: AtomicBool,
-    /// The state was rebuilt from the leader and is in no snapshot yet.
+    /// The state was rebuilt from the leader, or has built its ordered index, since the last
+    /// snapshot.
     is_unsaved: AtomicBool,
     /// A rebuild is waiting for the leader's state.
     awaits_rebuild: AtomicBool,
@@ -190,6 +191,9 @@ impl NativeShard {
         if applied.needs_checksum {
             self.checksums.begin(index, Snapshot::of(&state.shard));
         }
+        if applied.needs_snapshot {
+            self.is_unsaved.store(true, Ordering::Relaxed);
+        }
         self.publish_state(&mut state);
         let now_ms = state.shard.now_ms();
         drop(state);
@@ -247,7 +251,7 @@ impl NativeShard {
         self.has_evicted_keys() || self.awaits_rebuild()
     }
 
-    /// Whether a snapshot is needed regardless of log growth, after a rebuild or for eviction.
+    /// Whether a snapshot is needed regardless of log growth, for unsaved work or eviction.
     pub(crate) fn wants_snapshot(&self) -> bool {
         !self.is_snapshotting.load(Ordering::Relaxed)
             && (self.is_unsaved.load(Ordering::Relaxed) || self.memory.should_evict(self.bytes()))
@@ -320,6 +324,13 @@ impl NativeShard {
         // Clone to release the lock during encoding.
         let shard = self.state.lock().shard.clone();
         shard.copy(transfer, after, from, bytes)
+    }
+
+    /// See [`Shard::list`].
+    pub(crate) fn list(&self, query: &ListQuery) -> Result<Option<ListPage>, Unreadable> {
+        // Clone to release the lock during disk reads.
+        let shard = self.state.lock().shard.clone();
+        shard.list(query)
     }
 
     /// See [`Shard::size`].

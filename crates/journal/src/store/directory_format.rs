@@ -12,7 +12,7 @@ use crate::error::JournalError;
 use super::files::{rename, sync_directory};
 
 /// The newest directory format. The crate's README lists what each version added.
-const DIRECTORY_FORMAT_VERSION: u32 = 6;
+const DIRECTORY_FORMAT_VERSION: u32 = 7;
 
 /// Has no staging file.
 pub(super) const WITHOUT_STAGING: u32 = 1;
@@ -28,6 +28,9 @@ pub(crate) const WITH_LAYERS: u32 = 5;
 
 /// Adds fragments and the eviction fence to the entries and snapshots of native shards.
 pub(crate) const WITH_EXTENDED_SHARDS: u32 = 6;
+
+/// Adds transactions and the ordered index to them.
+pub(crate) const WITH_TRANSACTIONS: u32 = 7;
 
 /// Returns `None` if the directory is not initialised.
 pub(super) fn read(directory: &Path) -> Result<Option<u32>, JournalError> {

@@ -44,12 +44,12 @@ fn a_closed_directory_can_be_reopened_immediately() {
 fn another_format_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     drop(Journal::open(in_folder(&folder)).unwrap());
-    for found in [0, 7] {
+    for found in [0, 8] {
         std::fs::write(folder.path().join("data/format"), format!("{found}\n")).unwrap();
         let refused = Journal::open(in_folder(&folder)).map(drop);
         let Err(JournalError::FormatVersion {
             found: reported,
-            supported: 6,
+            supported: 7,
         }) = refused
         else {
             panic!("{refused:?}");

@@ -106,6 +106,8 @@ pub enum Section<'a> {
     Transaction(TransactionStep<'a>),
     /// Asks every replica for the checksum of its state after this entry.
     Check,
+    /// Creates the ordered index if necessary, and adds the next batch of existing keys to it.
+    IndexKeys,
     /// Queues a hook event for the preceding mutation, which has at most one command.
     Hook {
         /// The command's encoded argument.
@@ -140,6 +142,20 @@ const HOOK: u64 = 31;
 const HOOK_DELIVERED: u64 = 33;
 const FRAGMENT: u64 = 37;
 const STAMPS: u64 = 39;
+/// This kind and all higher ones need [`FormatLevel::Transactional`].
+const FIRST_TRANSACTIONAL: u64 = 41;
+const INDEX_KEYS: u64 = 61;
+
+/// What a release must understand to read an entry or snapshot. Each level includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FormatLevel {
+    /// Readable by every release with native shards.
+    Base,
+    /// Fragments and the eviction fence: directory format 6.
+    Extended,
+    /// Transactions and the ordered index: directory format 7.
+    Transactional,
+}
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -179,27 +195,33 @@ impl<'a> Entry<'a> {
         Self::read_sections(Validator::new(&entry.sessions)?, reader, drop)
     }
 
-    /// Whether an encoded entry has a fragment or content of the eviction fence, which releases
-    /// before directory format 6 cannot read.
+    /// The oldest format that can hold an encoded entry.
     #[must_use]
-    pub fn is_extended(bytes: &'a [u8]) -> bool {
-        let Ok((_, mut reader)) = Self::read_header(bytes) else {
-            return false;
-        };
-        while let (Ok(kind), Ok(content)) = (reader.varint(), reader.bytes()) {
-            let is_extended = match kind {
-                FRAGMENT | STAMPS => true,
-                step::OPEN => matches!(
-                    Step::read(kind, &mut Reader::new(content)),
-                    Ok(Some(Step::Open { certificate, .. })) if certificate.fence.is_some()
-                ),
-                _ => false,
-            };
-            if is_extended {
-                return true;
-            }
-        }
-        false
+    pub fn format_level(bytes: &'a [u8]) -> FormatLevel {
+        let levels = Self::raw_sections(bytes).map(|(kind, content)| match kind {
+            FIRST_TRANSACTIONAL.. => FormatLevel::Transactional,
+            FRAGMENT | STAMPS => FormatLevel::Extended,
+            step::OPEN => match Step::read(kind, &mut Reader::new(content)) {
+                Ok(Some(Step::Open { certificate, .. })) if certificate.fence.is_some() => {
+                    FormatLevel::Extended
+                }
+                _ => FormatLevel::Base,
+            },
+            _ => FormatLevel::Base,
+        });
+        levels.max().unwrap_or(FormatLevel::Base)
+    }
+
+    /// Whether an encoded entry has a [`Section::IndexKeys`].
+    #[must_use]
+    pub fn indexes_keys(bytes: &'a [u8]) -> bool {
+        Self::raw_sections(bytes).any(|(kind, _)| kind == INDEX_KEYS)
+    }
+
+    /// The kind and content of each section, as far as the entry can be read.
+    fn raw_sections(bytes: &'a [u8]) -> impl Iterator<Item = (u64, &'a [u8])> {
+        let mut reader = Self::read_header(bytes).map_or(Reader::new(&[]), |(_, reader)| reader);
+        std::iter::from_fn(move || Some((reader.varint().ok()?, reader.bytes().ok()?)))
     }
 
     /// Passes each key that an encoded entry may change or lock to `take`. Returns `false` if the entry may
@@ -230,6 +252,7 @@ impl<'a> Entry<'a> {
                 // A resolve changes only locked keys, which no replica serves.
                 transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
+                INDEX_KEYS => {}
                 _ => return false,
             }
         }
@@ -334,6 +357,7 @@ impl<'a> Section<'a> {
             Self::Step(step) => step.put(out),
             Self::Transaction(step) => step.put(out),
             Self::Check => CHECK,
+            Self::IndexKeys => INDEX_KEYS,
             Self::Stamps(ranges) => {
                 ranges.iter().for_each(|range| range.put(out));
                 STAMPS
@@ -369,6 +393,7 @@ impl<'a> Section<'a> {
             | transaction::RESOLVE
             | transaction::FORGET => Self::Transaction(TransactionStep::read(kind, &mut content)?),
             CHECK => Self::Check,
+            INDEX_KEYS => Self::IndexKeys,
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
                 argument: content.rest(),
@@ -464,6 +489,7 @@ impl<'a> Validator<'a> {
                 true => Ok(()),
                 false => Err(Malformed("its stamps do not match its sessions")),
             },
+            Section::IndexKeys => Ok(()),
             Section::Check | Section::HookDelivered { .. } | Section::Fragment { .. } => Ok(()),
         }
     }

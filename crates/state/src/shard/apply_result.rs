@@ -124,6 +124,8 @@ pub struct ApplyResult {
     pub dropped: Vec<Scan>,
     /// The entry requested a checksum of the resulting state.
     pub needs_checksum: bool,
+    /// Replaying the log up to this entry would take far longer than its size suggests.
+    pub needs_snapshot: bool,
     /// The entry was a fragment of a larger one that cannot be reassembled, and had no effect.
     pub is_discarded: bool,
     /// The session table is filling up, so the leader should enable the eviction fence.

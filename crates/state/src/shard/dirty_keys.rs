@@ -42,6 +42,9 @@ impl DirtyKeys {
 impl Shard {
     /// Makes the current state the base of the next incremental snapshot.
     pub fn mark_saved(&mut self) {
+        if let Some(index) = &mut self.table.ordered {
+            index.mark_saved();
+        }
         self.dirty =
             (!self.is_receiving_keys() || self.table.has_evicted_keys()).then(|| DirtyKeys {
                 since: self.changes,

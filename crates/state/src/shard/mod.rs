@@ -9,6 +9,7 @@ mod hook_query;
 mod hook_queue;
 mod intents;
 mod keys;
+mod listing;
 mod mutations;
 mod owned;
 mod parking;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
-use crate::entry::{Entry, EntryError, Origin, Section};
+use crate::entry::{Entry, EntryError, FormatLevel, Origin, Section};
 use crate::limits::PREFETCH_KEYS;
 use crate::sessions::{IdempotencyLookup, RequestStatus, Sessions};
 use crate::table::{DamageFlag, Lookup, Table};
@@ -38,6 +39,7 @@ pub(crate) use dirty_keys::DirtyKeys;
 pub use expiry::{ExpiryBatch, ExpiryLimits};
 pub use hook_query::{HookEventQuery, HookEvents};
 pub(crate) use hook_queue::HookCursor;
+pub use listing::{ListPage, ListQuery};
 pub use owned::OwnedRecords;
 pub use parking::Parked;
 pub(crate) use parking::Parking;
@@ -48,6 +50,7 @@ pub use transfer_sender::CopyBatch;
 pub(crate) use {
     expiry::{EXPIRY_BATCH_KEYS, EXPIRY_BATCH_VALUE_BYTES},
     keys::TOMBSTONES_MAX,
+    listing::LIST_SKIPPED_KEYS_MAX,
     parking::{PARKED_BYTES_MAX, PARKED_COMMANDS_MAX, PARKED_TIME_MS_MAX},
     read_ahead::PRELOAD_KEYS_MAX,
 };
@@ -174,6 +177,11 @@ impl Shard {
                 Section::Transaction(step) => {
                     Effect::Replied(Reply::Verdict(applier.transact(index, step)))
                 }
+                Section::IndexKeys => {
+                    let Self { table, hasher, .. } = &mut *applier.shard;
+                    applied.needs_snapshot |= table.index_next_keys(*hasher);
+                    Effect::Accepted
+                }
                 Section::Check => {
                     applied.needs_checksum = true;
                     Effect::Replied(Reply::Checked { index })
@@ -201,10 +209,16 @@ impl Shard {
             .admit_stamps(&entry.sessions, stamps, self.now_ms)
     }
 
-    /// Whether the state has content from [extended entries](Entry::is_extended).
+    /// The oldest format that can hold a snapshot of the state.
     #[must_use]
-    pub fn is_extended(&self) -> bool {
-        self.sessions.is_fenced() || !self.fragments.is_empty()
+    pub fn format_level(&self) -> FormatLevel {
+        if self.table.ordered.is_some() || self.has_transactions() {
+            FormatLevel::Transactional
+        } else if self.sessions.is_fenced() || !self.fragments.is_empty() {
+            FormatLevel::Extended
+        } else {
+            FormatLevel::Base
+        }
     }
 
     /// Returns the answer to give instead of executing a command, or `None` if it may run. `before`

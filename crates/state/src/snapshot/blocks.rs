@@ -10,6 +10,8 @@ use crate::hash_search::interpolation_search;
 use crate::limits::BLOCK_BYTES;
 use crate::table::Record;
 
+use super::ordered::OrderedBlocks;
+
 /// Records at which a block is full.
 const BLOCK_RECORDS: usize = 32;
 
@@ -28,6 +30,8 @@ pub(super) struct BlockIndex {
     tags: Vec<u16>,
     /// Upper bound on the keys' versions.
     pub(super) max_version: u64,
+    /// Stored in a frame of its own.
+    pub(super) ordered: OrderedBlocks,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -83,6 +87,7 @@ impl BlockIndex {
         size_of_val(&self.last_hashes[..])
             + size_of_val(&self.blocks[..])
             + size_of_val(&self.tags[..])
+            + self.ordered.bytes()
     }
 
     /// The block that may contain the key.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raft_kv_routing::{HashRange, KeyHash};
+use raft_kv_routing::{HASH_SPACE, HashRange, KeyHash};
 
 use crate::encoding::{Malformed, Reader, TRUNCATED};
 use crate::entry::read_range;
@@ -10,10 +10,12 @@ use crate::limits::NUMBER_MAX;
 use crate::sessions::{RetainedResult, Sessions};
 use crate::shard::{Intents, Parked, Shard, Status, TransferOutcome};
 use crate::small_bytes::SmallBytes;
-use crate::table::{BackingStore, Record, Run, Table, add_to_runs};
+use crate::table::{BackingStore, OrderedIndex, Record, Run, StoredKeys, Table, add_to_runs};
 use crate::tally::Tally;
 
 use super::blocks::BlockIndex;
+use super::ordered::{OrderedBlocks, read_block};
+use super::ordered_layer::OrderedLayer;
 use super::store::{Layer, SnapshotFile, SnapshotStore};
 use super::{ALL, CHECKSUM_BYTES, FORMAT, INCREMENTAL_FORMAT, checksum, frame, index};
 
@@ -54,6 +56,8 @@ pub struct SnapshotLoader {
     file: Option<Arc<dyn SnapshotFile>>,
     layers: Vec<Layer>,
     blocks: BlockIndex,
+    /// Joins the table last, since it would otherwise follow the loading of the records.
+    ordered: Option<OrderedIndex>,
     /// The encoded runs, if an index was read.
     runs: Option<Vec<u8>>,
     /// Runs computed from the keys of a full snapshot.
@@ -94,6 +98,7 @@ impl SnapshotLoader {
             lower_layer_weight: self.lower_layer_weight.max(weight),
             keyspace: self.keyspace,
             layers: self.layers,
+            ordered: self.ordered,
             ..Self::default()
         })
     }
@@ -162,12 +167,20 @@ impl SnapshotLoader {
 
     fn end(mut self) -> Result<(Shard, Arc<BlockIndex>), SnapshotError> {
         let (mut shard, blocks) = self.end_layer()?;
+        if let Some(index) = &mut self.ordered {
+            index.set_layers(self.layers.iter().rev().map(|layer| {
+                let (layer, damage) = (layer.clone(), shard.damage.clone());
+                Arc::new(OrderedLayer { layer, damage }) as Arc<dyn StoredKeys>
+            }));
+        }
+        let ordered = self.ordered.take().map(Box::new);
         if !self.layers.is_empty() {
             let runs = self.take_runs()?;
             let store = SnapshotStore::new(self.layers, shard.hasher, shard.damage.clone());
             let store: Arc<dyn BackingStore> = Arc::new(store);
             shard.table = Table::evicted(runs, &store);
         }
+        shard.table.ordered = ordered;
         if shard.damage.is_set() {
             return Err(SnapshotError::Damaged);
         }
@@ -256,6 +269,11 @@ impl SnapshotLoader {
             }
             frame::BLOCKS if self.file.is_some() => self.blocks = BlockIndex::read(&mut reader)?,
             frame::RUNS if self.file.is_some() => self.runs = Some(reader.rest().to_vec()),
+            frame::ORDERED..=frame::ORDERED_BLOCKS => {
+                let new = || OrderedIndex::new(shard.hasher);
+                self.ordered.get_or_insert_with(new);
+                self.load_ordered(kind, &mut reader, start, frame)?;
+            }
             frame::END => {
                 shard.hooks.validate()?;
                 if reader.varint()? != self.records {
@@ -266,6 +284,34 @@ impl SnapshotLoader {
             _ => return Err(Malformed("a frame has an unknown kind").into()),
         }
         expect_end(reader)
+    }
+
+    /// Loads a frame of the ordered index.
+    fn load_ordered(
+        &mut self,
+        kind: u64,
+        reader: &mut Reader<'_>,
+        start: usize,
+        frame: &[u8],
+    ) -> Result<(), Malformed> {
+        let blocks = &mut self.blocks.ordered;
+        match (kind, &mut self.ordered) {
+            (frame::ORDERED, Some(index)) => {
+                index.indexed_below = reader.varint_u32()?.min(HASH_SPACE);
+            }
+            (frame::ORDERED_KEYS, Some(index)) => {
+                let items = read_block(reader, blocks.last_key())?;
+                let (first, last) = (&items[0].key, &items[items.len() - 1].key);
+                blocks.add(self.position + start as u64, frame, first, last);
+                let mut key = Vec::new();
+                for item in items.into_iter().filter(|_| self.file.is_none()) {
+                    index.load(item, &mut key)?;
+                }
+            }
+            _ if self.file.is_some() => *blocks = OrderedBlocks::read(reader)?,
+            _ => return Err(Malformed("a frame has an unknown kind")),
+        }
+        Ok(())
     }
 }
 

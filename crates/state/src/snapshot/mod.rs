@@ -11,6 +11,8 @@ mod blocks;
 mod filter;
 mod index_builder;
 mod loader;
+mod ordered;
+mod ordered_layer;
 mod store;
 
 use std::iter::Chain;
@@ -19,10 +21,10 @@ use raft_kv_routing::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::encoding::{put_bytes, put_varint};
-use crate::entry::put_range;
+use crate::entry::{FormatLevel, put_range};
 use crate::limits::PIECE_BYTES;
 use crate::shard::{DirtyKeys, HookCursor, Shard};
-use crate::table::{MergedScan, Record, Scan, Table, Unreadable};
+use crate::table::{MergedScan, Record, Scan, SnapshotItems, Table, Unreadable};
 
 use blocks::BlockIndex;
 
@@ -62,6 +64,10 @@ mod frame {
     pub(super) const FRAGMENT: u64 = 12;
     /// Only while a transaction is unfinished.
     pub(super) const INTENTS: u64 = 13;
+    /// Only with an ordered index: its progress, a block of its keys, and in an index their places.
+    pub(super) const ORDERED: u64 = 20;
+    pub(super) const ORDERED_KEYS: u64 = 21;
+    pub(super) const ORDERED_BLOCKS: u64 = 22;
 }
 
 /// The shard's own keys followed by received keys, merged in order with deletions.
@@ -79,6 +85,7 @@ enum Cursor {
     Fragment(usize),
     Hook(HookCursor),
     Record(Box<Keys>),
+    Ordered(Box<SnapshotItems>),
     Tombstone(Scan),
     Done,
 }
@@ -162,10 +169,10 @@ impl Snapshot {
         self.since.is_some()
     }
 
-    /// See [`Shard::is_extended`].
+    /// See [`Shard::format_level`].
     #[must_use]
-    pub fn is_extended(&self) -> bool {
-        self.shard.is_extended()
+    pub fn format_level(&self) -> FormatLevel {
+        self.shard.format_level()
     }
 
     /// Builds an index while the pieces are written.
@@ -229,6 +236,9 @@ impl Snapshot {
                 );
                 return true;
             }
+            if self.append_ordered_keys() {
+                return true;
+            }
             match self.write_next() {
                 Some(kind) => {
                     self.append(kind);
@@ -255,6 +265,23 @@ impl Snapshot {
             let offset = self.position + (start - CHECKSUM_BYTES) as u64;
             blocks.add(offset, &self.stream[start..], record);
         }
+    }
+
+    /// Appends a block of ordered keys, if one is next.
+    fn append_ordered_keys(&mut self) -> bool {
+        let Cursor::Ordered(items) = &mut self.next else {
+            return false;
+        };
+        let Some((first, last)) = ordered::put_block(&mut self.content, items) else {
+            return false;
+        };
+        let start = self.stream.len();
+        self.append(frame::ORDERED_KEYS);
+        if let Some(BlockIndex { ordered, .. }) = &mut self.blocks {
+            let offset = self.position + (start - CHECKSUM_BYTES) as u64;
+            ordered.add(offset, &self.stream[start..], &first, &last);
+        }
+        true
     }
 
     /// Appends `self.content` as a frame.
@@ -319,7 +346,10 @@ impl Snapshot {
                     None => Cursor::Tombstone(tombstones.scan(ALL)),
                 };
             }
-            Cursor::Record(_) => self.next = Cursor::Tombstone(tombstones.scan(ALL)),
+            Cursor::Record(_) if self.shard.table.ordered.is_some() => return self.begin_ordered(),
+            Cursor::Record(_) | Cursor::Ordered(_) => {
+                self.next = Cursor::Tombstone(tombstones.scan(ALL));
+            }
             Cursor::Tombstone(scan) => {
                 if let Some(record) = scan.next() {
                     record.put(content);
@@ -333,6 +363,13 @@ impl Snapshot {
             Cursor::Done => {}
         }
         None
+    }
+
+    fn begin_ordered(&mut self) -> Option<u64> {
+        let index = self.shard.table.ordered.as_ref()?;
+        put_varint(&mut self.content, index.indexed_below.into());
+        self.next = Cursor::Ordered(Box::new(index.snapshot_items(self.since.is_some())));
+        Some(frame::ORDERED)
     }
 
     fn write_header(&mut self) {
@@ -376,6 +413,12 @@ fn index(shard: &Shard, since: Option<u64>, blocks: &BlockIndex) -> Vec<u8> {
         run.put(&mut index.content);
     }
     index.append(frame::RUNS);
+    if let Some(indexed_below) = shard.indexed_below() {
+        put_varint(&mut index.content, indexed_below.into());
+        index.append(frame::ORDERED);
+        blocks.ordered.put(&mut index.content);
+        index.append(frame::ORDERED_BLOCKS);
+    }
     while index.write_frame() {}
     seal(0, &index.stream[CHECKSUM_BYTES..])
 }

@@ -146,7 +146,12 @@ impl Layer {
         }
     }
 
-    fn fill(&self, mut rest: &mut [u8], mut position: u64, mode: ReadMode) -> io::Result<()> {
+    pub(super) fn fill(
+        &self,
+        mut rest: &mut [u8],
+        mut position: u64,
+        mode: ReadMode,
+    ) -> io::Result<()> {
         while !rest.is_empty() {
             let from = position as usize % PIECE_BYTES;
             let length = rest.len().min(PIECE_BYTES - from);

@@ -21,7 +21,7 @@ impl Table {
         Self {
             index_bytes: Some((store.bytes() + bytes_of(&root)) as u64),
             root,
-            preloaded: Vec::new(),
+            ..Self::default()
         }
     }
 

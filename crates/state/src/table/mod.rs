@@ -5,8 +5,10 @@ mod damage;
 mod evicted_leaf;
 mod eviction;
 mod expiry_index;
+mod indexing;
 mod node;
 mod non_blocking;
+mod ordered;
 mod read_ahead;
 mod runs;
 mod scan;
@@ -36,6 +38,8 @@ pub use damage::Unreadable;
 pub use evicted_leaf::ReadMode;
 pub(crate) use evicted_leaf::{BackingStore, overlay};
 pub use non_blocking::NonBlockingScan;
+pub(crate) use ordered::{Chunk, Item, OrderedIndex, SnapshotItems, StoredKeys};
+pub use ordered::{Direction, ordered_key};
 pub(crate) use runs::{Run, add_to_runs};
 pub(crate) use scan::MergedScan;
 pub use scan::Scan;
@@ -168,6 +172,8 @@ pub(crate) struct Table {
     index_bytes: Option<u64>,
     /// The evicted records that were read most recently. Each is removed when its key changes.
     preloaded: Vec<Record>,
+    /// Follows every creation and deletion of a key.
+    pub(crate) ordered: Option<Box<OrderedIndex>>,
 }
 
 /// A prepared lookup of one key. It holds the key's leaf, so it can be completed without access to
@@ -242,14 +248,24 @@ impl Table {
         }
     }
 
+    /// Reads a record for a scan. Aborts a [`NonBlockingScan`] instead of waiting for the disk.
+    pub(crate) fn read(&self, hash: KeyHash, key: &[u8]) -> Option<Record> {
+        let (leaf, span) = self.root.leaf(hash.hash);
+        let found = leaf.find(span, hash, key, NonBlockingScan::mode());
+        if found.is_none() {
+            NonBlockingScan::abort();
+        }
+        found?
+    }
+
     /// The number of records.
     pub(crate) fn keys(&self) -> u64 {
         self.root.total().tally.keys
     }
 
-    /// Approximate memory used by records that are not evicted.
+    /// Approximate memory used by records and ordered keys that are not evicted.
     pub(crate) fn bytes(&self) -> u64 {
-        self.root.total().bytes
+        self.root.total().bytes + self.ordered.as_ref().map_or(0, |index| index.bytes())
     }
 
     /// Approximate memory that the records would use if none were evicted.
@@ -276,12 +292,20 @@ impl Table {
     pub(crate) fn exchange(&mut self, record: &mut Record) -> bool {
         let difference = &mut Total::default();
         let read = &mut self.take_preloaded(record.hash, &record.key);
-        self.root.exchange(Span::ALL, record, difference, read)
+        let existed = self.root.exchange(Span::ALL, record, difference, read);
+        if !existed && let Some(index) = &mut self.ordered {
+            index.insert(record.hash.hash, &record.key);
+        }
+        existed
     }
 
     pub(crate) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
         let read = self.take_preloaded(hash, key);
-        self.root.remove(Span::ALL, hash, key, read)
+        let removed = self.root.remove(Span::ALL, hash, key, read)?;
+        if let Some(index) = &mut self.ordered {
+            index.remove(hash.hash, key);
+        }
+        Some(removed)
     }
 
     /// Tallies a range, in time proportional to the depth of the trie.
@@ -302,13 +326,17 @@ impl Table {
         tally.into()
     }
 
-    /// Moves a range into a new table, in time proportional to the depth of the trie.
+    /// Moves a range into a new table, in time proportional to the depth of the trie. With an
+    /// ordered index, no key may lie above the range, and its keys in memory are visited.
     pub(crate) fn cut(&mut self, range: HashRange) -> Self {
         self.preloaded.clear();
+        if let Some(index) = &mut self.ordered {
+            index.truncate(range.start());
+        }
         Self {
             root: self.root.cut(Span::ALL, range),
             index_bytes: self.index_bytes,
-            preloaded: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -15,6 +15,7 @@ use raft_kv_state::{
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::failures::journal_error;
+use crate::raft::storage::format::allow_format;
 use crate::shards::{Memory, NativeShard, Reservation};
 
 /// Gives the state crate random access to a snapshot layer.
@@ -58,9 +59,7 @@ pub(in crate::raft) fn write_state(
     below: Option<SnapshotInfo>,
 ) -> Result<SnapshotFileWriter, JournalError> {
     let mut snapshot = snapshot.indexed();
-    if snapshot.is_extended() {
-        replica.log.allow_extended_shards()?;
-    }
+    allow_format(&replica.log, snapshot.format_level())?;
     let mut writer = replica.log.begin_snapshot()?;
     if let Some(below) = below.filter(|_| snapshot.is_incremental()) {
         writer.set_base(&below)?;

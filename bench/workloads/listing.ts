@@ -1,0 +1,113 @@
+/** Ordered keyspaces: the cost of the index while filling, and of a page as the data grows. */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { createNode } from "raft-kv";
+import { operationsOf, registers, type Store } from "../contenders/raft-kv.ts";
+import { CLIENTS, fillKeys, VALUE_BYTES } from "../key-load.ts";
+import { quantile } from "../statistics.ts";
+import type { Measure, Workload } from "../suite.ts";
+
+const SHARDS = 16;
+const PAGE_ENTRIES = 50;
+/** As in the workload `large`: a million keys about fit, and ten million do not. */
+const MEMORY = "512 MiB";
+/** An ordered keyspace must reach 0.7 of the rate. */
+const FILL_TIME_RATIO_MAX = 1.43;
+const PAGE_TIME_RATIO_MAX = 1.5;
+
+async function withStore<T>(
+  dataDir: string,
+  ordered: boolean,
+  use: (store: Store) => Promise<T>,
+): Promise<T> {
+  const node = createNode({ dataDir, memory: MEMORY });
+  try {
+    await node.fleet.activate("bench");
+    await node.kv.init();
+    const policy = { minShards: SHARDS, maxShards: SHARDS };
+    const keyspace = await node.kv.openKeyspace("registers", registers, null, policy, { ordered });
+    return await use({ node, keyspace });
+  } finally {
+    await node.close();
+    rmSync(dataDir, { recursive: true, force: true });
+  }
+}
+
+/** Writes keys in random order, which is the index's worst case. Returns the seconds taken. */
+function fill({ keyspace }: Store, keys: number): Promise<number> {
+  return fillKeys(operationsOf(keyspace), keys, (turn) => (turn * 7919) % keys);
+}
+
+export const orderedFilling: Workload = {
+  name: "ordered-filling",
+  title: `filling ${SHARDS} shards with and without an ordered index, ${CLIENTS} clients`,
+  run: async ({ directory, extent: { manyKeys: keys, rounds }, log }) => {
+    const timeOf = (ordered: boolean) =>
+      withStore(join(directory, "store"), ordered, (store) => fill(store, keys));
+    const seconds = { ordered: [] as number[], unordered: [] as number[] };
+    // The first fill only warms up the JIT compiler.
+    await timeOf(true);
+    for (let round = 0; round < Math.min(rounds, 4); round++) {
+      const kinds = ["ordered", "unordered"] as const;
+      for (const kind of round % 2 === 0 ? kinds : kinds.toReversed()) {
+        log(`  ${keys} keys, ${kind}`);
+        seconds[kind].push(await timeOf(kind === "ordered"));
+      }
+    }
+    const ratios = seconds.ordered.map((time, at) => time / (seconds.unordered[at] as number));
+    const what = `${keys} values of ${VALUE_BYTES} bytes`;
+    const measures: Measure[] = [
+      { what: `${what}, unordered`, unit: "s", values: seconds.unordered },
+      { what: `${what}, ordered`, unit: "s", values: seconds.ordered },
+      { what: "fill time vs unordered", unit: "x", values: ratios, goal: FILL_TIME_RATIO_MAX },
+    ];
+    return { cases: [], measures };
+  },
+};
+
+/** Lists pages with their values from random keys, one at a time. Returns the median in ms. */
+async function pageTime({ keyspace }: Store, keys: number, seconds: number): Promise<number> {
+  const times: number[] = [];
+  for (const end = performance.now() + 1000 * seconds; performance.now() < end; ) {
+    // Keys sort as strings, so those that start with 9 come last and may not fill a page.
+    const start = `key-${Math.floor(Math.random() * 0.9 * keys)}`.replace("key-9", "key-8");
+    const since = performance.now();
+    const { entries } = await keyspace.list({ start, limit: PAGE_ENTRIES, query: "get" });
+    times.push(performance.now() - since);
+    if (entries.length !== PAGE_ENTRIES) throw new Error(`a page has ${entries.length} entries`);
+  }
+  return quantile(Float64Array.from(times).sort(), 0.5);
+}
+
+export const listing: Workload = {
+  name: "listing",
+  title: `a page of ${PAGE_ENTRIES} entries from ${SHARDS} shards, with ten times the keys`,
+  run: ({ directory, extent: { manyKeys, rounds, seconds }, log }) =>
+    withStore(join(directory, "small"), true, (small) =>
+      withStore(join(directory, "large"), true, async (large) => {
+        const [few, many] = [
+          { store: small, keys: manyKeys, values: [] as number[] },
+          { store: large, keys: 10 * manyKeys, values: [] as number[] },
+        ];
+        for (const { store, keys } of [few, many]) {
+          log(`  ${keys} keys: ${(await fill(store, keys)).toFixed(1)} s`);
+          await pageTime(store, keys, rounds * seconds);
+        }
+        for (let round = 0; round < rounds; round++) {
+          for (const { store, keys, values } of [few, many])
+            values.push(await pageTime(store, keys, seconds));
+        }
+        const ratios = many.values.map((time, at) => time / (few.values[at] as number));
+        const what = "page time with ten times the keys";
+        const measures: Measure[] = [
+          ...[few, many].map(({ keys, values }) => ({
+            what: `page, ${keys} keys`,
+            unit: "ms",
+            values,
+          })),
+          { what, unit: "x", values: ratios, goal: PAGE_TIME_RATIO_MAX },
+        ];
+        return { cases: [], measures };
+      }),
+    ),
+};

@@ -1,0 +1,201 @@
+/** The caller's side of an ordered listing. */
+import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../client/call.ts";
+import { decodeValue, encodeValue } from "../../codec/value.ts";
+import type { KeyspaceEntry } from "../../directory/state.ts";
+import { RaftKVError } from "../../errors.ts";
+import { pollDelayMs } from "../../flow/backoff.ts";
+import { Deadline, pause } from "../../flow/deadline.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END } from "../../limits.ts";
+import type { Refusal } from "../../machine/machine.ts";
+import { unpackAnswer } from "../../machine/result.ts";
+import { type ListEntry, type ListPlan, resumedAt } from "../../options/list-options.ts";
+import type { IndexedReply, ListedEntry, ListReply, ShardRead } from "../../shard/requests.ts";
+import type { HashRange } from "../../shard/status.ts";
+import type { Core } from "../core/core.ts";
+import type { KeyPages } from "./key-pages.ts";
+
+/** A page ends early once the shards have sent this much for it. */
+const PAGE_BYTES_MAX: number = 16 * 1024 * 1024;
+/** The initial interval at which an incomplete index is polled. */
+const INDEX_POLL_MS = 2;
+/** The shortest interval between two `indexProgress` events. */
+const PROGRESS_INTERVAL_MS = 250;
+
+/** A page's entries, and the boundary after them if more may follow. */
+export interface MergedPage {
+  readonly entries: ListEntry<unknown, unknown>[];
+  readonly resume: string | null;
+}
+
+/** A hash range whose keys have been read up to a boundary. */
+interface Stream extends HashRange {
+  readonly resume: string;
+}
+
+/** The replies that have arrived for one page. */
+interface Collected {
+  readonly entries: ListedEntry[];
+  /** The ranges that may have more keys. */
+  streams: Stream[];
+  bytes: number;
+}
+
+/**
+ * Merges the shards' keys into pages. Requests name hash ranges, not shards, and the replies must
+ * cover them, so a concurrent split or merge can neither hide nor repeat a key.
+ */
+export class Listing {
+  private readonly core: Core;
+  private readonly pages: KeyPages;
+  private readonly missing: (keyspace: string) => RaftKVError;
+
+  constructor(core: Core, pages: KeyPages, missing: (keyspace: string) => RaftKVError) {
+    this.core = core;
+    this.pages = pages;
+    this.missing = missing;
+  }
+
+  /** Reads the first `plan.limit` entries. */
+  async page(keyspace: KeyspaceEntry, plan: ListPlan): Promise<MergedPage> {
+    const { reverse, limit } = plan;
+    const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
+    const collected: Collected = { entries: [], streams: [], bytes: 0 };
+    const { entries } = collected;
+    const resume = reverse ? plan.upper : plan.lower;
+    let wanted = rangesOf(keyspace).map(({ start, end }) => ({ start, end, resume }));
+    // An entry is final once every unfinished range has been read past it.
+    let final = 0;
+    while (wanted.length > 0 && (final === 0 || collected.bytes < PAGE_BYTES_MAX)) {
+      const rest = { ...plan, limit: limit - final };
+      await Promise.all(wanted.map((stream) => this.read(keyspace, rest, stream, collected)));
+      entries.sort(([a], [b]) => (a < b !== reverse ? -1 : 1));
+      const { streams } = collected;
+      const isFinal = ([key]: ListedEntry) => streams.every((it) => isBefore(key, it.resume));
+      while (final < Math.min(limit, entries.length) && isFinal(entries[final] as ListedEntry))
+        final++;
+      const last = entries[limit - 1]?.[0];
+      wanted = streams.filter((it) => last === undefined || !isBefore(last, it.resume));
+      collected.streams = streams.filter((it) => !wanted.includes(it));
+    }
+    const hasMore = entries.length > final || collected.streams.length + wanted.length > 0;
+    const last = entries[final - 1]?.[0] as string;
+    return {
+      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry)),
+      resume: hasMore ? (reverse ? last : `${last}\0`) : null,
+    };
+  }
+
+  /** Reads the next keys of a hash range from all shards that now own a part of it. */
+  private async read(
+    keyspace: KeyspaceEntry,
+    plan: ListPlan,
+    { start, end, resume }: Stream,
+    collected: Collected,
+  ): Promise<void> {
+    const { lower, upper, reverse, query, call } = resumedAt(plan, resume);
+    let building: { readonly since: number; readonly deadline: Deadline } | undefined;
+    while (start < end) {
+      const limit = shareOf(plan.limit, end - start);
+      const read = { type: "list", start, end, lower, upper, reverse, limit, query } as const;
+      const bytes = await this.ask(keyspace, start, read, call);
+      const reply = decodeValue(bytes) as ListReply | IndexedReply;
+      if (reply.type === "indexed") {
+        building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
+        if (building.deadline.isOver()) throw stillBuilding(keyspace.name);
+        await pause(pollDelayMs(INDEX_POLL_MS, building.since), call.signal);
+        continue;
+      }
+      collected.bytes += bytes.length;
+      collected.entries.push(...reply.entries);
+      if (reply.resume !== null)
+        collected.streams.push({ start, end: reply.end, resume: reply.resume });
+      start = reply.end;
+    }
+  }
+
+  /**
+   * Waits while the shards build their indexes, and reports the progress. It only warns if they are
+   * unavailable or stall, since that must not stop an application from starting.
+   */
+  async waitUntilIndexed(keyspace: KeyspaceEntry): Promise<void> {
+    const since = performance.now();
+    const deadline = new Deadline(GROUP_WAIT_MS_MAX);
+    let [before, reportedAt] = [0, Number.NEGATIVE_INFINITY];
+    for (;;) {
+      const ranges = rangesOf(keyspace).map((range) => this.indexedHashes(keyspace, range));
+      const counts = await Promise.all(ranges);
+      const progress = counts.reduce<number>((sum, count) => sum + (count ?? 0), 0) / HASH_END;
+      const isComplete = progress === 1;
+      const isDue = performance.now() - reportedAt >= PROGRESS_INTERVAL_MS;
+      if (isComplete ? reportedAt >= since : isDue) {
+        reportedAt = performance.now();
+        this.core.events.emit("indexProgress", { keyspace: keyspace.name, progress });
+      }
+      if (isComplete) return;
+      if (progress > before) deadline.renew();
+      before = progress;
+      if (counts.includes(null) || deadline.isOver())
+        return this.core.emitWarning(stillBuilding(keyspace.name));
+      await pause(pollDelayMs(INDEX_POLL_MS, since));
+    }
+  }
+
+  /** How many hashes of a range are indexed, or `null` if one of its shards is unavailable. */
+  private async indexedHashes(keyspace: KeyspaceEntry, range: HashRange): Promise<number | null> {
+    let count = 0;
+    try {
+      for (let from = range.start; from < range.end; ) {
+        const bytes = await this.ask(keyspace, from, { type: "indexed", from }, OWN_CALL);
+        const reply = decodeValue(bytes) as IndexedReply;
+        const end = Math.min(reply.end, range.end);
+        // A shard that has indexed its own keys may still be busy with those of a transfer.
+        const last = reply.below === HASH_END ? end : Math.min(reply.below, end - 1);
+        count += Math.max(0, last - from);
+        from = Math.max(from, end);
+      }
+      return count;
+    } catch (error) {
+      const isUnavailable = error instanceof RaftKVError && error.action !== "fix";
+      if (isUnavailable && this.core.isOpen) return null;
+      throw error;
+    }
+  }
+
+  private async ask(
+    keyspace: KeyspaceEntry,
+    hash: number,
+    read: ShardRead,
+    call: CallSettings,
+  ): Promise<Uint8Array> {
+    const request = encodeValue(read);
+    const reply = await this.pages.readOwner(keyspace, hash, request, call, totalTimeoutMs(call));
+    if (reply === undefined) throw this.missing(keyspace.name);
+    return reply;
+  }
+}
+
+function rangesOf({ shards }: KeyspaceEntry): readonly HashRange[] {
+  return shards.length > 0 ? shards : [{ start: 0, end: HASH_END }];
+}
+
+/**
+ * How many of a page's entries to request from a range of this width. Hashes are uniform, so the
+ * expected share and a margin of 2.5 standard deviations rarely need a second request.
+ */
+function shareOf(limit: number, hashes: number): number {
+  const expected = (limit * hashes) / HASH_END;
+  return Math.min(limit, Math.ceil(expected + 2.5 * Math.sqrt(expected) + 1));
+}
+
+function entryOf(
+  { name }: KeyspaceEntry,
+  [, key, value, failure]: ListedEntry,
+): ListEntry<unknown, unknown> {
+  if (failure !== undefined) throw queryError(unpackAnswer(failure) as Refusal, { keyspace: name });
+  return { key, value };
+}
+
+function stillBuilding(keyspace: string): RaftKVError {
+  const message = `the ordered index of keyspace ${keyspace} is not ready on every shard. Retry later; \`npx raft-kv status\` shows the progress`;
+  return new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
+}
