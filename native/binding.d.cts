@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (5a2560acf33a227d) by `npm run build`. Private.
+// Generated from crates/addon/src (f92b386b543d2841) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -137,6 +137,18 @@ it("skips expired keys", async () => {
   expect(entries.map(({ key }) => key)).toEqual([1, 2, 4, 5]);
 });
 
+it("sees every key that an acknowledged transaction has created or deleted", async () => {
+  const node = await openNode(QUICK);
+  const map = await openOrdered(node);
+  for (const round of range(0, 20)) {
+    const keys = range(12 * round, 12 * round + 12);
+    const operation = node.kv.atomic();
+    for (const key of keys) operation.command(map, key, { set: 1 }).command(map, key - 12, "unset");
+    await operation.commit();
+    expect(await keysOf(map)).toEqual(keys);
+  }
+});
+
 it("fails only a page that contains the key whose query throws", async () => {
   const { accounts } = await openAccounts(20);
   await accounts.command(10, { open: "broken" });
