@@ -20,6 +20,7 @@ const VERIFY_CALL_MS = 20_000;
 const CALL = {
   report: "admin.report",
   deployment: "admin.deployment",
+  transactions: "admin.transactions",
   leads: "admin.leads",
   quorums: "admin.quorums",
   members: "admin.members",
@@ -116,6 +117,7 @@ export class NodeReports {
     const { calls } = context;
     calls.handle(CALL.report, () => this.report());
     calls.handle(CALL.deployment, () => context.deployment());
+    calls.handle(CALL.transactions, () => context.transactions());
     calls.handle(CALL.leads, async () => this.leads());
     calls.handle(CALL.quorums, ({ groups }) => this.quorums(groups as readonly number[]));
     calls.handle(CALL.members, ({ groups }) => this.localMembers(groups as readonly number[]));
@@ -144,6 +146,11 @@ export class NodeReports {
   /** `undefined` for a node that does not answer, or runs an earlier release. No group is woken. */
   deployments(nodes: Iterable<number>): Promise<Map<number, DeploymentReport | undefined>> {
     return this.callNodes(nodes, CALL.deployment, {}, async () => this.context.deployment());
+  }
+
+  /** Like `deployments`, for the transaction counters. */
+  transactions(nodes: Iterable<number>): Promise<Map<number, TransactionsView | undefined>> {
+    return this.callNodes(nodes, CALL.transactions, {}, async () => this.context.transactions());
   }
 
   /** The voters of each group whose leader responds. */

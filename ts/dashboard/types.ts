@@ -1,5 +1,5 @@
 /** The JSON messages sent to the dashboard page. Field names are wire format. */
-import type { SchedulesView } from "../admin/types.ts";
+import type { SchedulesView, TransactionsView } from "../admin/types.ts";
 
 /** The size of the hash space. */
 export const HASHES = 2 ** 27;
@@ -141,6 +141,8 @@ export interface NodeState {
   /** How many keyspaces there are; `keyspaces` may list fewer. */
   readonly keyspaceCount: number;
   readonly keyspaces: readonly KeyspaceSummary[];
+  /** Of all reachable members. Omitted until one has seen a transaction. */
+  readonly transactions?: TransactionsView | undefined;
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
   /** Omitted if there are none, and by older releases. */

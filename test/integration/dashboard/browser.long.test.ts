@@ -93,6 +93,9 @@ describe("in Chromium", () => {
     const hiddenPixels = `(({ scrollHeight, clientHeight }) => scrollHeight - clientHeight)(
       document.querySelector("#keyspace-list"))`;
     await addKeyspaces(0, 6);
+    expect(await page.isVisible("#transactions")).toBe(false);
+    await node.kv.atomic().command("kv0", "a", { set: 1 }).command("kv1", "a", { set: 1 }).commit();
+    await waitForText(page, "#transactions", /: 1 commit, 0 conflicts, \d+ retr.* 0 keys locked$/);
     expect(await page.evaluate(hiddenPixels)).toBe(0);
     await addKeyspaces(6, 40);
     expect(await page.evaluate(hiddenPixels)).toBeGreaterThan(0);

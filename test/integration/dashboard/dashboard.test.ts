@@ -171,6 +171,18 @@ describe("the stream", () => {
     await waitForView(address, ({ schedules }) => schedules === undefined);
   });
 
+  test("sums the transactions of all members", async () => {
+    const { nodes } = await startCluster(2);
+    await waitForActiveNodes(nodes, 2);
+    for (const { kv } of nodes) {
+      await kv.init();
+      const counts = await kv.openKeyspace("counts", counterModule, null, { maxShards: 1 });
+      await kv.atomic().command(counts, "a", "add").command(counts, "b", "add").commit();
+    }
+    const { address } = await nodes[0]!.fleet.dashboard({ port: 0 });
+    await waitForView(address, ({ transactions }) => transactions?.commits === 2);
+  });
+
   test("ends when the node stops and is available again after a restart", async () => {
     const node = newNode();
     await node.fleet.activate("zone");

@@ -1,8 +1,9 @@
 /** The summary panel. */
+import type { TransactionsView } from "../../admin/types.ts";
 import type { Latency, Rates, Sample, View } from "../types.ts";
 import { forwardFill, keysOf } from "./cells.ts";
 import { byId, createElement, makeScrollable, setText } from "./dom.ts";
-import { clock, compact, count, duration, pluralize } from "./format.ts";
+import { age, clock, compact, count, duration, pluralize } from "./format.ts";
 import type { Model } from "./model.ts";
 import { Sparkline } from "./sparkline.ts";
 import { Table } from "./table.ts";
@@ -69,6 +70,8 @@ export class Summary {
       setText(more, tile.detail(view));
       spark.update(tile.series(samples));
     }
+    byId("transactions").hidden = view.transactions === undefined;
+    if (view.transactions) setText(byId("transactions"), transactionsText(view.transactions));
     if (!this.details.open) return;
     const rows = samples.filter(
       ({ at }, position) =>
@@ -77,6 +80,14 @@ export class Summary {
     );
     this.table.update(rows.reverse(), ({ at }) => `${at}`);
   }
+}
+
+function transactionsText(totals: TransactionsView): string {
+  const { commits, conflicts, retries, lockedKeys, oldestLockMs } = totals;
+  const retried = `${count(retries)} ${retries === 1 ? "retry" : "retries"}`;
+  const counts = `${pluralize(commits, "commit")}, ${pluralize(conflicts, "conflict")}, ${retried}`;
+  const oldest = lockedKeys === 0 ? "" : `, the oldest for ${age(oldestLockMs)}`;
+  return `Transactions of all members: ${counts} · ${pluralize(lockedKeys, "key")} locked${oldest}`;
 }
 
 function latencyTile(title: string, find: (rates: Rates) => Latency): Tile {

@@ -1,8 +1,9 @@
 /** Collects the dashboard's data from local state and peer reports. */
 import { type DeploymentFindings, deploymentFindings } from "../../admin/diagnostics/deployment.ts";
+import { lockProblems, sumTransactions } from "../../admin/diagnostics/transactions.ts";
 import { type Membership, type Memberships, membershipsOf } from "../../admin/members.ts";
 import { schedulesView } from "../../admin/schedules-view.ts";
-import type { SchedulesView } from "../../admin/types.ts";
+import type { SchedulesView, TransactionsView } from "../../admin/types.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
 import type { DashboardNode, DashboardSource } from "../../dashboard/dashboard.ts";
 import type { EventReport } from "../../dashboard/event-log.ts";
@@ -78,6 +79,7 @@ class NodeDashboardView implements DashboardNode {
   /** Last reported leaders of the groups that have no local replica. */
   private remoteLeaders: ReadonlyMap<number, number> = new Map();
   private deployment: DeploymentFindings = { problems: [], warnings: [] };
+  private transactions: TransactionsView | undefined;
   private schedules: { readonly schedules?: SchedulesView } = {};
 
   constructor(active: ActiveNode) {
@@ -97,9 +99,13 @@ class NodeDashboardView implements DashboardNode {
     const groups = fleet.groups.values();
     const memberships = await membershipsOf(reports, groups, reachedNodes(core));
     const state = stateOf(this.active, groups, memberships, this.remoteLeaders);
-    const { problems } = this.deployment;
+    const { transactions } = this;
+    const problems = [
+      ...this.deployment.problems,
+      ...lockProblems(transactions?.oldestLockMs ?? 0),
+    ];
     const warnings = [...peerPortWarnings(core.settings), ...this.deployment.warnings];
-    return { ...readiness, ...state, problems, warnings, storage, ...this.schedules };
+    return { ...readiness, ...state, transactions, problems, warnings, storage, ...this.schedules };
   }
 
   sampled(): KeyspaceSample[] {
@@ -116,6 +122,12 @@ class NodeDashboardView implements DashboardNode {
     core.reports.deployments(reachedNodes(core)).then(
       (reports) => {
         this.deployment = deploymentFindings(reports, (node) => core.nameOf(node));
+      },
+      () => undefined,
+    );
+    core.reports.transactions(reachedNodes(core)).then(
+      (reports) => {
+        this.transactions = sumTransactions([...reports.values()]);
       },
       () => undefined,
     );
