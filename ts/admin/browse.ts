@@ -8,7 +8,7 @@ import { HASH_END, KEYS_PAGE } from "../limits.ts";
 import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
 import { fromJson, toJson } from "./json.ts";
 import { findKeyspace } from "./lookup.ts";
-import type { AdminPorts } from "./ports.ts";
+import type { AdminPorts, KeyPrefix } from "./ports.ts";
 import type { Json } from "./types.ts";
 
 /** Keys on a page. Keys with the same hash stay together, so a page can have a few more. */
@@ -41,7 +41,8 @@ export async function browse(
   { prefix = "", cursor }: BrowseOptions,
 ): Promise<BrowsedPage> {
   const keyspace = findKeyspace(ports, name);
-  const { keys, ...page } = await scan(ports, keyspace, parsePrefix(prefix), cursor);
+  const select = keyspace.settings.ordered ? list : scan;
+  const { keys, ...page } = await select(ports, keyspace, parsePrefix(prefix), cursor);
   const entries: BrowsedKey[] = [];
   for (let at = 0; at < keys.length; at += VALUES_AT_ONCE_MAX) {
     const batch = keys.slice(at, at + VALUES_AT_ONCE_MAX);
@@ -67,11 +68,23 @@ async function readEntry(
   return found && { key: toJson(key), ...found };
 }
 
+/** Reads the keys from the ordered index. */
+async function list(
+  ports: AdminPorts,
+  { name }: KeyspaceEntry,
+  prefix: KeyPrefix | undefined,
+  cursor: string | undefined,
+): Promise<Selection> {
+  const page = await ports.orderedKeys(name, { prefix, cursor, limit: BROWSE_PAGE_KEYS });
+  const keys = page.keys as readonly Key[];
+  return { keys, order: "key", scanned: keys.length, cursor: page.cursor };
+}
+
 /** Filters the keys in hash order. The cursor is the hash to continue from. */
 async function scan(
   ports: AdminPorts,
   keyspace: KeyspaceEntry,
-  prefix: Key | undefined,
+  prefix: KeyPrefix | undefined,
   cursor = "0",
 ): Promise<Selection> {
   let next = Number(cursor);
@@ -110,7 +123,7 @@ function hashOf(ports: AdminPorts, { name, number }: KeyspaceEntry, key: Key): n
 }
 
 /** Plain text is a string. JSON selects other key types, as in the CLI. */
-function parsePrefix(text: string): Key | undefined {
+function parsePrefix(text: string): KeyPrefix | undefined {
   if (text === "") return undefined;
   if (!/^(?:["[]|\{\s*"\$)/.test(text)) return text;
   const forms =
@@ -130,14 +143,14 @@ function parsePrefix(text: string): Key | undefined {
   return prefix;
 }
 
-function hasPrefix(key: Key, prefix: Key): boolean {
+/** Selects the same keys as the `prefix` of an ordered listing. */
+function hasPrefix(key: Key, prefix: KeyPrefix): boolean {
   if (typeof prefix === "string") return typeof key === "string" && key.startsWith(prefix);
   if (prefix instanceof Uint8Array) {
     return key instanceof Uint8Array && isSameKey(key.subarray(0, prefix.length), prefix);
   }
-  const parts = prefix as readonly Key[];
-  if (!Array.isArray(key) || key.length < parts.length) return false;
-  return parts.every((part, at) => isSameKey(key[at], part));
+  if (!Array.isArray(key) || key.length <= prefix.length) return false;
+  return prefix.every((part, at) => isSameKey(key[at], part));
 }
 
 function isSameKey(a: Key, b: Key): boolean {

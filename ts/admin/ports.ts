@@ -17,6 +17,9 @@ import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports.ts";
 import type { ShardInformation } from "./types.ts";
 
+/** The types of key that have prefixes. */
+export type KeyPrefix = string | Uint8Array | readonly Key[];
+
 /** Up to a limit of a keyspace's keys, and their total number. */
 export interface KeySample {
   readonly total: number;
@@ -103,6 +106,15 @@ export interface AdminPorts {
     from: number,
     limit: number,
   ): Promise<{ readonly keys: readonly unknown[]; readonly next: number }>;
+  /** One page of an ordered keyspace's keys, as `Keyspace.list` returns it. */
+  orderedKeys(
+    keyspace: string,
+    options: {
+      readonly prefix: KeyPrefix | undefined;
+      readonly cursor: string | undefined;
+      readonly limit: number;
+    },
+  ): Promise<{ readonly keys: readonly unknown[]; readonly cursor: string | null }>;
   command(keyspace: string, key: Key, argument: unknown, id?: string): Promise<unknown>;
   query(keyspace: string, key: Key, argument: unknown): Promise<unknown>;
   /** @throws `CLOSED` or the storage error if the node no longer receives cluster updates */

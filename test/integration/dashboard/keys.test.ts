@@ -16,9 +16,14 @@ const DATA_TOKEN = "one-that-opens-the-data";
 const ADMIN = { admin: { port: 0 } };
 const bearer = (token: string) => ({ authorization: `Bearer ${token}` });
 
-async function fill(node: RaftKVNode, keys: readonly Key[], shards = 1): Promise<void> {
+async function fill(
+  node: RaftKVNode,
+  keys: readonly Key[],
+  shards = 1,
+  ordered = false,
+): Promise<void> {
   const policy = { minShards: shards, maxShards: shards };
-  const keyspace = await node.kv.openKeyspace("kv", mapModule, null, policy);
+  const keyspace = await node.kv.openKeyspace("kv", mapModule, null, policy, { ordered });
   await Promise.all(keys.map((key) => keyspace.command(key, { set: 1 })));
 }
 
@@ -54,19 +59,30 @@ describe("browsing", () => {
     expect(filtered.sort()).toEqual(keys.filter((key) => key.startsWith("a")).sort());
   });
 
-  test("matches prefixes of strings, arrays and bytes by type", async () => {
+  test("lists an ordered keyspace in key order, without a scan", async () => {
+    const node = await openNode({ ...QUICK, ...ADMIN });
+    const users = Array.from({ length: 120 }, (_, at) => ["users", at]);
+    await fill(node, [...users.map(([, at]) => ["orders", at!]), ...users], 3, true);
+    await waitForShards(node, "kv", 3);
+    const pages = await allPages(node, '["users"]');
+    expect(pages).toMatchObject([50, 50, 20].map((scanned) => ({ order: "key", scanned })));
+    expect(entriesOf(pages).map(({ key }) => key)).toEqual(users);
+    const foreign = await post(node, DATA_PATHS.keys, { keyspace: "kv", cursor: pages[0]?.cursor });
+    expect(foreign.json().error.code).toBe("INVALID_CURSOR");
+  });
+
+  test.each([false, true])("matches prefixes by type (ordered: %s)", async (ordered) => {
     const node = await openNode(ADMIN);
     const bytes = (...all: number[]) => new Uint8Array(all);
-    await fill(node, [
-      ...["5", "55", "[eu]x", 5, 5n, true, bytes(1), bytes(1, 2), bytes(2)],
-      ...[
-        ["5", 1],
-        [5, 1],
-        [5n, 1],
-        [[5], 1],
-        ["55", 1],
+    await fill(
+      node,
+      [
+        ...["5", "55", "[eu]x", 5, 5n, true, bytes(1), bytes(1, 2), bytes(2)],
+        ...[["5", 1], [5, 1], [5n, 1], [[5], 1], ["55", 1], ["5"]],
       ],
-    ]);
+      1,
+      ordered,
+    );
     const keysWith = async (prefix: string) =>
       entriesOf(await allPages(node, prefix))
         .map(({ key }) => JSON.stringify(key))
@@ -79,7 +95,7 @@ describe("browsing", () => {
     expect(await keysWith('[{"$bigint":"5"}]')).toEqual(['[{"$bigint":"5"},1]']);
     expect(await keysWith('{"$bytes":"AQ=="}')).toEqual(['{"$bytes":"AQ=="}', '{"$bytes":"AQI="}']);
     const all = entriesOf(await allPages(node));
-    expect(all).toHaveLength(14);
+    expect(all).toHaveLength(15);
     for (const entry of all) {
       const found = await post(node, DATA_PATHS.value, { keyspace: "kv", key: entry.key });
       expect(found.json()).toEqual(entry);

@@ -19,6 +19,7 @@ import { checkOverrides, pickOverrides } from "../../group-overrides.ts";
 import { EncodedResult, Refusal } from "../../machine/machine.ts";
 import { resolveCommandOptions } from "../../options/call-options.ts";
 import { checkKeyspaceName, checkPolicy, checkReplicas } from "../../options/checks.ts";
+import { checkListOptions, cursorOf, type ListOptions } from "../../options/list-options.ts";
 import { timeoutForPayload } from "../../rpc/spool.ts";
 import type {
   ShardCommand,
@@ -256,6 +257,13 @@ export class NodeAdminPorts implements AdminPorts {
 
   async keys(keyspace: string, from: number, limit: number) {
     return (await this.service()).keysFrom(keyspace, from, limit);
+  }
+
+  async orderedKeys(keyspace: string, options: ListOptions) {
+    const plan = checkListOptions(keyspace, options, "page");
+    const { entries, resume } = await (await this.service()).list(keyspace, plan);
+    const cursor = resume === null ? null : cursorOf(plan, resume);
+    return { keys: entries.map(({ key }) => key), cursor };
   }
 
   command(keyspace: string, key: Key, argument: unknown, id?: string): Promise<unknown> {
