@@ -66,13 +66,9 @@ function parseFields(line: string): Fields {
   try {
     json = JSON.parse(line);
   } catch (error) {
-    const reason = (error as Error).message;
-    throw invalid(`invalid JSON (${reason}): write one record per line, such as ${EXAMPLE}`);
+    throw invalid(`invalid JSON (${(error as Error).message}): ${remedyFor(line)}`);
   }
-  if (!isObject(json)) {
-    const remedy = Array.isArray(json) ? ". Convert an array of records with jq -c '.[]'" : "";
-    throw invalid(`a record must be an object such as ${EXAMPLE}${remedy}`);
-  }
+  if (!isObject(json)) throw invalid(`a record must be an object: ${remedyFor(line)}`);
   for (const name in json) {
     if (FIELDS.includes(name)) continue;
     const near = nearestName(name, FIELDS);
@@ -82,6 +78,15 @@ function parseFields(line: string): Fields {
   const missing = json.key === undefined ? "key" : json.value === undefined ? "value" : null;
   if (missing !== null) throw invalid(`the field ${missing} is missing: write ${EXAMPLE}`);
   return json;
+}
+
+/** Advice for a line that is not a JSON object. */
+function remedyFor(line: string): string {
+  if (line.startsWith("[")) return "convert an array of records to lines with jq -c '.[]'";
+  if (line.includes("\r")) return "end lines with LF or CRLF, not with CR alone";
+  const number = /:\s*(NaN|-?Infinity)\s*[,}]/.exec(line)?.[1];
+  if (number !== undefined) return `write ${number} as {"$number":"${number}"}`;
+  return `write one record per line, such as ${EXAMPLE}`;
 }
 
 function isObject(json: unknown): json is Fields {

@@ -79,6 +79,9 @@ test.each([
 test.each([
   ['{"key":1,"value":', "invalid JSON"],
   ['[{"key":1,"value":1}]', "jq -c"],
+  ["[", "jq -c"],
+  ['{"key":1,"value":1}\r{"key":2,"value":2}', "CR alone"],
+  ['{"key":1,"value":NaN}', '{"$number":"NaN"}'],
   ["null", "must be an object"],
   ['{"key":1}', "the field value is missing"],
   ['{"value":1}', "the field key is missing"],

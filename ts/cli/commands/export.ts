@@ -22,7 +22,8 @@ export const exportData: CliCommand = {
     keyspace: { type: "string", help: `NAME: the keyspace to export (${STORE_NAME})` },
     overwrite: { type: "boolean", help: "replace FILE if it exists" },
   },
-  async run({ server, screen, errors, json, positionals: [file = "-"], options }) {
+  async run({ server, screen, errors, json, positionals: [path = "-"], options }) {
+    const file = path === "/dev/stdout" ? "-" : path;
     const name = String(options.keyspace ?? STORE_NAME);
     if (name === "") throw new UsageError("--keyspace is empty: give it a name");
     const { keyspaces } = await new RemoteCluster(server).describe();
@@ -52,7 +53,7 @@ export const exportData: CliCommand = {
       }
     });
     if (stdoutClosed.aborted) return EXIT.good;
-    const summary = file === "-" || file === "/dev/stdout" ? errors : screen;
+    const summary = file === "-" ? errors : screen;
     if (json) summary.json(total);
     else
       summary.line(`exported ${pluralize(total.records, "key")} of ${name}, ${bytes(total.bytes)}`);
