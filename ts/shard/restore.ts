@@ -59,13 +59,13 @@ export function planRestore(
     if (present?.value !== undefined) {
       const winner = isSame(present, image)
         ? "current"
-        : !overwrite && resolveConflict(module, present, image);
+        : !overwrite && !keepExisting && resolveConflict(module, present, image);
       if (winner === "current") {
         equal++;
         continue;
       }
       if (winner !== "saved" && differing++ === 0) example = image.key;
-      if (winner !== "saved" && keepExisting) continue;
+      if (keepExisting) continue;
     }
     taken.push(image);
   }

@@ -9,7 +9,7 @@ import { json, raftKv, startRaftKv } from "../cli/support.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually } from "../node/support/waiting.ts";
 import { startCommand } from "../process/support/programs.ts";
-import { fileOf, linesOf, numbered, startNode, TOKENS } from "./support.ts";
+import { fileOf, linesOf, numbered, startNode, TOKENS, withoutProgress } from "./support.ts";
 
 const HOUR_MS = 3_600_000;
 const DIST = join(import.meta.dirname, "../../../dist");
@@ -70,7 +70,10 @@ test("an application's keyspace keeps its sizes, TTLs and alarms, which then fir
   };
   const [from, to] = [await startNode(), await startNode()];
   const at = Date.now() + HOUR_MS;
-  await (await from.node.kv.openKeyspace("timers", timers, null, { maxShards: 1 })).command("later", at);
+  await (await from.node.kv.openKeyspace("timers", timers, null, { maxShards: 1 })).command(
+    "later",
+    at,
+  );
   const { output } = await from.run("export", "--keyspace", "timers");
   const iso = (time: number) => new Date(time).toISOString();
   expect(JSON.parse(output)).toEqual({
@@ -180,7 +183,7 @@ test("an export replaces a file only on request, and stops when its reader leave
   expect(sortedLines(readFileSync(file, "utf8"))).toEqual(sortedLines(linesOf(numbered(1_000))));
   const running = startRaftKv(["export"], environment);
   running.process.stdout?.destroy();
-  expect(await running.ended).toMatchObject({ code: 0, errors: "" });
+  expect(withoutProgress(await running.ended)).toMatchObject({ code: 0, errors: "" });
 });
 
 test.skipIf(process.platform !== "linux")("an export that fails leaves no file", async () => {
@@ -189,7 +192,8 @@ test.skipIf(process.platform !== "linux")("an export that fails leaves no file",
   const directory = scratchDirectory();
   const exportTo = async (script: string) => {
     const command = ["-c", script, process.execPath, join(DIST, "cli.mjs"), "export"];
-    const { code, errors } = await startCommand("sh", command, environment, directory).ended;
+    const { ended } = startCommand("sh", command, environment, directory);
+    const { code, errors } = withoutProgress(await ended);
     return [code, errors];
   };
   expect(await exportTo('ulimit -f 500 && "$0" "$@" data.jsonl')).toEqual([

@@ -70,6 +70,19 @@ test.each([
   expect(await store.getMany(["near", "far"])).toEqual([winner, winner]);
 });
 
+test.each(["saved", "current"] as const)(
+  "an existing key is kept although its module would resolve a restore as %s",
+  async (winner) => {
+    const node = await openNode();
+    const module = { ...mapModule, resolveRestoreConflict: () => winner };
+    await node.kv.openKeyspace("store", module, null, { maxShards: 1 });
+    await node.kv.command("store", "key", { set: "old" });
+    const counts = await transfersOf(node).load([{ key: "key", value: "new" }]);
+    expect(counts).toMatchObject({ created: 0, unchanged: 0, kept: 1 });
+    expect(await node.kv.query("store", "key", "get")).toBe("old");
+  },
+);
+
 test("an import reads only a few chunks ahead of the cluster", async () => {
   const { target, load } = transfersOf(await openNode());
   let [read, written, lead] = [0, 0, 0];

@@ -3,12 +3,19 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { raftKv, startRaftKv } from "../cli/support.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import type { Ended } from "../process/support/programs.ts";
 
 export const TOKENS = {
   token: "a-token-that-is-long-enough",
   readToken: "a-read-token-that-is-long-enough",
   dataToken: "a-data-token-that-is-long-enough",
 };
+
+/** Removes the progress lines that any command prints on a slow machine. */
+export function withoutProgress(ended: Ended): Ended {
+  const progress = /^(\d+% )?[\d,]+ (records? (imported|checked)|keys? exported)\n/gm;
+  return { ...ended, errors: ended.errors.replace(progress, "") };
+}
 
 export async function startNode() {
   const node = await openNode({ admin: { port: 0, ...TOKENS } });
@@ -19,12 +26,12 @@ export async function startNode() {
   return {
     node,
     environment,
-    run: (...args: string[]) => raftKv(args, environment),
+    run: (...args: string[]) => raftKv(args, environment).then(withoutProgress),
     /** Runs a command with text on its standard input. */
     pipe: (input: string, ...args: string[]) => {
       const { process: child, ended } = startRaftKv(args, environment);
       child.stdin?.end(input);
-      return ended;
+      return ended.then(withoutProgress);
     },
   };
 }

@@ -23,7 +23,7 @@ interface ImportReport extends ImportCounts {
 export const importData: CliCommand = {
   name: "import",
   parameters: "[FILE]",
-  summary: "load JSON Lines or a Redis database into a keyspace",
+  summary: "load JSON Lines or a Redis database",
   details:
     'Reads one record per line, such as {"key":"name","value":"Ada"}, from FILE or standard ' +
     "input. Optional fields are ttl (milliseconds), expiresAt, alarms and size. Existing keys are " +
