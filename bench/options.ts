@@ -1,7 +1,8 @@
 /** The command line of `npm run bench`. */
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
-import { type Plan, TIMINGS } from "./headline/run.ts";
+import type { Plan } from "./headline/plan.ts";
+import { TIMINGS } from "./headline/run.ts";
 import { CONTENDER_NAMES, type ContenderName, SCENARIOS } from "./headline/scenarios.ts";
 import { WORKLOADS, workloadsOf } from "./registry.ts";
 import { EXTENTS, type Extent, type Workload } from "./suite.ts";

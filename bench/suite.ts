@@ -2,7 +2,7 @@
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { Peers } from "./contenders/peers.ts";
-import type { Plan } from "./headline/run.ts";
+import type { Plan } from "./headline/plan.ts";
 import { type Operation, type OtherCpu, runClients } from "./loop.ts";
 import { type Figures, type Summary, summaryOf } from "./statistics.ts";
 

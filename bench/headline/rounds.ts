@@ -7,25 +7,13 @@ import type { Application, Deployment } from "./deployment.ts";
 import { merge, quantileOf } from "./histogram.ts";
 import { requestSender } from "./http-service.ts";
 import { runArrivals } from "./open-loop.ts";
+import type { Timing } from "./plan.ts";
 import type { Round } from "./results.ts";
 import type { Scenario, StoreLoad } from "./scenarios.ts";
 
 const HTTP_WARM_UP_CALLERS = 64;
 /** HTTP rounds are longer, to have enough requests for a p99. */
 const HTTP_ROUND_FACTOR = 2;
-
-export interface Timing {
-  readonly rounds: number;
-  /** The number of rounds on a delayed network. */
-  readonly delayedRounds: number;
-  /** The measured time of a round. */
-  readonly seconds: number;
-  /** Unmeasured load before each round, during which followers regain their read leases. */
-  readonly warmUpSeconds: number;
-  /** Unmeasured load after startup, for the JIT compiler. */
-  readonly jitSeconds: number;
-  readonly requestsPerSecond: number;
-}
 
 /** Generates load from now until the window ends. */
 type Load = (window: Window) => Promise<Sample[]>;

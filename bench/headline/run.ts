@@ -5,9 +5,8 @@ import { join } from "node:path";
 import type { Context, Extent } from "../suite.ts";
 import { prepareDelay } from "./delay.ts";
 import { networkText, resultLines } from "./markdown.ts";
+import type { Plan, Timing } from "./plan.ts";
 import type { HeadlineResults } from "./results.ts";
-import type { Timing } from "./rounds.ts";
-import type { ContenderName, Scenario } from "./scenarios.ts";
 import type { Variant, VariantEvent } from "./variant.ts";
 
 /** The warm-up allows a follower half a second of reads to obtain its read leases. */
@@ -25,16 +24,6 @@ export const TIMINGS: Readonly<Record<Extent["name"], Timing>> = {
     requestsPerSecond: 200,
   },
 };
-
-export interface Plan {
-  readonly scenarios: readonly Scenario[];
-  readonly contenders: readonly ContenderName[];
-  /** The added round-trip time of each variant, in milliseconds. */
-  readonly delays: readonly number[];
-  readonly timing: Timing;
-  readonly peersFolder: string;
-  readonly profileFolder: string | undefined;
-}
 
 /** The variants that have something to measure. */
 export function variantsOf(plan: Plan, { directory, peers }: Omit<Context, "log">): Variant[] {

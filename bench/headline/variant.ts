@@ -6,8 +6,9 @@ import { LOOPBACK } from "../contenders/peers.ts";
 import { DELAYED, measureRoundTrip } from "./delay.ts";
 import { type Deployment, deploy, type Environment } from "./deployment.ts";
 import { networkText } from "./markdown.ts";
+import type { Timing } from "./plan.ts";
 import type { ScenarioResult } from "./results.ts";
-import { measureScenario, type Timing, warmUp } from "./rounds.ts";
+import { measureScenario, warmUp } from "./rounds.ts";
 import { type ContenderName, SCENARIOS } from "./scenarios.ts";
 
 export interface Variant extends Omit<Environment, "network"> {

@@ -1,7 +1,7 @@
 /** Transfers between accounts, on the headline benchmark's deployments. */
 import { LOOPBACK } from "../contenders/peers.ts";
 import { type Deployment, deploy } from "../headline/deployment.ts";
-import type { Timing } from "../headline/rounds.ts";
+import type { Timing } from "../headline/plan.ts";
 import { CONTENDERS } from "../headline/scenarios.ts";
 import type { Context, Measure, Outcome, Workload } from "../suite.ts";
 import { type Entrant, measureRound, measureRounds } from "../transactions/rounds.ts";
