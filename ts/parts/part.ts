@@ -5,6 +5,7 @@ import {
   RaftKV,
   RaftKVError,
   type RaftKVFunctions,
+  type RaftOptions,
   type ValuePerKey,
 } from "../core-api.ts";
 import { checkOptions, invalid } from "./validation.ts";
@@ -49,19 +50,21 @@ export function nextTurn(): Promise<void> {
  * @param module - The part's module.
  * @param options - The node to use and the sharding policy.
  * @param known - The names of additional options that the part accepts. If they include
- *   `localReads`, that option is passed to `openKeyspace`.
+ *   `localReads` or `ordered`, that option is passed to `openKeyspace`.
  * @returns The keyspace.
  * @throws `INVALID_OPTION` if an option is invalid, and the errors of `openKeyspace`.
  */
 export async function openPart<Value, K, Command, Ret, Query, QueryRet>(
   name: string,
   module: ValuePerKey<Value, K, Command, Ret, Query, QueryRet>,
-  options: LocalReadsOptions,
+  options: LocalReadsOptions & Pick<RaftOptions, "ordered">,
   known: readonly string[] = [],
 ): Promise<Keyspace<K, Command, Ret, Query, QueryRet>> {
   checkOptions(options, ["kv", "policy", ...known]);
-  const { policy = POLICY, localReads } = options;
-  return withKv(options, (kv) => kv.openKeyspace(name, module, null, policy, { localReads }));
+  const { policy = POLICY, localReads, ordered } = options;
+  return withKv(options, (kv) =>
+    kv.openKeyspace(name, module, null, policy, { localReads, ordered }),
+  );
 }
 
 /** Runs `work` with the `kv` that the options select. */

@@ -2,7 +2,7 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/fleet/commands.ts";
-import { createNode } from "../../../ts/index.ts";
+import { createNode, openStore } from "../../../ts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
@@ -61,6 +61,21 @@ it("members and clients cannot enable transactions while an older node is in the
     });
     expect(transactionSupport.isEnabled).toBe(false);
   }
+});
+
+it("a store works beside an older node, except for transactions and listing", async () => {
+  const { member, seeds } = await startMembers(1);
+  const store = await openStore({ kv: member.kv });
+  await store.set("k", 1);
+  await joinAsOlder(seeds[0]!, "supportsTransactions");
+  for (const call of [
+    () => store.list(),
+    () => store.atomic().set("k", 5).commit(),
+    () => store.transaction((tx) => tx.set("k", 5)),
+  ]) {
+    await expect(call()).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
+  }
+  expect(await store.increment("k")).toBe(2);
 });
 
 it("an older node is refused once a client has enabled transactions", async () => {

@@ -5,14 +5,16 @@ import {
   type Policy,
   RaftKV,
   type RaftKVFunctions,
+  type RaftKVNode,
 } from "../../core-api.ts";
-import { openPart } from "../part.ts";
+import { type LocalReadsOptions, openPart } from "../part.ts";
 import { invalid, isPlainObject } from "../validation.ts";
 import { StoreLifecycle } from "./lifecycle.ts";
+import { StoreListing } from "./listing.ts";
 import { storeModule } from "./module.ts";
 import { Store } from "./store.ts";
 
-const OWN_OPTIONS = ["name", "localReads"];
+const OWN_OPTIONS = ["name", "localReads", "ordered"];
 
 /** Options of {@link openStore}: either `kv`, or the options of a new node. */
 export interface StoreOptions extends NodeOptions {
@@ -25,6 +27,12 @@ export interface StoreOptions extends NodeOptions {
    * that fails delays writes once, by about 300 ms. Pass the same on every member. Default: true.
    */
   readonly localReads?: boolean | undefined;
+  /**
+   * When the index for `list` and `entries` is built. By default, the first listing builds it. With
+   * `true`, opening does. With `false`, this store never does, and listing fails with `NOT_ORDERED`
+   * unless the index exists. An index is permanent.
+   */
+  readonly ordered?: boolean | undefined;
   /** The new node's failure domain. Replicas are spread across zones. Default: `"default"`. */
   readonly zone?: string | undefined;
   /** `RaftKV` or `node.kv`, to use an active node. Closing the store leaves that node open. */
@@ -51,22 +59,34 @@ export async function openStore<Value = unknown>(
   if (!isPlainObject(options as unknown)) {
     throw invalid("The argument of openStore", options, 'an object such as { dataDir: "./data" }');
   }
-  const { name = "store", policy, localReads, ...others } = options;
-  const own = { localReads, ...(policy !== undefined && { policy }) };
-  if ("kv" in others) {
-    // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
-    const keyspace = await openPart(name, storeModule, { ...others, ...own }, OWN_OPTIONS);
-    return new Store(others.kv ?? RaftKV, keyspace, new StoreLifecycle());
-  }
+  const { name = "store", policy, localReads, ordered, ...others } = options;
+  const own = { localReads, ordered, ...(policy !== undefined && { policy }) };
+  // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
+  if ("kv" in others) return openOn(name, { ...others, ...own });
   const { zone = "default", ...nodeOptions } = others;
   const node = createNode(nodeOptions);
   try {
     await node.fleet.activate(zone);
     await node.kv.init();
-    const keyspace = await openPart(name, storeModule, { kv: node.kv, ...own }, OWN_OPTIONS);
-    return new Store(node.kv, keyspace, new StoreLifecycle(node));
+    return await openOn(name, { kv: node.kv, ...own }, node);
   } catch (error) {
     await node.close();
     throw error;
   }
+}
+
+async function openOn<Value>(
+  name: string,
+  options: LocalReadsOptions & Pick<StoreOptions, "ordered">,
+  ownNode?: RaftKVNode,
+): Promise<Store<Value>> {
+  const keyspace = await openPart(name, storeModule, options, OWN_OPTIONS);
+  const buildIndex = () => openPart(name, storeModule, { ...options, ordered: true }, OWN_OPTIONS);
+  const lifecycle = new StoreLifecycle(ownNode);
+  const listing = new StoreListing(
+    keyspace,
+    lifecycle,
+    options.ordered === false ? undefined : buildIndex,
+  );
+  return new Store(options.kv ?? RaftKV, keyspace, lifecycle, listing);
 }

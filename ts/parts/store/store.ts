@@ -4,6 +4,9 @@ import type {
   CallOptions,
   CommandOptions,
   Key,
+  ListEntry,
+  ListOptions,
+  ListPage,
   RaftKVFunctions,
   Transaction,
   TransactionOptions,
@@ -12,6 +15,7 @@ import type {
 import { checkArguments, checkOptions, invalid } from "../validation.ts";
 import { StoreAtomicOperation } from "./atomic.ts";
 import { closedError, type StoreLifecycle } from "./lifecycle.ts";
+import type { StoreListing } from "./listing.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
@@ -20,6 +24,11 @@ import { type StoreWatch, watchUntilClosed } from "./watch.ts";
 export interface StoreWriteOptions extends Omit<CommandOptions, "consistency"> {
   /** Milliseconds until the key expires, or `Infinity` for no expiry. */
   readonly ttl?: number | undefined;
+}
+
+/** Options of a listing whose prefix is an array, so that all its keys are arrays. */
+export interface StoreTupleListOptions extends ListOptions {
+  readonly prefix: readonly Key[];
 }
 
 const WRITE_OPTIONS: readonly (keyof StoreWriteOptions)[] = [
@@ -46,12 +55,19 @@ export class Store<Value = unknown> implements AsyncDisposable {
   private readonly kv: RaftKVFunctions;
   private readonly keyspace: StoreKeyspace;
   private readonly lifecycle: StoreLifecycle;
+  private readonly listing: StoreListing;
 
   /** @internal Created by `openStore`. */
-  constructor(kv: RaftKVFunctions, keyspace: StoreKeyspace, lifecycle: StoreLifecycle) {
+  constructor(
+    kv: RaftKVFunctions,
+    keyspace: StoreKeyspace,
+    lifecycle: StoreLifecycle,
+    listing: StoreListing,
+  ) {
     this.kv = kv;
     this.keyspace = keyspace;
     this.lifecycle = lifecycle;
+    this.listing = listing;
   }
 
   /**
@@ -280,6 +296,52 @@ export class Store<Value = unknown> implements AsyncDisposable {
   }
 
   /**
+   * Reads one page of keys and values in key order, with the guarantees of `Keyspace.list`. The
+   * first listing of a store builds its index and waits for that; see the `ordered` option.
+   *
+   * @param options - The prefix, range, direction, page size and cursor, and those of `get`.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `INVALID_OPTION`, `INVALID_KEY` or `INVALID_CURSOR` for an invalid argument.
+   * @throws `UPGRADE_REQUIRED` if a member runs a release without listing.
+   * @example
+   * ```ts
+   * const { entries, cursor } = await store.list({ prefix: ["orders"], reverse: true, limit: 20 });
+   * ```
+   */
+  list<T extends Value = Value>(
+    options: StoreTupleListOptions,
+  ): Promise<ListPage<readonly Key[], T>>;
+  /** As above, for keys of any type. */
+  list<T extends Value = Value>(options?: ListOptions): Promise<ListPage<Key, T>>;
+  list(...args: unknown[]): Promise<ListPage<Key, unknown>> {
+    return this.listing.page(args);
+  }
+
+  /**
+   * Iterates over what `list` returns page by page.
+   *
+   * @param options - As for `list`, except that `limit` is the total number of entries.
+   * @returns The keys and values in key order.
+   * @throws As `list`, during iteration.
+   * @example
+   * ```ts
+   * for await (const { key, value } of store.entries({ prefix: ["users"] })) {
+   *   console.log(key[1], value);
+   * }
+   * ```
+   */
+  entries<T extends Value = Value>(
+    options: StoreTupleListOptions,
+  ): AsyncGenerator<ListEntry<readonly Key[], T>, void, undefined>;
+  /** As above, for keys of any type. */
+  entries<T extends Value = Value>(
+    options?: ListOptions,
+  ): AsyncGenerator<ListEntry<Key, T>, void, undefined>;
+  entries(...args: unknown[]): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
+    return this.listing.entries(args);
+  }
+
+  /**
    * Iterates over all keys. A key that exists throughout is yielded exactly once.
    *
    * @returns The keys, in no particular order.
@@ -288,7 +350,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
     checkArguments(arguments, {
       usage: "store.keys()",
       count: 0,
-      remedy: "Filter the keys, or leave the loop early.",
+      remedy: "Use entries({ prefix }) to select keys.",
     });
     const keys = this.keyspace.keys();
     try {

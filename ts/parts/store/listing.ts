@@ -1,0 +1,98 @@
+/** The store's ordered listing, and the index that it builds on demand. */
+import {
+  type Key,
+  type ListEntry,
+  type ListOptions,
+  type ListPage,
+  RaftKVError,
+} from "../../core-api.ts";
+import { checkArguments, checkOptions } from "../validation.ts";
+import type { StoreLifecycle } from "./lifecycle.ts";
+import type { StoreKeyspace } from "./module.ts";
+
+const LIST_OPTIONS: readonly (keyof ListOptions)[] = [
+  ...(["prefix", "start", "end", "reverse", "limit", "cursor"] as const),
+  ...(["signal", "consistency", "timeout", "retry", "retryInterval"] as const),
+  ...(["shardLockRetry", "shardLockRetryInterval"] as const),
+];
+
+/** Makes the keyspace ordered if it is not, and resolves once its index is complete. */
+export type BuildIndex = () => Promise<unknown>;
+
+/**
+ * Lists a store. The first valid listing makes its keyspace ordered, so a store that is never
+ * listed pays nothing for an index and stays usable with older nodes.
+ */
+export class StoreListing {
+  private readonly keyspace: StoreKeyspace;
+  private readonly lifecycle: StoreLifecycle;
+  private readonly buildIndex: BuildIndex | undefined;
+  private building: Promise<unknown> | undefined;
+
+  /** Without `buildIndex`, only a keyspace that is already ordered can be listed. */
+  constructor(keyspace: StoreKeyspace, lifecycle: StoreLifecycle, buildIndex?: BuildIndex) {
+    this.keyspace = keyspace;
+    this.lifecycle = lifecycle;
+    this.buildIndex = buildIndex;
+  }
+
+  /** @param args - The arguments of `Store.list`. */
+  page(args: ArrayLike<unknown>): Promise<ListPage<Key, unknown>> {
+    return this.lifecycle.run(() => {
+      const options = optionsOf("list", args);
+      return this.withIndex(() => this.keyspace.list(options), options.signal);
+    });
+  }
+
+  /** @param args - The arguments of `Store.entries`. */
+  async *entries(
+    args: ArrayLike<unknown>,
+  ): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
+    const { keyspace, lifecycle } = this;
+    const options = optionsOf("entries", args);
+    const start = async () => {
+      const entries = keyspace.entries(options);
+      return { entries, first: await entries.next() };
+    };
+    const { entries, first } = await lifecycle.run(() => this.withIndex(start, options.signal));
+    for (let next = first; !next.done; next = await lifecycle.run(() => entries.next())) {
+      yield next.value;
+    }
+  }
+
+  private async withIndex<T>(list: () => Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+    try {
+      return await list();
+    } catch (error) {
+      // `SHARD_BUSY` means that another process has started the build.
+      const needsIndex =
+        error instanceof RaftKVError && ["NOT_ORDERED", "SHARD_BUSY"].includes(error.code);
+      if (!needsIndex || this.buildIndex === undefined) throw error;
+      this.building ??= this.buildIndex().finally(() => {
+        this.building = undefined;
+      });
+      await untilAborted(this.building, signal);
+      if (!signal?.aborted) return list();
+      const message = "the listing was aborted. The store continues to build its index";
+      throw new RaftKVError("ABORTED", message, { cause: signal.reason, outcome: "not applied" });
+    }
+  }
+}
+
+function optionsOf(method: string, args: ArrayLike<unknown>): ListOptions & { query: "get" } {
+  const remedy = "Pass the selector and the options as one object.";
+  checkArguments(args, { usage: `store.${method}(options)`, count: 1, remedy });
+  const { 0: options = {} } = args;
+  checkOptions(options, LIST_OPTIONS);
+  return { ...(options as ListOptions), query: "get" };
+}
+
+/** Settles like `work`, or resolves when the signal aborts. */
+function untilAborted(work: Promise<unknown>, signal: AbortSignal | undefined): Promise<unknown> {
+  if (signal === undefined) return work;
+  return new Promise((resolve, reject) => {
+    if (signal.aborted) resolve(undefined);
+    signal.addEventListener("abort", resolve);
+    work.then(resolve, reject).finally(() => signal.removeEventListener("abort", resolve));
+  });
+}
