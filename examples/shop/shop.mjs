@@ -1,0 +1,79 @@
+// A shop on the plain store. Each function is one transaction, so a crash never leaves half of it.
+//
+//   ["users", user]                   { email }
+//   ["emails", email]                 user: a unique index
+//   ["balances", user]                number
+//   ["articles", article]             { price, stock }
+//   ["orders", id]                    Order
+//   ["order-counts", user]            number
+//   ["orders-by-user", user, number]  id: a secondary index
+
+/**
+ * @typedef {import("raft-kv").Store} Store
+ * @typedef {{ price: number, stock: number }} Article
+ * @typedef {{ user: string, number: number, article: string, price: number }} Order
+ */
+
+const WELCOME_CREDIT = 100;
+
+/**
+ * Creates a user. Returns false if the name or the e-mail address is taken.
+ * @param {Store} store @param {string} user @param {string} email
+ */
+export async function signUp(store, user, email) {
+  const { ok } = await store
+    .atomic()
+    .check(["users", user], undefined)
+    .check(["emails", email], undefined)
+    .set(["users", user], { email })
+    .set(["emails", email], user)
+    .increment(["balances", user], WELCOME_CREDIT)
+    .commit();
+  return ok;
+}
+
+/**
+ * Moves money between users. Returns false if the sender has too little.
+ * @param {Store} store @param {string} from @param {string} to @param {number} amount
+ */
+export async function transfer(store, from, to, amount) {
+  if (!(amount > 0)) throw new RangeError("the amount must be positive");
+  const { ok } = await store
+    .atomic()
+    .increment(["balances", from], -amount, { min: 0 })
+    .increment(["balances", to], amount)
+    .commit();
+  return ok;
+}
+
+/**
+ * Sells one article. The caller chooses the order's `id`, so it can safely repeat the call.
+ * @param {Store} store @param {string} id @param {string} user @param {string} article
+ */
+export function placeOrder(store, id, user, article) {
+  return store.transaction(async (tx) => {
+    if ((await tx.get(["orders", id])) !== undefined) return "placed";
+    const item = /** @type {Article | undefined} */ (await tx.get(["articles", article]));
+    if (item === undefined || item.stock === 0) return "sold out";
+    const balance = Number((await tx.get(["balances", user])) ?? 0);
+    if (balance < item.price) return "insufficient funds";
+
+    await tx.set(["articles", article], { ...item, stock: item.stock - 1 });
+    await tx.set(["balances", user], balance - item.price);
+    const number = await tx.increment(["order-counts", user]);
+    await tx.set(["orders", id], { user, number, article, price: item.price });
+    await tx.set(["orders-by-user", user, number], id);
+    return "placed";
+  });
+}
+
+/**
+ * Returns a page of a user's orders, newest first, and a cursor if there may be more.
+ * @param {Store} store @param {string} user @param {{ limit: number, cursor?: string | undefined }} page
+ */
+export async function ordersOf(store, user, page) {
+  const prefix = ["orders-by-user", user];
+  const { entries, cursor } = await store.list({ prefix, reverse: true, ...page });
+  const orders = await store.getMany(entries.map(({ value }) => ["orders", String(value)]));
+  return { orders: /** @type {Order[]} */ (orders), cursor };
+}
