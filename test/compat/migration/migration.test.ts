@@ -77,15 +77,18 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   expect(await again.kv.query("counts", 0, null)).toBeUndefined();
 });
 
-it.each([3, 4, 5, 6])("a format %i directory with native shards opens intact", async (format) => {
-  const node = await open(storedDirectory(format));
-  await checkContents(node);
-  expect(await node.kv.query("counts", "large", null)).toBe(format >= 4 ? LARGE : undefined);
-  await checkTotals(node);
-  expect(await node.kv.command("counts", 0, { add: 1 })).toBe(COUNT + 1);
-});
+it.each([3, 4, 5, 6, 7])(
+  "a format %i directory with native shards opens intact",
+  async (format) => {
+    const node = await open(storedDirectory(format));
+    await checkContents(node);
+    expect(await node.kv.query("counts", "large", null)).toBe(format >= 4 ? LARGE : undefined);
+    await checkTotals(node);
+    expect(await node.kv.command("counts", 0, { add: 1 })).toBe(COUNT + 1);
+  },
+);
 
-it.each([5, 6])(
+it.each([5, 6, 7])(
   "a format %i directory with an incremental snapshot opens intact",
   async (format) => {
     const { kv } = await open(storedDirectory(format));
@@ -101,6 +104,25 @@ it("a format 6 directory keeps a client's writes and idempotency keys", async ()
   const layers = await kv.bindKeyspace("layers", values);
   expect(await layers.command("client", { add: 1 }, { id: "first" })).toBe(1);
   expect(await layers.query("client", null)).toBe(2);
+});
+
+it("a format 7 directory keeps its ordered keys, and completes its committed transactions", async () => {
+  const { kv } = await open(storedDirectory(7));
+  const [participant, home] = await Promise.all(
+    ["participant", "home"].map((name) => kv.openKeyspace(name, values, null, { maxShards: 1 })),
+  );
+  const repeat = kv.atomic().command("participant", "resolved", { add: 1 });
+  expect(await repeat.command("home", "resolved", { add: 2 }).commit({ id: "first" })).toEqual([
+    1, 2,
+  ]);
+  const keys = ["in a snapshot", "in the log", "resolved"];
+  for (const [keyspace, value] of [
+    [participant, 1],
+    [home, 2],
+  ] as const) {
+    const { entries } = await keyspace!.list({ start: "g", query: null });
+    expect(entries).toEqual(keys.map((key) => ({ key, value })));
+  }
 });
 
 it("migration loses no command when the source and target leaders are killed under load", async () => {

@@ -7,6 +7,7 @@
  * - `format-4.json.gz` adds a large value in `chunks/`.
  * - `format-5.json.gz` adds an incremental snapshot.
  * - `format-6.json.gz` adds a client's session, in snapshots and in the log.
+ * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -48,8 +49,34 @@ async function fill(dataDir) {
   for (const by of [1, 2, 3]) await node.fleet.command("sum", by);
   for (;;) {
     const shards = await node.kv.shards("values");
-    if (shards.length === 4 && shards.every(({ state }) => state === "serving")) return;
+    if (shards.length === 4 && shards.every(({ state }) => state === "serving")) break;
   }
+  await leaveTransactions(node, files);
+}
+
+/**
+ * Commits transactions on two ordered keyspaces, and keeps their intents from being resolved.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {() => string[]} snapshots
+ */
+async function leaveTransactions({ kv }, snapshots) {
+  const open = (/** @type {string} */ name) =>
+    kv.openKeyspace(name, values, null, { maxShards: 1 }, { ordered: true });
+  const [participant, home] = [await open("participant"), await open("home")];
+  const transfer = (/** @type {string} */ key) =>
+    kv.atomic().command(participant, key, { add: 1 }).command(home, key, { add: 2 });
+  await transfer("resolved").commit({ id: "first" });
+  await participant.query("resolved", null);
+  await home.query("resolved", null);
+  const { router } = Reflect.get(kv, "transactions").coordinator();
+  router.sendToOwner = () => new Promise(() => {});
+  await transfer("in a snapshot").commit();
+  for (const keyspace of [participant, home]) {
+    const before = new Set(snapshots());
+    for (let at = 0; snapshots().every((name) => before.has(name)); at++)
+      await keyspace.command("filler", { set: LARGE + at });
+  }
+  await transfer("in the log").commit();
 }
 
 if (directory === undefined) {
