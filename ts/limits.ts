@@ -150,6 +150,8 @@ export const BACKUP_BATCH_BYTES = 1024 * 1024;
 export const BACKUP_BATCH_MS = 100;
 /** Timeout for opening a range for a backup, or fetching one piece. */
 export const BACKUP_CALL_MS = 10_000;
+/** Idle timeout of the scans that a node holds open for a backup. */
+export const BACKUP_IDLE_MS_MAX = 30_000;
 /** Time that a backup or restore waits for the shard that owns a hash. */
 export const BACKUP_OWNER_WAIT_MS = 30_000;
 /** Poll interval while a backup or restore waits for the owner of a hash. */

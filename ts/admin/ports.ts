@@ -12,6 +12,7 @@ import type { KeyHash } from "../native/engine-types.ts";
 import type { Spool } from "../rpc/spool.ts";
 import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
 import type { ConflictChecks } from "./backup/conflicts.ts";
+import type { CutParticipant } from "./backup/cut-participant.ts";
 import type { BackupScans } from "./backup/scans.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports.ts";
@@ -50,6 +51,7 @@ export interface AdminPorts {
   readonly statsInterval: number;
   readonly reports: NodeReports;
   readonly readings: BackupScans;
+  readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
   readonly spool: Spool;
   readonly schedules: ScheduleReads;
@@ -58,6 +60,8 @@ export interface AdminPorts {
   storageFailure(): RaftKVError | undefined;
   /** The local copy of the fleet state. */
   fleet(): FleetState;
+  /** False only if no transaction has begun before this call. */
+  mayHaveTransactions(): Promise<boolean>;
   /** The local copy of the directory state. @throws `NOT_ACTIVE` before `RaftKV.init` */
   directory(): DirectoryState;
   /** Whether `RaftKV.init` was called on this node. */

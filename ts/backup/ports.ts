@@ -50,6 +50,8 @@ export interface ClusterDescription {
   readonly clusterName: string;
   readonly clusterId: string | null;
   readonly keyspaces: readonly SourceKeyspace[];
+  /** Whether transactions are enabled, so ranges must come from a cut. Older releases omit this. */
+  readonly needsCut?: boolean;
 }
 
 /** An open scan of a range, as of one index of its shard's log. */
@@ -86,10 +88,43 @@ export interface ChunkBatch extends EntryChunk {
   readonly isLast?: boolean | undefined;
 }
 
+/** A keyspace to include in a cut. */
+export interface CutKeyspace extends Registration {
+  /** The ranges of lost shards, which are skipped. */
+  readonly lost: readonly HashRange[];
+}
+
+/** Identifies a cut, and the nodes that hold its scans. */
+export interface CutHandle {
+  readonly id: string;
+  readonly nodes: readonly number[];
+}
+
+/** Open scans that cover the selected keyspaces and hold no partial transaction. */
+export interface Cut extends CutHandle {
+  readonly ranges: readonly (OpenedRange & { readonly keyspace: string })[];
+}
+
+/** Takes cuts. Their scans are read through `BackupSource.next`. */
+export interface CutSource {
+  /** Briefly pauses cross-shard transactions. @throws `NO_LEADER`, `NO_SUCH_KEYSPACE` */
+  take(keyspaces: readonly CutKeyspace[]): Promise<Cut>;
+  /** Restarts the idle timeout of all remaining scans. */
+  renew(cut: CutHandle): Promise<void>;
+  /** Closes all remaining scans. */
+  release(cut: CutHandle): Promise<void>;
+}
+
 /** A cluster to back up. */
 export interface BackupSource {
+  /** Absent if the source's ranges are consistent with each other already. */
+  readonly cuts?: CutSource;
   describe(): Promise<ClusterDescription>;
-  /** Opens a scan from hash `from` to the end of the shard that owns it. */
+  /**
+   * Opens a scan from hash `from` to the end of the shard that owns it.
+   *
+   * @throws `UPGRADE_REQUIRED` if the range must come from a cut
+   */
   open(keyspace: Registration, from: number): Promise<OpenedRange>;
   /**
    * Returns up to `pieces` chunks (default 1), or `null` at the end.

@@ -4,18 +4,24 @@ import { readEntry } from "../shard/entry-codec.ts";
 import type { HashRange } from "../shard/status.ts";
 import type { EntryChunk } from "./ports.ts";
 
+/** Returns the chunk's entries that are within the range. There may be none. */
+export function filterChunk({ start, end }: HashRange, { entries }: EntryChunk): EntryChunk {
+  const own: Uint8Array[] = [];
+  for (const reader = new Reader(entries); reader.at < entries.length; ) {
+    const from = reader.at;
+    const { hash } = readEntry(reader);
+    if (start <= hash && hash < end) own.push(entries.subarray(from, reader.at));
+  }
+  return { count: own.length, entries: Buffer.concat(own) };
+}
+
 /** Yields the entries within the range, and never an empty chunk. */
 export async function* filterRange(
-  { start, end }: HashRange,
+  range: HashRange,
   chunks: AsyncIterable<EntryChunk>,
 ): AsyncGenerator<EntryChunk, void, undefined> {
-  for await (const { entries } of chunks) {
-    const own: Uint8Array[] = [];
-    for (const reader = new Reader(entries); reader.at < entries.length; ) {
-      const from = reader.at;
-      const { hash } = readEntry(reader);
-      if (start <= hash && hash < end) own.push(entries.subarray(from, reader.at));
-    }
-    if (own.length > 0) yield { count: own.length, entries: Buffer.concat(own) };
+  for await (const chunk of chunks) {
+    const own = filterChunk(range, chunk);
+    if (own.count > 0) yield own;
   }
 }

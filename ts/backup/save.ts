@@ -5,8 +5,9 @@ import { BACKUP_OWNER_POLL_MS, HASH_END } from "../limits.ts";
 import type { HashRange } from "../shard/status.ts";
 import { BatchSizer } from "./batch-sizer.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
-import { lostShards, saveLost } from "./lost.ts";
-import type { BackupSource, EntryChunk, OpenedRange, Registration } from "./ports.ts";
+import { withCut } from "./cut.ts";
+import { type LostShard, lostShards, saveLost } from "./lost.ts";
+import type { BackupSource, EntryChunk, OpenedRange, Registration, SourceKeyspace } from "./ports.ts";
 import { filterRange } from "./range-filter.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
@@ -14,22 +15,41 @@ import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
 /** Attempts to back up a range whose stream is interrupted. */
 export const BACKUP_ATTEMPTS = 10;
 
-/**
- * Saves each keyspace range by range. Each range runs from the next unsaved hash to the end of the
- * shard that owns it, so the ranges cover the hash space despite concurrent splits and merges.
- */
+/** Writes a backup that holds no partial transaction. */
 export async function saveBackup(
   source: BackupSource,
   directory: string,
   options: BackupOptions = {},
 ): Promise<BackupView> {
-  const { keyspaces, onProgress, signal } = options;
+  const { signal } = options;
   const cluster = await source.describe();
-  const wanted = selectKeyspaces(cluster.keyspaces, keyspaces, "the cluster");
-  const lost = await lostShards(wanted, options);
+  const keyspaces = selectKeyspaces(cluster.keyspaces, options.keyspaces, "the cluster");
+  const lost = await lostShards(keyspaces, options);
   const writer = await BackupWriter.create(directory);
-  let keys = 0;
   try {
+    await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
+      await writer.reset();
+      await saveKeyspaces(pinned, writer, keyspaces, lost, options);
+    });
+    return await writer.finish(cluster);
+  } catch (error) {
+    await writer.discard();
+    throw toBackupError(signal, error);
+  }
+}
+
+/**
+ * Saves each keyspace range by range. Each range runs from the next unsaved hash to the end of the
+ * shard that owns it, so the ranges cover the hash space despite concurrent splits and merges.
+ */
+async function saveKeyspaces(
+  source: BackupSource,
+  writer: BackupWriter,
+  wanted: readonly SourceKeyspace[],
+  lost: readonly LostShard[],
+  { onProgress, signal }: BackupOptions,
+): Promise<void> {
+  let keys = 0;
     for (const [at, keyspace] of wanted.entries()) {
       const file = await writer.begin(keyspace);
       const reportProgress = (hash: number) => {
@@ -52,11 +72,6 @@ export async function saveBackup(
       keys += file.count;
       await writer.end();
     }
-    return await writer.finish(cluster);
-  } catch (error) {
-    await writer.discard();
-    throw toBackupError(signal, error);
-  }
 }
 
 /**

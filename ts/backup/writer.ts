@@ -80,6 +80,16 @@ export class BackupWriter {
     this.current = undefined;
   }
 
+  /** Removes the keyspace files written so far, so that the backup can start over. */
+  async reset(): Promise<void> {
+    await this.current?.close();
+    this.current = undefined;
+    this.keyspaces.length = 0;
+    await wrapIoErrors(`${this.partial} cannot be emptied`, async () => {
+      for (const file of await readdir(this.partial)) await rm(join(this.partial, file));
+    });
+  }
+
   /** Writes the manifest and renames the directory into place. */
   async finish({ clusterName, clusterId }: ClusterDescription): Promise<BackupView> {
     const { keyspaces, startedAt, directory, partial } = this;

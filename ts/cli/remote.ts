@@ -5,6 +5,7 @@ import type {
   BackupSource,
   ChunkBatch,
   ClusterDescription,
+  CutSource,
   KeyspaceDescription,
   OpenedRange,
   PlacedEntries,
@@ -27,6 +28,11 @@ const CLOSE_TIMEOUT_MS = 1_000;
 
 /** A backup source and restore target backed by a node's admin server. */
 export class RemoteCluster implements BackupSource {
+  readonly cuts: CutSource = {
+    take: (keyspaces) => this.call("backup/cut", { keyspaces }),
+    renew: (cut) => this.call("backup/renew", { ...cut }),
+    release: (cut) => this.call("backup/release", { ...cut }, this.cleanupSignal()),
+  };
   private readonly server: Connection;
   private readonly signal: AbortSignal | undefined;
 
@@ -56,8 +62,11 @@ export class RemoteCluster implements BackupSource {
   }
 
   async close(reading: string): Promise<void> {
-    const signal = this.signal?.aborted ? AbortSignal.timeout(CLOSE_TIMEOUT_MS) : this.signal;
-    await this.call("backup/close", { reading }, signal);
+    await this.call("backup/close", { reading }, this.cleanupSignal());
+  }
+
+  private cleanupSignal(): AbortSignal | undefined {
+    return this.signal?.aborted ? AbortSignal.timeout(CLOSE_TIMEOUT_MS) : this.signal;
   }
 
   /** The same cluster as a restore target. */

@@ -222,6 +222,7 @@ export type FleetQuery =
   | { readonly type: "state" }
   | { readonly type: "nodes" }
   | { readonly type: "groups" }
+  | { readonly type: "transactionsEnabled" }
   | { readonly type: "group"; readonly name: string };
 
 /** The answer to each type of query. */
@@ -230,6 +231,8 @@ export interface FleetAnswers {
   nodes: readonly FleetNode[];
   groups: readonly FleetGroup[];
   group: FleetGroup | null;
+  /** An older leader answers with the whole state instead. */
+  transactionsEnabled: boolean;
 }
 
 /** Any answer. */

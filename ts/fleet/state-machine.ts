@@ -142,6 +142,8 @@ function answerFleetQuery(state: FleetState, query: FleetQuery): FleetAnswer {
       return state.groups.values();
     case "group":
       return state.groups.get(query.name) ?? null;
+    case "transactionsEnabled":
+      return state.transactionsEnabled === true;
     default:
       return fleetImage.pack(state);
   }

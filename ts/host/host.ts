@@ -374,6 +374,7 @@ export class Host {
         this.listener.replicaServesAgain?.(replica);
       },
     };
+    replica.quarantines += 1;
     replica.quarantine =
       replica.native === null
         ? new CommandLogQuarantine(replica, context)

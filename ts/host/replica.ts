@@ -91,6 +91,8 @@ export class Replica {
   verified = 0;
   /** Set while the replica is diverged or corrupt. */
   quarantine: Quarantine | null = null;
+  /** How often it was quarantined. State that was read before a quarantine is suspect. */
+  quarantines = 0;
   /** Index of the last entry that was applied. A native shard tracks it only while it leads. */
   applied = 0;
   /** Called after entries were applied or a snapshot was installed. */

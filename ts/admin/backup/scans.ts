@@ -1,6 +1,7 @@
 /** Shard scans for backups. */
 import { hasLargeChunk, tooLargeForCaller } from "../../backup/format.ts";
 import type { ChunkBatch, EntryChunk } from "../../backup/ports.ts";
+import { filterChunk } from "../../backup/range-filter.ts";
 import { decodeMessage, encodeValue } from "../../codec/value.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
@@ -14,8 +15,10 @@ import {
   BACKUP_BATCH_BYTES,
   BACKUP_BATCH_MS,
   BACKUP_CALL_MS,
+  BACKUP_IDLE_MS_MAX,
   BACKUP_OWNER_POLL_MS,
   BACKUP_PIECE_BYTES,
+  HASH_END,
 } from "../../limits.ts";
 import { Refusal } from "../../machine/machine.ts";
 import type { NativeEngine } from "../../native/engine.ts";
@@ -23,11 +26,10 @@ import { isUnreadable } from "../../native/errors.ts";
 import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
 import { type Spool, type SpoolHandle, timeoutForPayload } from "../../rpc/spool.ts";
 import { type BackupScan, isShard } from "../../shard/hosted-shard.ts";
+import type { HashRange } from "../../shard/status.ts";
 
-/** Ranges that a node streams to backups concurrently. */
-const BACKUP_STREAMS_MAX = 4;
-/** Idle timeout of a range that is being streamed to a backup. */
-const BACKUP_IDLE_MS_MAX = 30_000;
+/** Backups that read from a node concurrently. */
+const BACKUPS_MAX = 4;
 /** Time that a backup waits for a new leader after it finds damaged keys. */
 const BACKUP_FAILOVER_WAIT_MS = 2_000;
 
@@ -51,12 +53,17 @@ export interface OpenedScan {
   readonly at: number;
 }
 
+/** A range that a cut pins. The shard must own all of it. */
+export interface PinRequest extends HashRange {
+  readonly group: number;
+}
+
 /** A range of a local shard, frozen at one log index. */
 interface Range {
   readonly shard: string;
   readonly index: number;
   readonly entries: BackupScan;
-  /** False once the replica is replaced or found damaged: its frozen state is suspect too. */
+  /** False once the replica is found damaged, or the frozen state is gone with the replica. */
   isSound(): boolean;
 }
 
@@ -64,7 +71,17 @@ type NextReply = ChunkBatch | { readonly spooled: SpoolHandle } | null;
 
 interface Scan extends Range {
   readonly group: number;
-  timer: NodeJS.Timeout;
+  /** Entries from this hash onward are dropped. */
+  readonly end: number;
+  readonly backup: Backup;
+}
+
+/** The scans of one cut, or a single scan. They expire together. */
+interface Backup {
+  readonly id: string;
+  readonly scans: Set<number>;
+  timer: NodeJS.Timeout | undefined;
+  expiresAt: number;
 }
 
 interface ScansContext {
@@ -87,6 +104,7 @@ export class BackupScans {
   private readonly spool: Spool;
   private readonly node: number;
   private readonly open = new Map<number, Scan>();
+  private readonly backups = new Map<string, Backup>();
   private lastScanId: number;
 
   constructor(
@@ -136,10 +154,39 @@ export class BackupScans {
     else await this.callPeer(node, { type: CALL.close, reading });
   }
 
-  /** Reports a closed or failed peer as `NO_LEADER`, so that the caller tries the next leader. */
-  private async callPeer(node: number, message: RpcMessage): Promise<unknown> {
+  /** Opens the local scans of a cut, all or none. @throws `NO_LEADER`, `SHARD_BUSY`, `OVERLOADED` */
+  pin(id: string, requests: readonly PinRequest[]): OpenedScan[] {
+    if (this.backups.size >= BACKUPS_MAX) {
+      throw overloaded("backups", "wait until another backup of this node has finished");
+    }
+    const backup: Backup = { id, scans: new Set(), timer: undefined, expiresAt: 0 };
     try {
-      return await this.calls.call(node, message, BACKUP_CALL_MS);
+      return requests.map((request) => this.add(backup, request));
+    } catch (error) {
+      this.unpin(id);
+      throw error;
+    }
+  }
+
+  /** Restarts the idle timeout of a cut's local scans. */
+  renew(id: string): void {
+    const backup = this.backups.get(id);
+    if (backup !== undefined) this.postponeExpiry(backup);
+  }
+
+  /** Closes a cut's local scans. */
+  unpin(id: string): void {
+    for (const number of [...(this.backups.get(id)?.scans ?? [])]) this.end(number);
+  }
+
+  /** Reports a closed or failed peer as `NO_LEADER`, so that the caller tries the next leader. */
+  async callPeer(
+    node: number,
+    message: RpcMessage,
+    timeoutMs: number = BACKUP_CALL_MS,
+  ): Promise<unknown> {
+    try {
+      return await this.calls.call(node, message, timeoutMs);
     } catch (error) {
       const isGone = error instanceof RaftKVError && error.action === "reopen";
       throw isGone ? notLeader(error) : error;
@@ -153,22 +200,33 @@ export class BackupScans {
     // Confirm leadership first: a deposed leader would miss its successor's writes.
     const readable = replica?.readable() ?? lead.confirmed().catch(() => ENDED);
     if ((await within(readable, BACKUP_CALL_MS, undefined)) === ENDED) throw notLeader();
-    if (this.open.size >= BACKUP_STREAMS_MAX) {
-      throw overloaded("backups", "wait until another backup of this node has finished");
-    }
+    const [scan] = this.pin(`scan ${this.lastScanId}`, [{ group, start: from, end: HASH_END }]);
+    return scan as OpenedScan;
+  }
+
+  private add(backup: Backup, { group, start, end: limit }: PinRequest): OpenedScan {
+    const replica = this.host.replica(group);
     const range =
-      replica === undefined ? this.unboundRange(group, from) : this.rangeOf(replica, from);
+      replica === undefined ? this.unboundRange(group, start) : this.rangeOf(replica, start);
     const reading = ++this.lastScanId;
-    this.open.set(reading, { ...range, group, timer: this.scheduleExpiry(reading) });
-    const { start, end, keys } = range.entries;
+    const { keys } = range.entries;
+    const end = Math.min(range.entries.end, limit);
+    this.open.set(reading, { ...range, group, end, backup });
+    this.backups.set(backup.id, backup);
+    backup.scans.add(reading);
+    this.postponeExpiry(backup);
     const isSorted = range.entries instanceof BackupReader;
     return { reading, start, end, keys, isSorted, index: range.index, at: Date.now() };
   }
 
   private rangeOf(replica: Replica, from: number): Range {
     const { group, name, machine, applied } = replica;
-    const isSound = () => this.host.replica(group) === replica && replica.whole;
-    if (!isSound() || !isShard(machine)) throw notLeader();
+    if (!replica.whole || !isShard(machine)) throw notLeader();
+    const { quarantines } = replica;
+    // A native shard's frozen state outlives a replica that is moved or merged away.
+    const isSound = () =>
+      replica.quarantines === quarantines &&
+      (replica.native !== null || (this.host.replica(group) === replica && replica.whole));
     const entries = machine.ownedEntries(from);
     if (entries instanceof Refusal) throw new RaftKVError("SHARD_BUSY", entries.message);
     return { shard: name, index: applied, entries, isSound };
@@ -231,32 +289,40 @@ export class BackupScans {
   private async read(number: number): Promise<EntryChunk | null> {
     const reading = this.open.get(number);
     if (reading === undefined) throw scanEnded();
-    const { entries } = reading;
-    clearTimeout(reading.timer);
-    reading.timer = this.scheduleExpiry(number);
+    const { entries, backup, end } = reading;
+    this.postponeExpiry(backup);
     const next = reading.isSound() ? entries.next() : ENDED;
     // Bound the wait: if the disk stalls, another node takes over as leader.
     const chunk = next instanceof Promise ? await within(next, BACKUP_CALL_MS, undefined) : next;
     if (chunk === ENDED) throw scanEnded();
-    if (chunk === null) this.end(number);
-    else if (this.open.has(number)) {
-      // The caller must download and store this chunk before it requests the next.
-      clearTimeout(reading.timer);
-      reading.timer = this.scheduleExpiry(number, chunk.entries.length);
+    if (chunk === null) {
+      this.end(number);
+      return null;
     }
-    return chunk;
+    // The caller must download and store this chunk before it requests the next.
+    if (this.open.has(number)) this.postponeExpiry(backup, chunk.entries.length);
+    return end < entries.end ? filterChunk({ start: entries.start, end }, chunk) : chunk;
   }
 
-  private scheduleExpiry(number: number, bytes = 0): NodeJS.Timeout {
-    return setTimeout(() => this.end(number), timeoutForPayload(BACKUP_IDLE_MS_MAX, bytes)).unref();
+  private postponeExpiry(backup: Backup, bytes = 0): void {
+    const timeoutMs = timeoutForPayload(BACKUP_IDLE_MS_MAX, bytes);
+    const expiresAt = performance.now() + timeoutMs;
+    if (expiresAt <= backup.expiresAt) return;
+    clearTimeout(backup.timer);
+    backup.expiresAt = expiresAt;
+    backup.timer = setTimeout(() => this.unpin(backup.id), timeoutMs).unref();
   }
 
   private end(number: number): void {
     const reading = this.open.get(number);
     if (reading === undefined) return;
     this.open.delete(number);
-    clearTimeout(reading.timer);
     reading.entries.close();
+    const { backup } = reading;
+    backup.scans.delete(number);
+    if (backup.scans.size > 0) return;
+    clearTimeout(backup.timer);
+    this.backups.delete(backup.id);
   }
 }
 

@@ -11,15 +11,17 @@ import { emptyReport } from "../../directory/commands.ts";
 import { shardName } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import { groupById, holdersOf } from "../../fleet/state.ts";
 import { Deadline, pause } from "../../flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";
+import { CutCoordinator } from "./cut-coordinator.ts";
+import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 
 /** Finds the leader of each hash range and scans it, retrying while shards or leaders change. */
 export class ClusterSource implements BackupSource {
+  readonly cuts: CutCoordinator;
   private readonly ports: AdminPorts;
   private readonly signal: AbortSignal | undefined;
 
@@ -27,6 +29,7 @@ export class ClusterSource implements BackupSource {
   constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
     this.signal = signal;
+    this.cuts = new CutCoordinator(ports, signal);
   }
 
   async describe(): Promise<ClusterDescription> {
@@ -40,13 +43,24 @@ export class ClusterSource implements BackupSource {
       return { ...describeKeyspace({ ...settings, name, policy, replicas }), number, shards };
     });
     const { clusterId } = ports.fleet();
-    return { clusterName: ports.clusterName, clusterId, keyspaces };
+    const needsCut = await ports.mayHaveTransactions();
+    return { clusterName: ports.clusterName, clusterId, keyspaces, needsCut };
   }
 
   async open(keyspace: Registration, from: number): Promise<OpenedRange> {
     if (!Number.isInteger(from) || from < 0 || from >= HASH_END) {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is not a valid hash`);
     }
+    const range = await this.openWithRetries(keyspace, from);
+    // Checked after the range is pinned, so it cannot hold part of a transaction.
+    if (!(await this.ports.mayHaveTransactions())) return range;
+    await this.close(range.reading).catch(() => undefined);
+    const message =
+      "this cluster has enabled transactions, which a backup of one shard at a time could split: use the raft-kv CLI of the nodes' release";
+    throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
+  }
+
+  private async openWithRetries(keyspace: Registration, from: number): Promise<OpenedRange> {
     const { ports } = this;
     const deadline = new Deadline(BACKUP_OWNER_WAIT_MS);
     for (;;) {
@@ -68,7 +82,7 @@ export class ClusterSource implements BackupSource {
         const isRetryable = error instanceof RaftKVError && error.action === "retry";
         if (!isRetryable) throw error;
         if (deadline.isOver()) {
-          if (!ports.isBound(keyspace.name)) throw noCode(keyspace);
+          if (!ports.isBound(keyspace.name)) throw noCode(keyspace.name);
           const message = `${name} cannot be read: ${error.message}. ${SEE_LOST_SHARD} if this persists`;
           throw new RaftKVError(error.code, message, { shard: name, outcome: "not applied" });
         }
@@ -88,47 +102,15 @@ export class ClusterSource implements BackupSource {
     await this.ports.readings.close(node, number);
   }
 
-  private async begin(shard: string, group: number, from: number): Promise<OpenedRange> {
+  private async begin(name: string, group: number, from: number): Promise<OpenedRange> {
     const { ports } = this;
-    // A recovered fleet may have reused the group ID.
-    if (groupById(ports.fleet(), group)?.name !== shard) throw noLeader(shard);
-    const leader = await this.leaderOf(group);
-    if (leader === 0) throw noLeader(shard);
-    const begun = await ports.readings.begin(leader, group, from);
-    const reading = `${leader}:${begun.reading}`;
-    const at = new Date(begun.at).toISOString();
-    return { ...begun, reading, at, node: ports.nameOf(leader), shard };
+    const leader = await leaderOf(ports, { name, group });
+    if (leader === 0) throw noLeader(name);
+    return toOpenedRange(ports, leader, name, await ports.readings.begin(leader, group, from));
   }
-
-  /**
-   * Returns 0 if there is none. `ports.leader` omits leaders that lack the code, so also query the
-   * replicas.
-   */
-  private async leaderOf(group: number): Promise<number> {
-    const { ports } = this;
-    const leader = await ports.leader(group);
-    if (leader !== 0) return leader;
-    const holders = holdersOf(ports.fleet(), group).filter(
-      (node) => !ports.unreachable().has(node),
-    );
-    return (await ports.reports.quorumsOf(holders, [group])).get(group)?.leader ?? 0;
-  }
-}
-
-function parseScanId(reading: string): [node: number, number: number] {
-  const [node, number] = reading.split(":").map(Number);
-  if (!Number.isSafeInteger(node) || !Number.isSafeInteger(number)) {
-    throw new RaftKVError("INVALID_ARGUMENT", `${JSON.stringify(reading)} is not a valid scan ID`);
-  }
-  return [node as number, number as number];
 }
 
 function noLeader(shard: string): RaftKVError {
   const message = `${shard} currently has no leader`;
   return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
-}
-
-function noCode({ name }: Registration): RaftKVError {
-  const message = `no node has opened the keyspace ${name}: open it, deregister it, or back up the other keyspaces by name`;
-  return new RaftKVError("NO_LEADER", message, { keyspace: name, outcome: "not applied" });
 }

@@ -6,12 +6,16 @@
 import { hasLargeChunk, tooLargeForCaller } from "../../backup/format.ts";
 import type {
   BackupSource,
+  CutHandle,
+  CutKeyspace,
   KeyspaceDescription,
   Registration,
   RestoreTarget,
 } from "../../backup/ports.ts";
 import { RaftKVError } from "../../errors.ts";
+import { HASH_END } from "../../limits.ts";
 import type { Spool } from "../../rpc/spool.ts";
+import { isRecord } from "../../validation.ts";
 import type { Json } from "../types.ts";
 import type { AdminResponse, Route } from "./route.ts";
 
@@ -22,7 +26,7 @@ type Body = { readonly [name: string]: Json };
 
 /** The `/v1/backup/` and `/v1/restore/` routes. */
 export function backupRoutes(
-  source: () => BackupSource,
+  source: () => Required<BackupSource>,
   target: () => RestoreTarget,
   spool: () => Spool,
 ): Route[] {
@@ -33,6 +37,15 @@ export function backupRoutes(
     post("/v1/backup/open", async (body) => ({
       ...(await source().open(registration(body), number(body, "from"))),
     })),
+    post("/v1/backup/cut", (body) => source().cuts.take(cutKeyspaces(body))),
+    post("/v1/backup/renew", async (body) => {
+      await source().cuts.renew(cutHandle(body));
+      return {};
+    }),
+    post("/v1/backup/release", async (body) => {
+      await source().cuts.release(cutHandle(body));
+      return {};
+    }),
     route("/v1/backup/next", ({ body }) => next(source(), body)),
     post("/v1/backup/close", async (body) => {
       await source().close(text(body, "reading"));
@@ -104,6 +117,37 @@ function number(body: Body, name: string): number {
 function registration(body: Body): Registration {
   const name = text(body, "keyspace");
   return body.number === undefined ? { name } : { name, number: number(body, "number") };
+}
+
+function records(body: Body, name: string): readonly Body[] {
+  const value = body[name];
+  if (Array.isArray(value) && value.every(isRecord)) return value as Body[];
+  throw invalidArgument(`${name} must be an array of objects`);
+}
+
+function cutKeyspaces(body: Body): readonly CutKeyspace[] {
+  return records(body, "keyspaces").map((keyspace) => ({
+    name: text(keyspace, "name"),
+    number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
+    lost: records(keyspace, "lost").map((range) => ({
+      start: hash(range, "start"),
+      end: hash(range, "end"),
+    })),
+  }));
+}
+
+function hash(body: Body, name: string): number {
+  const value = number(body, name);
+  if (Number.isInteger(value) && value >= 0 && value <= HASH_END) return value;
+  throw invalidArgument(`${name} must be an integer from 0 to ${HASH_END}`);
+}
+
+function cutHandle(body: Body): CutHandle {
+  const { nodes } = body;
+  if (Array.isArray(nodes) && nodes.every(Number.isSafeInteger)) {
+    return { id: text(body, "id"), nodes: nodes as number[] };
+  }
+  throw invalidArgument("nodes must be an array of node IDs");
 }
 
 function keyspaces(body: Body): readonly KeyspaceDescription[] {

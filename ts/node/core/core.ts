@@ -1,5 +1,6 @@
 /** The composition root of an active node. */
 import { ConflictChecks } from "../../admin/backup/conflicts.ts";
+import { CutParticipant } from "../../admin/backup/cut-participant.ts";
 import { BackupScans } from "../../admin/backup/scans.ts";
 import { ClusterConflict } from "../../admin/diagnostics/deployment.ts";
 import { NodeReports } from "../../admin/reports.ts";
@@ -114,6 +115,7 @@ export class Core implements NodeContext, HostListener {
   readonly reports: NodeReports;
   /** Backup reads in progress on locally led shards. */
   readonly readings: BackupScans;
+  readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
   readonly spool: Spool;
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
@@ -252,10 +254,12 @@ export class Core implements NodeContext, HostListener {
     });
     this.survey = new GroupSurvey(this, this.groups, this.reports);
     this.readings = new BackupScans(this, identity);
+    this.cuts = new CutParticipant(this, identity.node);
     this.conflicts = new ConflictChecks(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
     this.transactionSupport = new TransactionSupport(this, {
       latestNodes: () => this.latestNodes(),
+      latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.view?.missed(),
     });
@@ -407,10 +411,13 @@ export class Core implements NodeContext, HostListener {
 
   /** Reads the fleet's nodes linearizably, since the local replica may lag. */
   async latestNodes(): Promise<readonly FleetNode[]> {
-    const query = encodeValue({ type: "nodes" } satisfies FleetQuery);
-    const result = await this.reads.read(FLEET_GROUP, query, OWN_CALL, {});
+    return (await this.queryFleet({ type: "nodes" })) as readonly FleetNode[];
+  }
+
+  private async queryFleet(query: FleetQuery): Promise<unknown> {
+    const result = await this.reads.read(FLEET_GROUP, encodeValue(query), OWN_CALL, {});
     if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
-    return resultValue(result) as readonly FleetNode[];
+    return resultValue(result);
   }
 
   /** Registers newly bound modules in the fleet. */

@@ -12,6 +12,8 @@ const ENABLE_CALL = "enableTransactions";
 export interface TransactionSupportPorts {
   /** Reads the fleet's nodes linearizably. Only members may. */
   latestNodes(): Promise<readonly FleetNode[]>;
+  /** Reads the switch linearizably. Only `true` means that it is on. Only members may. */
+  latestSwitch(): Promise<unknown>;
   isReachable(node: number): boolean;
   /** Reports that this node's copy of the fleet may be stale. */
   missed(): void;
@@ -37,6 +39,20 @@ export class TransactionSupport {
   /** Whether this node knows that the feature is enabled. It may lag behind other nodes. */
   get isEnabled(): boolean {
     return this.isConfirmed || this.core.fleet.transactionsEnabled === true;
+  }
+
+  /**
+   * False only if the feature was still off when this was called. If the fleet is unavailable, the
+   * feature counts as enabled unless an older node rules that out. Only members may call this.
+   */
+  async mayBeEnabled(): Promise<boolean> {
+    if (this.isEnabled) return true;
+    try {
+      return (await this.ports.latestSwitch()) === true;
+    } catch {
+      this.core.checkOpen();
+      return nodesWithoutTransactions(this.core.fleet.nodes.values()).length === 0;
+    }
   }
 
   /**

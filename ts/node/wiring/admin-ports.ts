@@ -20,6 +20,8 @@ import { EncodedResult, Refusal } from "../../machine/machine.ts";
 import { resolveCommandOptions } from "../../options/call-options.ts";
 import { checkKeyspaceName, checkPolicy, checkReplicas } from "../../options/checks.ts";
 import { checkListOptions, cursorOf, type ListOptions } from "../../options/list-options.ts";
+import type { RaftOptions } from "../../options/raft-options.ts";
+import type { SplitMergePolicyFields } from "../../policy.ts";
 import { timeoutForPayload } from "../../rpc/spool.ts";
 import type {
   ShardCommand,
@@ -31,7 +33,6 @@ import type {
 import type { Core } from "../core/core.ts";
 import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
-import type { KeyspaceService } from "../keyspaces/keyspace-service.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
 
@@ -43,8 +44,17 @@ const SHARD_COMMAND_CALL: CallSettings = {
   retryInterval: 200,
 };
 
-/** Returns the service that `init` starts. */
-export type FindService = () => Promise<KeyspaceService>;
+/** Returns the `KeyspaceService` that `init` starts. */
+export type FindService = () => Promise<{
+  shards: AdminPorts["shards"];
+  keysFrom: AdminPorts["keys"];
+  registerIfMissing(
+    name: string,
+    policy: SplitMergePolicyFields,
+    options?: RaftOptions,
+    hosted?: BuiltInId,
+  ): Promise<void>;
+}>;
 
 /** Implements `AdminPorts` for an active node. */
 export class NodeAdminPorts implements AdminPorts {
@@ -53,6 +63,7 @@ export class NodeAdminPorts implements AdminPorts {
   readonly statsInterval: number;
   readonly reports: AdminPorts["reports"];
   readonly readings: AdminPorts["readings"];
+  readonly cuts: AdminPorts["cuts"];
   readonly conflicts: AdminPorts["conflicts"];
   readonly spool: AdminPorts["spool"];
   readonly schedules: AdminPorts["schedules"];
@@ -69,6 +80,7 @@ export class NodeAdminPorts implements AdminPorts {
     this.statsInterval = core.settings.statsCollectionInterval;
     this.reports = core.reports;
     this.readings = core.readings;
+    this.cuts = core.cuts;
     this.conflicts = core.conflicts;
     this.spool = core.spool;
     this.schedules = new NodeScheduleReads(core, keyspaces);
@@ -88,6 +100,10 @@ export class NodeAdminPorts implements AdminPorts {
 
   fleet(): FleetState {
     return this.core.fleet;
+  }
+
+  mayHaveTransactions(): Promise<boolean> {
+    return this.core.transactionSupport.mayBeEnabled();
   }
 
   directory(): DirectoryState {

@@ -1,0 +1,212 @@
+/** Coordinates the pause of cross-shard transactions that a backup or a keyspace removal needs. */
+import { randomUUID } from "node:crypto";
+import type { Cut, CutHandle, CutKeyspace, CutSource } from "../../backup/ports.ts";
+import { parseShardName, type ShardEntry } from "../../directory/state.ts";
+import { RaftKVError } from "../../errors.ts";
+import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
+import { Deadline, pause, within } from "../../flow/deadline.ts";
+import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
+import { findRegistered } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import { CUT_DRAIN_MS, type PausedShard } from "./cut-participant.ts";
+import { leaderOf, noCode, toOpenedRange } from "./leaders.ts";
+import type { PinRequest } from "./scans.ts";
+
+/** How long the caller waits for nodes to release a cut. Unreleased pins expire. */
+const RELEASE_WAIT_MS = 1_000;
+
+/** A shard, with the range that the directory assigns to it. */
+interface ListedShard extends Pick<ShardEntry, "name" | "group" | "start" | "end"> {
+  readonly keyspace: string;
+}
+
+interface LedShard extends ListedShard {
+  readonly node: number;
+}
+
+interface PlannedRange extends PinRequest {
+  readonly shard: LedShard;
+}
+
+/**
+ * Takes cuts. A transaction is partly visible only while one of its shards has an intent, so:
+ *
+ * 1. All shards stop accepting intents, and finish those that they have.
+ * 2. Once all have done so, each is pinned.
+ * 3. Once all are pinned, each confirms that its pause has held, and resumes.
+ *
+ * Any failure starts the cut over. Single-key commands and single-shard transactions never wait.
+ */
+export class CutCoordinator implements CutSource {
+  private readonly ports: AdminPorts;
+  private readonly signal: AbortSignal | undefined;
+
+  constructor(ports: AdminPorts, signal?: AbortSignal) {
+    this.ports = ports;
+    this.signal = signal;
+  }
+
+  async take(keyspaces: readonly CutKeyspace[]): Promise<Cut> {
+    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ; ) {
+      this.ports.checkFollows();
+      const begun = performance.now();
+      try {
+        return await this.attempt(keyspaces);
+      } catch (error) {
+        if (!(error instanceof RaftKVError) || error.action !== "retry") throw error;
+        if (deadline.isOver()) throw this.explain(error);
+      }
+      // Transactions get at least as much time as the failed attempt took from them.
+      await pause(BACKUP_OWNER_POLL_MS + performance.now() - begun, this.signal);
+      this.signal?.throwIfAborted();
+    }
+  }
+
+  async renew({ id, nodes }: CutHandle): Promise<void> {
+    await Promise.allSettled(nodes.map((node) => this.ports.cuts.run(node, "renew", id)));
+  }
+
+  async release({ id, nodes }: CutHandle): Promise<void> {
+    const released = nodes.map((node) => this.ports.cuts.run(node, "release", id));
+    await within(Promise.allSettled(released), RELEASE_WAIT_MS, undefined);
+  }
+
+  /**
+   * Runs `work` while the keyspaces have no cross-shard transaction in flight. Shards that are
+   * unavailable or do not drain in time are ignored.
+   */
+  async whileDrained(names: readonly string[], work: () => Promise<void>): Promise<void> {
+    const listed = names.flatMap((name) => this.listShards({ name, lost: [] }));
+    const located = listed.map(async (shard) => {
+      const node = await within(leaderOf(this.ports, shard), CUT_DRAIN_MS, undefined).catch(() => 0);
+      return typeof node === "number" && node !== 0 ? [{ ...shard, node }] : [];
+    });
+    const shards = (await Promise.all(located)).flat();
+    const handle = newHandle(shards);
+    try {
+      await within(Promise.allSettled(this.pauseAll(handle, shards)), CUT_DRAIN_MS, undefined);
+      await work();
+    } finally {
+      await this.release(handle);
+    }
+  }
+
+  private async attempt(keyspaces: readonly CutKeyspace[]): Promise<Cut> {
+    const { ports } = this;
+    const listed = keyspaces.map((keyspace) => this.listShards(keyspace));
+    const led = await Promise.all(listed.map((shards) => this.locate(shards)));
+    const handle = newHandle(led.flat());
+    try {
+      const replies = await Promise.all(this.pauseAll(handle, led.flat()));
+      const paused = new Map(replies.flat().map((shard) => [shard.group, shard]));
+      // An intent whose home shard is lost never finishes.
+      if (keyspaces.every(({ lost }) => lost.length === 0)) checkDrained(led.flat(), paused);
+      const plan = keyspaces.flatMap((keyspace, at) => planRanges(keyspace, led[at] ?? [], paused));
+      const ranges = await Promise.all(handle.nodes.map((node) => this.pin(handle, node, plan)));
+      await Promise.all(handle.nodes.map((node) => ports.cuts.run(node, "confirm", handle.id)));
+      return { ...handle, ranges: ranges.flat() };
+    } catch (error) {
+      await this.release(handle);
+      throw error;
+    }
+  }
+
+  /** After a recovery the directory may predate a split, whose new shard only the fleet lists. */
+  private listShards(keyspace: CutKeyspace): (ListedShard & { readonly isOptional?: true })[] {
+    const { name, lost } = keyspace;
+    const { shards } = findRegistered(this.ports, keyspace, "backup");
+    const fleet = this.ports.fleet();
+    const unlisted = (fleet.lost.size === 0 ? [] : fleet.groups.values()).flatMap((group) => {
+      const { keyspace: owner, start = 0 } = parseShardName(group.name) ?? {};
+      if (owner !== name || shards.some((shard) => shard.start === start)) return [];
+      return [{ name: group.name, group: group.id, start, end: start, isOptional: true as const }];
+    });
+    return [...shards, ...unlisted]
+      .filter(({ start }) => !lost.some((hole) => hole.start <= start && start < hole.end))
+      .map((shard) => ({ ...shard, keyspace: name }));
+  }
+
+  private async locate(shards: ReturnType<CutCoordinator["listShards"]>): Promise<LedShard[]> {
+    const located = shards.map(async (shard) => {
+      const node = await leaderOf(this.ports, shard);
+      if (node !== 0) return [{ ...shard, node }];
+      if (shard.isOptional) return [];
+      throw unavailable(shard, "it has no leader");
+    });
+    return (await Promise.all(located)).flat();
+  }
+
+  private pauseAll({ id, nodes }: CutHandle, shards: readonly LedShard[]) {
+    return nodes.map((node) => {
+      const groups = shards.filter((shard) => shard.node === node).map(({ group }) => group);
+      return this.ports.cuts.run(node, "pause", id, groups);
+    });
+  }
+
+  private async pin({ id }: CutHandle, node: number, plan: readonly PlannedRange[]) {
+    const own = plan.filter(({ shard }) => shard.node === node);
+    const requests = own.map(({ group, start, end }) => ({ group, start, end }));
+    const scans = await this.ports.cuts.run(node, "pin", id, requests);
+    return scans.map((scan, at) => {
+      const { name, keyspace } = (own[at] as PlannedRange).shard;
+      return { ...toOpenedRange(this.ports, node, name, scan), keyspace };
+    });
+  }
+
+  private explain(error: RaftKVError): RaftKVError {
+    const { code, keyspace, shard } = error;
+    if (keyspace !== undefined && !this.ports.isBound(keyspace)) return noCode(keyspace);
+    const message = `the shards cannot be captured together: ${error.message}. ${SEE_LOST_SHARD} if this persists`;
+    return new RaftKVError(code, message, { keyspace, shard, outcome: "not applied" });
+  }
+}
+
+function newHandle(shards: readonly LedShard[]): CutHandle {
+  return { id: randomUUID(), nodes: [...new Set(shards.map(({ node }) => node))] };
+}
+
+function checkDrained(shards: readonly LedShard[], paused: ReadonlyMap<number, PausedShard>): void {
+  const busy = shards.find(({ group }) => paused.get(group)?.isDrained !== true);
+  if (busy === undefined) return;
+  throw unavailable(busy, "one of its transactions is waiting for another shard");
+}
+
+/**
+ * Covers the hash space, except for lost shards, with ranges that the paused shards own. A shard
+ * recovered from before its split overlaps its neighbours, and is clipped to its directory range.
+ */
+function planRanges(
+  { name, lost }: CutKeyspace,
+  shards: readonly LedShard[],
+  paused: ReadonlyMap<number, PausedShard>,
+): PlannedRange[] {
+  const plan: PlannedRange[] = [];
+  for (let start = 0; start < HASH_END; ) {
+    const hole = lost.find((range) => range.start <= start && start < range.end);
+    if (hole !== undefined) {
+      start = hole.end;
+      continue;
+    }
+    const owners = shards.filter(({ group }) => {
+      const owned = paused.get(group);
+      return owned !== undefined && owned.start <= start && start < owned.end;
+    });
+    const shard =
+      owners.find((it) => it.start <= start && start < it.end) ??
+      owners.find((it) => it.start === start);
+    if (shard === undefined) {
+      const message = `a split or merge of ${name} is handing over the keys from hash ${start}`;
+      throw new RaftKVError("NO_LEADER", message, { keyspace: name });
+    }
+    const next = shards.find((it) => it.start > start && it.end > it.start)?.start ?? HASH_END;
+    const end = Math.min((paused.get(shard.group) as PausedShard).end, next);
+    plan.push({ shard, group: shard.group, start, end });
+    start = end;
+  }
+  return plan;
+}
+
+function unavailable({ name, keyspace }: ListedShard, reason: string): RaftKVError {
+  const message = `${name} cannot be read: ${reason}`;
+  return new RaftKVError("NO_LEADER", message, { keyspace, shard: name });
+}

@@ -1,0 +1,181 @@
+/** A shard leader's part in a backup cut. */
+import { RaftKVError } from "../../errors.ts";
+import { ENDED, within } from "../../flow/deadline.ts";
+import type { Host } from "../../host/host.ts";
+import { NativeShard } from "../../leader/native-shard.ts";
+import type { NativeEngine } from "../../native/engine.ts";
+import type { NodeRpc } from "../../rpc/node-rpc.ts";
+import { isShard } from "../../shard/hosted-shard.ts";
+import type { HashRange } from "../../shard/status.ts";
+import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
+
+/** The longest pause of cross-shard transactions, in case the cut's coordinator dies. */
+export const CUT_PAUSE_MS = 5_000;
+/** The part of the pause that transactions get to finish. Recovery takes a little over a second. */
+export const CUT_DRAIN_MS = 3_000;
+
+const CALL = "backup.cut";
+
+/** A paused shard and its range. */
+export interface PausedShard extends HashRange {
+  readonly group: number;
+  /** False if it still had unfinished transactions when the wait ended. */
+  readonly isDrained: boolean;
+}
+
+/** The steps of a cut, in order. `cut` is an ID that the coordinator chooses. */
+interface Steps {
+  /** Pauses cross-shard transactions and waits for those in flight. */
+  pause(cut: string, groups: readonly number[]): Promise<PausedShard[]>;
+  pin(cut: string, ranges: readonly PinRequest[]): Promise<OpenedScan[]>;
+  /** Ends the pause. @throws `NO_LEADER` if it was interrupted on any shard */
+  confirm(cut: string): Promise<void>;
+  /** Restarts the idle timeout of the pinned scans. */
+  renew(cut: string): Promise<void>;
+  /** Ends the pause and closes the scans. */
+  release(cut: string): Promise<void>;
+}
+
+/** The pause of one shard. */
+interface Hold {
+  readonly drained: Promise<boolean>;
+  isHeld(): boolean;
+  release(): void;
+}
+
+interface Pause {
+  readonly holds: ReadonlyMap<number, Hold>;
+  readonly timer: NodeJS.Timeout;
+  shards: readonly PausedShard[];
+}
+
+interface ParticipantContext {
+  readonly host: Host;
+  readonly calls: NodeRpc;
+  readonly engine: NativeEngine;
+  readonly readings: BackupScans;
+}
+
+/**
+ * Runs the steps of a cut on locally led shards. A pause is not replicated, so a cut is valid only
+ * if every leader confirms, after all shards were pinned, that it has led and paused throughout.
+ */
+export class CutParticipant {
+  private readonly context: ParticipantContext;
+  private readonly node: number;
+  private readonly pauses = new Map<string, Pause>();
+  private readonly steps: Steps = {
+    pause: (cut, groups) => this.pause(cut, groups),
+    pin: async (cut, ranges) => {
+      this.pauseOf(cut);
+      return this.context.readings.pin(cut, ranges);
+    },
+    confirm: (cut) => this.confirm(cut),
+    renew: async (cut) => this.context.readings.renew(cut),
+    release: async (cut) => {
+      this.resume(cut);
+      this.context.readings.unpin(cut);
+    },
+  };
+
+  constructor(context: ParticipantContext, node: number) {
+    this.context = context;
+    this.node = node;
+    context.calls.handle(CALL, ({ step, args }) =>
+      this.runLocal(step as keyof Steps, args as unknown[]),
+    );
+  }
+
+  /** Runs a step on any node. */
+  async run<S extends keyof Steps>(
+    node: number,
+    step: S,
+    ...args: Parameters<Steps[S]>
+  ): Promise<Awaited<ReturnType<Steps[S]>>> {
+    const reply =
+      node === this.node
+        ? this.runLocal(step, args)
+        : this.context.readings.callPeer(node, { type: CALL, step, args }, CUT_PAUSE_MS);
+    return (await reply) as Awaited<ReturnType<Steps[S]>>;
+  }
+
+  private runLocal(step: keyof Steps, args: readonly unknown[]): unknown {
+    if (Object.hasOwn(this.steps, step)) return Reflect.apply(this.steps[step], undefined, args);
+    throw new RaftKVError("INVALID_ARGUMENT", `a backup cut has no step ${step}`);
+  }
+
+  private async pause(cut: string, groups: readonly number[]): Promise<PausedShard[]> {
+    // This also wakes idle shards, before any transaction has to wait for that.
+    await this.confirmLeadership(groups);
+    const holds = new Map(groups.map((group) => [group, this.hold(group)]));
+    const timer = setTimeout(() => this.resume(cut), CUT_PAUSE_MS).unref();
+    const pause: Pause = { holds, timer, shards: [] };
+    this.pauses.set(cut, pause);
+    pause.shards = await Promise.all(
+      [...holds].map(async ([group, { drained }]) => {
+        const isDrained = (await within(drained, CUT_DRAIN_MS, undefined)) === true;
+        return { ...this.rangeOf(group), group, isDrained };
+      }),
+    );
+    return [...pause.shards];
+  }
+
+  private async confirm(cut: string): Promise<void> {
+    const { holds, shards } = this.pauseOf(cut);
+    await this.confirmLeadership([...holds.keys()]);
+    const isIntact = shards.every(({ group, start, end }) => {
+      const range = this.rangeOf(group);
+      return holds.get(group)?.isHeld() && range.start === start && range.end === end;
+    });
+    this.resume(cut);
+    if (!isIntact) throw interrupted();
+  }
+
+  private resume(cut: string): void {
+    const pause = this.pauses.get(cut);
+    if (pause === undefined) return;
+    this.pauses.delete(cut);
+    clearTimeout(pause.timer);
+    for (const hold of pause.holds.values()) hold.release();
+  }
+
+  private pauseOf(cut: string): Pause {
+    const pause = this.pauses.get(cut);
+    if (pause === undefined) throw interrupted();
+    return pause;
+  }
+
+  private hold(group: number): Hold {
+    const { host, engine } = this.context;
+    const machine = host.replica(group)?.machine;
+    if (machine instanceof NativeShard) return machine.transactions.pause(CUT_PAUSE_MS);
+    // A legacy shard has no transactions. A shard without its module runs none, but may have
+    // intents from before, and the module may be bound at any time.
+    const before = engine.shardInfo(group);
+    return {
+      drained: Promise.resolve((before?.intents ?? 0) === 0),
+      isHeld: () => engine.shardInfo(group)?.applied === before?.applied,
+      release: () => undefined,
+    };
+  }
+
+  private rangeOf(group: number): HashRange {
+    const { host, engine } = this.context;
+    const machine = host.replica(group)?.machine;
+    const range = engine.shardInfo(group) ?? (isShard(machine) ? machine.range : undefined);
+    return { start: range?.start ?? 0, end: range?.end ?? 0 };
+  }
+
+  private async confirmLeadership(groups: readonly number[]): Promise<void> {
+    const { host } = this.context;
+    if (!groups.every((group) => host.leadOf(group).leading)) throw interrupted();
+    const checks = groups.map((it) => host.replica(it)?.readable() ?? host.leadOf(it).confirmed());
+    const confirmed = Promise.all(checks).catch(() => ENDED);
+    if ((await within(confirmed, CUT_DRAIN_MS, undefined)) === ENDED) throw interrupted();
+  }
+}
+
+function interrupted(): RaftKVError {
+  const message = "a shard changed its leader or range, or took too long to pause";
+  return new RaftKVError("NO_LEADER", message, { outcome: "not applied" });
+}
