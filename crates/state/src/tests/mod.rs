@@ -21,6 +21,7 @@ mod sessions;
 mod snapshots;
 mod statuses;
 mod table;
+mod transactions;
 mod transfers;
 mod unguarded;
 mod values;
