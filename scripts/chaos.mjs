@@ -3,11 +3,13 @@
  *
  * ```
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
- *                       [--faults "kill,leave"] [--against FOLDER] [--local-reads] [--disasters]
+ *                       [--faults "kill,leave"] [--against FOLDER]
+ *                       [--local-reads | --transactions | --disasters]
  * ```
  *
  * With `--against`, nodes start on an earlier checkout's build and are upgraded as they restart.
  * With `--local-reads`, followers answer frequent reads under leases.
+ * With `--transactions`, the load is transactions, whose histories Porcupine judges. It needs Go.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -23,17 +25,20 @@ const { values } = parseArgs({
     faults: { type: "string" },
     against: { type: "string" },
     "local-reads": { type: "boolean" },
+    transactions: { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
 
 await script(async () => {
-  const unused = ["seconds", "nodes", "faults", "against", "local-reads"].find(
+  const unused = ["seconds", "nodes", "faults", "against", "local-reads", "transactions"].find(
     (name) => name in values,
   );
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
+  if (values.transactions && (values["local-reads"] || values.against !== undefined))
+    throw new ScriptError("--transactions cannot be combined with --local-reads or --against");
   await build();
   const first = Number(values.seed);
   for (let seed = first; seed < first + Number(values.rounds); seed++) {
@@ -46,6 +51,7 @@ function chaos(seed) {
   const { seconds = "60", nodes, faults, against } = values;
   const env = {
     ...process.env,
+    RAFT_KV_TEST_LONG: "1",
     RAFT_KV_TEST_SEED: String(seed),
     RAFT_KV_CHAOS_SECONDS: seconds,
     ...(faults !== undefined && { RAFT_KV_CHAOS_FAULTS: faults }),
@@ -53,7 +59,12 @@ function chaos(seed) {
     ...(nodes !== undefined && { RAFT_KV_CHAOS_NODES: nodes }),
   };
   const vitest = `${ROOT}node_modules/.bin/vitest`;
-  const file = values.disasters ? "disasters" : values["local-reads"] ? "local-reads" : "chaos";
-  const args = ["run", `test/chaos/${file}.test.ts`, "--disable-console-intercept"];
+  const args = ["run", `test/chaos/${testName()}.test.ts`, "--disable-console-intercept"];
   return run(vitest, args, { env });
+}
+
+function testName() {
+  if (values.disasters) return "disasters";
+  if (values.transactions) return "transactions.long";
+  return values["local-reads"] ? "local-reads" : "chaos";
 }

@@ -44,6 +44,10 @@ const RUNS = [
     "chaos with local reads",
     () => node("chaos.mjs", "--local-reads", "--seed", seed, "--rounds", rounds),
   ],
+  [
+    "chaos with transactions",
+    () => node("chaos.mjs", "--transactions", "--seed", seed, "--rounds", rounds),
+  ],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],
   ["the journal on Windows", () => node("test-windows.mjs")],

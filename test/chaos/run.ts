@@ -24,6 +24,7 @@ import {
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { Testbed } from "./support/testbed.ts";
+import { checkTransactions, countOutcomes, epochsOf, readTransactions, transactionFile } from "./support/transaction-histories.ts";
 
 export interface Settings {
   readonly seed: number;
@@ -34,6 +35,8 @@ export interface Settings {
   readonly only?: readonly string[] | undefined;
   /** Turns `localReads` on, adds frequent readers, and finishes the last round of faults. */
   readonly localReads?: boolean;
+  /** Adds transactions to a lighter single-key load. Also turns `localReads` on, and finishes the round. */
+  readonly transactions?: boolean;
   say(line: string): void;
 }
 
@@ -44,6 +47,7 @@ const WORK = { ...KEYS, clients: 5, pause: 25, ballast: 1_000 };
 const READ_HEAVY_WORK = { clients: 2, readEvery: 8, ttl: 800 };
 /** A node without replicas forwards every read, which is far more expensive. */
 const FORWARDING_WORK = { ...READ_HEAVY_WORK, readEvery: 40 };
+const LIGHT_WORK = { clients: 1, pause: 200 };
 const CALL_OPTIONS = { timeout: 300, retry: 2, retryInterval: 200 };
 const PATIENT = { timeout: 1_000, retry: 30, retryInterval: 200 };
 const OPTIONS = {
@@ -142,6 +146,7 @@ class Run implements ChaosCluster {
     const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
     if (this.settings.localReads && EARLIER === undefined && !this.totalReads().byEngine)
       wrong.push("no forwarded read was answered by a leader's engine");
+    if (this.settings.transactions) wrong.push(...(await this.finishTransactions()));
     return [...unread, ...wrong, ...this.checkRecorded()];
   }
 
@@ -173,7 +178,7 @@ class Run implements ChaosCluster {
     this.instance = new ChaosNode(index, zone, nodeEnv, { seeds, ...OPTIONS, ...options });
     await this.instance.activate();
     await this.chooseModules(this.instance);
-    await this.instance.call("open", this.policies(), this.settings.localReads);
+    await this.instance.call("open", this.policies(), this.hasLocalReads);
     return this.instance;
   }
 
@@ -198,6 +203,10 @@ class Run implements ChaosCluster {
     );
   }
 
+  private get hasLocalReads(): boolean {
+    return this.settings.localReads === true || this.settings.transactions === true;
+  }
+
   private serving(): readonly ChaosNode[] {
     return this.nodes.slice(0, this.settings.nodes);
   }
@@ -214,7 +223,7 @@ class Run implements ChaosCluster {
     const isServing = node.index < this.settings.nodes;
     if (!node.isRunning) await node.activate();
     await this.chooseModules(node);
-    if (isServing) await node.call("open", this.policies(), this.settings.localReads);
+    if (isServing) await node.call("open", this.policies(), this.hasLocalReads);
     await this.work(node);
   }
 
@@ -223,18 +232,38 @@ class Run implements ChaosCluster {
     if (this.settings.localReads && EARLIER === undefined) await node.call("useStore", "moving");
   }
 
-  private work(node: ChaosNode): Promise<void> {
-    const reads = node.index < this.settings.nodes ? READ_HEAVY_WORK : FORWARDING_WORK;
-    const work = { ...WORK, ...(this.settings.localReads && reads), callOptions: CALL_OPTIONS };
-    return node.call("work", work);
+  private async work(node: ChaosNode): Promise<void> {
+    const { nodes, localReads, transactions } = this.settings;
+    const isServing = node.index < nodes;
+    const reads = isServing ? READ_HEAVY_WORK : FORWARDING_WORK;
+    const mix = { ...(localReads && reads), ...(transactions && LIGHT_WORK) };
+    await node.call("work", { ...WORK, ...mix, callOptions: CALL_OPTIONS });
+    if (transactions) await node.call("transact", this.transactionFiles()[node.index], !isServing);
+  }
+
+  private transactionFiles(): string[] {
+    return this.testbed.nodeEnvs.map(({ history }) => transactionFile(history));
+  }
+
+  /** Reads all accounts and lists once more, which also needs their locks, and checks them. */
+  private async finishTransactions(): Promise<string[]> {
+    const files = this.transactionFiles();
+    await this.nodes[0]?.call("finishTransactions", epochsOf(readTransactions(files)));
+    const calls = readTransactions(files);
+    await this.countFollowerReads();
+    const { say } = this.settings;
+    say(`transactions: ${JSON.stringify(countOutcomes(calls))}`);
+    say(`Porcupine judges ${epochsOf(calls).length} histories`);
+    const faults = checkTransactions(calls, this.testbed.directory);
+    return this.totalReads().local ? faults : [...faults, "no follower answered a read locally"];
   }
 
   /** With `localReads`, waits until followers answer reads of every keyspace. */
   private async waitForLocalReads(): Promise<void> {
-    if (!this.settings.localReads) return;
+    if (!this.hasLocalReads) return;
     await this.countFollowerReads();
-    // A leader of an earlier release grants no leases.
-    if (EARLIER !== undefined) return;
+    // A leader of an earlier release grants no leases, and transactions leave them intermittent.
+    if (EARLIER !== undefined || this.settings.transactions) return;
     const before = KEYS.keyspaces.map((keyspace) => this.totalReads(keyspace).local ?? 0);
     const haveGrown = async () => {
       await sleep(LOCAL_READS_POLL_MS);
@@ -270,7 +299,7 @@ class Run implements ChaosCluster {
 
   /** Injects faults in shuffled rounds, each kind once per round. */
   private async injectFaults(): Promise<void> {
-    const { seconds, only, localReads, say } = this.settings;
+    const { seconds, only, say } = this.settings;
     const wanted = [...FAULTS, failMinority, churn].filter(
       ({ name }) => only?.includes(name) ?? true,
     );
@@ -281,7 +310,7 @@ class Run implements ChaosCluster {
     });
     const start = performance.now();
     let left: Fault[] = [];
-    while (performance.now() - start < seconds * 1000 || (localReads && left.length > 0)) {
+    while (performance.now() - start < seconds * 1000 || (this.hasLocalReads && left.length > 0)) {
       await this.waitForLocalReads();
       if (left.length === 0) left = this.shuffled(possible);
       const first = left.pop() as Fault;
@@ -362,7 +391,7 @@ class Run implements ChaosCluster {
     const histories = readHistories(nodeEnvs.slice(0, -1).map(({ history }) => history));
     const text = Object.entries(histories.counts).map(([name, count]) => `${count} ${name}`);
     this.settings.say(`what the clients saw: ${text.join(", ")}`);
-    if (this.settings.localReads)
+    if (this.hasLocalReads)
       this.settings.say(`reads on followers: ${JSON.stringify(this.totalReads())}`);
     const start = performance.now();
     const haveMoved = this.haveReplicasMoved || this.nodes.some(({ hasSeenPurge }) => hasSeenPurge);

@@ -10,10 +10,11 @@ import { openSync, writeSync } from "node:fs";
 import { argument, hold } from "../../integration/process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../integration/process/programs/serving.mjs";
 import { untilServed } from "./service.mjs";
+import { TRANSACTION_COMMANDS, TransactionWork } from "./transaction-work.mjs";
 
 const options = JSON.parse(argument(0));
 const { history, build, clockShift } = JSON.parse(argument(1));
-const { createNode, openStore } = await import(
+const { connect, createNode, openStore } = await import(
   build === undefined ? "raft-kv" : `${build}/dist/index.mjs`
 );
 const node = createNode({ ...options, logger: loggerOf() });
@@ -24,7 +25,9 @@ let storeName;
 
 /** A register or a counter; "ballast" makes the log grow and is not kept. */
 const module = {
-  command: (previous, _size, _key, { name, value, expected, ttl }, context) => {
+  command: (previous, _size, _key, command, context) => {
+    const { name, value, expected, ttl } = command;
+    if (name in TRANSACTION_COMMANDS) return TRANSACTION_COMMANDS[name](previous, command);
     if (name === "set") context.endsAt = ttl === undefined ? undefined : context.now + ttl;
     if (name === "add") return [(previous ?? 0) + 1, 1, (previous ?? 0) + 1, 8];
     if (name === "set") return ["ok", 1, value ?? undefined, 8];
@@ -250,6 +253,8 @@ function commandsOfAll({ counters, keyspaces }) {
 }
 
 let work;
+let transactions;
+let client;
 
 serve(node, {
   activate: async (zone) => {
@@ -275,7 +280,14 @@ serve(node, {
   work: (settings) => {
     work = new Work(settings);
   },
-  stopWork: () => work?.stop(),
+  /** With `isClient`, the transactions come from a client in this process instead of its node. */
+  transact: async (file, isClient) => {
+    transactions ??= new TransactionWork(file, now);
+    if (isClient) client ??= await connect({ seeds: options.seeds, logger: loggerOf() });
+    transactions.start((client ?? node).kv, isClient ? "client" : "member");
+  },
+  finishTransactions: (epochs) => transactions.finish(node.kv, epochs),
+  stopWork: () => Promise.all([work?.stop(), transactions?.stop()]),
   /** Reads every key and returns the failures. */
   sweep: ({ registers, counters, keyspaces }, callOptions) => {
     const keys = keysOf({ registers, counters });
