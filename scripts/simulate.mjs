@@ -7,7 +7,7 @@
  *
  * By default it runs 200 seeds starting at 1, each with 12 s of virtual time, in all modes: `kept`
  * (native shards), `run` (legacy shards), `turnover` (nodes join and leave in waves),
- * `churn` (short-lived nodes) and `eviction` (sessions are evicted before retries).
+ * `churn` (short-lived nodes), `eviction` (sessions are evicted before retries) and `transactions`.
  */
 
 import { availableParallelism } from "node:os";

@@ -4,7 +4,8 @@
  *
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
  * "kept" (native shards), "run" (legacy shards), "turnover" (nodes join and leave in waves),
- * "churn" (short-lived instances are killed) or "eviction" (sessions are evicted before retries).
+ * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries) or
+ * "transactions" (native shards, with transactions as the only background task).
  */
 import { afterAll, expect, test } from "vitest";
 import { simulate } from "./simulation.ts";
@@ -38,6 +39,15 @@ test.each(seeds.flatMap((seed) => modes.map((mode) => [seed, mode] as const)))(
     if (summary.outage > longest.outage) longest = { seed, outage: summary.outage };
     expect(summary.commands).toBeGreaterThan(0);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, ${mode}`, summary);
+  },
+);
+
+test.each(isWanted("transactions") ? seeds : [])(
+  "all invariants hold for seed %i, mode transactions",
+  async (seed) => {
+    const { tasks } = await simulate(seed, { duration, isNative: true, tasks: ["transactions"] });
+    expect(tasks.get("final read: done")).toBe(1);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, transactions`, tasks);
   },
 );
 

@@ -83,7 +83,8 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
   const { duration = DURATION, isNative } = options;
-  const way = isNative ? "kept" : "run";
+  const isTransactions = options.tasks?.join() === "transactions";
+  const way = isTransactions ? "transactions" : isNative ? "kept" : "run";
   const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
   try {
     return await runIn(simulation.world, again, () => simulation.run());

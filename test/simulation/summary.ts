@@ -11,7 +11,8 @@ export type TaskKind =
   | "restarts"
   | "schedules"
   | "workers"
-  | "parts";
+  | "parts"
+  | "transactions";
 
 export interface RunOptions {
   /** Milliseconds of virtual time with clients and faults. */

@@ -18,6 +18,7 @@ import { Backups, RESTORED, restoredModule } from "./backups.ts";
 import { Operator } from "./operator.ts";
 import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
+import { TransactionTasks } from "./transactions.ts";
 import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
 import { type Program, Workers } from "./workers.ts";
@@ -50,6 +51,7 @@ export class BackgroundTasks {
   private readonly group: TransientGroup;
   private readonly jobs: ScheduleTasks;
   private readonly parts: readonly Part<unknown>[];
+  private readonly transactions: TransactionTasks;
   private readonly workers: Workers;
   private readonly kinds: readonly TaskKind[];
   private readonly chosen: readonly Task[];
@@ -79,6 +81,7 @@ export class BackgroundTasks {
     this.group = new TransientGroup(tasks, this.groups, this.workers, isNative);
     const parts = isNative ? [LockTasks, QueueTasks, CacheTasks, PresenceTasks] : [];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
+    this.transactions = new TransactionTasks(world, tasks);
     const kinds: Record<TaskKind, Task[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -90,6 +93,7 @@ export class BackgroundTasks {
       schedules: isNative ? this.jobs.all() : [],
       workers: isNative ? [this.workers.late] : [],
       parts: this.parts.flatMap((part) => part.all()),
+      transactions: isNative ? this.transactions.all() : [],
     };
     const drawn = (Object.keys(kinds) as TaskKind[]).filter(() => tasks.chance.chance(CHOSEN));
     this.kinds = options.tasks ?? drawn;
@@ -106,6 +110,10 @@ export class BackgroundTasks {
     return isPart || (passes && this.workers.areFew);
   }
 
+  private get hasTransactions(): boolean {
+    return this.run.options.isNative === true && this.kinds.includes("transactions");
+  }
+
   /** Counts by task and outcome. */
   get outcomes(): ReadonlyMap<string, number> {
     return this.tasks.outcomes;
@@ -117,6 +125,7 @@ export class BackgroundTasks {
     await site.kv.bindKeyspace(RESTORED, restoredModule);
     await this.workers.begin(site);
     await this.jobs.bind(site);
+    if (this.hasTransactions) await this.transactions.bind(site);
   }
 
   start(): void {
@@ -145,6 +154,7 @@ export class BackgroundTasks {
     const { world, oracle } = this.run;
     await world.time.until("completion of background tasks", () => this.tasks.inFlight === 0);
     await this.jobs.finish();
+    if (this.hasTransactions) await this.transactions.finish();
     if (this.kinds.includes("parts")) for (const part of this.parts) await part.finish();
     if (this.kinds.includes("removals")) await this.tasks.succeed(this.passing.use);
     if (this.kinds.includes("groups")) await this.tasks.succeed(this.group.use);

@@ -2,7 +2,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import type { EntryChunk, OpenedRange, Registration } from "../../../ts/backup/ports.ts";
+import { withCut } from "../../../ts/backup/cut.ts";
+import type { BackupSource, EntryChunk, OpenedRange, Registration } from "../../../ts/backup/ports.ts";
 import { Reader } from "../../../ts/codec/index.ts";
 import { HASH_END } from "../../../ts/limits.ts";
 import type { ValuePerKey } from "../../../ts/module/module.ts";
@@ -52,7 +53,7 @@ export class Backups {
     pause: 1_000,
     work: async (site) => {
       const judge = this.saved.beginBackup();
-      const backup = await this.save(site, KEYSPACE);
+      const [backup] = (await readBackups(this.tasks, site, [{ name: KEYSPACE }])) as [Backup];
       judge(backup.entries);
       this.last = backup;
     },
@@ -69,7 +70,7 @@ export class Backups {
       this.restoring ??= this.last;
       if (this.restoring === undefined) return;
       const into = await this.place(site, this.restoring);
-      const { entries } = await this.save(site, RESTORED, into);
+      const [{ entries }] = (await readBackups(this.tasks, site, [into])) as [Backup];
       checkRestored(this.restoring.entries, entries);
       this.restoring = undefined;
       this.isFresh = false;
@@ -81,38 +82,6 @@ export class Backups {
       if (!hasCode(error, "NO_SUCH_KEYSPACE")) throw error;
     });
     this.isFresh = true;
-  }
-
-  private async save(site: TaskProcess, name: string, known?: Registration): Promise<Backup> {
-    const source = new ClusterSource(site.lifecycle.adminPorts());
-    const { keyspaces } = await source.describe();
-    const keyspace = known ?? keyspaces.find((it) => it.name === name);
-    if (keyspace === undefined) throw new Error(`a backup does not know of ${name}`);
-    const backup: Backup = { pieces: [], entries: new Map() };
-    for (let from = 0; from < HASH_END; ) {
-      const range = await source.open(keyspace, from);
-      if (range.start !== from || range.end <= from) {
-        throw new Error(`a backup asks for ${from}, and gets [${range.start}, ${range.end})`);
-      }
-      try {
-        for (const piece of await this.read(site, source, range)) add(backup, range, piece);
-        from = range.end;
-      } catch (error) {
-        await source.close(range.reading).catch(() => undefined);
-        if (!hasCode(error, "NO_LEADER", "TIMEOUT") || !this.tasks.isRunning) throw error;
-      }
-    }
-    return backup;
-  }
-
-  private async read(site: TaskProcess, source: ClusterSource, { reading }: OpenedRange) {
-    const pieces: EntryChunk[] = [];
-    for (;;) {
-      await this.tasks.maybeSleep(site, DISK_MS_MAX);
-      const piece = await source.next(reading);
-      if (piece === null) return pieces;
-      pieces.push(piece);
-    }
   }
 
   private async place(site: TaskProcess, backup: Backup): Promise<Registration> {
@@ -131,6 +100,58 @@ export class Backups {
     }
     return into!;
   }
+}
+
+/** Reads keyspaces as `saveBackup` does. Those without a number are looked up by name. */
+export async function readBackups(
+  tasks: TaskRunner,
+  site: TaskProcess,
+  wanted: readonly Registration[],
+): Promise<Backup[]> {
+  const source = new ClusterSource(site.lifecycle.adminPorts());
+  const cluster = await source.describe();
+  const keyspaces = wanted.map((it) => {
+    const found = it.number === undefined ? cluster.keyspaces.find(({ name }) => name === it.name) : it;
+    if (found === undefined) throw new Error(`a backup does not know of ${it.name}`);
+    return found;
+  });
+  return withCut(source, { cluster, keyspaces, lost: [] }, async (pinned) => {
+    const backups: Backup[] = [];
+    for (const keyspace of keyspaces) backups.push(await readKeyspace(tasks, site, pinned, keyspace));
+    return backups;
+  });
+}
+
+async function readKeyspace(
+  tasks: TaskRunner,
+  site: TaskProcess,
+  source: BackupSource,
+  keyspace: Registration,
+): Promise<Backup> {
+  const backup: Backup = { pieces: [], entries: new Map() };
+  const read = async ({ reading }: OpenedRange) => {
+    const pieces: EntryChunk[] = [];
+    for (;;) {
+      await tasks.maybeSleep(site, DISK_MS_MAX);
+      const piece = await source.next(reading);
+      if (piece === null) return pieces;
+      pieces.push(piece);
+    }
+  };
+  for (let from = 0; from < HASH_END; ) {
+    const range = await source.open(keyspace, from);
+    if (range.start !== from || range.end <= from) {
+      throw new Error(`a backup asks for ${from}, and gets [${range.start}, ${range.end})`);
+    }
+    try {
+      for (const piece of await read(range)) add(backup, range, piece);
+      from = range.end;
+    } catch (error) {
+      await source.close(range.reading).catch(() => undefined);
+      if (!hasCode(error, "NO_LEADER", "TIMEOUT") || !tasks.isRunning) throw error;
+    }
+  }
+  return backup;
 }
 
 function add(backup: Backup, { start, end }: OpenedRange, piece: EntryChunk): void {

@@ -1,8 +1,10 @@
 /** A shard leader's part in a backup cut. */
 import { RaftKVError } from "../../errors.ts";
 import { ENDED, within } from "../../flow/deadline.ts";
+import { readStoredTransactions } from "../../format/transactions.ts";
 import type { Host } from "../../host/host.ts";
 import { NativeShard } from "../../leader/native-shard.ts";
+import type { Pause } from "../../leader/transactions/pauses.ts";
 import type { NativeEngine } from "../../native/engine.ts";
 import type { NodeRpc } from "../../rpc/node-rpc.ts";
 import { isShard } from "../../shard/hosted-shard.ts";
@@ -36,15 +38,8 @@ interface Steps {
   release(cut: string): Promise<void>;
 }
 
-/** The pause of one shard. */
-interface Hold {
-  readonly drained: Promise<boolean>;
-  isHeld(): boolean;
-  release(): void;
-}
-
-interface Pause {
-  readonly holds: ReadonlyMap<number, Hold>;
+interface NodePause {
+  readonly holds: ReadonlyMap<number, Pause>;
   readonly timer: NodeJS.Timeout;
   shards: readonly PausedShard[];
 }
@@ -63,7 +58,7 @@ interface ParticipantContext {
 export class CutParticipant {
   private readonly context: ParticipantContext;
   private readonly node: number;
-  private readonly pauses = new Map<string, Pause>();
+  private readonly pauses = new Map<string, NodePause>();
   private readonly steps: Steps = {
     pause: (cut, groups) => this.pause(cut, groups),
     pin: async (cut, ranges) => {
@@ -109,7 +104,7 @@ export class CutParticipant {
     await this.confirmLeadership(groups);
     const holds = new Map(groups.map((group) => [group, this.hold(group)]));
     const timer = setTimeout(() => this.resume(cut), CUT_PAUSE_MS).unref();
-    const pause: Pause = { holds, timer, shards: [] };
+    const pause: NodePause = { holds, timer, shards: [] };
     this.pauses.set(cut, pause);
     pause.shards = await Promise.all(
       [...holds].map(async ([group, { drained }]) => {
@@ -139,21 +134,22 @@ export class CutParticipant {
     for (const hold of pause.holds.values()) hold.release();
   }
 
-  private pauseOf(cut: string): Pause {
+  private pauseOf(cut: string): NodePause {
     const pause = this.pauses.get(cut);
     if (pause === undefined) throw interrupted();
     return pause;
   }
 
-  private hold(group: number): Hold {
+  private hold(group: number): Pause {
     const { host, engine } = this.context;
     const machine = host.replica(group)?.machine;
     if (machine instanceof NativeShard) return machine.transactions.pause(CUT_PAUSE_MS);
     // A legacy shard has no transactions. A shard without its module runs none, but may have
     // intents from before, and the module may be bound at any time.
     const before = engine.shardInfo(group);
+    const { intents } = readStoredTransactions(engine.describeTransactions(group));
     return {
-      drained: Promise.resolve((before?.intents ?? 0) === 0),
+      drained: Promise.resolve(intents.length === 0),
       isHeld: () => engine.shardInfo(group)?.applied === before?.applied,
       release: () => undefined,
     };

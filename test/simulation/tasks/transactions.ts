@@ -1,0 +1,212 @@
+/** Transfers between the accounts of two keyspaces, with audits, plain calls and backups. */
+import { RaftKVError } from "../../../ts/errors.ts";
+import type { ValuePerKey } from "../../../ts/module/module.ts";
+import {
+  LedgerChecker,
+  type LedgerEntry,
+  type LedgerView,
+  type Transfer,
+} from "../invariants/ledger.ts";
+import type { Owner } from "../virtual-time.ts";
+import type { World } from "../world.ts";
+import { readBackups } from "./backups.ts";
+import type { Task, TaskProcess, TaskRunner } from "./runner.ts";
+import type { Program } from "./workers.ts";
+
+type Entries = readonly LedgerEntry[];
+
+/** The first keyspace splits and merges. */
+const KEYSPACES = ["ledger", "vault"] as const;
+const POLICY = { minShards: 2, maxShards: 4, maxKeysPerShard: 1_000 };
+const ACCOUNTS = Array.from({ length: 8 }, (_, at) => `account-${at}`);
+const TIMEOUTS_MS: readonly number[] = [100, 1_000, 10_000, 10_000];
+/** A dead coordinator's locks are released within this time, and its records soon after. */
+const RECOVERY_MS_MAX = 3_000;
+
+/** A command appends its entry and returns the earlier ones. `null` fails. */
+const ledgerModule: ValuePerKey<Entries, string, LedgerEntry | null, Entries, "all", Entries> = {
+  command: (entries = [], _size, _key, entry) => {
+    if (entry === null) throw new Error("declined");
+    return [entries, 1, [...entries, entry], entries.length + 1];
+  },
+  query: (entries) => [entries, 1],
+};
+
+const keyspaceOf = (account: string) => KEYSPACES[ACCOUNTS.indexOf(account) % 4 === 0 ? 1 : 0];
+
+function viewOf(accounts: Iterable<string>, results: readonly unknown[]): LedgerView {
+  return new Map([...accounts].map((account, at) => [account, (results[at] ?? []) as Entries]));
+}
+
+/** One call on an account. Without an entry it is a query. */
+type Step = readonly [account: string, entry?: LedgerEntry | null];
+
+type Options = { readonly timeout: number; readonly id?: string };
+
+/** The transaction workload. `LedgerChecker` validates every result. */
+export class TransactionTasks {
+  private readonly world: World;
+  private readonly tasks: TaskRunner;
+  private readonly ledger = new LedgerChecker();
+  private readonly opened = new WeakSet<Owner>();
+  /** Transfers with an idempotency key that are yet to be repeated. */
+  private readonly unsettled: Transfer[] = [];
+
+  constructor(world: World, tasks: TaskRunner) {
+    this.world = world;
+    this.tasks = tasks;
+  }
+
+  async bind({ kv }: Program): Promise<void> {
+    for (const name of KEYSPACES) await kv.bindKeyspace(name, ledgerModule);
+  }
+
+  all(): Task[] {
+    const transfer = this.task("transfer", 100, (site) => this.transfer(site));
+    return [
+      ...[transfer, transfer, transfer, transfer],
+      this.task("repeated transfer", 300, (site) => this.repeat(site)),
+      { ...this.task("declined", 500, (site) => this.decline(site)), codes: ["COMMAND_FAILED"] },
+      this.task("audit", 100, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),
+      this.task("plain read", 30, (site) => this.read(site, this.someAccounts(1))),
+      this.task("ledger backup", 1_000, (site) => this.backUp(site)),
+      this.task("ledger resharding", 2_000, (site) => this.reshard(site)),
+    ];
+  }
+
+  /** Checks that recovery leaves nothing behind, and then the final values. */
+  async finish(): Promise<void> {
+    const { time, running } = this.world;
+    const isClean = () =>
+      running.every(({ open }) =>
+        [...open.values()].every(({ shard }) => shard?.describeTransactions() == null),
+      );
+    await time.until("release of all locks and commit records", isClean, RECOVERY_MS_MAX);
+    const readAll = async ({ kv }: TaskProcess) => {
+      const values = ACCOUNTS.map((account) => kv.query(keyspaceOf(account), account, "all"));
+      this.ledger.check(viewOf(ACCOUNTS, await Promise.all(values)));
+    };
+    await this.tasks.succeed(this.task("final read", 0, readAll));
+  }
+
+  private task(name: string, pause: number, run: Task["work"]): Task {
+    const work = async (site: TaskProcess) => {
+      if (!this.opened.has(site.owner)) {
+        for (const name of KEYSPACES) await site.kv.openKeyspace(name, ledgerModule, null, POLICY);
+        this.opened.add(site.owner);
+      }
+      await run(site);
+    };
+    return { name, pause, work };
+  }
+
+  private someAccounts(most: number): string[] {
+    const { chance } = this.tasks;
+    return [...new Set(Array.from({ length: most }, () => chance.pick(ACCOUNTS)!))];
+  }
+
+  /** Runs the steps as a one-shot or an interactive transaction. */
+  private run(site: TaskProcess, steps: readonly Step[], options: Options): Promise<unknown[]> {
+    const { kv } = site;
+    if (options.id !== undefined || this.tasks.chance.chance(0.5)) {
+      const operation = kv.atomic();
+      for (const [account, entry] of steps) {
+        if (entry === undefined) operation.query(keyspaceOf(account), account, "all");
+        else operation.command(keyspaceOf(account), account, entry);
+      }
+      return operation.commit(options);
+    }
+    return kv.transaction(async (tx) => {
+      const results: unknown[] = [];
+      for (const [account, entry] of steps) {
+        const keyspace = keyspaceOf(account);
+        const call =
+          entry === undefined
+            ? tx.query(keyspace, account, "all")
+            : tx.command(keyspace, account, entry);
+        results.push(await call);
+        await this.tasks.maybeSleep(site, 200);
+      }
+      return results;
+    }, options);
+  }
+
+  private options(): Options {
+    return { timeout: this.tasks.chance.pick(TIMEOUTS_MS)! };
+  }
+
+  private newTransfer(): Transfer {
+    const accounts = this.someAccounts(this.tasks.chance.pick([1, 2, 2, 3])!);
+    const amountAt = (at: number) => (at === 0 ? 1 - accounts.length : 1);
+    return this.ledger.begin(new Map(accounts.map((account, at) => [account, amountAt(at)])));
+  }
+
+  /** A transfer on one account is a plain command. Others may also read a further account. */
+  private async transfer(site: TaskProcess): Promise<void> {
+    const transfer = this.newTransfer();
+    const steps = stepsOf(transfer);
+    const [[account, entry]] = steps as [Step];
+    const { chance } = this.tasks;
+    const hasId = steps.length > 1 && chance.chance(0.2);
+    const read = hasId ? [] : this.someAccounts(1).filter((it) => !transfer.amounts.has(it));
+    const options = { ...this.options(), ...(hasId && { id: transfer.id }) };
+    const judge = this.ledger.beginRead(transfer.id);
+    if (hasId) this.unsettled.push(transfer);
+    try {
+      const results =
+        steps.length === 1
+          ? [await site.kv.command(keyspaceOf(account), account, entry)]
+          : await this.run(site, [...steps, ...read.map((it): Step => [it])], options);
+      const accounts = [...transfer.amounts.keys()];
+      // With an ID, a repeat may have committed it before this call began to run.
+      if (!hasId) judge(viewOf(steps.length === 1 ? accounts : [...accounts, ...read], results));
+      this.ledger.committed(transfer, viewOf(accounts, results));
+    } catch (error) {
+      if (!hasId && error instanceof RaftKVError && error.outcome === "not applied")
+        transfer.outcome = "not applied";
+      throw error;
+    }
+  }
+
+  /** Repeats a transfer under its idempotency key, whose TTL needs clocks that agree. */
+  private async repeat(site: TaskProcess): Promise<void> {
+    const transfer = this.unsettled.pop();
+    if (transfer === undefined || !this.tasks.haveClocksAgreed) return;
+    const results = await this.run(site, stepsOf(transfer), { ...this.options(), id: transfer.id });
+    this.ledger.committed(transfer, viewOf(transfer.amounts.keys(), results));
+  }
+
+  private async decline(site: TaskProcess): Promise<void> {
+    const transfer = this.newTransfer();
+    transfer.outcome = "not applied";
+    await this.run(site, [...stepsOf(transfer), [this.someAccounts(1)[0]!, null]], this.options());
+    throw new Error(`${transfer.id} committed although one of its commands threw`);
+  }
+
+  private async read(site: TaskProcess, accounts: readonly string[]): Promise<void> {
+    const [first, second] = accounts as [string, string?];
+    const judge = this.ledger.beginRead(second === undefined ? "a plain read" : "an audit");
+    const steps = accounts.map((account): Step => [account]);
+    const results =
+      second === undefined
+        ? [await site.kv.query(keyspaceOf(first), first, "all")]
+        : await this.run(site, steps, this.options());
+    judge(viewOf(accounts, results));
+  }
+
+  private async backUp(site: TaskProcess): Promise<void> {
+    const judge = this.ledger.beginRead("a backup");
+    const backups = await readBackups(this.tasks, site, KEYSPACES.map((name) => ({ name })));
+    const entries = new Map(backups.flatMap((backup) => [...backup.entries]));
+    judge(viewOf(ACCOUNTS, ACCOUNTS.map((account) => entries.get(account)?.value)));
+  }
+
+  private async reshard({ kv }: TaskProcess): Promise<void> {
+    const maxKeysPerShard = this.tasks.chance.pick([1, POLICY.maxKeysPerShard])!;
+    await kv.setKeyspacePolicy(KEYSPACES[0], { maxShards: POLICY.maxShards, maxKeysPerShard });
+  }
+}
+
+function stepsOf({ id, amounts }: Transfer): Step[] {
+  return [...amounts].map(([account, amount]) => [account, [id, amount]]);
+}
