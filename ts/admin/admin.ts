@@ -326,14 +326,15 @@ export class AdminFunctions {
   /**
    * Writes an online backup to a local directory. Each shard is captured at one log index and
    * includes every write acknowledged before the backup began. Different shards are captured at
-   * different times. Application consensus groups and command deduplication state are not included.
+   * different times, but no transaction is captured in part. Application consensus groups and
+   * command deduplication state are not included.
    *
    * @param directory - A new or empty directory. The backup appears there only when complete.
    * @param options - Keyspace selection, lost shards, progress and cancellation.
    * @returns The backup's manifest.
    * @throws `INVALID_ARGUMENT` if the directory is not empty.
    * @throws `NO_SUCH_KEYSPACE` if a keyspace does not exist or is removed during the backup.
-   * @throws `BACKUP_FAILED` if the files cannot be written.
+   * @throws `BACKUP_FAILED` if the files cannot be written, or nodes keep failing meanwhile.
    * @throws `NO_LEADER` if a shard stays without a leader.
    * @throws `DATA_CLONE` if a value exceeds 1 GiB.
    * @throws `NO_SUCH_SHARD` if `lost` names an unknown shard.

@@ -264,7 +264,8 @@ export class RaftKVFunctions {
 
   /**
    * Removes a keyspace and its data. Partitioned nodes that hold a shard's quorum keep serving it
-   * to their own callers until they learn of the removal.
+   * to their own callers until they learn of the removal. Transactions in flight get a few seconds
+   * to finish first, during which new ones that span shards wait.
    *
    * @param name - The keyspace's name.
    * @throws `NO_SUCH_KEYSPACE`.

@@ -48,8 +48,8 @@ export const backup: CliCommand = {
   details:
     "Writes an online backup of all keyspaces to a new local directory. Each shard is captured " +
     "at one point in time and includes every write acknowledged before the backup began. " +
-    "Different shards are captured at different times. Application consensus groups are not " +
-    "included. The backup appears in DIR only when it is complete.\n\n" +
+    "Different shards are captured at different times, but no transaction is captured in part. " +
+    "Application consensus groups are not included. The backup appears in DIR only when it is complete.\n\n" +
     "--status verifies every byte of the backup in DIR and lists its contents. It needs no cluster.",
   options: {
     keyspaces: KEYSPACES,
