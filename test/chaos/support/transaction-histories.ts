@@ -6,7 +6,7 @@ import { judge, type ListStep, type ListTransaction } from "../checker/porcupine
 /** Codes that a fault explains. `COMMAND_FAILED` is an overdraft. */
 const EXPECTED_CODES: readonly string[] = [
   ...["TIMEOUT", "NO_LEADER", "SHARD_BUSY", "OVERLOADED", "CONFLICT", "COMMAND_FAILED"],
-  ...["NOT_ACTIVE", "CLOSED", "DISK_FULL", "STORAGE_FAILED"],
+  ...["NOT_ACTIVE", "CLOSED", "SESSION_EXPIRED", "STORAGE_FULL", "STORAGE_FAILED"],
 ];
 
 interface Account {

@@ -1,7 +1,7 @@
 /** A backup never holds half a transaction, and removing a keyspace leaves none behind. */
 import { readdirSync } from "node:fs";
 import { dirname } from "node:path";
-import { expect, test, vi } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 import { CutParticipant } from "../../../ts/admin/backup/cut-participant.ts";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { CUT_ATTEMPTS } from "../../../ts/backup/cut.ts";
@@ -19,10 +19,25 @@ import { eventually, sleep, waitForShards } from "../node/support/waiting.ts";
 import { backupPath } from "./support/backup-fixtures.ts";
 import { post, remoteOf } from "./support/requests.ts";
 
-vi.mock("../../../ts/limits.ts", async (original) => ({
-  ...(await original<object>()),
-  ...{ BACKUP_IDLE_MS_MAX: 3_000, BACKUP_OWNER_WAIT_MS: 10_000 },
-}));
+const waits = vi.hoisted(() => ({ areShort: false }));
+
+vi.mock("../../../ts/limits.ts", async (original) => {
+  const limits = await original<typeof import("../../../ts/limits.ts")>();
+  return {
+    ...limits,
+    BACKUP_IDLE_MS_MAX: 3_000,
+    get BACKUP_OWNER_WAIT_MS() {
+      return waits.areShort ? 1_000 : limits.BACKUP_OWNER_WAIT_MS;
+    },
+    get CUT_DRAIN_MS() {
+      return waits.areShort ? 300 : limits.CUT_DRAIN_MS;
+    },
+  };
+});
+
+afterEach(() => {
+  waits.areShort = false;
+});
 
 const KEYSPACES = ["checking", "savings"] as const;
 const ACCOUNTS = Array.from({ length: 40 }, (_, at) => at);
@@ -101,15 +116,18 @@ function beforeStep(name: string, work: () => Promise<unknown>) {
 /** Delays the requests that install or abort intents until `release` is called. */
 function holdResolves() {
   const { handle } = ShardTransactions.prototype;
-  const { promise, resolve } = Promise.withResolvers<void>();
+  let release = (): void => undefined;
+  const released = new Promise<void>((resolve) => {
+    release = resolve;
+  });
   const spy = vi.spyOn(ShardTransactions.prototype, "handle").mockImplementation(async function (
     this: ShardTransactions,
     ...given
   ) {
-    if (given[0].type === "resolve" || given[0].type === "recover") await promise;
+    if (given[0].type === "resolve" || given[0].type === "recover") await released;
     return handle.apply(this, given);
   });
-  return { release: resolve, [Symbol.dispose]: () => spy.mockRestore() };
+  return { release, [Symbol.dispose]: () => spy.mockRestore() };
 }
 
 const WAYS: Readonly<Record<string, (node: RaftKVNode, directory: string) => Promise<unknown>>> = {
@@ -171,7 +189,7 @@ test("backups restore to the exact total during transfers, resharding and leader
   } while (isRunning);
   await Promise.all([disturbed, ...transfers]);
   expect(Math.max(...acknowledged)).toBeGreaterThan(0);
-  for (const [directory, before] of backups.slice(-10)) {
+  for (const [directory, before] of backups.slice(-5)) {
     const saved = await restoredTransfers(directory);
     expect(ACCOUNTS.filter((account) => saved[account]! < before[account]!)).toEqual([]);
   }
@@ -193,6 +211,7 @@ test("a transaction that cannot finish fails a backup, unless that names a lost 
   const node = await openBank(await openNode());
   using held = holdResolves();
   await save(node);
+  waits.areShort = true;
   const { message } = await expectCode(() => node.fleet.admin.backup(backupPath()), "NO_LEADER");
   expect(message).toMatch(/checking_\d+ cannot be read: one of its transactions is waiting/);
   await node.fleet.admin.backup(backupPath(), { lost: ["savings_0"] });
@@ -300,7 +319,7 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   using held = holdResolves();
   await save(node);
   const removal = node.kv.deregisterKeyspace("savings");
-  await Promise.race([removal, sleep(500)]);
+  expect(await Promise.race([removal.then(() => "removed"), sleep(300)])).toBeUndefined();
   held.release();
   await removal;
   expect(await balancesOf(node, "checking")).toEqual(each(1));

@@ -5,10 +5,10 @@ import { parseShardName, type ShardEntry } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
 import { Deadline, pause, within } from "../../flow/deadline.ts";
-import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
+import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, CUT_DRAIN_MS, HASH_END } from "../../limits.ts";
 import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import { CUT_DRAIN_MS, type PausedShard } from "./cut-participant.ts";
+import type { PausedShard } from "./cut-participant.ts";
 import { leaderOf, noCode, toOpenedRange } from "./leaders.ts";
 import type { PinRequest } from "./scans.ts";
 

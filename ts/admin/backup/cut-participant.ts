@@ -5,16 +5,12 @@ import { readStoredTransactions } from "../../format/transactions.ts";
 import type { Host } from "../../host/host.ts";
 import { NativeShard } from "../../leader/native-shard.ts";
 import type { Pause } from "../../leader/transactions/pauses.ts";
+import { CUT_DRAIN_MS, CUT_PAUSE_MS } from "../../limits.ts";
 import type { NativeEngine } from "../../native/engine.ts";
 import type { NodeRpc } from "../../rpc/node-rpc.ts";
 import { isShard } from "../../shard/hosted-shard.ts";
 import type { HashRange } from "../../shard/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
-
-/** The longest pause of cross-shard transactions, in case the cut's coordinator dies. */
-export const CUT_PAUSE_MS = 5_000;
-/** The part of the pause that transactions get to finish. Recovery takes a little over a second. */
-export const CUT_DRAIN_MS = 3_000;
 
 const CALL = "backup.cut";
 

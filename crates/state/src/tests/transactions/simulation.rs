@@ -394,7 +394,7 @@ impl Simulation {
                 writes: Writes(writes),
             }),
             Request::Recover { .. } => Action::Recover { hash, stamp },
-            // Intents never move, so another group can only acknowledge.
+            // A real coordinator never resends a prepare, so no other group repeats a position.
             Request::Commit { position, .. } if position.0 != group => resolve(NO_POSITION, true),
             Request::Commit { position, .. } => resolve(position.1, true),
             Request::Abort { index, .. } => resolve(index, false),
