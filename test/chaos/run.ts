@@ -24,7 +24,13 @@ import {
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { Testbed } from "./support/testbed.ts";
-import { checkTransactions, countOutcomes, epochsOf, readTransactions, transactionFile } from "./support/transaction-histories.ts";
+import {
+  checkTransactions,
+  countOutcomes,
+  epochsOf,
+  readTransactions,
+  transactionFile,
+} from "./support/transaction-histories.ts";
 
 export interface Settings {
   readonly seed: number;

@@ -123,9 +123,10 @@ export interface BackupSource {
   /**
    * Opens a scan from hash `from` to the end of the shard that owns it.
    *
+   * @param allowsPartial - Whether the caller accepts ranges that hold parts of transactions.
    * @throws `UPGRADE_REQUIRED` if the range must come from a cut
    */
-  open(keyspace: Registration, from: number): Promise<OpenedRange>;
+  open(keyspace: Registration, from: number, allowsPartial?: boolean): Promise<OpenedRange>;
   /**
    * Returns up to `pieces` chunks (default 1), or `null` at the end.
    *

@@ -7,7 +7,13 @@ import { BatchSizer } from "./batch-sizer.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
 import { withCut } from "./cut.ts";
 import { type LostShard, lostShards, saveLost } from "./lost.ts";
-import type { BackupSource, EntryChunk, OpenedRange, Registration, SourceKeyspace } from "./ports.ts";
+import type {
+  BackupSource,
+  EntryChunk,
+  OpenedRange,
+  Registration,
+  SourceKeyspace,
+} from "./ports.ts";
 import { filterRange } from "./range-filter.ts";
 import type { BackupOptions, BackupView } from "./types.ts";
 import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
@@ -50,28 +56,28 @@ async function saveKeyspaces(
   { onProgress, signal }: BackupOptions,
 ): Promise<void> {
   let keys = 0;
-    for (const [at, keyspace] of wanted.entries()) {
-      const file = await writer.begin(keyspace);
-      const reportProgress = (hash: number) => {
-        const done = (at + hash / HASH_END) / wanted.length;
-        onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
-      };
-      const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
-      const read = keyspace.shards?.filter(({ start }) =>
-        holes.every((hole) => hole.start !== start),
-      );
-      for (let from = 0; from < HASH_END; ) {
-        const hole = holes.find(({ start, end }) => start <= from && from < end);
-        const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
-        const bounds = { start: from, end };
-        if (hole === undefined)
-          from = await saveRange(source, file, keyspace, bounds, reportProgress, signal);
-        else from = await saveLost(file, { ...hole, start: from }, signal);
-        reportProgress(from);
-      }
-      keys += file.count;
-      await writer.end();
+  for (const [at, keyspace] of wanted.entries()) {
+    const file = await writer.begin(keyspace);
+    const reportProgress = (hash: number) => {
+      const done = (at + hash / HASH_END) / wanted.length;
+      onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
+    };
+    const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
+    const read = keyspace.shards?.filter(({ start }) =>
+      holes.every((hole) => hole.start !== start),
+    );
+    for (let from = 0; from < HASH_END; ) {
+      const hole = holes.find(({ start, end }) => start <= from && from < end);
+      const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
+      const bounds = { start: from, end };
+      if (hole === undefined)
+        from = await saveRange(source, file, keyspace, bounds, reportProgress, signal);
+      else from = await saveLost(file, { ...hole, start: from }, signal);
+      reportProgress(from);
     }
+    keys += file.count;
+    await writer.end();
+  }
 }
 
 /**

@@ -45,8 +45,12 @@ export class RemoteCluster implements BackupSource {
     return this.call("backup/describe", {});
   }
 
-  open({ name, number }: Registration, from: number): Promise<OpenedRange> {
-    return this.call("backup/open", { keyspace: name, number, from });
+  open(
+    { name, number }: Registration,
+    from: number,
+    allowsPartial?: boolean,
+  ): Promise<OpenedRange> {
+    return this.call("backup/open", { keyspace: name, number, from, allowsPartial });
   }
 
   async next(reading: string, pieces?: number): Promise<ChunkBatch | null> {

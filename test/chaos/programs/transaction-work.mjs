@@ -31,7 +31,8 @@ export const TRANSACTION_COMMANDS = {
 const below = (bound) => Math.floor(Math.random() * bound);
 const place = (key) => [KEYSPACES[Number(key.split("-").at(-1)) % 3 === 0 ? 1 : 0], key];
 const accounts = () => Array.from({ length: ACCOUNTS }, (_, at) => `account-${at}`);
-const listsOf = (epoch) => Array.from({ length: LISTS_PER_EPOCH }, (_, at) => `list-${epoch}-${at}`);
+const listsOf = (epoch) =>
+  Array.from({ length: LISTS_PER_EPOCH }, (_, at) => `list-${epoch}-${at}`);
 
 /** Each runs `[key, command]` pairs, where no command means a query, and returns the results. */
 const FORMS = {

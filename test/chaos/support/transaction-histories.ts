@@ -121,7 +121,9 @@ function listHistory(calls: readonly RecordedCall[], epoch: number): ListTransac
 /** Removes one key's part of a committed transaction from everything that was read. */
 function tear(history: readonly ListTransaction[]): ListTransaction[] | undefined {
   const appends = ({ steps }: ListTransaction) => steps.filter(({ append }) => append);
-  const victim = history.find((it) => it.seen && new Set(appends(it).map(({ key }) => key)).size > 1);
+  const victim = history.find(
+    (it) => it.seen && new Set(appends(it).map(({ key }) => key)).size > 1,
+  );
   const lost = victim && appends(victim)[0]?.append;
   if (lost === undefined) return undefined;
   return history.map((it) =>

@@ -166,7 +166,10 @@ test("backups restore to the exact total during transfers, resharding and leader
     for (let at = first; isRunning; at += nodes.length) {
       const account = at % ACCOUNTS.length;
       // A transfer may time out on a slow machine.
-      await save(node, [account]).then(() => acknowledged[account]!++, () => undefined);
+      await save(node, [account]).then(
+        () => acknowledged[account]!++,
+        () => undefined,
+      );
     }
   });
   const disturb = async () => {
@@ -228,7 +231,7 @@ test("a cut starts over if a leader changes before all shards are pinned", async
   const directory = backupPath();
   {
     using _ = beforeStep("confirm", async () => {
-      const [{ leader }] = (await node.kv.shards("checking")) as [{ leader: string }];
+      const { leader } = (await node.kv.shards("checking"))[0]!;
       await node.fleet.admin.transferLeader("checking_0", names.find((it) => it !== leader)!);
       await save(node);
     });
@@ -299,8 +302,16 @@ test("the admin server refuses an older CLI's backup and invalid cuts, and expir
   const code = async (route: string, body: unknown) =>
     (await post(node, `/v1/backup/${route}`, body)).json().error?.code;
   expect(await code("open", { keyspace: "checking", from: 0 })).toBe("UPGRADE_REQUIRED");
+  expect(
+    await code("open", { keyspace: "checking", from: 0, allowsPartial: true }),
+  ).toBeUndefined();
   const cutOf = (name: unknown, lost: unknown = []) => ({ keyspaces: [{ name, lost }] });
-  const invalid = [{}, cutOf(1), cutOf("checking", [null]), cutOf("checking", [{ start: 0.5, end: 1 }])];
+  const invalid = [
+    {},
+    cutOf(1),
+    cutOf("checking", [null]),
+    cutOf("checking", [{ start: 0.5, end: 1 }]),
+  ];
   for (const body of invalid) expect(await code("cut", body)).toBe("INVALID_ARGUMENT");
   expect(await code("cut", cutOf("none"))).toBe("NO_SUCH_KEYSPACE");
   expect(await code("renew", { id: "x", nodes: ["1"] })).toBe("INVALID_ARGUMENT");

@@ -29,26 +29,29 @@ async function startNodes(): Promise<[ProcessNode, ProcessNode, ProcessNode, Pro
 test.each([
   ["a client", false],
   ["the member that leads the home shard", true],
-])("locks are released when the coordinator is %s and dies after a prepare", async (_, isMember) => {
-  const [survivor, homeLeader, , client] = await startNodes();
-  await survivor.call("lead", "participant_0", survivor.name);
-  await survivor.call("lead", "home_0", homeLeader.name);
-  const coordinator = isMember ? homeLeader : client;
-  if (!isMember) {
-    client.start();
-    await client.call("connect");
-  }
-  expect(await coordinator.call("transact", KEYSPACES)).toEqual([1, 1]);
+])(
+  "locks are released when the coordinator is %s and dies after a prepare",
+  async (_, isMember) => {
+    const [survivor, homeLeader, , client] = await startNodes();
+    await survivor.call("lead", "participant_0", survivor.name);
+    await survivor.call("lead", "home_0", homeLeader.name);
+    const coordinator = isMember ? homeLeader : client;
+    if (!isMember) {
+      client.start();
+      await client.call("connect");
+    }
+    expect(await coordinator.call("transact", KEYSPACES)).toEqual([1, 1]);
 
-  await expect(coordinator.call("transact", KEYSPACES, "participant")).rejects.toThrow();
-  const diedAt = performance.now();
-  const count = await survivor.call("kv.command", "participant", "key", {}, { timeout: 30_000 });
-  const releasedMs = Math.round(performance.now() - diedAt);
-  console.log(`the lock was released ${releasedMs} ms after its coordinator died`);
+    await expect(coordinator.call("transact", KEYSPACES, "participant")).rejects.toThrow();
+    const diedAt = performance.now();
+    const count = await survivor.call("kv.command", "participant", "key", {}, { timeout: 30_000 });
+    const releasedMs = Math.round(performance.now() - diedAt);
+    console.log(`the lock was released ${releasedMs} ms after its coordinator died`);
 
-  expect(count).toBe(2);
-  expect(await survivor.call("transact", KEYSPACES)).toEqual([3, 2]);
-  const metrics = await survivor.call<string>("fleet.metrics");
-  expect(metrics).toMatch(/transaction_recoveries_total\S* [1-9]/);
-  expect(releasedMs).toBeLessThan(RELEASE_MS_MAX);
-});
+    expect(count).toBe(2);
+    expect(await survivor.call("transact", KEYSPACES)).toEqual([3, 2]);
+    const metrics = await survivor.call<string>("fleet.metrics");
+    expect(metrics).toMatch(/transaction_recoveries_total\S* [1-9]/);
+    expect(releasedMs).toBeLessThan(RELEASE_MS_MAX);
+  },
+);

@@ -3,7 +3,12 @@ import { isDeepStrictEqual } from "node:util";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { withCut } from "../../../ts/backup/cut.ts";
-import type { BackupSource, EntryChunk, OpenedRange, Registration } from "../../../ts/backup/ports.ts";
+import type {
+  BackupSource,
+  EntryChunk,
+  OpenedRange,
+  Registration,
+} from "../../../ts/backup/ports.ts";
 import { Reader } from "../../../ts/codec/index.ts";
 import { HASH_END } from "../../../ts/limits.ts";
 import type { ValuePerKey } from "../../../ts/module/module.ts";
@@ -111,13 +116,15 @@ export async function readBackups(
   const source = new ClusterSource(site.lifecycle.adminPorts());
   const cluster = await source.describe();
   const keyspaces = wanted.map((it) => {
-    const found = it.number === undefined ? cluster.keyspaces.find(({ name }) => name === it.name) : it;
+    const found =
+      it.number === undefined ? cluster.keyspaces.find(({ name }) => name === it.name) : it;
     if (found === undefined) throw new Error(`a backup does not know of ${it.name}`);
     return found;
   });
   return withCut(source, { cluster, keyspaces, lost: [] }, async (pinned) => {
     const backups: Backup[] = [];
-    for (const keyspace of keyspaces) backups.push(await readKeyspace(tasks, site, pinned, keyspace));
+    for (const keyspace of keyspaces)
+      backups.push(await readKeyspace(tasks, site, pinned, keyspace));
     return backups;
   });
 }

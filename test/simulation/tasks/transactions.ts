@@ -196,9 +196,18 @@ export class TransactionTasks {
 
   private async backUp(site: TaskProcess): Promise<void> {
     const judge = this.ledger.beginRead("a backup");
-    const backups = await readBackups(this.tasks, site, KEYSPACES.map((name) => ({ name })));
+    const backups = await readBackups(
+      this.tasks,
+      site,
+      KEYSPACES.map((name) => ({ name })),
+    );
     const entries = new Map(backups.flatMap((backup) => [...backup.entries]));
-    judge(viewOf(ACCOUNTS, ACCOUNTS.map((account) => entries.get(account)?.value)));
+    judge(
+      viewOf(
+        ACCOUNTS,
+        ACCOUNTS.map((account) => entries.get(account)?.value),
+      ),
+    );
   }
 
   private async reshard({ kv }: TaskProcess): Promise<void> {

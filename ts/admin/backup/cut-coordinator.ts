@@ -5,7 +5,12 @@ import { parseShardName, type ShardEntry } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
 import { Deadline, pause, within } from "../../flow/deadline.ts";
-import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, CUT_DRAIN_MS, HASH_END } from "../../limits.ts";
+import {
+  BACKUP_OWNER_POLL_MS,
+  BACKUP_OWNER_WAIT_MS,
+  CUT_DRAIN_MS,
+  HASH_END,
+} from "../../limits.ts";
 import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { PausedShard } from "./cut-participant.ts";
@@ -78,7 +83,9 @@ export class CutCoordinator implements CutSource {
   async whileDrained(names: readonly string[], work: () => Promise<void>): Promise<void> {
     const listed = names.flatMap((name) => this.listShards({ name, lost: [] }));
     const located = listed.map(async (shard) => {
-      const node = await within(leaderOf(this.ports, shard), CUT_DRAIN_MS, undefined).catch(() => 0);
+      const node = await within(leaderOf(this.ports, shard), CUT_DRAIN_MS, undefined).catch(
+        () => 0,
+      );
       return typeof node === "number" && node !== 0 ? [{ ...shard, node }] : [];
     });
     const shards = (await Promise.all(located)).flat();

@@ -47,13 +47,13 @@ export class ClusterSource implements BackupSource {
     return { clusterName: ports.clusterName, clusterId, keyspaces, needsCut };
   }
 
-  async open(keyspace: Registration, from: number): Promise<OpenedRange> {
+  async open(keyspace: Registration, from: number, allowsPartial = false): Promise<OpenedRange> {
     if (!Number.isInteger(from) || from < 0 || from >= HASH_END) {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is not a valid hash`);
     }
     const range = await this.openWithRetries(keyspace, from);
     // Checked after the range is pinned, so it cannot hold part of a transaction.
-    if (!(await this.ports.mayHaveTransactions())) return range;
+    if (allowsPartial || !(await this.ports.mayHaveTransactions())) return range;
     await this.close(range.reading).catch(() => undefined);
     const message =
       "this cluster has enabled transactions, which a backup of one shard at a time could split: use the raft-kv CLI of the nodes' release";

@@ -35,7 +35,11 @@ export function backupRoutes(
   return [
     post("/v1/backup/describe", async () => ({ ...(await source().describe()) })),
     post("/v1/backup/open", async (body) => ({
-      ...(await source().open(registration(body), number(body, "from"))),
+      ...(await source().open(
+        registration(body),
+        number(body, "from"),
+        body.allowsPartial === true,
+      )),
     })),
     post("/v1/backup/cut", (body) => source().cuts.take(cutKeyspaces(body))),
     post("/v1/backup/renew", async (body) => {

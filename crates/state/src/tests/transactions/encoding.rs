@@ -57,7 +57,13 @@ fn resolve(position: u64) -> Action<'static> {
 
 fn all_actions(writes: &[u8]) -> [Action<'_>; 5] {
     let recover = Action::Recover { hash: 5, stamp: 6 };
-    [prepare(writes), decide(writes), recover, resolve(8), Action::Forget]
+    [
+        prepare(writes),
+        decide(writes),
+        recover,
+        resolve(8),
+        Action::Forget,
+    ]
 }
 
 /// Two chained changes of one key, the first with a hook event, and a read of another.
@@ -95,7 +101,10 @@ fn assert_malformed(section: &[u8]) {
     let mut shard = unfinished();
     let before = snapshot(&shard);
     let result = shard.apply(10, &entry(2_000, section));
-    assert!(matches!(result, Err(EntryError::Malformed(_))), "{section:?}: {result:?}");
+    assert!(
+        matches!(result, Err(EntryError::Malformed(_))),
+        "{section:?}: {result:?}"
+    );
     assert_eq!(snapshot(&shard), before);
 }
 
@@ -118,7 +127,10 @@ const LAYOUTS: [(u64, &[u8]); 5] = [
 #[test]
 fn steps_keep_their_stored_layout() {
     for (action, (kind, content)) in all_actions(&[]).into_iter().zip(LAYOUTS) {
-        assert_eq!(encode_sections(&[section(4, action)]), raw_section(kind, content));
+        assert_eq!(
+            encode_sections(&[section(4, action)]),
+            raw_section(kind, content)
+        );
     }
 }
 
@@ -170,8 +182,14 @@ fn a_snapshot_keeps_locks_staged_changes_and_commit_records() {
     assert_eq!(recovered, Verdict::Committed(b"P"[..].into()));
 
     assert_eq!(apply(&mut shard, 12, 4, resolve(7)), Verdict::Refused);
-    assert_eq!(apply(&mut shard, 13, 4, resolve(8)), Verdict::Applied { since: 1 });
-    assert_eq!(shard.find(b"written").unwrap().value.whole(), Some(&b"two"[..]));
+    assert_eq!(
+        apply(&mut shard, 13, 4, resolve(8)),
+        Verdict::Applied { since: 1 }
+    );
+    assert_eq!(
+        shard.find(b"written").unwrap().value.whole(),
+        Some(&b"two"[..])
+    );
     assert!(shard.find(b"read").is_none());
     apply(&mut shard, 14, 5, Action::Forget);
     assert!(!restore(&snapshot(&shard)).unwrap().has_transactions());

@@ -40,7 +40,6 @@ fn assert_detected(guard: Guard) {
     let seed = (0..SEARCH_SEEDS).find(|&seed| run(seed, Some(guard)).is_err());
     let seed = seed.unwrap_or_else(|| panic!("no seed fails without {guard:?}"));
     assert_eq!(run(seed, None).err(), None, "seed {seed} fails anyway");
-    println!("seed {seed}: {:?}", run(seed, Some(guard)).err());
 }
 
 macro_rules! detects {

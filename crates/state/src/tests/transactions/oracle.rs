@@ -112,9 +112,13 @@ impl Oracle {
             let Some(shard) = cluster.owner(at).filter(|it| !it.is_write_locked(key)) else {
                 continue;
             };
-            let stored = shard.find(key).map(|record| record.value.whole().unwrap().to_vec());
+            let stored = shard
+                .find(key)
+                .map(|record| record.value.whole().unwrap().to_vec());
             if stored != *expected {
-                return Err(format!("not atomic: key {at} is {stored:?}, not {expected:?}"));
+                return Err(format!(
+                    "not atomic: key {at} is {stored:?}, not {expected:?}"
+                ));
             }
         }
         Ok(())

@@ -195,7 +195,8 @@ impl Simulation {
             Event::Reshard => self.cluster.reshard(&mut self.random)?,
             Event::Reload => {
                 let group = self.cluster.route(self.random.below(KEY_COUNT));
-                self.cluster.reload(group, self.random.pick(&[None, Some(u64::MAX)]).flatten());
+                self.cluster
+                    .reload(group, self.random.pick(&[None, Some(u64::MAX)]).flatten());
             }
             Event::Idle => self.cluster.idle(),
         }
@@ -369,7 +370,10 @@ impl Simulation {
             return self.run_part(message, &[(key, operation)]);
         }
         let attempt = &self.attempts[message.attempt];
-        let (hash, stamp) = (KEYS[self.address(message.attempt, request)].0, attempt.stamp);
+        let (hash, stamp) = (
+            KEYS[self.address(message.attempt, request)].0,
+            attempt.stamp,
+        );
         let writes = &match request {
             Request::Prepare { part } => self.run_part(message, &attempt.parts[part]),
             Request::Decide => self.run_part(message, &attempt.parts[attempt.home()]),
@@ -430,7 +434,8 @@ impl Simulation {
     fn acknowledged(&self, origin: Origin) -> u64 {
         let own = self.unsettled().map(|at| self.attempts[at].origin);
         let mut own = own.filter(|it| it.node == origin.node);
-        own.next().map_or(origin.request, |it| it.request.min(origin.request))
+        own.next()
+            .map_or(origin.request, |it| it.request.min(origin.request))
     }
 
     /// Tracks a step that took effect. A decision is the commit point.
@@ -461,7 +466,12 @@ impl Simulation {
     }
 
     /// Handles a reply at the coordinator or at the leader that sent the request.
-    fn answered(&mut self, message: &Message, index: u64, verdict: &Verdict) -> Result<(), Violation> {
+    fn answered(
+        &mut self,
+        message: &Message,
+        index: u64,
+        verdict: &Verdict,
+    ) -> Result<(), Violation> {
         let at = message.attempt;
         let attempt = &mut self.attempts[at];
         match (message.request, verdict) {
