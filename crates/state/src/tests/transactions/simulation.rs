@@ -498,7 +498,8 @@ impl Simulation {
                 return self.finish_recovery(at, part, position, is_named);
             }
             (Request::Commit { part, .. }, Verdict::Applied { .. } | Verdict::Refused) => {
-                if attempt.resolved.insert(part) && attempt.resolved.len() == attempt.home() {
+                let is_new = attempt.resolved.insert(part);
+                if is_new && attempt.resolved.len() == attempt.home() {
                     self.drive(at);
                 }
             }
