@@ -264,10 +264,10 @@ export class RaftKVFunctions {
 
   /**
    * Removes a keyspace and its data. Partitioned nodes that hold a shard's quorum keep serving it
-   * to their own callers until they learn of the removal. Transactions in flight get a few seconds
-   * to finish first, during which new ones that span shards wait.
+   * to their own callers until they learn of the removal. The keyspace's transactions finish first.
    *
    * @param name - The keyspace's name.
+   * @throws `SHARD_BUSY` if one of them is waiting for an unavailable shard of another keyspace.
    * @throws `NO_SUCH_KEYSPACE`.
    */
   async deregisterKeyspace(name: string): Promise<void> {

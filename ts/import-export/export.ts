@@ -28,7 +28,7 @@ export async function* exportLines(
 ): AsyncGenerator<ExportedLines, void, undefined> {
   const position = new Position();
   for (let failures = 0; position.hash < HASH_END; ) {
-    const range = await source.open(keyspace, position.hash);
+    const range = await source.open(keyspace, position.hash, true);
     const end = ownedEnd(range, keyspace);
     let [hasYielded, isComplete] = [false, false];
     try {

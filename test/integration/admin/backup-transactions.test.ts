@@ -329,6 +329,11 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   const node = await openBank(await openNode());
   using held = holdResolves();
   await save(node);
+  waits.areShort = true;
+  await expectCode(() => node.kv.deregisterKeyspace("savings"), "SHARD_BUSY");
+  expect(await balancesOf(node, "savings")).toEqual(each(1));
+
+  waits.areShort = false;
   const removal = node.kv.deregisterKeyspace("savings");
   expect(await Promise.race([removal.then(() => "removed"), sleep(300)])).toBeUndefined();
   held.release();

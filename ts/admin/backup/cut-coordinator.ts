@@ -13,7 +13,7 @@ import {
 } from "../../limits.ts";
 import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import type { PausedShard } from "./cut-participant.ts";
+import type { PausedShard, Purpose } from "./cut-participant.ts";
 import { leaderOf, noCode, toOpenedRange } from "./leaders.ts";
 import type { PinRequest } from "./scans.ts";
 
@@ -77,24 +77,33 @@ export class CutCoordinator implements CutSource {
   }
 
   /**
-   * Runs `work` while the keyspaces have no cross-shard transaction in flight. Shards that are
-   * unavailable or do not drain in time are ignored.
+   * Runs `remove` once a keyspace's shards have no unfinished transaction. Without their commit
+   * records, other keyspaces could keep part of one. The shards then stay paused until they are gone.
+   * A keyspace with an unavailable shard is drained as far as possible, since it must be removable.
+   *
+   * @throws `SHARD_BUSY` if a transaction does not finish in time.
    */
-  async whileDrained(names: readonly string[], work: () => Promise<void>): Promise<void> {
-    const listed = names.flatMap((name) => this.listShards({ name, lost: [] }));
-    const located = listed.map(async (shard) => {
+  async drainAndRemove(name: string, remove: () => Promise<void>): Promise<void> {
+    const located = this.listShards({ name, lost: [] }).map(async (shard) => {
       const node = await within(leaderOf(this.ports, shard), CUT_DRAIN_MS, undefined).catch(
         () => 0,
       );
-      return typeof node === "number" && node !== 0 ? [{ ...shard, node }] : [];
+      return { ...shard, node: typeof node === "number" ? node : 0 };
     });
-    const shards = (await Promise.all(located)).flat();
+    const all = await Promise.all(located);
+    const shards = all.filter(({ node }) => node !== 0);
     const handle = newHandle(shards);
+    const replies = this.pauseAll(handle, shards, "removal").map((reply) => reply.catch(() => []));
+    const paused = (await Promise.all(replies)).flat();
     try {
-      await within(Promise.allSettled(this.pauseAll(handle, shards)), CUT_DRAIN_MS, undefined);
-      await work();
-    } finally {
+      if (paused.length === all.length && paused.some(({ isDrained }) => !isDrained)) {
+        const message = `the keyspace ${name} has a transaction that is waiting for another keyspace. Retry once that is available, or remove it first`;
+        throw new RaftKVError("SHARD_BUSY", message, { keyspace: name, outcome: "not applied" });
+      }
+      await remove();
+    } catch (error) {
       await this.release(handle);
+      throw error;
     }
   }
 
@@ -104,7 +113,7 @@ export class CutCoordinator implements CutSource {
     const led = await Promise.all(listed.map((shards) => this.locate(shards)));
     const handle = newHandle(led.flat());
     try {
-      const replies = await Promise.all(this.pauseAll(handle, led.flat()));
+      const replies = await Promise.all(this.pauseAll(handle, led.flat(), "backup"));
       const paused = new Map(replies.flat().map((shard) => [shard.group, shard]));
       // An intent whose home shard is lost never finishes.
       if (keyspaces.every(({ lost }) => lost.length === 0)) checkDrained(led.flat(), paused);
@@ -143,10 +152,10 @@ export class CutCoordinator implements CutSource {
     return (await Promise.all(located)).flat();
   }
 
-  private pauseAll({ id, nodes }: CutHandle, shards: readonly LedShard[]) {
+  private pauseAll({ id, nodes }: CutHandle, shards: readonly LedShard[], purpose: Purpose) {
     return nodes.map((node) => {
       const groups = shards.filter((shard) => shard.node === node).map(({ group }) => group);
-      return this.ports.cuts.run(node, "pause", id, groups);
+      return this.ports.cuts.run(node, "pause", id, groups, purpose);
     });
   }
 

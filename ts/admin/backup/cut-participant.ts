@@ -14,6 +14,9 @@ import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
 
 const CALL = "backup.cut";
 
+/** A pause for a removal also stops transactions within a shard, and waits for commit records. */
+export type Purpose = "backup" | "removal";
+
 /** A paused shard and its range. */
 export interface PausedShard extends HashRange {
   readonly group: number;
@@ -24,7 +27,7 @@ export interface PausedShard extends HashRange {
 /** The steps of a cut, in order. `cut` is an ID that the coordinator chooses. */
 interface Steps {
   /** Pauses cross-shard transactions and waits for those in flight. */
-  pause(cut: string, groups: readonly number[]): Promise<PausedShard[]>;
+  pause(cut: string, groups: readonly number[], purpose: Purpose): Promise<PausedShard[]>;
   pin(cut: string, ranges: readonly PinRequest[]): Promise<OpenedScan[]>;
   /** Ends the pause. @throws `NO_LEADER` if it was interrupted on any shard */
   confirm(cut: string): Promise<void>;
@@ -56,7 +59,7 @@ export class CutParticipant {
   private readonly node: number;
   private readonly pauses = new Map<string, NodePause>();
   private readonly steps: Steps = {
-    pause: (cut, groups) => this.pause(cut, groups),
+    pause: (cut, groups, purpose) => this.pause(cut, groups, purpose),
     pin: async (cut, ranges) => {
       this.pauseOf(cut);
       return this.context.readings.pin(cut, ranges);
@@ -95,10 +98,14 @@ export class CutParticipant {
     throw new RaftKVError("INVALID_ARGUMENT", `a backup cut has no step ${step}`);
   }
 
-  private async pause(cut: string, groups: readonly number[]): Promise<PausedShard[]> {
+  private async pause(
+    cut: string,
+    groups: readonly number[],
+    purpose: Purpose,
+  ): Promise<PausedShard[]> {
     // This also wakes idle shards, before any transaction has to wait for that.
     await this.confirmLeadership(groups);
-    const holds = new Map(groups.map((group) => [group, this.hold(group)]));
+    const holds = new Map(groups.map((group) => [group, this.hold(group, purpose)]));
     const timer = setTimeout(() => this.resume(cut), CUT_PAUSE_MS).unref();
     const pause: NodePause = { holds, timer, shards: [] };
     this.pauses.set(cut, pause);
@@ -136,16 +143,21 @@ export class CutParticipant {
     return pause;
   }
 
-  private hold(group: number): Pause {
+  private hold(group: number, purpose: Purpose): Pause {
     const { host, engine } = this.context;
     const machine = host.replica(group)?.machine;
-    if (machine instanceof NativeShard) return machine.transactions.pause(CUT_PAUSE_MS);
+    if (machine instanceof NativeShard) {
+      const { transactions } = machine;
+      return purpose === "backup"
+        ? transactions.pause(CUT_PAUSE_MS)
+        : transactions.pauseForRemoval(CUT_PAUSE_MS);
+    }
     // A legacy shard has no transactions. A shard without its module runs none, but may have
-    // intents from before, and the module may be bound at any time.
+    // intents from before, and the module may be bound at any time. It must stay removable.
     const before = engine.shardInfo(group);
     const { intents } = readStoredTransactions(engine.describeTransactions(group));
     return {
-      drained: Promise.resolve(intents.length === 0),
+      drained: Promise.resolve(intents.length === 0 || purpose === "removal"),
       isHeld: () => engine.shardInfo(group)?.applied === before?.applied,
       release: () => undefined,
     };

@@ -55,8 +55,6 @@ import { ThresholdChecks } from "./threshold-checks.ts";
 const REPLICAS_DEFAULT = 3;
 /** Poll interval until a keyspace appears in the local directory. */
 const DIRECTORY_POLL_MS = 20;
-/** How long transactions stay paused while the shards of a removed keyspace still exist. */
-const REMOVAL_PAUSE_MS = 1_000;
 
 type Success<T extends DirectoryCommand["type"]> = Extract<DirectoryReplies[T], { ok: true }>;
 
@@ -238,27 +236,16 @@ export class KeyspaceService extends KeyspaceAccess {
     await waitUntilServing(this.core, () => this.requireEntry(name));
   }
 
-  /**
-   * Removes a keyspace: it is gone at once, its groups are removed in the background. Its shards
-   * may hold the commit records of transactions that other keyspaces have yet to finish, so those
-   * are drained first and stay paused until the shards are gone.
-   */
+  /** Removes a keyspace once its transactions have finished. Its groups go in the background. */
   async deregister(name: string): Promise<void> {
     const { core, keyspaces } = this;
-    const shards = this.entry(name)?.shards ?? [];
     const remove = async () => {
       await this.directory({ type: "deregister", name, ...this.ownership() });
       keyspaces.removed(name);
     };
-    if (shards.length === 0 || !core.transactionSupport.isEnabled) return remove();
-    const others = [...this.ports.directory().keyspaces.keys()].filter((it) => it !== name);
-    const cuts = new CutCoordinator(new NodeAdminPorts(core, keyspaces, async () => this));
-    await cuts.whileDrained(others, async () => {
-      await remove();
-      const isServing = ({ group }: ShardEntry) => core.fleet.groups.byId(group) !== undefined;
-      const deadline = new Deadline(REMOVAL_PAUSE_MS);
-      while (shards.some(isServing) && !deadline.isOver()) await pause(DIRECTORY_POLL_MS);
-    });
+    if (this.entry(name) === undefined || !core.transactionSupport.isEnabled) return remove();
+    const ports = new NodeAdminPorts(core, keyspaces, async () => this);
+    await new CutCoordinator(ports).drainAndRemove(name, remove);
   }
 
   /** An application's group with a shard's name would block the creation of that shard. */
