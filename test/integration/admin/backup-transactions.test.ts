@@ -331,7 +331,7 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   await save(node);
   waits.areShort = true;
   await expectCode(() => node.kv.deregisterKeyspace("savings"), "SHARD_BUSY");
-  expect(await balancesOf(node, "savings")).toEqual(each(1));
+  expect(await node.kv.shards("savings")).toHaveLength(2);
 
   waits.areShort = false;
   const removal = node.kv.deregisterKeyspace("savings");
