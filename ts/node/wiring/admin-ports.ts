@@ -33,6 +33,7 @@ import type {
 import type { Core } from "../core/core.ts";
 import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
+import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
 
@@ -45,16 +46,17 @@ const SHARD_COMMAND_CALL: CallSettings = {
 };
 
 /** Returns the `KeyspaceService` that `init` starts. */
-export type FindService = () => Promise<{
-  shards: AdminPorts["shards"];
-  keysFrom: AdminPorts["keys"];
-  registerIfMissing(
-    name: string,
-    policy: SplitMergePolicyFields,
-    options?: RaftOptions,
-    hosted?: BuiltInId,
-  ): Promise<void>;
-}>;
+export type FindService = () => Promise<
+  Pick<KeyspaceAccess, "keysFrom" | "list"> & {
+    shards: AdminPorts["shards"];
+    registerIfMissing(
+      name: string,
+      policy: SplitMergePolicyFields,
+      options?: RaftOptions,
+      hosted?: BuiltInId,
+    ): Promise<void>;
+  }
+>;
 
 /** Implements `AdminPorts` for an active node. */
 export class NodeAdminPorts implements AdminPorts {
