@@ -41,6 +41,9 @@ export const RATIO_GOALS: readonly RatioGoal[] = [
     "Redis always": { 1024: 7 },
   }),
   ...goals("queue", "add and process a job", { BullMQ: { 64: 3, 1024: 3 } }),
+  ...goals("queue", "add a job", { BullMQ: { 64: 3 } }),
+  ...goals("queue-backlog", "add and process a job", { "empty queue": { 64: 0.8 } }),
+  ...goals("queue-backlog", "add a job", { "empty queue": { 64: 0.8 } }),
   ...goals("cluster", "set", { "etcd, 3 members": { 1: 3, 64: 20, 1024: 60 } }),
 ];
 

@@ -5,6 +5,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { createNode, SplitMergePolicy } from "raft-kv";
+import { openQueue } from "raft-kv/parts";
 import { type Callers, runCallers } from "./callers.ts";
 import { loadBuild } from "./compare.ts";
 import { registers } from "./contenders/raft-kv.ts";
@@ -20,6 +21,8 @@ export interface MemberRequest {
     | ("bindGroups" | "addGroups" | "useGroups");
   /** The keyspaces to open. */
   readonly keyspaces?: readonly string[];
+  /** The job queues to open. */
+  readonly queues?: readonly string[];
   /** The number of application consensus groups. */
   readonly groups?: number;
   /** Client load to generate. */
@@ -74,6 +77,7 @@ async function answer(request: MemberRequest): Promise<string> {
   }
   const policy = new build.SplitMergePolicy({ maxShards: 1 });
   for (const name of keyspaces) await node.kv.openKeyspace(name, registers, null, policy);
+  for (const name of request.queues ?? []) await openQueue(name, { kv: node.kv });
   return node.fleet.nodeName();
 }
 

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import {
   createNode,
   type Keyspace,
+  type NodeOptions,
   type RaftKVFunctions,
   SplitMergePolicy,
   type ValuePerKey,
@@ -13,8 +14,9 @@ import type { Context, Outcome } from "./suite.ts";
 export async function withNode<Result>(
   { directory }: Pick<Context, "directory">,
   use: (kv: RaftKVFunctions) => Promise<Result>,
+  options: NodeOptions = {},
 ): Promise<Result> {
-  const node = createNode({ dataDir: join(directory, "store") });
+  const node = createNode({ ...options, dataDir: join(directory, "store") });
   try {
     await node.fleet.activate("bench");
     await node.kv.init();

@@ -154,7 +154,7 @@ async function openEverywhere(node: RaftKVNode, members: readonly Member[], name
 }
 
 /** Waits until the shard has all its replicas and a stable leader, and returns the leader. */
-async function stableLeader(node: RaftKVNode, keyspace: string): Promise<string> {
+export async function stableLeader(node: RaftKVNode, keyspace: string): Promise<string> {
   let leader: string | null = null;
   let since = 0;
   await until(`a leader of ${keyspace}`, async () => {

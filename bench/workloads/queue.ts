@@ -1,12 +1,16 @@
 /** Job queue throughput: enqueueing, end-to-end processing, and draining a backlog. */
+import { randomBytes } from "node:crypto";
+import { join } from "node:path";
+import type { RaftKVFunctions } from "raft-kv";
 import { openQueue, type Queue } from "raft-kv/parts";
+import { type Cluster, stableLeader, startCluster } from "../contenders/cluster.ts";
 import {
   type Implementation,
   type RedisPackage,
   runnersOf,
   withRedisPackage,
 } from "../contenders/redis-packages.ts";
-import { type Operation, runClients } from "../loop.ts";
+import { type Operation, type OtherCpu, runClients } from "../loop.ts";
 import { withNode } from "../one-node.ts";
 import { type Case, type Context, type Measure, runCase, type Workload } from "../suite.ts";
 
@@ -17,6 +21,12 @@ type Data = { readonly text: string };
 const BATCH_JOBS = 1_000;
 const BACKLOG_JOBS = 20_000;
 const CONCURRENCIES = [1, 100];
+/** The delayed jobs of the `queue-backlog` workload. */
+const DELAYED_BYTES = 2_000;
+const DELAY_MS = 86_400_000;
+const MEMORY = "256 MiB";
+/** Bounds the search for queues with distinct leaders. */
+const QUEUES_MAX = 30;
 /** Operation labels. */
 const DONE = "add and process a job";
 const ADDED = "add a job";
@@ -117,50 +127,144 @@ async function measureDrain(
   return { what, unit: "/s", values } satisfies Measure;
 }
 
+/** One queue of raft-kv, as a contender. */
+interface Contender {
+  readonly name: string;
+  readonly queue: Queue<Data>;
+  readonly otherCpu?: OtherCpu;
+}
+
+/** Measures both operations on each queue and on BullMQ. Ratios refer to the first queue. */
+function compare(context: Context, contenders: readonly Contender[]): Promise<Case[]> {
+  const { bytes: sizes, clients: counts, seconds } = context.extent;
+  const [bytes = 5] = sizes;
+  const text = "x".repeat(bytes);
+  // BullMQ processes a few thousand jobs per second. A shorter round would end after the first job
+  // of each of 1,024 clients.
+  const slower = { ...context, extent: { ...context.extent, seconds: 3 * seconds } };
+  return withRedisPackage(context, bullmq(text), async (others) => {
+    const cases: Case[] = [];
+    for (const what of [DONE, ADDED]) {
+      for (const clients of counts) {
+        const own = contenders.map((contender) => implement(contender, what, text));
+        const runners = runnersOf([...own, ...others], what);
+        cases.push(await runCase(slower, { what, clients, bytes }, runners));
+        await Promise.all(own.map(({ close }) => close()));
+      }
+    }
+    return cases;
+  });
+}
+
+/** Prepares one operation. `close` leaves no job waiting. */
+function implement(
+  { queue, ...contender }: Contender,
+  what: string,
+  text: string,
+): Implementation & { close(): Promise<void> } {
+  const common = { ...contender, role: "raft-kv" } as const;
+  if (what === ADDED) {
+    return {
+      ...common,
+      operations: { [ADDED]: () => queue.add({ text }) },
+      close: () => drain(queue),
+    };
+  }
+  const { worker, operation } = roundTrips(
+    text,
+    (handler) => queue.work(({ data }) => handler(data as TrackedJob), { concurrency }),
+    (job) => queue.add(job),
+  );
+  return { ...common, operations: { [DONE]: operation }, close: () => worker.close() };
+}
+
 export const queue: Workload = {
   name: "queue",
   title: "durable jobs on one node, vs BullMQ",
-  run: (context) => {
-    const { bytes: sizes, clients: counts } = context.extent;
-    const [bytes = 5] = sizes;
-    const text = "x".repeat(bytes);
-    // BullMQ processes a few thousand jobs per second. A shorter round would end after the first
-    // job of each of 1,024 clients.
-    const slower = {
-      ...context,
-      extent: { ...context.extent, seconds: 3 * context.extent.seconds },
-    };
-    return withNode(context, async (kv) => {
-      const jobs = await openQueue<TrackedJob>("jobs", { kv });
-      const added = await openQueue<Data>("added", { kv });
-      const { worker, operation } = roundTrips(
-        text,
-        (handler) => jobs.work(({ data }) => handler(data), { concurrency }),
-        (job) => jobs.add(job),
-      );
-      const own: Implementation = {
-        name: "raft-kv",
-        role: "raft-kv",
-        operations: { [DONE]: operation, [ADDED]: () => added.add({ text }) },
-      };
-      const cases = await withRedisPackage(context, bullmq(text), async (others) => {
-        const all: Case[] = [];
-        for (const what of [DONE, ADDED]) {
-          for (const clients of counts) {
-            const runners = runnersOf([own, ...others], what);
-            all.push(await runCase(slower, { what, clients, bytes }, runners));
-            await drain(added);
-          }
-        }
-        return all;
-      });
-      await worker.close();
+  run: (context) =>
+    withNode(context, async (kv) => {
+      const jobs = await openQueue<Data>("jobs", { kv });
+      const cases = await compare(context, [{ name: "raft-kv", queue: jobs }]);
+      const text = "x".repeat(context.extent.bytes[0] ?? 5);
       const measures: Measure[] = [];
       for (const concurrency of CONCURRENCIES) {
-        measures.push(await measureDrain(added, context, text, concurrency));
+        measures.push(await measureDrain(jobs, context, text, concurrency));
       }
       return { cases, measures };
+    }),
+};
+
+/** Adds incompressible jobs that are due at scattered times tomorrow. */
+async function fillBacklog(queue: Queue<Data>, count: number): Promise<Measure[]> {
+  const start = performance.now();
+  let resident = 0;
+  for (let at = 0; at < count; at += BATCH_JOBS) {
+    const jobs = Array.from({ length: Math.min(BATCH_JOBS, count - at) }, () => ({
+      data: { text: randomBytes(DELAYED_BYTES / 2).toString("hex") },
+      delay: DELAY_MS * (1 + Math.random()),
+    }));
+    await queue.addMany(jobs);
+    resident = Math.max(resident, process.memoryUsage.rss());
+  }
+  const rate = (count * 1000) / (performance.now() - start);
+  const { delayed } = await queue.counts();
+  if (delayed !== count) throw new Error(`the queue holds ${delayed} of ${count} jobs`);
+  return [
+    { what: `adding ${count} delayed jobs of ${DELAYED_BYTES} bytes`, unit: "/s", values: [rate] },
+    { what: "peak resident memory meanwhile", unit: "MiB", values: [resident / 2 ** 20] },
+  ];
+}
+
+export const queueBacklog: Workload = {
+  name: "queue-backlog",
+  title: `a queue with many delayed jobs under memory: ${MEMORY}, vs an empty one and BullMQ`,
+  run: (context) => {
+    const onNode = <Result>(name: string, use: (kv: RaftKVFunctions) => Promise<Result>) =>
+      withNode({ directory: join(context.directory, name) }, use, { memory: MEMORY });
+    return onNode("full", async (kv) => {
+      const full = await openQueue<Data>("jobs", { kv });
+      const measures = await fillBacklog(full, context.extent.manyKeys);
+      const cases = await onNode("empty", async (kv) =>
+        compare(context, [
+          { name: "raft-kv", queue: full },
+          { name: "empty queue", queue: await openQueue<Data>("jobs", { kv }) },
+        ]),
+      );
+      return { cases, measures };
     });
+  },
+};
+
+/** Opens queues on all members until one is led by this process and one by another. */
+async function openOnCluster({ node, members }: Cluster): Promise<Contender[]> {
+  const self = await node.fleet.nodeName();
+  const otherCpu = async () => {
+    const times = await Promise.all(members.map((member) => member.request({ call: "cpu" })));
+    return times.reduce((sum, time) => sum + Number(time), 0);
+  };
+  const found = new Map<string, Contender>();
+  for (let at = 0; at < QUEUES_MAX; at++) {
+    const queues = [`jobs-${at}`] as const;
+    const queue = await openQueue<Data>(queues[0], { kv: node.kv });
+    await Promise.all(members.map((member) => member.request({ call: "open", queues })));
+    const isHere = (await stableLeader(node, queue.name)) === self;
+    const name = isHere ? "raft-kv, led here" : "raft-kv, led elsewhere";
+    found.set(name, { name, queue, otherCpu });
+    if (found.size === 2) return [...found.values()].sort((a, b) => a.name.localeCompare(b.name));
+  }
+  throw new Error(`too few distinct leaders among ${QUEUES_MAX} queues`);
+}
+
+export const queueCluster: Workload = {
+  name: "queue-cluster",
+  title: "durable jobs on three processes, vs BullMQ on one Redis server",
+  async run(context) {
+    const cluster = await startCluster(context.directory);
+    try {
+      return { cases: await compare(context, await openOnCluster(cluster)), measures: [] };
+    } finally {
+      await cluster.close();
+    }
   },
 };
 

@@ -99,6 +99,8 @@ export interface AdminPorts {
   register(keyspace: KeyspaceDescription): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
+  /** The `restoreMarker` of a keyspace's module, if this node knows the module. */
+  restoreMarker(keyspace: string): string | undefined;
   /** Reads a stored value from the shard that owns the key. */
   value(keyspace: string, key: Key): Promise<{ value: unknown; size: number; shard: string }>;
   /** Like `value`, but transfers only the beginning of its text. `null` for a missing key. */

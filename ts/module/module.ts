@@ -87,6 +87,11 @@ export interface ValuePerKey<
    * commands or queries that the previous version does not understand.
    */
   readonly builtInVersion?: number | undefined;
+  /**
+   * @internal A key that a restore sets to the current time around each chunk that it writes, for
+   * modules whose keys depend on each other.
+   */
+  readonly restoreMarker?: string | undefined;
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */

@@ -227,10 +227,10 @@ const STEPWISE: Record<string, (going: Parts) => Promise<Prepared>> = {
     () => queue.add("job"),
     async (it) => (await it.queue.counts()).waiting === 1,
   ],
-  "remove of a job in a page": async ({ queue }) => {
+  "remove of an archived job": async ({ queue }) => {
     const jobs = Array(2_000).fill({ data: "x".repeat(1_000) });
     for (let turn = 0; turn < 6; turn++) await queue.addMany(jobs);
-    await (queue as unknown as { store: QueueStore }).store.makeRoom();
+    await (queue as unknown as { store: QueueStore }).store.archive.maintain();
     return [() => queue.remove("6000"), async (it) => (await it.queue.counts()).waiting === 11_999];
   },
 };

@@ -1,5 +1,7 @@
-/** Helpers for drained queues. */
-import type { Queue } from "../../../ts/parts/index.ts";
+/** Helpers for queue tests. */
+import { expect } from "vitest";
+import type { JobInfo, JobState, Queue } from "../../../ts/parts/index.ts";
+import type { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 /** The counts of an empty queue. */
@@ -11,4 +13,27 @@ export function waitUntilDrained(queue: Pick<Queue, "counts">): Promise<unknown>
     const { waiting, delayed, active } = await queue.counts();
     return waiting + delayed + active === 0;
   });
+}
+
+/** Waits until no job needs to move between the head and the archive. */
+export async function settle(queue: Pick<Queue, "name">): Promise<void> {
+  const { archive } = (queue as unknown as { store: QueueStore }).store;
+  while ((await archive.step()) !== "idle");
+}
+
+/** Lists all jobs of a state, page by page. */
+export async function listAll<Data>(
+  queue: Queue<Data>,
+  state: JobState,
+  limit: number,
+): Promise<JobInfo<Data>[]> {
+  const all: JobInfo<Data>[] = [];
+  let cursor: string | undefined;
+  do {
+    const page = await queue.list(state, { limit, cursor });
+    expect(page.jobs.length).toBeLessThanOrEqual(limit);
+    all.push(...page.jobs);
+    ({ cursor } = page);
+  } while (cursor !== undefined);
+  return all;
 }

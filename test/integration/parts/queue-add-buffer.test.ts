@@ -10,12 +10,12 @@ const JOBS = [newJob("x".repeat(200_000), undefined)];
 /** Creates a buffer whose first call found the queue full. `first` is that call's outcome. */
 async function blockedBuffer(
   put: AddBufferPorts["put"],
-  pageOut: AddBufferPorts["pageOut"] = async () => true,
+  makeRoom: AddBufferPorts["makeRoom"] = async () => true,
 ) {
   let puts = 0;
   const adds = new AddBuffer({
     put: (...given) => (puts++ === 0 ? Promise.resolve(null) : put(...given)),
-    pageOut,
+    makeRoom,
     queueFullError: () => new Error("no room"),
   });
   const add = () => adds.add(JOBS).then(String, ({ code, outcome }) => `${code} ${outcome}`);

@@ -1,10 +1,10 @@
 /** A queue without a cluster, on a clock that tests set. */
 import type { DeadRecord } from "../../../ts/parts/queue/dead-letters.ts";
+import type { QueueCounts } from "../../../ts/parts/queue/head-queries.ts";
 import { type JobOptions, newJob, readRecord } from "../../../ts/parts/queue/job.ts";
 import {
   type AddResult,
   type QueueCommand,
-  type QueueCounts,
   type QueueQuery,
   queueModule,
   type WorkResult,

@@ -1,6 +1,6 @@
 /** Model-based tests of the queue module. */
 import { expect, it } from "vitest";
-import type { NewPage } from "../../../ts/parts/queue/pages.ts";
+import type { NewPage } from "../../../ts/parts/queue/legacy/pages.ts";
 import { storedBytes } from "../../../ts/parts/queue/state.ts";
 import { LEASE, QueueHarness, type TestJob } from "./queue-harness.ts";
 

@@ -77,7 +77,7 @@ it("dead-letters a job that keeps crashing its workers", () => {
     queue.now += LEASE;
   }
   expect(queue.take(1)).toEqual([]);
-  expect(queue.dead).toMatchObject([[1, '["killer"]', 0, queue.now, /died/]]);
+  expect(queue.dead).toMatchObject([[1, `["killer",${START}]`, 0, queue.now, /died/]]);
 });
 
 it("does not dead-letter jobs leased together with a poison job", () => {
@@ -157,7 +157,7 @@ it("deduplicates ids until an hour after completion", () => {
   expect(queue.add("three", { id: "mail", delay: 5 })).toBe(3);
   expect(queue.send({ type: "remove", id: "mail" })).toBe(true);
   expect(queue.footprint).toEqual([0, 0]);
-  // Above the size limit, the oldest ids are evicted early.
+  // Without an archive, the oldest ids are evicted early.
   for (let round = 0; round < 40; round++) {
     const ids = Array.from({ length: 1_000 }, (_, at) => `id ${round} ${at}`.padEnd(40, "."));
     const jobs = ids.map((id) => newJob("job", { id }));
@@ -171,7 +171,7 @@ it("deduplicates ids until an hour after completion", () => {
   expect(queue.footprint[1]).toBeLessThan(50_000);
 });
 
-it("rejects jobs when full and stays small enough for backups", () => {
+it("without an archive, rejects jobs when full and stays small enough for backups", () => {
   const queue = new QueueHarness();
   const jobs = Array.from({ length: 1_000 }, () => newJob("x".repeat(1_000), { priority: 1 }));
   let added = 0;

@@ -1,10 +1,8 @@
 /** Queues with several producers and workers, under crashes and partitions. */
 import { expect, it } from "vitest";
-import { type Job, openPart, openQueue, type Queue } from "../../../ts/parts/index.ts";
-import { queueModule } from "../../../ts/parts/queue/module.ts";
+import { type Job, openQueue, type Queue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
-import { expectCode } from "../node/support/errors.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import { EMPTY_COUNTS, waitUntilDrained } from "./idle-queue.ts";
 
@@ -144,17 +142,11 @@ it("aborts a partitioned worker before redelivering its job", async () => {
   await waitUntilDrained(others!);
 });
 
-it("pages out a large backlog and limits jobs that cannot be paged", {
-  timeout: 120_000,
-}, async () => {
+it("archives a large backlog and delivers it in order", async () => {
   await using cluster = await createTestCluster({ nodes: 2 });
   const [one, two] = await Promise.all(
     cluster.nodes.map(({ kv }) => openQueue<[number, string]>("jobs", { kv, lease: 60_000 })),
   );
-  // An orphaned page, as left by a crashed process.
-  const keyspace = await openPart("jobs", queueModule, { kv: cluster.nodes[0]!.kv });
-  await keyspace.command("page left", { type: "write page", jobs: [[1, "[]"]] });
-  cluster.advanceTime(2 * 3_600_000);
   const text = "x".repeat(12_000);
   const count = 2_000;
   const ids: string[] = [];
@@ -166,31 +158,22 @@ it("pages out a large backlog and limits jobs that cannot be paged", {
   expect(await two!.counts()).toEqual({ ...EMPTY_COUNTS, waiting: count });
   let keys = 0;
   for await (const _ of cluster.nodes[0]!.kv.keys("jobs")) keys++;
-  expect(keys, "most are in pages").toBeGreaterThan(5);
+  expect(keys, "most are archived").toBeGreaterThan(5);
   const removed = [3, 1_100, 1_300, count - 1];
   for (const at of removed) {
     expect(await two!.remove(ids[at]!)).toBe(true);
     expect(await one!.remove(ids[at]!)).toBe(false);
   }
 
-  const special = Array.from({ length: 4 }, () => ({
-    data: [-1, text.repeat(80)] as [number, string],
-    delay: 3_600_000,
-  }));
-  await expectCode(async () => {
-    for (;;) await two!.addMany(special);
-  }, "OVERLOADED");
-
   // A single worker preserves order. Several could return prefetched jobs to each other.
   const done: number[] = [];
   const worker = two!.work(({ data: [number] }) => done.push(number));
-  // Loading a 512 KiB page can take a second on a busy machine.
   await eventually("all are done", () => done.length >= count - removed.length, 60_000);
   await worker.close();
   const left = Array.from({ length: count }, (_, at) => at).filter((at) => !removed.includes(at));
   expect(done).toEqual(left);
   expect(await one!.counts()).toMatchObject({ waiting: 0, active: 0, dead: 0 });
-  await eventually("no pages are left", async () => {
+  await eventually("only the head is left", async () => {
     const all: unknown[] = [];
     for await (const key of cluster.nodes[0]!.kv.keys("jobs")) all.push(key);
     return all.length === 1;

@@ -1,15 +1,13 @@
-/** The size of a queue's value and the cost of its commands. */
-import { expect, it, onTestFinished, vi } from "vitest";
+/** The size of a queue's head and the cost of its commands. `QueueHarness` has no archive. */
+import { expect, it, vi } from "vitest";
 import { encodeValue } from "../../../ts/codec/value.ts";
 import { chunksOf } from "../../../ts/leader/cache/chunked-value.ts";
-import { openQueue, UnrecoverableError } from "../../../ts/parts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import { newJob } from "../../../ts/parts/queue/job.ts";
+import { BYTES_MAX, type NewPage, type Page } from "../../../ts/parts/queue/legacy/pages.ts";
 import type { AddResult } from "../../../ts/parts/queue/module.ts";
-import type { NewPage, Page } from "../../../ts/parts/queue/pages.ts";
-import { BYTES_MAX } from "../../../ts/parts/queue/state.ts";
 import { openNode } from "../node/support/nodes.ts";
-import { eventually } from "../node/support/waiting.ts";
-import { EMPTY_COUNTS, waitUntilDrained } from "./idle-queue.ts";
+import { waitUntilDrained } from "./idle-queue.ts";
 import { LEASE, NO_OUTCOMES, QueueHarness, type TestJob } from "./queue-harness.ts";
 
 const MIB = 1024 * 1024;
@@ -92,29 +90,6 @@ it("stays small enough for backups when tiny jobs fail with long errors", () => 
   expect(encodeValue(queue.state).length).toBeLessThan(BACKUP_BYTES_MAX);
 });
 
-it("stalls with a warning only when nothing can be paged out", async () => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  onTestFinished(() => warn.mockRestore());
-  const { kv } = await openNode();
-  const queue = await openQueue<string>("jobs", { kv });
-  const jobs = Array.from({ length: 20 }, () => ({ data: LARGE }));
-  for (let round = 0; round < 5; round++) await queue.addMany(jobs);
-  let isBroken = true;
-  await using _worker = queue.work(() => {
-    if (isBroken) throw new UnrecoverableError("broken");
-  });
-  const isHalt = ([text]: unknown[]) => /queue jobs .*remove dead ones/.test(String(text));
-  await eventually("a warning", () => warn.mock.calls.some(isHalt));
-  await eventually("no job is worked on", async () => (await queue.counts()).active === 0);
-  const { dead, waiting } = await queue.counts();
-  expect(dead * LARGE.length).toBeGreaterThan(11 * MIB);
-  expect(waiting).toBeGreaterThan(30);
-  isBroken = false;
-  for (let job = 1; job <= dead; job++) await queue.retry(`${job}`);
-  await waitUntilDrained(queue);
-  expect(await queue.counts()).toEqual(EMPTY_COUNTS);
-});
-
 /** Leases all available jobs. */
 function takeAll(queue: QueueHarness): TestJob[] {
   const leased = queue.take(100);
@@ -128,11 +103,11 @@ it("accepts new jobs regardless of worker concurrency", async () => {
   const ended = new Promise<void>((resolve) => {
     end = resolve;
   });
-  await using _worker = queue.work(() => ended, { concurrency: 100 });
+  await using _worker = queue.work(() => ended, { concurrency: 200 });
   try {
-    for (let job = 0; job < 70; job++) await queue.add(LARGE);
+    for (let job = 0; job < 180; job++) await queue.add(LARGE);
     await queue.addMany(Array.from({ length: 20 }, () => ({ data: LARGE })));
-    expect(await queue.counts()).toMatchObject({ active: 31, waiting: 59 });
+    await expect.poll(() => queue.counts()).toMatchObject({ active: 164, waiting: 36 });
   } finally {
     end();
   }
@@ -238,27 +213,4 @@ it("counts job ids against the queue's capacity", () => {
     newJob(at, { id: `${at}`.padEnd(99, "x") }),
   );
   expect(queue.send({ type: "add", jobs, isAgain: true })).toMatchObject({ numbers: null });
-});
-
-it("continues past a missing page after skipMissing", async () => {
-  const { kv } = await openNode();
-  const queue = await openQueue<string>("jobs", { kv });
-  const ids = Array.from({ length: 80 }, (_, at) => `job ${at}`);
-  for (const id of ids) await queue.add(LARGE, { id });
-  expect(await queue.skipMissing()).toBe(0);
-  const [, name] = (await kv.query("jobs", "queue", "pages")) as string[];
-  const page = (await kv.query("jobs", `page ${name}`, "page")) as Page;
-  const lost = page.map(([job]) => `job ${job - 1}`);
-  expect(await queue.remove(lost[0]!)).toBe(true);
-  await kv.command("jobs", `page ${name}`, { type: "remove page", isUnknown: false });
-
-  expect([await queue.skipMissing(), await queue.skipMissing()]).toEqual([1, 0]);
-  const done: string[] = [];
-  const worker = queue.work(({ id }) => void done.push(id));
-  await eventually("the last job", () => done.includes(ids.at(-1)!));
-  await worker.close();
-  expect(done).toEqual(ids.filter((id) => !lost.includes(id)));
-  expect(await queue.counts()).toMatchObject({ waiting: 0, active: 0 });
-  const again = await queue.addMany(ids.map((id) => ({ id, data: "" })));
-  expect(again.filter(({ added }) => added).map(({ id }) => id)).toEqual(lost);
 });

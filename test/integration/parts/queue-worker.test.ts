@@ -17,13 +17,13 @@ const LEASE = 1_000;
 async function start(intercept: (command: QueueCommand, send: () => Promise<unknown>) => unknown) {
   const { kv } = await openNode();
   const keyspace = await openPart("jobs", queueModule, { kv });
-  const store = new QueueStore(keyspace);
-  const far = new QueueStore(keyspace);
+  const store = new QueueStore(kv, keyspace);
+  const far = new QueueStore(kv, keyspace);
   far.command = async <Answer>(command: QueueCommand) =>
     (await intercept(command, () => store.command(command))) as Answer;
   return {
-    near: new Queue<string>("jobs", store, LEASE),
-    far: new Queue<string>("jobs", far, LEASE),
+    near: new Queue<string>(store, LEASE),
+    far: new Queue<string>(far, LEASE),
   };
 }
 
@@ -106,7 +106,7 @@ it("stops delaying the node's close when an idle worker closes", async () => {
   const done = vi.fn();
   vi.spyOn(keyspace, "delayClose").mockReturnValue(done);
   const waitFor = vi.spyOn(keyspace, "waitFor");
-  const worker = new Queue("jobs", new QueueStore(keyspace), LEASE).work(() => {});
+  const worker = new Queue(new QueueStore(kv, keyspace), LEASE).work(() => {});
   await eventually("its rest", () => waitFor.mock.calls.length > 0);
   const closing = worker.close();
   expect(done).toHaveBeenCalled();

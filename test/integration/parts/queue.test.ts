@@ -259,7 +259,7 @@ it("accepts cyclic data and delivers all accepted data at any depth", async () =
   order.items.push({ order });
   const taken: unknown[] = [order];
   await queue.add(order);
-  for (let depth = VALUE_NESTING_MAX - 8; depth < VALUE_NESTING_MAX; depth++) {
+  for (let depth = VALUE_NESTING_MAX - 16; depth < VALUE_NESTING_MAX; depth++) {
     const data = nested(depth, new Date(0));
     await queue.add(data).then(
       () => taken.push(data),
@@ -269,8 +269,10 @@ it("accepts cyclic data and delivers all accepted data at any depth", async () =
   await expectCode(() => queue.add(nested(9_000, 1)), "DATA_CLONE");
   const failing = Object.defineProperty({}, "name", { enumerable: true, get: expect.unreachable });
   await expectCode(() => queue.add(failing), "DATA_CLONE");
+  // These push the others into the archive.
+  for (let job = 0; job < 6; job++) await queue.add("x".repeat(900_000), { priority: 1 });
   const got: unknown[] = [];
-  await using _ = queue.work(({ data }) => got.push(data));
+  await using _ = queue.work(({ data }) => typeof data === "string" || got.push(data));
   await waitUntilDrained(queue);
   expect(taken.length).toBeGreaterThan(1);
   expect(got).toEqual(taken);

@@ -1,6 +1,7 @@
 /**
  * Every added job eventually completes or is dead-lettered, has one worker at a time, and is
- * deduplicated by id. Rejected jobs never run (docs/recipes/queues.md).
+ * deduplicated by id. Rejected jobs never run. This includes jobs that pass through the archive or
+ * are added by transactions (docs/recipes/queues.md).
  */
 import { type Job, openQueue, type Queue, type QueueWorker } from "../../../ts/parts/index.ts";
 import type { Task, TaskProcess } from "../tasks/runner.ts";
@@ -8,6 +9,8 @@ import type { Owner } from "../virtual-time.ts";
 import { LEASE_MS, Part } from "./part.ts";
 
 const FAILED = 0.2;
+/** Four jobs of this size make the head evict. */
+const BALLAST = " ".repeat(700_000);
 /** How long the last jobs may take, in milliseconds. */
 const LAST_MS_MAX = 80_000;
 
@@ -31,6 +34,13 @@ export class QueueTasks extends Part<Queue<string>> {
     return [
       this.work,
       this.task("add", 300, (queue) => this.add(queue)),
+      this.task("add large jobs", 6_000, (queue) => this.add(queue, BALLAST)),
+      // A keyspace with legacy shards has neither transactions nor an archive.
+      ...[
+        this.task("add in a transaction", 1_000, (queue, site) => this.addAtomically(queue, site)),
+        this.task("get", 1_000, (queue) => this.get(queue)),
+      ].map((task): Task => ({ ...task, codes: ["UPGRADE_REQUIRED"] })),
+      this.task("retry all", 10_000, (queue) => queue.retryDead()),
       this.task("add again", 1_000, (queue) => this.addAgain(queue)),
       this.task("close a worker", 4_000, (_queue, { owner }) => this.close(owner)),
       this.task("retry", 3_000, async (queue) => {
@@ -50,23 +60,46 @@ export class QueueTasks extends Part<Queue<string>> {
     return openQueue(this.name, { kv, lease: LEASE_MS });
   }
 
-  private async add(queue: Queue<string>): Promise<void> {
-    const { chance } = this.tasks;
-    const jobs = Array.from({ length: chance.pick([1, 1, 3])! }, () => {
-      const id = `job ${++this.count}`;
-      const options = chance.pick([{}, { delay: 500 }, { priority: 1 }, { attempts: 1 }])!;
-      return { data: id, id, backoff: 100, ...options };
-    });
-    try {
+  private newJob(padding = "") {
+    const id = `job ${++this.count}`;
+    const options = this.tasks.chance.pick([{}, { delay: 500 }, { priority: 1 }, { attempts: 1 }])!;
+    return { data: id + padding, id, backoff: 100, ...options };
+  }
+
+  private add(queue: Queue<string>, padding = ""): Promise<void> {
+    const length = padding === "" ? this.tasks.chance.pick([1, 1, 3])! : 5;
+    const jobs = Array.from({ length }, () => this.newJob(padding));
+    return this.record(jobs, async () => {
       const answers = await queue.addMany(jobs);
       if (answers.some(({ added }) => !added))
         throw new Error(`${jobs[0]?.id} is said to be there`);
+    });
+  }
+
+  private addAtomically(queue: Queue<string>, { kv }: TaskProcess): Promise<void> {
+    const { data, ...options } = this.newJob();
+    const operation = kv.atomic().command(...queue.addCommand(data, options));
+    return this.record([options], () => operation.commit());
+  }
+
+  private async record(
+    jobs: readonly { id: string }[],
+    add: () => Promise<unknown>,
+  ): Promise<void> {
+    try {
+      await add();
       for (const { id } of jobs) this.added.add(id);
     } catch (error) {
       const isRefused = (error as { outcome?: string }).outcome === "not applied";
       if (isRefused) for (const { id } of jobs) this.notAdded.add(id);
       throw error;
     }
+  }
+
+  private async get(queue: Queue<string>): Promise<void> {
+    const id = this.tasks.chance.pick([...this.added].filter((id) => !this.begun.has(id)));
+    if (id === undefined || (await queue.get(id)) !== undefined || this.begun.has(id)) return;
+    throw new Error(`${id} has not begun, but cannot be found`);
   }
 
   private async addAgain(queue: Queue<string>): Promise<void> {
@@ -84,7 +117,7 @@ export class QueueTasks extends Part<Queue<string>> {
 
   private async handle(site: TaskProcess, job: Job<string>): Promise<void> {
     const { id, data, signal } = job;
-    if (data !== id) this.time.fail(new Error(`${id} has the data of ${data}`));
+    if (data.trimEnd() !== id) this.time.fail(new Error(`${id} has the data of ${data.trimEnd()}`));
     this.begun.add(id);
     await this.hold(site, id, job);
     if (this.tasks.isRunning && this.tasks.chance.chance(FAILED)) throw new Error("this job fails");
@@ -97,7 +130,13 @@ export class QueueTasks extends Part<Queue<string>> {
       if (counts.waiting + counts.delayed + counts.active === 0) break;
       if (this.time.now > end) throw new Error(`jobs are left: ${JSON.stringify(counts)}`);
     }
-    const dead = (await queue.dead(10_000)).map(({ id }) => id);
+    const dead: string[] = [];
+    let cursor: string | undefined;
+    do {
+      const page = await queue.list("dead", { cursor });
+      dead.push(...page.jobs.map(({ id }) => id));
+      ({ cursor } = page);
+    } while (cursor !== undefined);
     const lost = [...this.added].find((id) => !this.done.has(id) && !dead.includes(id));
     if (lost !== undefined) throw new Error(`${lost} is neither done nor dead`);
     const phantom = [...this.notAdded].find((id) => this.begun.has(id));

@@ -6,7 +6,7 @@ import type {
   RestoreTarget,
   TargetKeyspace,
 } from "../../backup/ports.ts";
-import { Reader, Writer, writeKey } from "../../codec/index.ts";
+import { keyIdentity, Reader, Writer, writeKey } from "../../codec/index.ts";
 import { emptyReport } from "../../directory/commands.ts";
 import { RaftKVError } from "../../errors.ts";
 import { Deadline, pause, within } from "../../flow/deadline.ts";
@@ -106,15 +106,30 @@ export class ClusterTarget implements RestoreTarget {
     });
   }
 
-  place(
+  async place(
     keyspace: Registration,
     entries: Uint8Array,
     overwrite: boolean,
     keepExisting = false,
   ): Promise<PlacedEntries> {
     const rule = { overwrite, ...(keepExisting && { keepExisting }) };
-    return this.route(keyspace, entries, overwrite, (group, bytes) =>
+    await this.mark(keyspace);
+    const placed = await this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),
+    );
+    await this.mark(keyspace);
+    return placed;
+  }
+
+  /** Tells the keyspace's module that a restore is in progress, if the module needs to know. */
+  private async mark(keyspace: Registration): Promise<void> {
+    const key = this.ports.restoreMarker(keyspace.name);
+    if (key === undefined) return;
+    const entry = { hash: 0, fingerprint: 0, version: 0, size: 0, ends: 0, alarms: null };
+    const writer = new Writer();
+    writeBackupEntry(writer, { ...entry, key, identity: keyIdentity(key), value: Date.now() });
+    await this.route(keyspace, writer.copy(), true, (group, bytes) =>
+      this.write(group, bytes, { overwrite: true }),
     );
   }
 

@@ -233,6 +233,12 @@ export class NodeAdminPorts implements AdminPorts {
     return findBuiltInModule(builtIn) !== undefined;
   }
 
+  restoreMarker(keyspace: string): string | undefined {
+    const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
+    const module = builtIn ? findBuiltInModule(builtIn) : this.keyspaces.get(keyspace).module;
+    return module?.restoreMarker;
+  }
+
   /** The built-in module that all members must bind for a restored keyspace, if any. */
   private partToHost({ name, builtIn, isHosted }: KeyspaceDescription): BuiltInId | undefined {
     const part = builtInIdOf(builtIn ? findBuiltInModule(builtIn) : undefined);

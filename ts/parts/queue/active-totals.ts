@@ -15,8 +15,10 @@ import {
   storedBytes,
 } from "./state.ts";
 
-/** No more jobs are leased above this size, because active jobs cannot be paged out. */
-const ACTIVE_BYTES_MAX = 6 * 1024 * 1024;
+/** No more jobs are leased above this size, because active jobs stay in the head. */
+const ACTIVE_BYTES_MAX = 32 * 1024 * 1024;
+/** The limit without an archive, where active jobs count against the queue's capacity. */
+const LEGACY_ACTIVE_BYTES_MAX = 6 * 1024 * 1024;
 
 /** Returns the totals if they are up to date. */
 function validTotals({ tally, token, active }: QueueState): ActiveTotals | undefined {
@@ -69,9 +71,14 @@ export function activeBytes(state: QueueState): number {
   return validTotals(state)?.bytes ?? 0;
 }
 
+/** Returns the approximate size of the head's jobs that are not active. */
+export function inactiveBytes(state: QueueState): number {
+  return state.bytes - activeBytes(state);
+}
+
 /** Returns how many more bytes may be leased. The last job may exceed this. */
 export function leasableBytes(state: QueueState): number {
-  return ACTIVE_BYTES_MAX - activeBytes(state);
+  return (state.archive ? ACTIVE_BYTES_MAX : LEGACY_ACTIVE_BYTES_MAX) - activeBytes(state);
 }
 
 /** Returns the tokens of expired leases. Scans rarely, because a scan re-encodes every lease. */

@@ -8,8 +8,8 @@ export interface AddBufferPorts {
    * Returns the job numbers, or `null` if the queue is full. It stays so until an `isAgain` fits.
    */
   put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null>;
-  /** Pages jobs out. Returns `false` if none qualify. */
-  pageOut(): Promise<boolean>;
+  /** Moves jobs out of the queue's head. Returns `false` if it stays full. */
+  makeRoom(): Promise<boolean>;
   /** Creates the error for a queue that stays full. */
   queueFullError(): Error;
 }
@@ -26,7 +26,7 @@ interface Call {
   sent?: Promise<void>;
 }
 
-/** Bounds of the adaptive batch size. It starts below one page and doubles while batches fit. */
+/** Bounds of the adaptive batch size. It doubles while batches fit. */
 const BATCH_BYTES_MIN = 256 * 1024;
 const BATCH_BYTES_MAX = 8 * 1024 * 1024;
 const BATCH_CALLS_MAX = 2_000;
@@ -34,8 +34,8 @@ const BUFFER_BYTES_MAX = 256 * 1024 * 1024;
 const UNREACHABLE_CODES: ReadonlySet<string> = new Set(["NO_LEADER", "TIMEOUT"]);
 
 /**
- * Sends adds immediately until the queue is full. It then buffers them and retries in call order as
- * paging frees space. Retries are batched, or the buffer could never catch up with new calls.
+ * Sends adds immediately until the head rejects one. It then buffers them and retries in call order
+ * as eviction frees space. Retries are batched, or the buffer could never catch up with new calls.
  */
 export class AddBuffer {
   private readonly ports: AddBufferPorts;
@@ -124,7 +124,7 @@ export class AddBuffer {
   }
 
   /**
-   * Sends calls, paging out as needed. Returns whether they fit at once; throws if some never do.
+   * Sends calls, making room as needed. Returns whether they fit at once; throws if some never do.
    */
   private async sendBatch(calls: readonly Call[]): Promise<boolean> {
     let rounds = 0;
@@ -134,7 +134,7 @@ export class AddBuffer {
       await Promise.all(left.map((call) => this.send(call, isLast || call === first)));
       left = left.filter((call) => this.open.has(call));
       if (isLast) throw this.ports.queueFullError();
-      if (left[0] === first) isLast = !(await this.ports.pageOut());
+      if (left[0] === first) isLast = !(await this.ports.makeRoom());
     }
     return rounds === 1;
   }

@@ -13,20 +13,36 @@ export type DeadRecord = readonly [
 ];
 
 /** The maximum size of a listing. */
-const LIST_BYTES_MAX = 8 * 1024 * 1024;
+export const LIST_BYTES_MAX: number = 8 * 1024 * 1024;
 
-/** Once the queue is this large, error messages are truncated to `ERROR_BYTES_MIN`. */
+/** Once a queue without an archive is this large, error messages are truncated to `ERROR_BYTES_MIN`. */
 const ERRORS_BYTES_MAX = 13 * 1024 * 1024;
 const ERROR_BYTES_MIN = 22;
 
-/** Lists dead jobs, oldest first. */
+/** Returns a dead job's position in the order of deaths, its time of death and its error. */
+export function graveOf(
+  { entries }: QueueState,
+  job: number,
+): readonly [position: number, diedAt: number, error: string] | undefined {
+  const info = entries.get(entryKey(KIND.grave, job)) as string | undefined;
+  return info === undefined ? undefined : JSON.parse(info);
+}
+
+/** Yields the head's dead jobs with their positions, oldest first. */
+export function* deadJobs(state: QueueState): Generator<readonly [position: number, job: number]> {
+  for (let position = state.deadFrom; position < state.deadNext; position++) {
+    const job = state.entries.get(entryKey(KIND.dead, position)) as number | undefined;
+    if (job !== undefined) yield [position, job];
+  }
+}
+
+/** Lists the head's dead jobs, oldest first. */
 export function listDead(state: QueueState, count: number): DeadRecord[] {
-  const { entries, deadFrom, deadNext } = state;
+  const { entries } = state;
   const found: DeadRecord[] = [];
   let bytes = 0;
-  for (let index = deadFrom; index < deadNext && found.length < count; index++) {
-    const job = entries.get(entryKey(KIND.dead, index)) as number | undefined;
-    if (job === undefined) continue;
+  for (const [, job] of deadJobs(state)) {
+    if (found.length >= count) break;
     const record = entries.get(entryKey(KIND.record, job)) as JobRecord;
     const [, diedAt, error] = JSON.parse(entries.get(entryKey(KIND.grave, job)) as string);
     bytes += bytesOf(record);
@@ -39,7 +55,7 @@ export function listDead(state: QueueState, count: number): DeadRecord[] {
 /** Adds a job to the dead letters. */
 export function addDead(state: QueueState, job: number, error: string, now: number): void {
   const { entries } = state;
-  const bytesMax = Math.max(ERROR_BYTES_MIN, ERRORS_BYTES_MAX - state.bytes);
+  const bytesMax = Math.max(ERROR_BYTES_MIN, ERRORS_BYTES_MAX - (state.archive ? 0 : state.bytes));
   const info = JSON.stringify([state.deadNext, now, truncate(error, bytesMax)]);
   entries.set(entryKey(KIND.dead, state.deadNext++), job);
   entries.set(entryKey(KIND.grave, job), info);

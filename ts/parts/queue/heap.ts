@@ -4,8 +4,11 @@
  */
 import { entryKey, KIND, type QueueState } from "./state.ts";
 
-/** `"ready"` orders runnable jobs by priority. `"later"` orders delayed jobs by due time. */
-export type HeapName = "ready" | "later";
+/**
+ * `"ready"` orders runnable jobs by priority, `"later"` delayed jobs by due time, and `"kept"`
+ * completed jobs by expiry time.
+ */
+export type HeapName = "ready" | "later" | "kept";
 
 const BRANCHES = 8;
 /** Ranks and job numbers are zero-padded so that string order equals numeric order. */
@@ -32,6 +35,24 @@ export function heapPeek({ entries }: QueueState, heap: HeapName): string | unde
   return entries.get(entryKey(KIND[heap], 0)) as string | undefined;
 }
 
+/** Returns a job's item if the job is in this heap. */
+export function heapFind({ entries }: QueueState, heap: HeapName, job: number): string | undefined {
+  const position = entries.get(entryKey(KIND.place, job)) as number | undefined;
+  if (position === undefined) return undefined;
+  const item = entries.get(entryKey(KIND[heap], position)) as string | undefined;
+  return item !== undefined && jobOf(item) === job ? item : undefined;
+}
+
+/** Returns all items of a heap, unsorted. */
+export function heapItems(state: QueueState, heap: HeapName): string[] {
+  const item = (position: number) => state.entries.get(entryKey(KIND[heap], position)) as string;
+  return Array.from({ length: sizeOf(state, heap) }, (_, position) => item(position));
+}
+
+function sizeOf(state: Pick<QueueState, HeapName>, heap: HeapName): number {
+  return state[heap] ?? 0;
+}
+
 /** Counts the items with at most this rank, stopping at `limit`. */
 export function countUpTo(
   { entries, ...state }: QueueState,
@@ -46,7 +67,7 @@ export function countUpTo(
     position !== undefined && count < limit;
     position = positions.pop()
   ) {
-    if (position >= state[heap]) continue;
+    if (position >= sizeOf(state, heap)) continue;
     if (rankOf(entries.get(entryKey(KIND[heap], position)) as string) > rank) continue;
     count++;
     // Children never rank before their parent, so only these subtrees can match.
@@ -57,7 +78,9 @@ export function countUpTo(
 
 /** Inserts a job. */
 export function heapInsert(state: QueueState, heap: HeapName, rank: number, job: number): void {
-  sift(state, heap, state[heap]++, heapItem(rank, job));
+  const size = sizeOf(state, heap);
+  state[heap] = size + 1;
+  sift(state, heap, size, heapItem(rank, job));
 }
 
 /** Removes a job, by default the first. Returns `false` if it is not in this heap. */
@@ -68,7 +91,9 @@ export function heapRemove(state: QueueState, heap: HeapName, job?: number): boo
   if (typeof position !== "number") return false;
   const removed = entries.get(entryKey(kind, position)) as string | undefined;
   if (removed === undefined || (job !== undefined && jobOf(removed) !== job)) return false;
-  const last = entryKey(kind, --state[heap]);
+  const size = sizeOf(state, heap) - 1;
+  state[heap] = size;
+  const last = entryKey(kind, size);
   const moved = entries.get(last) as string;
   entries.delete(last);
   entries.delete(entryKey(KIND.place, jobOf(removed)));
@@ -96,7 +121,8 @@ function sift(state: QueueState, heap: HeapName, free: number, item: string): vo
     let least = item;
     let next = position;
     const firstChild = position * BRANCHES + 1;
-    for (let child = firstChild; child < Math.min(firstChild + BRANCHES, state[heap]); child++) {
+    const end = Math.min(firstChild + BRANCHES, sizeOf(state, heap));
+    for (let child = firstChild; child < end; child++) {
       const other = entries.get(entryKey(kind, child)) as string;
       if (other >= least) continue;
       least = other;

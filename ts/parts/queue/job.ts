@@ -15,7 +15,7 @@ import {
 export interface JobOptions {
   /**
    * A custom id for deduplication: up to 200 characters, not all digits. Another job with the same
-   * id is not added while this one exists, or for up to an hour after it completes.
+   * id is not added while this one exists, or for an hour after it completes.
    */
   readonly id?: string | undefined;
   /** The delay before the job can run. Default: 0. */
@@ -26,6 +26,8 @@ export interface JobOptions {
   readonly attempts?: number | undefined;
   /** The delay before a retry. A number is a fixed delay. Default: exponential from one second. */
   readonly backoff?: number | Backoff | undefined;
+  /** How long the completed job and its handler's result are kept. Default: not at all. */
+  readonly keepResult?: number | undefined;
 }
 
 /** A retry delay in milliseconds that is either constant or doubles with each failure. */
@@ -44,6 +46,7 @@ interface Settings {
   readonly id?: string;
   readonly attempts?: number;
   readonly backoff?: Backoff;
+  readonly keepResult?: number;
 }
 
 /**
@@ -52,16 +55,19 @@ interface Settings {
  */
 export type JobRecord = string | RichRecord;
 
-interface RichRecord {
-  readonly data: unknown;
+/** A decoded record. */
+interface JobContent {
+  readonly data?: unknown;
   readonly settings: Settings;
+  /** See `stamp`. Absent from jobs that an older release accepted. */
+  readonly at?: number | undefined;
+}
+
+interface RichRecord extends JobContent {
   readonly bytes: number;
 }
 
-/**
- * A job in an `add` command. A string record without id, delay or priority is sent bare. Other data
- * is nested as deeply as it will be on delivery, so that undeliverable data is rejected when added.
- */
+/** A job in an `add` command. A string record without id, delay or priority is sent bare. */
 export type NewJob =
   | JobRecord
   | readonly [record: JobRecord, id: string | null, delay: number, priority: number];
@@ -78,13 +84,15 @@ export const JOB_BYTES_MAX: number = 1024 * 1024;
 /** Data with more nested values than this is treated as not JSON-compatible. */
 const JSON_PARTS_MAX = 10_000;
 const ERROR_LENGTH_MAX = 1_000;
-const OPTIONS = ["id", "delay", "priority", "attempts", "backoff"];
+/** The levels of nesting that the queue's commands and values may add around a job's data. */
+const WRAPPING_DEPTH = 12;
+const OPTIONS = ["id", "delay", "priority", "attempts", "backoff", "keepResult"];
 
-/** Validates and encodes a job. @throws `INVALID_OPTION` */
+/** Validates and encodes a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
 export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
-  if (options === undefined) return defaultJob(checkBytes(encodeRecord(data, NO_SETTINGS)));
+  if (options === undefined) return defaultJob(toRecord("data", data));
   checkOptions(options, OPTIONS);
-  const { id, priority = 0, attempts, backoff } = options;
+  const { id, priority = 0, attempts, backoff, keepResult } = options;
   const delay = checkDuration("delay", options.delay ?? 0, 0);
   if (!Number.isInteger(priority) || Math.abs(priority) > PRIORITY_MAX) {
     const allowed = `a whole number from -${PRIORITY_MAX} to ${PRIORITY_MAX}`;
@@ -94,9 +102,10 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
     ...(id !== undefined && { id: checkId(id) }),
     ...(attempts !== undefined && { attempts: checkAttempts(attempts) }),
     ...(backoff !== undefined && { backoff: checkBackoff(backoff) }),
+    ...(keepResult !== undefined && { keepResult: checkDuration("keepResult", keepResult) }),
   };
   const isDefault = Object.keys(settings).length === 0;
-  const record = checkBytes(encodeRecord(data, isDefault ? NO_SETTINGS : settings));
+  const record = toRecord("data", data, isDefault ? NO_SETTINGS : settings);
   if (id === undefined && delay === 0 && priority === 0) return defaultJob(record);
   return [record, id ?? null, delay, priority];
 }
@@ -112,11 +121,19 @@ function defaultJob(record: JobRecord): NewJob {
 
 const NO_SETTINGS: Settings = {};
 
-function checkBytes(record: JobRecord): JobRecord {
+const RECORD_BYTES_MAX = { data: JOB_BYTES_MAX, result: JOB_BYTES_MAX, progress: 4_096 };
+
+/** Encodes a job's data, result or progress. @throws `INVALID_OPTION` or `DATA_CLONE` */
+export function toRecord(
+  what: keyof typeof RECORD_BYTES_MAX,
+  value: unknown,
+  settings: Settings = NO_SETTINGS,
+): JobRecord {
+  const record = encodeRecord(value, settings);
   const bytes = bytesOf(record);
-  if (bytes <= JOB_BYTES_MAX) return record;
+  if (bytes <= RECORD_BYTES_MAX[what]) return record;
   throw optionError(
-    `The job's data takes ${bytes} bytes, but the limit is ${JOB_BYTES_MAX}. Store it under a separate key, and put that key in the job.`,
+    `The job's ${what} takes ${bytes} bytes, but the limit is ${RECORD_BYTES_MAX[what]}. Store it under a separate key, and put that key in the job.`,
   );
 }
 
@@ -124,9 +141,25 @@ function encodeRecord(data: unknown, settings: Settings): JobRecord {
   try {
     if (data === undefined || isJson(data, { left: JSON_PARTS_MAX })) return jsonOf(data, settings);
   } catch {
-    // The data is cyclic or unreadable. In the latter case the `add` command reports the error.
+    // The data is cyclic or unreadable. In the latter case copying it reports the error.
   }
-  return { data, settings, bytes: estimateBytes(data) };
+  const copy = copyWithMargin(data);
+  return { data: copy, settings, bytes: estimateBytes(copy) };
+}
+
+/** Copies data, and rejects it now if it could not be moved or delivered later. */
+function copyWithMargin(data: unknown): unknown {
+  let wrapped = data;
+  for (let depth = 0; depth < WRAPPING_DEPTH; depth++) wrapped = [wrapped];
+  try {
+    wrapped = copyValue(wrapped);
+  } catch (error) {
+    // Unless depth is the problem, this error names the path without the wrapping.
+    copyValue(data);
+    throw error;
+  }
+  for (let depth = 0; depth < WRAPPING_DEPTH; depth++) [wrapped] = wrapped as [unknown];
+  return wrapped;
 }
 
 function jsonOf(data: unknown, settings: Settings): string {
@@ -145,11 +178,24 @@ export function bytesOfAll(jobs: readonly NewJob[]): number {
   return jobs.reduce((sum: number, job) => sum + bytesOf(unpackJob(job)[0]), 0);
 }
 
+/** Adds a time to a record without decoding it. Older releases ignore the addition. */
+export function stamp(record: JobRecord, at: number): JobRecord {
+  if (typeof record !== "string") return { ...record, at };
+  if (record === "[]") return `{"settings":{},"at":${at}}`;
+  return `${record.slice(0, -1)},${record[0] === "[" ? `${at}]` : `"at":${at}}`}`;
+}
+
 /** Decodes a record. */
-export function readRecord(record: JobRecord): { data?: unknown; settings: Settings } {
+export function readRecord(record: JobRecord): JobContent {
   if (typeof record !== "string") return record;
   const parsed = JSON.parse(record);
-  return Array.isArray(parsed) ? { data: parsed[0], settings: NO_SETTINGS } : parsed;
+  return Array.isArray(parsed) ? { data: parsed[0], settings: NO_SETTINGS, at: parsed[1] } : parsed;
+}
+
+/** Returns a job's custom id, if it has one. */
+export function customIdOf(record: JobRecord): string | undefined {
+  const hasSettings = typeof record !== "string" || record[0] !== "[";
+  return hasSettings ? readRecord(record).settings.id : undefined;
 }
 
 /** Returns the milliseconds until a failed job's next attempt, or `null` if there is none. */
@@ -213,7 +259,7 @@ function estimateBytes(data: unknown): number {
   try {
     return serialize(data).length;
   } catch {
-    // The data cannot be copied. The `add` command reports the error.
+    // V8 rejects a few storable values.
     return 0;
   }
 }

@@ -2,47 +2,67 @@
 import type { ValuePerKey } from "../../core-api.ts";
 import { unknownRequest } from "../validation.ts";
 import { leasableBytes, leasedUntil, refreshTotals } from "./active-totals.ts";
+import {
+  HEAD_KEY,
+  type QueueKey,
+  RESTORE_KEY,
+  type SideCommand,
+  type SideValue,
+  sideBytes,
+  sideCommand,
+  sideQuery,
+} from "./archive/keys.ts";
+import { applyMove, assignTask, createArchive, hasOpenTask, type Move } from "./archive/moves.ts";
 import { listDead } from "./dead-letters.ts";
-import { countUpTo, heapPeek, rankOf } from "./heap.ts";
-import type { NewJob } from "./job.ts";
+import { countsOf, type ViewRequest, viewOf } from "./head-queries.ts";
+import { heapPeek, rankOf } from "./heap.ts";
+import { type JobRecord, type NewJob, unpackJob } from "./job.ts";
+import {
+  PAGE_PREFIX,
+  type PageCommand,
+  type PagingCommand,
+  type PagingQuery,
+  pageCommand,
+  pagingCommand,
+} from "./legacy/commands.ts";
 import {
   isLarge,
   isOverfull,
-  type NewPage,
   needsPage,
   nextPages,
-  type Page,
   type PageTask,
-  pageIn,
   pageNames,
-  pageOut,
+  pageOf,
   pageTask,
-  removeFromPage,
-  seal,
   type WrittenPage,
-} from "./pages.ts";
+} from "./legacy/pages.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
-import { emptyQueue, pad, type QueueState } from "./state.ts";
+import { emptyQueue, pad, type QueueState, recordOf } from "./state.ts";
 import {
   add,
+  awaitsDueJobs,
+  type Completion,
+  clearDead,
   complete,
-  expire,
+  DUPLICATE,
+  expireCompleted,
+  expireLeases,
   fail,
-  forgetLost,
-  freeId,
+  find,
   hasNext,
   type LeasedJob,
+  lacksRoom,
   leaseJobs,
   remove,
   renew,
   requeue,
   retry,
+  setProgress,
 } from "./transitions.ts";
 
 /** Outcomes reported by a worker. Each names a job number and its lease token. */
 export interface JobOutcomes {
-  /** Completed jobs, with their custom ids. */
-  readonly done: readonly (readonly [job: number, token: number, id?: string])[];
+  readonly done: readonly Completion[];
   /** Failed jobs, with the retry delay in milliseconds, or `null` for no retry. */
   readonly failed: readonly (readonly [
     job: number,
@@ -54,10 +74,28 @@ export interface JobOutcomes {
   readonly back: readonly (readonly [job: number, token: number])[];
 }
 
-/** Commands on a queue or one of its pages. Durations are in milliseconds. */
-export type QueueCommand =
-  /** Adds jobs. Returns an `AddResult`. */
-  | { readonly type: "add"; readonly jobs: readonly NewJob[]; readonly isAgain: boolean }
+/** The result of looking a batch's custom ids up in the archive. */
+export interface IdCheck {
+  /** The archive's `idsVersion` before the lookup. */
+  readonly version: number;
+  /** The ids that were found. */
+  readonly taken: readonly string[];
+  /** If the check is outdated, how long eviction should pause for the next one. */
+  readonly freeze: number;
+}
+
+/** Adds jobs. Returns an `AddResult`. */
+interface AddCommand {
+  readonly type: "add";
+  readonly jobs: readonly NewJob[];
+  readonly isAgain: boolean;
+  /** Absent if no job has a custom id, or the sender runs an older release. */
+  readonly check?: IdCheck;
+}
+
+/** Commands on the head. Durations are in milliseconds. */
+type HeadCommand =
+  | AddCommand
   /** Reports outcomes and leases up to `want` jobs. Returns a `WorkResult`. */
   | {
       readonly type: "work";
@@ -67,87 +105,74 @@ export type QueueCommand =
     }
   /** Extends leases. Returns the tokens that were lost. */
   | { readonly type: "renew"; readonly tokens: readonly number[]; readonly lease: number }
-  /** Requeues a dead job. Returns whether it existed. */
-  | { readonly type: "retry"; readonly id: string }
-  /** Removes an inactive job. Returns whether it existed, or its number and possible page. */
-  | { readonly type: "remove"; readonly id: string }
-  /** See `removeFromPage`. */
   | {
-      readonly type: "remove from page";
-      readonly id: string;
+      readonly type: "progress";
       readonly job: number;
-      readonly page: string;
+      readonly token: number;
+      readonly progress: JobRecord;
     }
+  /** Requeues a dead job in the head. Returns whether it existed. */
+  | { readonly type: "retry"; readonly id: string }
+  /** Removes an inactive job from the head. Returns whether it did, or its number and page. */
+  | { readonly type: "remove"; readonly id: string }
+  /** See `clearDead`. */
+  | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
   | { readonly type: "pause"; readonly isPaused: boolean }
-  /** `release` runs `pageOut`, and `bring` runs `pageIn`. Both return whether they took effect. */
-  | {
-      readonly type: "release";
-      readonly name: string;
-      readonly page: Omit<NewPage, "jobs">;
-      readonly writtenAt: number;
-    }
-  | { readonly type: "bring"; readonly name: string; readonly jobs: Page }
-  /** See `seal`. Older releases ignore it and return `undefined`. */
-  | { readonly type: "seal" }
-  /** On a page's key: stores the page unless it exists. Returns its write time. */
-  | { readonly type: "write page"; readonly jobs: Page }
-  /** Deletes a page. Ignored with `isUnknown`, which older releases set for suspected orphans. */
-  | { readonly type: "remove page"; readonly isUnknown: boolean };
+  | { readonly type: "create archive" }
+  | Move
+  | PagingCommand;
 
-/** The numbers of the added jobs, or `null` if the queue is full. */
-export interface AddResult {
+/** Commands on any key of a queue. */
+export type QueueCommand = HeadCommand | SideCommand | PageCommand;
+
+/** Tells a process whether to maintain the archive. */
+export interface Assignment {
+  /** Absent if the queue has no archive. */
+  readonly hasTask?: boolean | undefined;
+}
+
+/** The numbers of the added jobs, or `null` if the head is full or the id check is outdated. */
+export interface AddResult extends Assignment {
   readonly numbers: readonly number[] | null;
+  readonly idsVersion?: number | undefined;
   /** Whether jobs should be paged out. */
   readonly isLarge: boolean;
 }
 
 /** The leased jobs, their token, and the milliseconds until the next poll. */
-export interface WorkResult extends PageTask {
+export interface WorkResult extends Assignment, PageTask {
   readonly token: number;
   readonly jobs: readonly LeasedJob[];
   readonly wait: number;
 }
 
 /**
- * Queries for the polling delay, job counts, dead letters, the next pages to write, and the page
- * names. `"page"` goes to a page's key and returns its jobs.
+ * Queries on the head for the polling delay, job counts, its dead letters or a view, and on other
+ * keys for their value or summary. Older releases answer a view with an empty list.
  */
 export type QueueQuery =
   | "wait"
   | "counts"
   | { readonly dead: number }
-  | "next page"
-  | "pages"
-  | "page";
+  | (ViewRequest & { readonly dead: 0 })
+  | "value"
+  | "summary"
+  | PagingQuery;
 
-/** The number of jobs in each state. */
-export interface QueueCounts {
-  /** Jobs that are ready to run. */
-  readonly waiting: number;
-  /** Jobs waiting for their delay or retry backoff. */
-  readonly delayed: number;
-  /** Jobs leased to a worker. */
-  readonly active: number;
-  /** Jobs that failed permanently. */
-  readonly dead: number;
-  readonly paused: boolean;
-}
+type QueueValue = QueueState | SideValue | WrittenPage;
 
 /** The commands that are useful to operators, for error messages. */
-const OPERATOR_COMMANDS =
-  '{"type":"retry","id":"7"}, {"type":"remove","id":"7"} or {"type":"pause","isPaused":true}';
+const OPERATOR_COMMANDS = '{"type":"pause","isPaused":true}, or raft-kv queue';
 
 /** Bounds of the polling interval, which grows with the time since the last add. */
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 200;
 const IDLE_TIME_DIVISOR = 4;
-/** At most this many due jobs in the delayed heap are counted as waiting. */
-const DUE_COUNTED_MAX = 10_000;
 
-/** The queue module. One key holds the `QueueState`, and all other keys hold pages. */
+/** The queue module. `archive/keys.ts` lists its keys. */
 export const queueModule: ValuePerKey<
-  QueueState | WrittenPage,
-  string,
+  QueueValue,
+  QueueKey,
   QueueCommand,
   unknown,
   QueueQuery,
@@ -155,121 +180,148 @@ export const queueModule: ValuePerKey<
 > = {
   kind: "a queue",
   builtInVersion: 1,
-  command(before, _size, _key, command, { now }) {
-    if (command.type === "write page") {
-      const page = (before as WrittenPage | undefined) ?? { writtenAt: now, jobs: command.jobs };
-      return [page.writtenAt, 1, page, page.jobs.length];
+  restoreMarker: RESTORE_KEY,
+  command(before, _size, key, command, context) {
+    const { now } = context;
+    if (key === HEAD_KEY) {
+      const state = (before as QueueState | undefined) ?? emptyQueue(now);
+      refreshTotals(state);
+      expireCompleted(state, now);
+      expireLeases(state, now);
+      const result = headCommand(state, command as HeadCommand, now);
+      pad(state);
+      return [result, 1, state, state.jobs];
     }
-    if (command.type === "remove page") {
-      const page = before as WrittenPage | undefined;
-      const stays = page !== undefined && command.isUnknown;
-      return [!stays, 1, stays ? page : undefined, stays ? page.jobs.length : 0];
+    if (typeof key === "string" && key.startsWith(PAGE_PREFIX)) {
+      const [result, page] = pageCommand(before as WrittenPage, command as PageCommand, now);
+      return [result, 1, page, page?.jobs.length ?? 0];
     }
-    const state = (before as QueueState | undefined) ?? emptyQueue(now);
-    refreshTotals(state);
-    expire(state, now);
-    const result = applyCommand(state, command, now);
-    pad(state);
-    return [result, 1, state, state.jobs];
+    const [result, next] = sideCommand(before as SideValue, command as SideCommand, context);
+    // The size is in KiB, so that shards of large jobs split too.
+    return [result, 1, next, next === undefined ? 0 : Math.floor(sideBytes(next) / 1024)];
   },
-  query(value, _size, _key, query, { now }) {
+  query(value, _size, key, query, { now }) {
+    if (key === HEAD_KEY) return [headQuery(value as QueueState, query, now), 1];
     if (query === "page") return [(value as WrittenPage).jobs, 1];
-    const state = value as QueueState;
-    if (query === "wait") return [pollDelay(state, now), 1];
-    if (query === "counts") return [countsOf(state, now), 1];
-    if (query === "next page") return [nextPages(state), 1];
-    if (query === "pages") return [pageNames(state), 1];
-    if (typeof query?.dead !== "number") {
-      throw unknownRequest("query", '"counts" or {"dead":100}');
-    }
-    return [listDead(state, query.dead), 1];
+    return [sideQuery(value as SideValue, query, now), 1];
   },
-  resolveRestoreConflict(current, saved) {
-    if (isUnused(current)) return "saved";
-    return isUnused(saved) ? "current" : undefined;
+  resolveRestoreConflict(current, saved, key) {
+    if (key === RESTORE_KEY) return "current";
+    if (key !== HEAD_KEY) return undefined;
+    if (isUnused(current as QueueState)) return "saved";
+    return isUnused(saved as QueueState) ? "current" : undefined;
   },
 };
 
-/** Whether the queue exists only because a worker has asked it for jobs. */
-function isUnused(value: QueueState | WrittenPage): boolean {
-  return "next" in value && value.next === 1 && !value.isPaused;
+/** Whether the head exists only because the queue was opened. */
+function isUnused({ next, isPaused }: QueueState): boolean {
+  return next === 1 && !isPaused;
 }
 
-function applyCommand(
-  state: QueueState,
-  command: Exclude<QueueCommand, { type: "write page" | "remove page" }>,
-  now: number,
-): unknown {
+function headQuery(state: QueueState, query: QueueQuery, now: number): unknown {
+  if (query === "wait") return pollDelay(state, now);
+  if (query === "counts") return countsOf(state, now);
+  if (query === "next page") return nextPages(state);
+  if (query === "pages") return pageNames(state);
+  if (typeof query !== "object" || typeof query?.dead !== "number") {
+    throw unknownRequest("query", '"counts", or raft-kv queue');
+  }
+  return "view" in query ? viewOf(state, query, now) : listDead(state, query.dead);
+}
+
+function headCommand(state: QueueState, command: HeadCommand, now: number): unknown {
   switch (command.type) {
-    case "add": {
-      const numbers = add(state, command.jobs, command.isAgain, now);
-      return { numbers, isLarge: isLarge(state) } satisfies AddResult;
-    }
+    case "add":
+      return {
+        numbers: addAll(state, command, now),
+        isLarge: isLarge(state),
+        hasTask: assignTask(state, now),
+        idsVersion: state.archive?.idsVersion,
+      } satisfies AddResult;
     case "work": {
       const { done, failed, back } = command.ends;
       for (const outcome of done) complete(state, outcome, now);
       for (const outcome of failed) fail(state, outcome, now);
       for (const outcome of back) requeue(state, outcome);
       const [token, jobs] = leaseJobs(state, command.want, command.lease, now);
-      const task = pageTask(state, now);
-      return { token, jobs, wait: pollDelay(state, now), ...task } satisfies WorkResult;
+      const tasks = { hasTask: assignTask(state, now), ...pageTask(state, now) };
+      return { token, jobs, wait: pollDelay(state, now), ...tasks } satisfies WorkResult;
     }
     case "renew":
       return renew(state, command.tokens, now + command.lease);
+    case "progress":
+      return setProgress(state, command.job, command.token, command.progress);
     case "retry":
-      if (typeof command.id !== "string") {
-        throw unknownRequest("command", OPERATOR_COMMANDS);
-      }
-      return retry(state, command.id);
     case "remove":
-      if (typeof command.id !== "string") {
-        throw unknownRequest("command", OPERATOR_COMMANDS);
-      }
-      return remove(state, command.id);
-    case "remove from page": {
-      const isRemoved = removeFromPage(state, command.page, command.job);
-      if (isRemoved) freeId(state, command.id);
-      return isRemoved;
-    }
+      return editJob(state, command, now);
+    case "clear dead":
+      return clearDead(state, command.action, command.before, now);
     case "pause":
-      if (typeof command.isPaused !== "boolean") {
-        throw unknownRequest("command", OPERATOR_COMMANDS);
-      }
+      if (typeof command.isPaused !== "boolean") throw unknownRequest("command", OPERATOR_COMMANDS);
       state.isPaused = command.isPaused;
       return true;
+    case "create archive":
+      return createArchive(state);
+    case "move":
+      return applyMove(state, command, now);
+    case "remove from page":
     case "release":
-      return pageOut(state, command.name, command.page, now - command.writtenAt);
-    case "bring": {
-      const isLoaded = pageIn(state, command.name, command.jobs);
-      if (isLoaded && command.jobs.length === 0) forgetLost(state);
-      return isLoaded;
-    }
-    case "seal":
-      return seal(state);
+    case "bring":
+      return pagingCommand(state, command, now);
     default:
       command satisfies never;
       throw unknownRequest("command", OPERATOR_COMMANDS);
   }
 }
 
-/** Returns the milliseconds until work may be available, or 0 if it is now. */
-function pollDelay(state: QueueState, now: number): number {
-  const { isPaused, addedAt, stop } = state;
-  if (isPaused) return POLL_MS_MAX;
-  if (awaitsTrial(state, now)) return POLL_MS_MIN;
-  if (hasNext(state) || needsPage(state, now)) return 0;
-  const canLease = leasableBytes(state) > 0;
-  if (canLease && stop > 0 && !isOverfull(state)) return POLL_MS_MIN;
-  const idle = (now - addedAt) / IDLE_TIME_DIVISOR;
-  const due = canLease ? heapPeek(state, "later") : undefined;
-  const dueAt = due === undefined ? Number.POSITIVE_INFINITY : rankOf(due);
-  const next = Math.min(dueAt, leasedUntil(state, now));
-  return Math.max(0, Math.min(next - now, POLL_MS_MAX, Math.max(idle, POLL_MS_MIN)));
+/**
+ * Adds all jobs or none. After a rejection, the head rejects all adds until a retry (`isAgain`)
+ * succeeds, so that later jobs cannot overtake the rejected ones.
+ */
+function addAll(state: QueueState, command: AddCommand, now: number): number[] | null {
+  const { jobs, isAgain, check } = command;
+  const { archive } = state;
+  if (state.isFull && !isAgain) return null;
+  state.isFull = lacksRoom(state, jobs);
+  if (state.isFull) return null;
+  if (archive !== undefined && check !== undefined && check.version !== archive.idsVersion) {
+    archive.frozenUntil = Math.max(archive.frozenUntil, now + check.freeze);
+    state.isFull = true;
+    return null;
+  }
+  state.addedAt = now;
+  if (!check?.taken.length) return jobs.map((job) => add(state, job, now));
+  const taken = new Set<string | null>(check.taken);
+  return jobs.map((job) => (taken.has(unpackJob(job)[1]) ? DUPLICATE : add(state, job, now)));
 }
 
-function countsOf(state: QueueState, now: number): QueueCounts {
-  const { jobs, later, active, dead, isPaused } = state;
-  // Due jobs stay in the delayed heap until a worker requests work.
-  const delayed = later - countUpTo(state, "later", now, DUE_COUNTED_MAX);
-  return { waiting: jobs - delayed - active - dead, delayed, active, dead, paused: isPaused };
+function editJob(
+  state: QueueState,
+  { type, id }: Extract<HeadCommand, { type: "retry" | "remove" }>,
+  now: number,
+): boolean | readonly [job: number, page: string] {
+  if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
+  const job = find(state, id);
+  if (job === undefined) return false;
+  if (type === "retry") return retry(state, job, now);
+  if (recordOf(state, job) !== undefined) return remove(state, job);
+  const page = pageOf(state, job);
+  return page !== null && [job, page];
+}
+
+/** Returns the milliseconds until work may be available, or 0 if it is now. */
+function pollDelay(state: QueueState, now: number): number {
+  const { isPaused, addedAt, stop, archive } = state;
+  if (hasOpenTask(state, now)) return 0;
+  if (isPaused) return POLL_MS_MAX;
+  if (awaitsTrial(state, now) || awaitsDueJobs(state, now)) return POLL_MS_MIN;
+  const canLease = leasableBytes(state) > 0;
+  if ((canLease && hasNext(state)) || needsPage(state, now)) return 0;
+  if (canLease && stop > 0 && !isOverfull(state)) return POLL_MS_MIN;
+  const idle = (now - addedAt) / IDLE_TIME_DIVISOR;
+  const dueAt = (item: string | null | undefined) => (canLease && item ? rankOf(item) : Infinity);
+  // If the archived job is due already, some process is loading it.
+  const archivedAt = Math.max(dueAt(archive?.floors.delayed), now + POLL_MS_MIN);
+  const next = Math.min(dueAt(heapPeek(state, "later")), archivedAt, leasedUntil(state, now));
+  return Math.max(0, Math.min(next - now, POLL_MS_MAX, Math.max(idle, POLL_MS_MIN)));
 }

@@ -1,6 +1,6 @@
 /** The public job queue API. */
-import { type DelayCloseOptions, RaftKVError } from "../../core-api.ts";
-import { nextTurn, openPart, type PartOptions } from "../part.ts";
+import { type DelayCloseOptions, type Keyspace, type Policy, RaftKVError } from "../../core-api.ts";
+import { nextTurn, type PartOptions, withKv } from "../part.ts";
 import {
   checkArguments,
   checkLease,
@@ -10,7 +10,15 @@ import {
   isPlainObject,
   optionError,
 } from "../validation.ts";
-import type { DeadRecord } from "./dead-letters.ts";
+import {
+  type DeadJob,
+  type JobInfo,
+  type JobPage,
+  type ListJobsOptions,
+  QueueAdmin,
+  type QueueStatus,
+} from "./admin.ts";
+import type { QueueCounts } from "./head-queries.ts";
 import {
   type Backoff,
   bytesOf,
@@ -18,18 +26,32 @@ import {
   type JobOptions,
   type NewJob,
   newJob,
-  readRecord,
   UnrecoverableError,
   unpackJob,
 } from "./job.ts";
-import { type QueueCommand, type QueueCounts, queueModule } from "./module.ts";
+import { type QueueCommand, queueModule, type WorkResult } from "./module.ts";
+import { JobFailedError, waitForResult } from "./results.ts";
+import type { JobState } from "./segment.ts";
 import { QueueStore } from "./store.ts";
 import { DUPLICATE } from "./transitions.ts";
 import { type JobHandler, QueueWorker } from "./worker.ts";
 import type { Job } from "./worker-leases.ts";
 
-export type { Backoff, Job, JobHandler, JobOptions, QueueCounts, QueueWorker };
-export { UnrecoverableError };
+export type {
+  Backoff,
+  DeadJob,
+  Job,
+  JobHandler,
+  JobInfo,
+  JobOptions,
+  JobPage,
+  JobState,
+  ListJobsOptions,
+  QueueCounts,
+  QueueStatus,
+  QueueWorker,
+};
+export { JobFailedError, UnrecoverableError };
 
 /** Options of {@link openQueue}. */
 export interface QueueOptions extends PartOptions {
@@ -59,15 +81,18 @@ export interface JobToAdd<Data> extends JobOptions {
   readonly data: Data;
 }
 
-/** A dead letter: a job that failed permanently. */
-export interface DeadJob<Data> {
-  readonly id: string;
-  readonly data: Data;
-  /** The error of the last attempt. */
-  readonly error: string;
-  readonly attempts: number;
-  readonly diedAt: Date;
+/** Options of {@link Queue.waitForResult}. */
+export interface WaitForResultOptions {
+  /** Aborts the wait, such as `AbortSignal.timeout(30_000)`. There is no default timeout. */
+  readonly signal?: AbortSignal | undefined;
 }
+
+/** The arguments of a transaction's `command` that add a job. Treat them as opaque. */
+export type AddJobCommand = readonly [
+  keyspace: Keyspace<readonly (string | number)[], object, string, never, never>,
+  key: readonly (string | number)[],
+  command: object,
+];
 
 /** An `add` call waiting to be batched. */
 interface PendingAdd {
@@ -85,16 +110,14 @@ const BATCH_BYTES_MAX = 1024 * 1024;
 /** Limits of `addMany`, which uses a single command. */
 const MANY_JOBS_MAX = 10_000;
 const MANY_BYTES_MAX = 4 * 1024 * 1024;
-const DEAD_MAX = 10_000;
+/** Archived jobs count their size in KiB. */
+const POLICY: Policy = { maxShards: 64, maxKeysPerShard: 100_000, maxSizePerShard: 200_000 };
 
 /**
  * A durable job queue with at-least-once delivery, retries, delays and priorities. Created by
  * {@link openQueue}.
  */
-export class Queue<Data = unknown> {
-  /** The name of the queue and of its keyspace. */
-  readonly name: string;
-  private readonly store: QueueStore;
+export class Queue<Data = unknown> extends QueueAdmin<Data> {
   private readonly lease: number;
   private readonly workers = new Set<{ wake(): void }>();
   /** The next batch. */
@@ -104,9 +127,8 @@ export class Queue<Data = unknown> {
   private whenAdded: ((sent: Promise<void>) => void) | undefined;
 
   /** @internal Created by `openQueue`. */
-  constructor(name: string, store: QueueStore, lease: number) {
-    this.name = name;
-    this.store = store;
+  constructor(store: QueueStore, lease: number) {
+    super(store);
     this.lease = lease;
   }
 
@@ -117,7 +139,8 @@ export class Queue<Data = unknown> {
    * @param data - Any storable value of up to 1 MiB. It is copied.
    * @param options - The job's id, delay, priority and retry settings.
    * @returns The job's id and whether it was new, once it is durable.
-   * @throws `OVERLOADED` if the queue is full.
+   * @throws `OVERLOADED` if 256 MiB of this process's jobs are waiting to enter the queue.
+   * @throws `UPGRADE_REQUIRED` for `keepResult` while older nodes are in the cluster.
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(data: Data, options?: JobOptions): Promise<AddedJob> {
@@ -128,13 +151,8 @@ export class Queue<Data = unknown> {
     });
     const job = newJob(data, options);
     const [record] = unpackJob(job);
+    if (options?.keepResult !== undefined && !this.store.hasArchive) await this.store.upgrade();
     const number = await new Promise<number>((resolve, reject) => {
-      if (typeof record !== "string") {
-        // Send it alone, in order, so that a copy error cannot fail other jobs.
-        this.flush();
-        void this.store.keyspace.beforeClose(this.send([{ job, resolve, reject }]));
-        return;
-      }
       if (this.adding.length === 0) this.flushSoon();
       this.adding.push({ job, resolve, reject });
       this.addingBytes += bytesOf(record);
@@ -159,14 +177,16 @@ export class Queue<Data = unknown> {
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
       throw invalid("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
     }
+    let keepsResults = false;
     const newJobs = [...jobs].map((job, at) => {
       const what = `Job ${at} of the list`;
       if (!isPlainObject(job)) throw invalid(what, job, "an object, such as { data: 1 }");
       const { data, ...options } = job;
+      keepsResults ||= options.keepResult !== undefined;
       try {
         return newJob(data, Object.keys(options).length === 0 ? undefined : options);
       } catch (error) {
-        if (!(error instanceof RaftKVError)) throw error;
+        if (!(error instanceof RaftKVError) || error.code !== "INVALID_OPTION") throw error;
         throw optionError(`${what}: ${error.message}`);
       }
     });
@@ -178,10 +198,56 @@ export class Queue<Data = unknown> {
       );
     }
     if (newJobs.length === 0) return [];
+    if (keepsResults && !this.store.hasArchive) await this.store.upgrade();
     this.flush();
     const adding = this.store.keyspace.beforeClose(this.store.add(newJobs));
     this.wake();
     return (await adding).map((number, at) => toAddedJob(number, newJobs[at] as NewJob));
+  }
+
+  /**
+   * Prepares a job to be added by a transaction, so that it exists if and only if the transaction
+   * commits. Spread the result into `command` of `kv.atomic()` or `kv.transaction()`. The command
+   * returns the job's id, which is a UUID unless you pass one, and conflicts with nothing. A job with
+   * a duplicate id is dropped without failing the transaction.
+   *
+   * @param data - Any storable value of up to 1 MiB. It is copied.
+   * @param options - The job's id, delay, priority and retry settings.
+   * @throws `INVALID_OPTION` or `DATA_CLONE` if an argument is invalid.
+   * @example
+   * ```ts
+   * await kv.atomic().command(orders, 7, "place").command(...mails.addCommand({ order: 7 })).commit();
+   * ```
+   */
+  addCommand(data: Data, options?: JobOptions): AddJobCommand {
+    checkArguments(arguments, {
+      usage: "queue.addCommand(data, options)",
+      count: 2,
+      remedy: "Spread its result into the transaction: tx.command(...queue.addCommand(data)).",
+    });
+    return [
+      this.store.keyspace,
+      ...this.store.inbox.prepare(data, options),
+    ] as unknown as AddJobCommand;
+  }
+
+  /**
+   * Waits for a job that was added with `keepResult`, in any process.
+   *
+   * @param id - The job's id.
+   * @param options - An abort signal.
+   * @returns The value that the job's handler returned.
+   * @throws {@link JobFailedError} if the job is dead.
+   * @throws `NOT_FOUND` if the job does not exist, was removed, or its result has expired.
+   * @throws `INVALID_OPTION` if the job has no `keepResult`, `ABORTED`, and the errors of `get`.
+   */
+  async waitForResult<Result = unknown>(
+    id: string,
+    options: WaitForResultOptions = {},
+  ): Promise<Result> {
+    checkOptions(options, ["signal"]);
+    this.flush();
+    return (await waitForResult(this.store, checkString("id", id), options.signal)) as Result;
   }
 
   /**
@@ -206,108 +272,28 @@ export class Queue<Data = unknown> {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       untilWork: (signal: AbortSignal) => store.untilWork(signal),
-      bring: (...pages: string[]) => store.loadPages(...pages),
-      makeRoom: () => store.makeRoom(),
-      warn: () => store.warn(),
+      maintain: (result: WorkResult) => store.maintain(result),
       delayClose: (delay: DelayCloseOptions) => store.keyspace.delayClose(delay),
-      closed: (worker: { wake(): void }) => workers.delete(worker),
+      closed: (worker: { wake(): void }) => {
+        workers.delete(worker);
+        store.inbox.setWatching(workers.size > 0);
+      },
     };
     const worker = new QueueWorker(ports, handler, concurrency);
     workers.add(worker);
+    store.inbox.setWatching(true);
     return worker;
   }
 
   /**
-   * Counts the queue's jobs.
-   *
-   * @returns The number of jobs in each state, and whether the queue is paused.
-   * @throws The errors of `Keyspace.query`.
-   */
-  async counts(): Promise<QueueCounts> {
-    const counts = await this.store.query<QueueCounts>("counts");
-    return counts ?? { waiting: 0, delayed: 0, active: 0, dead: 0, paused: false };
-  }
-
-  /** Stops all workers from taking jobs until `resume`. Jobs already leased still run. */
-  async pause(): Promise<void> {
-    await this.store.command({ type: "pause", isPaused: true });
-  }
-
-  /** Resumes a paused queue for all processes. */
-  async resume(): Promise<void> {
-    await this.store.command({ type: "pause", isPaused: false });
-    this.wake();
-  }
-
-  /**
-   * Lists dead letters.
-   *
-   * @param count - The maximum number of jobs, from 1 to 10,000. Default: 100.
-   * @returns The jobs, oldest failure first.
-   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.query`.
-   */
-  async dead(count = 100): Promise<DeadJob<Data>[]> {
-    checkArguments(arguments, {
-      usage: "queue.dead(count)",
-      count: 1,
-      remedy: "Filter the results in your own code.",
-    });
-    if (!Number.isInteger(count) || count < 1 || count > DEAD_MAX) {
-      throw invalid("The number of jobs", count, `a whole number from 1 to ${DEAD_MAX}`);
-    }
-    const records = await this.store.query<DeadRecord[]>({ dead: count });
-    return (records ?? []).map(([number, record, attempts, diedAt, error]) => {
-      const { data, settings } = readRecord(record);
-      const id = settings.id ?? String(number);
-      return { id, data: data as Data, error, attempts, diedAt: new Date(diedAt) };
-    });
-  }
-
-  /**
-   * Requeues a dead job and resets its attempts.
-   *
-   * @param id - The job's id.
-   * @returns Whether a dead job had this id.
-   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
-   */
-  async retry(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "queue.retry(id)",
-      count: 1,
-      remedy: "It retries one job immediately, with its original options.",
-    });
-    const exists = await this.store.command<boolean>({ type: "retry", id: checkString("id", id) });
-    this.wake();
-    return exists;
-  }
-
-  /**
-   * Removes a waiting, delayed or dead job and frees its id.
-   *
-   * @param id - The job's id.
-   * @returns `false` if the job does not exist or is active.
-   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
-   */
-  async remove(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "queue.remove(id)",
-      count: 1,
-      remedy: "Call it once for each job.",
-      isHandler: true,
-    });
-    this.flush();
-    return this.store.keyspace.beforeClose(this.store.remove(checkString("id", id)));
-  }
-
-  /**
-   * Abandons the jobs stored under keys that are missing after a restore, so that later jobs can
-   * run. Call it only after the restore has finished.
+   * Continues after restoring an incomplete backup of an older release, by abandoning the jobs that
+   * it stored under missing keys. Call it only after the restore has finished.
    *
    * @returns The number of missing keys.
    * @throws The errors of `Keyspace.command`.
    */
   skipMissing(): Promise<number> {
-    return this.store.keyspace.beforeClose(this.store.skipMissing());
+    return this.store.keyspace.beforeClose(this.store.pager.skipMissing());
   }
 
   private flushSoon(): void {
@@ -318,8 +304,8 @@ export class Queue<Data = unknown> {
     void nextTurn().then(() => this.flush());
   }
 
-  /** Sends the current batch. */
-  private flush(): void {
+  /** @internal Sends the current batch. */
+  protected override flush(): void {
     const { adding, whenAdded } = this;
     if (adding.length === 0) return;
     this.adding = [];
@@ -340,7 +326,8 @@ export class Queue<Data = unknown> {
     }
   }
 
-  private wake(): void {
+  /** @internal */
+  protected override wake(): void {
     for (const worker of this.workers) worker.wake();
   }
 }
@@ -366,11 +353,14 @@ export async function openQueue<Data = unknown>(
   checkOptions(options, ["kv", "policy", "lease"]);
   const { lease = LEASE_MS_DEFAULT } = options;
   checkLease(lease, LEASE_MS_MIN);
-  return new Queue(
-    name,
-    new QueueStore(await openPart(name, queueModule, options, ["lease"])),
-    lease,
-  );
+  const store = await withKv(options, async (kv) => {
+    const { policy = POLICY } = options;
+    const open = (ordered?: true) =>
+      kv.openKeyspace(name, queueModule, null, policy, ordered && { ordered });
+    return new QueueStore(kv, await open(), () => open(true));
+  });
+  await store.tryUpgrade();
+  return new Queue(store, lease);
 }
 
 function toAddedJob(number: number, job: NewJob): AddedJob {

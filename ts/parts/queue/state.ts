@@ -1,4 +1,8 @@
-/** The stored layout of a queue. Field names and `KIND` values are part of the data format. */
+/**
+ * The layout of a queue's head: the one value that orders and leases its jobs. Jobs that are not
+ * needed soon move to the archive (`archive/`). Field names and `KIND` values are part of the data
+ * format.
+ */
 import { bytesOf, type JobRecord } from "./job.ts";
 
 /** The tables that share `QueueState.entries`, each indexed by job number or position. */
@@ -21,12 +25,18 @@ export const KIND = {
   grave: 7,
   /** Custom ids of completed jobs, in completion order. */
   done: 8,
-  /** Pages in order, each as its first job number and its name. */
+  /** Legacy pages in order, each as its first job number and its name. */
   page: 9,
   /** Tombstones of jobs removed while paged out. */
   gone: 10,
   /** Filler entries; see `pad`. */
   padding: 11,
+  /** The progress of an active job. */
+  progress: 12,
+  /** The result of a completed job, stamped with its completion time. */
+  result: 13,
+  /** The heap of completed jobs, by the time at which they are deleted. */
+  kept: 14,
 } as const;
 
 /** A string key is a custom id. It maps to the job's number or its negated completion time. */
@@ -58,8 +68,28 @@ export interface ActiveTotals {
   readonly until: number;
 }
 
+/** The head's summary of the archive. */
+export interface ArchiveState {
+  /** Increases with every move. It follows the clock, so a restore does not cause its reuse. */
+  version: number;
+  /** The version that last added a custom id, or 0. */
+  idsVersion: number;
+  /** The numbers of archived jobs. Completed ones expire by TTL and are not counted. */
+  counts: { waiting: number; delayed: number; dead: number };
+  /** Lower bounds on the archived jobs, as heap items, or `null` if there are none. */
+  floors: { waiting: string | null; delayed: string | null };
+  /** The latest due time that a load of delayed jobs has asked for. */
+  horizon: number;
+  /** Until this time, maintenance is assigned to some process. */
+  assignedUntil: number;
+  /** Until this time nothing is evicted, so that a producer can check its ids. */
+  frozenUntil: number;
+  /** Whether keys of the legacy layout may remain. */
+  hasPages: boolean;
+}
+
 /**
- * A queue's stored value: counters, and one `Map` for everything that grows. Times are Unix
+ * A queue's head: counters, and one `Map` for everything that grows. Times are Unix
  * milliseconds.
  *
  * A large `Map` is chunked, so a command writes only the entries it touches. That applies to the
@@ -78,7 +108,11 @@ export interface QueueState {
   /** The sizes of the ready and delayed heaps. */
   ready: number;
   later: number;
-  /** The numbers of all, active and dead jobs. */
+  /** The size of the heap of completed jobs. */
+  kept?: number;
+  /** Absent until all nodes support transactions. The queue then uses `legacy/` instead. */
+  archive?: ArchiveState;
+  /** The numbers of all, active and dead jobs, without archived and completed ones. */
   jobs: number;
   active: number;
   dead: number;
@@ -103,7 +137,7 @@ export interface QueueState {
   bringingUntil: number;
   /** Until this time, workers are not told again that a page does not fit. */
   crowdedUntil?: number;
-  /** Incremented by FIFO removals and by `seal`, to invalidate pages being written. */
+  /** Incremented by FIFO removals, to invalidate pages being written. */
   removals: number;
   /** The last fencing token issued. */
   token: number;
@@ -112,13 +146,16 @@ export interface QueueState {
   /** The last suspected poison job that was leased; see `poison-jobs.ts`. */
   trial?: { readonly job: number; readonly token: number; readonly since: number };
   isPaused: boolean;
-  /** An add was rejected for lack of space, and its retry takes precedence. */
+  /** An add was rejected, and its retry takes precedence. */
   isFull: boolean;
   addedAt: number;
 }
 
-/** A job's scheduling metadata. `stalls` counts consecutive lease expiries. */
-export type JobNote = readonly [priority: number, failures: number, stalls: number];
+/**
+ * A job's scheduling metadata. `stalls` counts consecutive lease expiries. `due` is the end of its
+ * last delay.
+ */
+export type JobNote = readonly [priority: number, failures: number, stalls: number, due?: number];
 
 const NO_NOTE: JobNote = [0, 0, 0];
 
@@ -128,16 +165,28 @@ export function noteOf({ entries }: QueueState, job: number): JobNote {
   return note === undefined ? NO_NOTE : (note.split(" ").map(Number) as unknown as JobNote);
 }
 
+/** Stores a job's note, which excludes the job from the FIFO sequence. */
+export function setNote({ entries }: QueueState, job: number, note: JobNote): void {
+  entries.set(entryKey(KIND.note, job), note.join(" "));
+}
+
+/** Returns the record of a job in the head. */
+export function recordOf({ entries }: QueueState, job: number): JobRecord | undefined {
+  return entries.get(entryKey(KIND.record, job)) as JobRecord | undefined;
+}
+
 /** Whether a job that was never leased is in the FIFO sequence. */
 export function isFifoJob({ entries }: QueueState, job: number): boolean {
   return entries.has(entryKey(KIND.record, job)) && !entries.has(entryKey(KIND.note, job));
 }
 
-/**
- * Jobs are accepted up to this size. The value stays below 16 MiB: the remainder is for a loaded
- * page, the ids of completed jobs and error messages.
- */
-export const BYTES_MAX: number = 12 * 1024 * 1024;
+/** How long the id of a completed job is retained for deduplication. */
+export const DONE_MS = 3_600_000;
+
+/** Returns an id's approximate stored size. It occupies up to two entries. */
+export function idBytes(id: string): number {
+  return 2 * Buffer.byteLength(id) + 30;
+}
 
 /** The overhead per job, in any state. */
 const JOB_BYTES = 100;

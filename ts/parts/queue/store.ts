@@ -1,205 +1,217 @@
-/** A process's access to a queue's keyspace. */
-import { randomUUID } from "node:crypto";
-import { type Keyspace, RaftKVError } from "../../core-api.ts";
+/** A process's access to a queue, whichever layout it has. */
+import { RaftKVError } from "../../core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
-import { type NewJob, readRecord } from "./job.ts";
-import type { AddResult, QueueCommand, QueueQuery } from "./module.ts";
-import type { NewPage, NewPages, Page } from "./pages.ts";
+import { Archive, hasArchive } from "./archive/archive.ts";
+import { Inbox } from "./archive/inbox.ts";
+import { HEAD_KEY } from "./archive/keys.ts";
+import { JobLookup, type Located } from "./archive/lookup.ts";
+import { QueueConnection, type QueueKeyspace, sleep, type Transactor } from "./connection.ts";
+import type { QueueCounts } from "./head-queries.ts";
+import { type NewJob, unpackJob } from "./job.ts";
+import { LegacyPager } from "./legacy/pager.ts";
+import type { AddResult, Assignment, IdCheck, WorkResult } from "./module.ts";
+import { Sequencer } from "./sequencer.ts";
 
-/** A queue's keyspace. */
-export type QueueKeyspace = Keyspace<string, QueueCommand, unknown, QueueQuery, unknown>;
+/** The minimum interval between attempts to give the queue an archive. */
+const UPGRADE_INTERVAL_MS = 1_000;
+/** The longest pause of eviction that a producer asks for. */
+const FREEZE_MS_MAX = 5_000;
+const FROZEN_POLL_MS = 10;
+/** Bounds the time that a read spends on loading due jobs. Workers load the rest. */
+const DUE_LOADS_MAX = 25;
 
-const KEY = "queue";
-/** The pause in background paging after finding nothing to page out or losing a race. */
-const QUIET_MS = 1_000;
-/** The minimum interval between warnings about a stalled queue. */
-const WARN_INTERVAL_MS = 60_000;
-
-/**
- * Sends a queue's commands and moves jobs between its value and its pages. Safe to run in several
- * processes at once.
- */
-export class QueueStore {
-  readonly keyspace: QueueKeyspace;
-  private pagingOut: Promise<boolean> | undefined;
-  private quietUntil = 0;
-  private silentUntil = 0;
-  private hasRemovedOrphans = false;
+/** Adds jobs in call order, and does the maintenance that the head assigns to this process. */
+export class QueueStore extends QueueConnection {
+  readonly pager: LegacyPager = new LegacyPager(this);
+  readonly archive: Archive = new Archive(this, this.pager);
+  readonly lookup: JobLookup = new JobLookup(this, this.archive, () => this.upgrade());
+  readonly inbox: Inbox = new Inbox(this, this.archive, () => this.tryUpgrade());
+  /** Whether the head had an archive when it last answered. A restore can undo that. */
+  hasArchive = false;
+  private readonly enableOrdering: (() => Promise<unknown>) | undefined;
   private readonly adds = new AddBuffer({
     put: (jobs, isAgain) => this.put(jobs, isAgain),
-    pageOut: () => this.pageOut(),
+    makeRoom: () => this.makeRoom(),
     queueFullError: () => this.queueFullError(),
   });
+  private upgrading: Promise<void> | undefined;
+  private upgradeAfter = 0;
+  private idsVersion = 0;
+  /** How long the last id check took, if it was outdated. */
+  private lostCheckMs = 0;
+  /** Keep adds in call order while some wait for a removal, or for an id check. */
+  private readonly entering = new Sequencer();
+  private readonly sending = new Sequencer();
+  private readonly openAdds = new Set<Promise<unknown>>();
+  /** Removals in progress, by id. Adding that id again waits for them. */
+  private readonly removals = new Map<string, Promise<unknown>>();
 
-  constructor(keyspace: QueueKeyspace) {
-    this.keyspace = keyspace;
+  /** Without `enableOrdering`, this store never gives the queue an archive. */
+  constructor(kv: Transactor, keyspace: QueueKeyspace, enableOrdering?: () => Promise<unknown>) {
+    super(kv, keyspace);
+    this.enableOrdering = enableOrdering;
   }
 
-  /** Runs a command on the queue. */
-  command<Answer>(command: QueueCommand): Promise<Answer> {
-    return this.keyspace.command(KEY, command) as Promise<Answer>;
+  /** Gives the queue an archive, and starts migrating its pages. @throws `UPGRADE_REQUIRED` */
+  upgrade(): Promise<void> {
+    this.upgrading ??= this.createArchive().finally(() => {
+      this.upgrading = undefined;
+      this.upgradeAfter = this.hasArchive ? 0 : performance.now() + UPGRADE_INTERVAL_MS;
+    });
+    return this.upgrading;
   }
 
-  /** Queries the queue. Returns `undefined` if it has never been written. */
-  query<Answer>(query: QueueQuery): Promise<Answer | undefined> {
-    return this.keyspace.query(KEY, query) as Promise<Answer | undefined>;
+  private async createArchive(): Promise<void> {
+    let view = await this.view({ view: "archive" });
+    while (!hasArchive(view)) {
+      if (view === null || this.enableOrdering === undefined) throw this.upgradeRequired();
+      await this.enableOrdering();
+      // The head must not start evicting before listing works.
+      await this.scan({ prefix: ["inbox"], limit: 1 }).next();
+      await this.transact([[HEAD_KEY, { type: "create archive" }]]);
+      view = await this.view({ view: "archive" });
+    }
+    this.hasArchive = true;
+    this.idsVersion = view.idsVersion;
+    if (view.hasPages) void this.archive.maintain().catch(() => {});
+  }
+
+  /** Upgrades unless that failed a moment ago. Returns whether the queue has an archive. */
+  async tryUpgrade(): Promise<boolean> {
+    if (this.hasArchive || performance.now() < this.upgradeAfter) return this.hasArchive;
+    // The legacy layout keeps working, and any lasting failure also affects the caller's next call.
+    await this.upgrade().catch(() => {});
+    return this.hasArchive;
+  }
+
+  /** Finds a job, even if it is still in the inbox. @throws `UPGRADE_REQUIRED` */
+  async locate(id: string): Promise<Located | undefined> {
+    const found = await this.lookup.locate(id);
+    if (found !== undefined || !hasArchive(await this.view({ view: "archive" }))) return found;
+    await this.inbox.drain();
+    return this.lookup.locate(id);
+  }
+
+  /** Counts all jobs without writing. A job that leaves the inbox meanwhile may be counted twice. */
+  async counts(): Promise<QueueCounts | undefined> {
+    const view = await this.view({ view: "archive" });
+    if (!hasArchive(view)) return this.query("counts");
+    const inbox = await this.inbox.count();
+    const counts = (await this.query("counts")) as QueueCounts;
+    const due = view.hasDueJobs ? Math.min(counts.delayed, await this.lookup.countDue(view)) : 0;
+    const waiting = counts.waiting + inbox.waiting + due;
+    return { ...counts, waiting, delayed: counts.delayed + inbox.delayed - due };
+  }
+
+  /** Moves the jobs in the inbox, and archived ones that are due, to where a listing finds them. */
+  async catchUp(): Promise<void> {
+    let view = await this.view({ view: "archive" });
+    if (!hasArchive(view)) return;
+    await this.inbox.drain();
+    for (let loads = 0; loads < DUE_LOADS_MAX && hasArchive(view) && view.hasDueJobs; loads++) {
+      const step = await (view.lacksRoom
+        ? this.archive.step()
+        : this.archive.load(view, "delayed"));
+      if (step !== "moved") return;
+      view = await this.view({ view: "archive" });
+    }
   }
 
   /** Resolves when work may be available. Does not keep the process alive. */
   async untilWork(signal: AbortSignal): Promise<void> {
     const options = { signal, interval: Number, ref: false };
-    await this.keyspace.waitFor(KEY, "wait", (wait) => !wait, options);
+    await this.keyspace.waitFor(HEAD_KEY, "wait", (wait) => !wait, options);
   }
 
-  /** Adds jobs and returns their numbers. @throws `OVERLOADED` if the queue is full. */
+  /** Starts the maintenance that a worker was assigned, if any. */
+  maintain(result: WorkResult): Promise<void> | undefined {
+    return this.follow(result) ?? this.pager.perform(result);
+  }
+
+  private follow({ hasTask }: Assignment): Promise<void> | undefined {
+    this.hasArchive = hasTask !== undefined;
+    if (!this.hasArchive) void this.tryUpgrade();
+    return hasTask ? this.archive.maintain() : undefined;
+  }
+
+  /** Adds jobs and returns their numbers. @throws `OVERLOADED` */
   add(jobs: readonly NewJob[]): Promise<readonly number[]> {
-    return this.adds.add(jobs);
+    const { removals, openAdds } = this;
+    const earlier =
+      removals.size === 0 ? [] : customIds(jobs).flatMap((id) => removals.get(id) ?? []);
+    const ready = earlier.length === 0 ? undefined : Promise.all(earlier);
+    const result = this.entering.run(ready, () => this.adds.add(jobs));
+    const close = () => openAdds.delete(result);
+    openAdds.add(result);
+    result.then(close, close);
+    return result;
   }
 
-  private async put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null> {
-    const { numbers, isLarge } = await this.command<AddResult>({ type: "add", jobs, isAgain });
-    if (isLarge && performance.now() > this.quietUntil) void this.pageOut().catch(() => {});
-    return numbers;
+  /** Runs a removal after the earlier adds, and before later adds of the same id. */
+  inOrder<T>(id: string, remove: () => Promise<T>): Promise<T> {
+    const { removals, openAdds } = this;
+    const result = openAdds.size === 0 ? remove() : Promise.allSettled(openAdds).then(remove);
+    const ended = Promise.allSettled([removals.get(id), result]).then(() => {
+      if (removals.get(id) === ended) removals.delete(id);
+    });
+    removals.set(id, ended);
+    return result;
   }
 
-  private queueFullError(): RaftKVError {
-    const message =
-      `The queue ${this.keyspace.name} is full: too many of its jobs are active or dead, or have a delay, ` +
-      "priority or id. Wait for jobs to complete, remove dead ones, or use several queues.";
-    const details = { outcome: "not applied", keyspace: this.keyspace.name } as const;
-    return new RaftKVError("OVERLOADED", message, { budget: "queue_capacity", ...details });
-  }
-
-  /** Pages out all jobs that qualify. */
-  async makeRoom(): Promise<void> {
-    while (await this.pageOut());
-  }
-
-  /** Warns that pages cannot be loaded because the queue is full. */
-  warn(): void {
-    this.warnStalled(
-      "it is full of jobs that are dead or awaiting a retry. Fix the cause of the failures, then retry " +
-        "or remove dead ones: see dead().",
+  private put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null> {
+    const ids = customIds(jobs);
+    const version = this.idsVersion;
+    const freeze = Math.min(FREEZE_MS_MAX, Math.ceil(2 * this.lostCheckMs));
+    const since = performance.now();
+    const lookup = ids.length > 0 && version !== 0 ? this.archive.takenIds(ids) : undefined;
+    return this.sending.run(lookup, (taken = []) =>
+      this.send(jobs, isAgain, ids.length > 0 ? { version, taken, freeze } : undefined, since),
     );
   }
 
-  private warnStalled(why: string): void {
-    if (performance.now() < this.silentUntil) return;
-    this.silentUntil = performance.now() + WARN_INTERVAL_MS;
-    const message = `The queue ${this.keyspace.name} cannot deliver waiting jobs: ${why}`;
-    process.emitWarning(message, "RaftKV");
-  }
-
-  /** Pages out one batch of jobs. Returns `false` if none qualify. */
-  private pageOut(): Promise<boolean> {
-    this.pagingOut ??= this.writePages().finally(() => {
-      this.pagingOut = undefined;
-    });
-    return this.pagingOut;
-  }
-
-  private async writePages(): Promise<boolean> {
-    const next = await this.query<NewPages | null>("next page");
-    if (next === undefined || next === null) {
-      this.quietUntil = performance.now() + QUIET_MS;
-      return false;
+  private async send(
+    jobs: readonly NewJob[],
+    isAgain: boolean,
+    check: IdCheck | undefined,
+    since: number,
+  ): Promise<readonly number[] | null> {
+    const command = { type: "add", jobs, isAgain, ...(check && { check }) } as const;
+    const result = await this.command<AddResult>(command);
+    this.idsVersion = result.idsVersion ?? 0;
+    // After two outdated checks in a row, the head pauses eviction so that the third succeeds.
+    if (check !== undefined) {
+      this.lostCheckMs = check.version === this.idsVersion ? 0 : performance.now() - since;
     }
-    if (!this.hasRemovedOrphans) void this.removeOrphans().catch(() => {});
-    this.hasRemovedOrphans = true;
-    const { more = [], ...first } = next;
-    const written = await Promise.all([first, ...more].map((page) => this.writePage(page)));
-    const releases = written.map(async (page) => {
-      // If this throws, the outcome is unknown and the page must be kept.
-      const isReleased = await this.command<boolean>({ type: "release", ...page });
-      if (isReleased) return;
-      this.quietUntil = performance.now() + QUIET_MS;
-      await this.removePage(page.name);
-    });
-    await Promise.all(releases);
-    return true;
+    void this.follow(result)?.catch(() => {});
+    if (result.isLarge) this.pager.pageOutSoon();
+    return result.numbers;
   }
 
-  private async writePage({ jobs, ...page }: NewPage) {
-    const name = randomUUID();
-    const written = this.keyspace.command(keyOf(name), { type: "write page", jobs });
-    return { name, page, writtenAt: (await written) as number };
+  private async makeRoom(): Promise<boolean> {
+    if (!(await this.tryUpgrade()) && (await this.pager.pageOut())) return true;
+    const view = await this.view({ view: "archive" });
+    if (!hasArchive(view)) return false;
+    if (!view.lacksRoom || (await this.archive.step()) !== "idle") return true;
+    // Eviction is frozen for a moment, or the ids of jobs behind a missing page fill the head.
+    await sleep(FROZEN_POLL_MS);
+    return view.page === undefined;
   }
 
-  /**
-   * Deletes pages orphaned by crashed processes. The keys are listed first: a page that existed
-   * before `seal` and is not in its result can never be referenced.
-   */
-  private async removeOrphans(): Promise<void> {
-    const names: string[] = [];
-    for await (const key of this.keyspace.keys()) {
-      if (key !== KEY) names.push(key.slice(keyOf("").length));
-    }
-    if (names.length === 0) return;
-    const needed = await this.command<string[] | undefined>({ type: "seal" });
-    // The queue's leader runs an older release.
-    if (needed === undefined) return;
-    const known = new Set(needed);
-    for (const name of names) if (!known.has(name)) await this.removePage(name);
-  }
-
-  /** Loads pages into the queue, in order. */
-  async loadPages(...names: string[]): Promise<void> {
-    const pages = await Promise.all(names.map((name) => this.readPage(name)));
-    await Promise.all(names.map((name, at) => this.loadPage(name, pages[at])));
-  }
-
-  private async loadPage(name: string, jobs: Page | undefined): Promise<void> {
-    if (jobs !== undefined) {
-      if (await this.command<boolean>({ type: "bring", name, jobs })) await this.removePage(name);
-    } else if (await this.isReferenced(name)) {
-      // The page is missing, not already loaded. A restore may still supply it, so do not skip it.
-      this.warnStalled(
-        "a key with some of them is missing. Unless a restore is in progress, restore the queue with overwrite " +
-          "while its workers are stopped. If no backup has that key, skipMissing() abandons its jobs.",
-      );
-    }
-  }
-
-  /** Replaces each referenced but missing page with an empty one. Returns their number. */
-  async skipMissing(): Promise<number> {
-    let skipped = 0;
-    for (const name of (await this.query<string[]>("pages")) ?? []) {
-      if ((await this.readPage(name)) !== undefined || !(await this.isReferenced(name))) continue;
-      await this.keyspace.command(keyOf(name), { type: "write page", jobs: [] });
-      skipped++;
-    }
-    return skipped;
-  }
-
-  private readPage(name: string): Promise<Page | undefined> {
-    return this.keyspace.query(keyOf(name), "page") as Promise<Page | undefined>;
-  }
-
-  private async isReferenced(name: string): Promise<boolean> {
-    return (await this.query<string[]>("pages"))?.includes(name) === true;
-  }
-
-  /** Removes an inactive job and returns whether it existed. */
-  async remove(id: string): Promise<boolean> {
-    for (;;) {
-      const found = await this.command<boolean | [number, string]>({ type: "remove", id });
-      if (typeof found === "boolean") return found;
-      const [job, page] = found;
-      const jobs = await this.readPage(page);
-      const record = jobs?.find(([number]) => number === job)?.[1];
-      const isMatch = record !== undefined && (readRecord(record).settings.id ?? `${job}`) === id;
-      if (jobs !== undefined && !isMatch) return false;
-      const command = { type: "remove from page", id, job, page } as const;
-      const isRemoved = await this.command<boolean | null>(command);
-      if (isRemoved !== null) return isRemoved;
-    }
-  }
-
-  private async removePage(name: string): Promise<void> {
-    await this.keyspace.command(keyOf(name), { type: "remove page", isUnknown: false });
+  private queueFullError(): RaftKVError {
+    const { name } = this.keyspace;
+    const message =
+      `The queue ${name} is full, because it still uses the layout of an older release. ` +
+      "Finish upgrading all nodes, wait for jobs to complete, or remove dead ones.";
+    const details = { outcome: "not applied", keyspace: name } as const;
+    return new RaftKVError("OVERLOADED", message, { budget: "queue_capacity", ...details });
   }
 }
 
-function keyOf(page: string): string {
-  return `page ${page}`;
+function customIds(jobs: readonly NewJob[]): string[] {
+  const ids: string[] = [];
+  for (const job of jobs) {
+    const id = typeof job === "string" ? null : unpackJob(job)[1];
+    if (id !== null) ids.push(id);
+  }
+  return ids;
 }

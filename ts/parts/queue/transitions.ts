@@ -1,21 +1,47 @@
 /** The state transitions of a job, from being added to being completed or removed. */
 
-import { countLeased, countReleased, expiredLeases, leasableBytes } from "./active-totals.ts";
-import { addDead, removeDead } from "./dead-letters.ts";
+import {
+  countLeased,
+  countReleased,
+  expiredLeases,
+  inactiveBytes,
+  leasableBytes,
+} from "./active-totals.ts";
+import { addDead, deadJobs, removeDead } from "./dead-letters.ts";
 import { heapInsert, heapItem, heapPeek, heapRemove, jobOf, rankOf } from "./heap.ts";
-import { type JobRecord, type NewJob, PRIORITY_MAX, readRecord, unpackJob } from "./job.ts";
-import { pageOf } from "./pages.ts";
+import {
+  bytesOf,
+  customIdOf,
+  type JobRecord,
+  type NewJob,
+  PRIORITY_MAX,
+  readRecord,
+  stamp,
+  unpackJob,
+} from "./job.ts";
+import { BYTES_MAX, firstPaged, pageOf } from "./legacy/pages.ts";
 import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
 import {
-  BYTES_MAX,
+  DONE_MS,
   entryKey,
   entryNumber,
+  idBytes,
   isFifoJob,
   KIND,
   noteOf,
   type QueueState,
+  recordOf,
+  setNote,
   storedBytes,
 } from "./state.ts";
+
+/** A completed job, with its custom id and, if it is to be kept, for how long and its result. */
+export type Completion = readonly [
+  job: number,
+  token: number,
+  id?: string | undefined,
+  kept?: readonly [duration: number, result: JobRecord],
+];
 
 /** A job leased to a worker. */
 export type LeasedJob = readonly [job: number, failures: number, record: JobRecord];
@@ -23,60 +49,60 @@ export type LeasedJob = readonly [job: number, failures: number, record: JobReco
 /** Returned by `add` instead of a job number if the id is already in use. */
 export const DUPLICATE = 0;
 
-/** Time and size limits for the ids of completed jobs, which are retained for deduplication. */
-const DONE_MS = 3_600_000;
-const DONE_BYTES_MAX = 2 * 1024 * 1024;
+/** Adds wait for an eviction while the head's inactive jobs exceed this size. */
+const INACTIVE_BYTES_MAX = 4 * 1024 * 1024;
+/** Above these sizes, ids of completed jobs that no process has archived are dropped early. */
+const DONE_BYTES_MAX = 16 * 1024 * 1024;
+const LEGACY_DONE_BYTES_MAX = 2 * 1024 * 1024;
 const STALLED_ERROR = "The processes that worked on it died, or stood still, one after the other.";
 /** Bounds the housekeeping done by one command. */
 const STEPS_MAX = 1_000;
 const LEASED_BYTES_MAX = 4 * 1024 * 1024;
 
-/**
- * Adds jobs and returns each one's number, or `DUPLICATE`. Returns `null` and adds none if the
- * queue is full. It then rejects all adds until a retry (`isAgain`) fits, so that smaller, later
- * jobs cannot overtake the rejected ones.
- */
-export function add(
-  state: QueueState,
-  jobs: readonly NewJob[],
-  isAgain: boolean,
-  now: number,
-): number[] | null {
-  if (state.isFull && !isAgain) return null;
-  const bytes = jobs.reduce((sum, job) => sum + requiredBytes(job), 0);
-  state.isFull = state.bytes + bytes > BYTES_MAX;
-  if (state.isFull) return null;
-  state.addedAt = now;
-  return jobs.map((job) => addOne(state, job, now));
+/** Whether the head must shrink before it takes these jobs. */
+export function lacksRoom(state: QueueState, jobs: readonly NewJob[]): boolean {
+  if (state.archive !== undefined) return inactiveBytes(state) > INACTIVE_BYTES_MAX;
+  return jobs.reduce((sum, job) => sum + requiredBytes(job), state.bytes) > BYTES_MAX;
 }
 
-function addOne(state: QueueState, added: NewJob, now: number): number {
-  const { entries } = state;
+/** Adds a job and returns its number, or `DUPLICATE` if the head knows its id. */
+export function add(state: QueueState, added: NewJob, now: number): number {
   const [record, id, delay, priority] = unpackJob(added);
   if (id !== null) {
-    const known = entries.get(id) as number | undefined;
+    const known = state.entries.get(id) as number | undefined;
     // A negative value is the negated completion time.
     if (known !== undefined && (known > 0 || now + known < DONE_MS)) return DUPLICATE;
   }
+  const job = state.next++;
+  insert(state, job, stamp(record, now), id ?? undefined);
+  if (delay > 0) {
+    setNote(state, job, [priority, 0, 0, now + delay]);
+    heapInsert(state, "later", now + delay, job);
+  } else if (priority !== 0) {
+    setNote(state, job, [priority, 0, 0]);
+    makeReady(state, job);
+  }
+  return job;
+}
+
+/** Stores a job's record and custom id. Without a note, the job is in the FIFO sequence. */
+export function insert(
+  state: QueueState,
+  job: number,
+  record: JobRecord,
+  id: string | undefined,
+): void {
   state.bytes += storedBytes(record);
   state.jobs++;
-  const job = state.next++;
-  entries.set(entryKey(KIND.record, job), record);
-  if (id !== null) {
-    entries.set(id, job);
-    state.bytes += weightOfId(id);
-  }
-  if (delay === 0 && priority === 0) return job;
-  // Having a note excludes the job from the FIFO sequence: it waits in a heap.
-  entries.set(entryKey(KIND.note, job), `${priority} 0 0`);
-  if (delay > 0) heapInsert(state, "later", now + delay, job);
-  else heapInsert(state, "ready", PRIORITY_MAX - priority, job);
-  return job;
+  state.entries.set(entryKey(KIND.record, job), record);
+  if (id === undefined) return;
+  state.entries.set(id, job);
+  state.bytes += idBytes(id);
 }
 
 function requiredBytes(job: NewJob): number {
   const [record, id] = unpackJob(job);
-  return storedBytes(record) + (id === null ? 0 : weightOfId(id));
+  return storedBytes(record) + (id === null ? 0 : idBytes(id));
 }
 
 /** Leases up to `want` jobs under one fencing token. */
@@ -89,6 +115,7 @@ export function leaseJobs(
   const jobs: LeasedJob[] = [];
   if (want === 0 || state.isPaused) return [0, jobs];
   promoteDue(state, now);
+  if (awaitsDueJobs(state, now)) return [0, jobs];
   const { entries } = state;
   // Microseconds: the count cannot outrun them, so tokens keep rising when a restore rewinds it.
   const token = Math.max(state.token + 1, Math.floor(now) * 1000);
@@ -109,29 +136,52 @@ export function leaseJobs(
   return [token, jobs];
 }
 
-/** Dequeues the next job from the FIFO sequence or the ready heap. */
-function dequeue(state: QueueState): number | undefined {
-  const { stop } = state;
-  const end = stop === 0 ? state.next : stop;
-  while (state.head < end && !isFifoJob(state, state.head)) state.head++;
-  const heapTop = heapPeek(state, "ready");
-  // Paged-out jobs precede all jobs of the same priority that were added later.
-  const isHeapFirst = heapTop !== undefined && heapTop < heapItem(PRIORITY_MAX, state.head);
-  if (isHeapFirst || (heapTop !== undefined && state.head === state.next)) {
-    heapRemove(state, "ready");
-    return jobOf(heapTop);
-  }
-  return state.head < end ? state.head++ : undefined;
+/** Whether leasing waits for archived jobs that have become due, which may be first in line. */
+export function awaitsDueJobs({ archive }: QueueState, now: number): boolean {
+  if (archive === undefined || archive.floors.delayed === null) return false;
+  const due = rankOf(archive.floors.delayed);
+  // If more jobs are due than one load brings, leasing continues while the rest is loaded.
+  return due <= now && due > archive.horizon;
 }
 
-/** Whether `leaseJobs` might return a job. */
-export function hasNext(state: QueueState): boolean {
-  const { jobs, later, active, dead, paged, stop, head } = state;
-  if (jobs - later - active - dead - paged <= 0 || leasableBytes(state) <= 0) return false;
-  if (stop === 0 || head < stop) return true;
-  // Only a job that precedes the first page can run before that page is loaded.
+/** Returns a lower bound on the waiting jobs outside the head. Only earlier jobs may be leased. */
+export function barrierOf(state: QueueState): string | null {
+  const archived = state.archive?.floors.waiting ?? null;
+  const paged = firstPaged(state);
+  return paged === null || (archived !== null && archived < paged) ? archived : paged;
+}
+
+/** Returns the job number at which a barrier interrupts the FIFO sequence. */
+function fifoEnd(state: QueueState, barrier: string | null): number {
+  if (barrier === null || rankOf(barrier) > PRIORITY_MAX) return state.next;
+  return rankOf(barrier) < PRIORITY_MAX ? 0 : jobOf(barrier);
+}
+
+/** Dequeues the next job from the FIFO sequence or the ready heap. */
+function dequeue(state: QueueState): number | undefined {
+  const barrier = barrierOf(state);
+  const end = fifoEnd(state, barrier);
+  while (state.head < end && !isFifoJob(state, state.head)) state.head++;
+  const hasFifoJob = state.head < end;
   const heapTop = heapPeek(state, "ready");
-  return heapTop !== undefined && heapTop < heapItem(PRIORITY_MAX, stop);
+  if (heapTop !== undefined) {
+    const rival = hasFifoJob ? heapItem(PRIORITY_MAX, state.head) : barrier;
+    if (rival === null || heapTop < rival) {
+      heapRemove(state, "ready");
+      return jobOf(heapTop);
+    }
+  }
+  return hasFifoJob ? state.head++ : undefined;
+}
+
+/** Whether the head might hold the next job in line. */
+export function hasNext(state: QueueState): boolean {
+  const { jobs, later, active, dead, paged, head } = state;
+  if (jobs - later - active - dead - paged <= 0) return false;
+  const barrier = barrierOf(state);
+  if (barrier === null || head < fifoEnd(state, barrier)) return true;
+  const heapTop = heapPeek(state, "ready");
+  return heapTop !== undefined && heapTop < barrier;
 }
 
 /** Moves due jobs from the delayed heap to the ready heap. */
@@ -145,23 +195,49 @@ function promoteDue(state: QueueState, now: number): void {
 }
 
 /** Queues a job at the position given by its original priority and number. */
-function makeReady(state: QueueState, job: number): void {
+export function makeReady(state: QueueState, job: number): void {
   heapInsert(state, "ready", PRIORITY_MAX - noteOf(state, job)[0], job);
 }
 
-/** Completes a job. `id` is its custom id. As for all outcomes, an outdated token is ignored. */
-export function complete(
-  state: QueueState,
-  [job, token, id]: readonly [job: number, token: number, id?: string],
-  now: number,
-): void {
+/** Completes a job. As for all outcomes, an outdated token is ignored. */
+export function complete(state: QueueState, [job, token, id, kept]: Completion, now: number): void {
   if (!release(state, job, token)) return;
-  drop(state, job);
-  if (id === undefined) return;
-  state.entries.set(id, -now);
+  if (kept === undefined || state.archive === undefined) {
+    drop(state, job);
+    if (id !== undefined) retireId(state, id, now);
+    return;
+  }
+  const result = stamp(kept[1], now);
+  state.entries.set(entryKey(KIND.result, job), result);
+  state.bytes += bytesOf(result);
+  state.jobs--;
+  heapInsert(state, "kept", now + kept[0], job);
+}
+
+/** Retains the id of a completed job that has left the head. */
+function retireId(state: QueueState, id: string, completedAt: number): void {
+  state.entries.set(id, -completedAt);
   state.entries.set(entryKey(KIND.done, state.doneNext++), id);
-  state.bytes -= weightOfId(id);
-  state.doneBytes += weightOfId(id);
+  state.bytes -= idBytes(id);
+  state.doneBytes += idBytes(id);
+}
+
+/** Forgets the oldest retained id, unless a newer job is using it. */
+export function dropOldestId(state: QueueState): void {
+  const { entries } = state;
+  const key = entryKey(KIND.done, state.doneFrom++);
+  const id = entries.get(key) as string;
+  if (((entries.get(id) as number | undefined) ?? 0) < 0) entries.delete(id);
+  entries.delete(key);
+  state.doneBytes -= idBytes(id);
+}
+
+/** Records an active job's progress. */
+export function setProgress(state: QueueState, job: number, token: number, value: JobRecord): void {
+  const { entries } = state;
+  // An older release would not delete the entry.
+  if (state.archive === undefined || entries.get(entryKey(KIND.token, job)) !== token) return;
+  entries.set(entryKey(KIND.progress, job), value);
 }
 
 /**
@@ -179,7 +255,7 @@ export function fail(
 ): void {
   if (!release(state, job, token)) return;
   const [priority, failures] = noteOf(state, job);
-  state.entries.set(entryKey(KIND.note, job), `${priority} ${failures + 1} 0`);
+  setNote(state, job, [priority, failures + 1, 0, now + (delay ?? 0)]);
   if (delay === null) addDead(state, job, error, now);
   else if (delay > 0) heapInsert(state, "later", now + delay, job);
   else makeReady(state, job);
@@ -196,6 +272,7 @@ function release(state: QueueState, job: number, token: number): boolean {
   const key = entryKey(KIND.token, job);
   if (entries.get(key) !== token) return false;
   entries.delete(key);
+  entries.delete(entryKey(KIND.progress, job));
   countReleased(state, storedBytes(entries.get(entryKey(KIND.record, job)) as JobRecord));
   const [until, jobs] = leases.get(token) ?? [0, 0];
   if (jobs > 1) leases.set(token, [until, jobs - 1]);
@@ -213,20 +290,30 @@ export function renew(state: QueueState, tokens: readonly number[], until: numbe
   });
 }
 
-/** Frees old deduplication ids and requeues the jobs of expired leases. */
-export function expire(state: QueueState, now: number): void {
+/** Deletes expired results and deduplication ids. */
+export function expireCompleted(state: QueueState, now: number): void {
   const { entries } = state;
-  for (let step = 0; step < STEPS_MAX && state.doneFrom < state.doneNext; step++) {
-    const key = entryKey(KIND.done, state.doneFrom);
-    const id = entries.get(key) as string;
-    const known = entries.get(id) as number | undefined;
-    if (state.doneBytes <= DONE_BYTES_MAX && known !== undefined && now + known < DONE_MS) break;
-    // A newer job may be using the id.
-    if (known !== undefined && known < 0) entries.delete(id);
-    entries.delete(key);
-    state.doneFrom++;
-    state.doneBytes -= weightOfId(id);
+  for (let step = 0; step < STEPS_MAX && state.kept; step++) {
+    const item = heapPeek(state, "kept") as string;
+    if (rankOf(item) > now) break;
+    const job = jobOf(item);
+    const id = customIdOf(recordOf(state, job) as JobRecord);
+    const { at } = readRecord(entries.get(entryKey(KIND.result, job)) as JobRecord);
+    detach(state, job);
+    if (id !== undefined) retireId(state, id, at as number);
   }
+  const bytesMax = state.archive ? DONE_BYTES_MAX : LEGACY_DONE_BYTES_MAX;
+  for (let step = 0; step < STEPS_MAX && state.doneFrom < state.doneNext; step++) {
+    const id = entries.get(entryKey(KIND.done, state.doneFrom)) as string;
+    const known = entries.get(id) as number | undefined;
+    if (state.doneBytes <= bytesMax && known !== undefined && now + known < DONE_MS) break;
+    dropOldestId(state);
+  }
+}
+
+/** Requeues the jobs of expired leases. */
+export function expireLeases(state: QueueState, now: number): void {
+  const { entries } = state;
   const expired = expiredLeases(state, now);
   if (expired.size === 0) return;
   // This scans all entries, but only after a lease has expired.
@@ -237,84 +324,87 @@ export function expire(state: QueueState, now: number): void {
   }
   for (const job of lost) {
     release(state, job, entries.get(entryKey(KIND.token, job)) as number);
-    const [priority, failures, stalls] = noteOf(state, job);
-    entries.set(entryKey(KIND.note, job), `${priority} ${failures} ${stalls + 1}`);
+    const [priority, failures, stalls, due = 0] = noteOf(state, job);
+    setNote(state, job, [priority, failures, stalls + 1, due]);
     if (stalls + 1 < STALLS_MAX) makeReady(state, job);
     else addDead(state, job, STALLED_ERROR, now);
   }
 }
 
-/** Requeues a dead job. Returns whether one has this id. */
-export function retry(state: QueueState, id: string): boolean {
-  const job = find(state, id);
-  if (job === undefined || !removeDead(state, job)) return false;
-  state.entries.set(entryKey(KIND.note, job), `${noteOf(state, job)[0]} 0 0`);
+/** Requeues a dead job. Returns `false` if the job is not dead. */
+export function retry(state: QueueState, job: number, now: number): boolean {
+  if (!removeDead(state, job)) return false;
+  setNote(state, job, [noteOf(state, job)[0], 0, 0, now]);
   makeReady(state, job);
   return true;
 }
 
-/**
- * Removes an inactive job and returns whether it existed. If it may be paged out, returns its
- * number and the page's name instead.
- */
-export function remove(state: QueueState, id: string): boolean | readonly [number, string] {
-  const { entries } = state;
-  const job = find(state, id);
-  if (job === undefined || entries.has(entryKey(KIND.token, job))) return false;
-  if (!entries.has(entryKey(KIND.record, job))) {
-    const page = pageOf(state, job);
-    return page !== null && [job, page];
+/** Retries or removes some of the jobs that died before a position. Returns their number. */
+export function clearDead(
+  state: QueueState,
+  action: "retry" | "remove",
+  before: number,
+  now: number,
+): number {
+  let count = 0;
+  for (const [position, job] of deadJobs(state)) {
+    if (position >= before || count === STEPS_MAX) break;
+    if (action === "retry") retry(state, job, now);
+    else remove(state, job);
+    count++;
   }
-  // The job is in the FIFO sequence, so a page being written may contain it.
-  if (
+  return count;
+}
+
+/** Removes a job and frees its id. Returns `false` if the job is active. */
+export function remove(state: QueueState, job: number): boolean {
+  if (state.entries.has(entryKey(KIND.token, job))) return false;
+  const id = customIdOf(recordOf(state, job) as JobRecord);
+  detach(state, job);
+  if (id !== undefined) freeId(state, id);
+  return true;
+}
+
+/** Deletes an inactive job from every table except that of the ids. */
+function detach(state: QueueState, job: number): void {
+  if (heapRemove(state, "kept", job)) {
+    const key = entryKey(KIND.result, job);
+    state.bytes -= bytesOf(state.entries.get(key) as JobRecord);
+    state.entries.delete(key);
+    // Completed jobs are not counted, so this cancels the decrement in `drop`.
+    state.jobs++;
+  } else if (
     !removeDead(state, job) &&
     !heapRemove(state, "later", job) &&
     !heapRemove(state, "ready", job)
   ) {
+    // The job is in the FIFO sequence, so a page being written may contain it.
     state.removals++;
   }
   drop(state, job);
-  freeId(state, id);
-  return true;
 }
 
 /** Makes a custom id available again. */
 export function freeId(state: QueueState, id: string): void {
-  if (state.entries.delete(id)) state.bytes -= weightOfId(id);
+  if (state.entries.delete(id)) state.bytes -= idBytes(id);
 }
 
-/** Frees the ids of jobs lost with a skipped page. */
-export function forgetLost(state: QueueState): void {
-  const { entries, stop, stopEnd } = state;
-  const isLost = (job: number) =>
-    job > 0 && job < (stop || stopEnd) && !entries.has(entryKey(KIND.record, job));
-  for (const key of [...entries.keys()]) {
-    if (typeof key === "string" && isLost(entries.get(key) as number)) freeId(state, key);
-    else if (isLost(entryNumber(KIND.gone, key) ?? 0)) entries.delete(key);
-  }
-}
-
-/** Finds a job by its custom id or, if it has none, by its number. */
-function find(state: QueueState, id: string): number | undefined {
-  const { entries } = state;
-  const known = entries.get(id) as number | undefined;
+/** Finds a job in the head or in a legacy page: by its custom id or, if it has none, its number. */
+export function find(state: QueueState, id: string): number | undefined {
+  const known = state.entries.get(id) as number | undefined;
   if (known !== undefined) return known > 0 ? known : undefined;
   const job = /^\d+$/.test(id) ? Number(id) : 0;
-  const record = entries.get(entryKey(KIND.record, job)) as JobRecord | undefined;
+  const record = recordOf(state, job);
   if (record === undefined) return pageOf(state, job) === null ? undefined : job;
-  return readRecord(record).settings.id === undefined ? job : undefined;
+  return customIdOf(record) === undefined ? job : undefined;
 }
 
-function drop(state: QueueState, job: number): void {
+/** Deletes a job's record and note. */
+export function drop(state: QueueState, job: number): void {
   const { entries } = state;
   const key = entryKey(KIND.record, job);
   state.bytes -= storedBytes(entries.get(key) as JobRecord);
   state.jobs--;
   entries.delete(key);
   entries.delete(entryKey(KIND.note, job));
-}
-
-/** An id occupies up to two entries. */
-function weightOfId(id: string): number {
-  return 2 * Buffer.byteLength(id) + 30;
 }

@@ -1,7 +1,7 @@
 /** A worker's leases, and the job objects passed to its handler. */
 import { RaftKVError } from "../../core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
-import { readRecord } from "./job.ts";
+import { type JobRecord, readRecord, toRecord } from "./job.ts";
 import type { LeasedJob } from "./transitions.ts";
 
 /** The job passed to a handler. */
@@ -19,7 +19,18 @@ export interface Job<Data = unknown> {
   readonly token: number;
   /** Aborted before the job can be delivered to another process. */
   readonly signal: AbortSignal;
+  /**
+   * Publishes the job's progress, which `Queue.get` returns while the job is active. A report that
+   * cannot be stored, for example during a failover, is dropped.
+   *
+   * @param progress - Any storable value of up to 4 KiB, such as a percentage.
+   * @throws `INVALID_OPTION` if it is larger, and `DATA_CLONE`.
+   */
+  readonly updateProgress: (progress: unknown) => Promise<void>;
 }
+
+/** Stores a job's progress. Never rejects. */
+export type ProgressReporter = (job: number, token: number, progress: JobRecord) => Promise<void>;
 
 /** Checks for renewal and expiry per lease period. */
 const CHECKS_PER_LEASE = 8;
@@ -136,15 +147,27 @@ export class ActiveJob<Data> implements Job<Data> {
   readonly attempt: number;
   readonly token: number;
   readonly #held: JobLease;
+  readonly #number: number;
+  readonly #keepResult: number | undefined;
+  readonly #report: ProgressReporter;
   #controller: AbortController | undefined;
 
-  constructor([number, failures, record]: LeasedJob, held: JobLease) {
+  constructor([number, failures, record]: LeasedJob, held: JobLease, report: ProgressReporter) {
     const { data, settings } = readRecord(record);
     this.id = settings.id ?? String(number);
     this.data = data as Data;
     this.attempt = failures + 1;
     this.token = held.token;
     this.#held = held;
+    this.#number = number;
+    this.#keepResult = settings.keepResult;
+    this.#report = report;
+  }
+
+  /** A getter, so that handlers can destructure it. */
+  get updateProgress(): (progress: unknown) => Promise<void> {
+    return async (progress) =>
+      this.#report(this.#number, this.token, toRecord("progress", progress));
   }
 
   /** Created lazily: most handlers never use it, and it costs more than the rest of the job. */
@@ -154,6 +177,11 @@ export class ActiveJob<Data> implements Job<Data> {
       this.#held.attach(this.#controller);
     }
     return this.#controller.signal;
+  }
+
+  /** How long the job's result is to be kept, if at all. */
+  static keepResult(job: ActiveJob<unknown>): number | undefined {
+    return job.#keepResult;
   }
 
   /** Whether the handler accessed the signal and the signal was aborted. */

@@ -1,12 +1,22 @@
 /** The worker that runs a queue's jobs in this process. */
 import { AsyncResource } from "node:async_hooks";
 import { type DelayCloseOptions, RaftKVError } from "../../core-api.ts";
-import { describeFailure, retryDelay } from "./job.ts";
+import { TERMINAL_CODES } from "./connection.ts";
+import { bytesOf, describeFailure, retryDelay, toRecord, UnrecoverableError } from "./job.ts";
 import type { JobOutcomes, QueueCommand, WorkResult } from "./module.ts";
-import type { LeasedJob } from "./transitions.ts";
-import { ActiveJob, type Job, type JobLease, WorkerLeases } from "./worker-leases.ts";
+import type { Completion, LeasedJob } from "./transitions.ts";
+import {
+  ActiveJob,
+  type Job,
+  type JobLease,
+  type ProgressReporter,
+  WorkerLeases,
+} from "./worker-leases.ts";
 
-/** Processes a job, synchronously or not. Throwing or rejecting fails the attempt. */
+/**
+ * Processes a job, synchronously or not. Throwing or rejecting fails the attempt. The return value
+ * is the job's result, which is stored if the job has `keepResult`.
+ */
 export type JobHandler<Data> = (job: Job<Data>) => unknown;
 
 /** The dependencies of a worker. */
@@ -16,12 +26,8 @@ export interface WorkerPorts {
   command<Answer>(command: QueueCommand): Promise<Answer>;
   /** Resolves once there may be work. */
   untilWork(signal: AbortSignal): Promise<void>;
-  /** Loads paged-out jobs into the queue. */
-  bring(...pages: string[]): Promise<void>;
-  /** Pages other jobs out so that a page fits. */
-  makeRoom(): Promise<void>;
-  /** Warns that the queue has stalled because it is full. */
-  warn(): void;
+  /** Starts the maintenance that a result assigns to this process, if any. */
+  maintain(result: WorkResult): Promise<void> | undefined;
   delayClose(options: DelayCloseOptions): () => void;
   /** Called when the worker stops taking jobs. */
   closed(worker: { wake(): void }): void;
@@ -34,11 +40,11 @@ const PREFETCH_MAX = 1_000;
 const PREFETCH_TIMEOUT_MS = 100;
 /** The maximum number of commands in flight. More would make the batches smaller. */
 const IN_FLIGHT_MAX = 2;
+/** The size of the results that one command reports. The last one may exceed it. */
+const RESULTS_BYTES_MAX = 4 * 1024 * 1024;
 const RETRY_MS = 250;
 /** The pause before polling. Without it, all workers of a busy queue would race for each job. */
 const BUSY_MS = 5;
-/** Error codes after which no further command can succeed. */
-const TERMINAL_CODES: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYSPACE"]);
 
 /**
  * Runs a queue's jobs in this process. Created by `Queue.work`.
@@ -76,6 +82,10 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** Stops delaying the node's `close()`. */
   private readonly done: (() => void) | undefined;
   private isNodeClosing = false;
+  private readonly report: ProgressReporter = async (job, token, progress) => {
+    // Progress is advisory, so a failure to store it must not fail the job.
+    await this.ports.command({ type: "progress", job, token, progress }).catch(() => {});
+  };
 
   /** @internal Created by `Queue.work`. */
   constructor(ports: WorkerPorts, handler: JobHandler<Data>, concurrency: number) {
@@ -157,7 +167,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private async send(want: number): Promise<void> {
     const { outcomes: ends, wakes } = this;
     const { lease } = this.ports;
-    this.outcomes = new PendingOutcomes();
+    this.outcomes = ends.takeExcess();
     this.requested += want;
     this.inFlight++;
     // The result makes polling redundant, and a concurrent query would make the leader keep a
@@ -177,10 +187,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.requested -= want;
     if (result !== undefined) {
       if (result.jobs.length > 0) this.take(result, requestedAt);
-      const { page, more = [] } = result;
-      if (page !== null) void this.wakeAfter(this.ports.bring(page, ...more));
-      if (result.noRoom === "relieve") void this.wakeAfter(this.ports.makeRoom());
-      if (result.noRoom === "warn") this.ports.warn();
+      const maintenance = this.ports.maintain(result);
+      if (maintenance !== undefined) void this.wakeAfter(maintenance);
       if (want > 0 && result.jobs.length < want && result.wait > 0 && wakes === this.wakes) {
         this.expectsJobs = false;
       }
@@ -199,12 +207,12 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.armPrefetchTimer();
   }
 
-  private async wakeAfter(paging: Promise<void>): Promise<void> {
+  private async wakeAfter(maintenance: Promise<void>): Promise<void> {
     try {
-      await paging;
+      await maintenance;
       this.wake();
     } catch (error) {
-      // The queue reassigns the paging task after a second.
+      // The queue reassigns the maintenance after a second.
       this.afterError(error);
     }
   }
@@ -228,15 +236,16 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 
   private async runJob(taken: LeasedJob, held: JobLease): Promise<void> {
     const begunAt = performance.now();
-    const job = new ActiveJob<Data>(taken, held);
+    const job = new ActiveJob<Data>(taken, held, this.report);
     const { handler } = this;
     let failure: { readonly thrown: unknown } | undefined;
+    let kept: Completion[3];
     try {
-      await handler(job);
+      kept = keptResult(job, await handler(job));
     } catch (thrown) {
       failure = { thrown };
     }
-    this.recordOutcome(taken, job, held.token, failure);
+    this.recordOutcome(taken, job, kept, failure);
     ActiveJob.end(job);
     const took = performance.now() - begunAt;
     this.jobDurationMs =
@@ -253,14 +262,17 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   private recordOutcome(
     [number, failures, record]: LeasedJob,
     job: ActiveJob<Data>,
-    token: number,
+    kept: Completion[3],
     failure: { readonly thrown: unknown } | undefined,
   ): void {
+    const { token } = job;
     const { done, failed, back } = this.outcomes;
     // An aborted handler has neither succeeded nor failed. The job is redelivered after its lease.
     const wasStopped = ActiveJob.wasStopped(job);
     if (failure === undefined && !wasStopped) {
-      done.push(job.id === String(number) ? [number, token] : [number, token, job.id]);
+      const id = job.id === String(number) ? undefined : job.id;
+      if (kept !== undefined) done.push([number, token, id, kept]);
+      else done.push(id === undefined ? [number, token] : [number, token, id]);
     } else if (this.isNodeClosing) {
       // A failure during shutdown is often not the job's fault.
       back.push([number, token]);
@@ -374,6 +386,16 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   }
 }
 
+/** Encodes a result that is to be kept. Another attempt would not make a bad one storable. */
+function keptResult(job: ActiveJob<unknown>, result: unknown): Completion[3] {
+  const duration = ActiveJob.keepResult(job);
+  try {
+    return duration === undefined ? undefined : [duration, toRecord("result", result)];
+  } catch (error) {
+    throw new UnrecoverableError(`The result cannot be stored. ${(error as Error).message}`);
+  }
+}
+
 type Writable<List> = List extends readonly (infer Item)[] ? Item[] : never;
 
 /** Job outcomes that a worker has not yet reported to the queue. */
@@ -384,6 +406,18 @@ class PendingOutcomes implements JobOutcomes {
 
   get isEmpty(): boolean {
     return this.done.length === 0 && this.failed.length === 0 && this.back.length === 0;
+  }
+
+  /** Removes and returns the outcomes that do not fit in one command. */
+  takeExcess(): PendingOutcomes {
+    const excess = new PendingOutcomes();
+    let bytes = 0;
+    const last = this.done.findIndex(([, , , kept]) => {
+      bytes += kept === undefined ? 0 : bytesOf(kept[1]);
+      return bytes > RESULTS_BYTES_MAX;
+    });
+    if (last >= 0) excess.add({ done: this.done.splice(last + 1), failed: [], back: [] });
+    return excess;
   }
 
   /** Adds the outcomes of a failed command, to report them again. */

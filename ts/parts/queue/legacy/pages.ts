@@ -1,18 +1,16 @@
 /**
- * Paging: a long backlog is moved to separate keys, called pages, so that the queue's value stays
- * small.
+ * The head's side of the legacy layout, which a queue uses while older nodes are in the cluster: a
+ * long FIFO backlog is moved to separate keys, called pages, without transactions.
  *
- * Only FIFO jobs are paged out, and the pages cover one contiguous range of job numbers. A page is
- * written before the queue drops its jobs and deleted only after the queue has them again, so the
- * process moving it may crash at any point.
- *
- * Failed jobs stay in the queue's value. While they fill it, no page is loaded and the queue
- * stalls.
+ * The pages cover one contiguous range of job numbers. A page is written before the head drops its
+ * jobs and deleted only after the head has them again, so the process moving it may crash at any
+ * point. Once the queue has an archive, no page is written and the existing ones are migrated.
  */
 
-import { activeBytes } from "./active-totals.ts";
-import type { JobRecord } from "./job.ts";
-import { BYTES_MAX, entryKey, isFifoJob, KIND, type QueueState, storedBytes } from "./state.ts";
+import { activeBytes } from "../active-totals.ts";
+import { heapItem } from "../heap.ts";
+import { type JobRecord, PRIORITY_MAX } from "../job.ts";
+import { entryKey, isFifoJob, KIND, type QueueState, storedBytes } from "../state.ts";
 
 /** A page's jobs, in number order. */
 export type Page = readonly (readonly [job: number, record: JobRecord])[];
@@ -48,6 +46,8 @@ export interface PageTask {
   readonly noRoom?: "relieve" | "warn";
 }
 
+/** Jobs are accepted up to this size, so that older releases can back the value up. */
+export const BYTES_MAX: number = 12 * 1024 * 1024;
 /**
  * Above this size no page is loaded. It exceeds `BYTES_MAX`, so adding alone cannot stall a queue.
  */
@@ -68,18 +68,24 @@ const PREFETCH_DISTANCE = 5_000;
 const LOAD_TIMEOUT_MS = 1_000;
 
 /** Whether jobs should be paged out. */
-export function isLarge({ bytes }: QueueState): boolean {
-  return bytes > LARGE_BYTES;
+export function isLarge({ archive, bytes }: QueueState): boolean {
+  return archive === undefined && bytes > LARGE_BYTES;
 }
 
 /** Whether the queue is too large to load a page. */
-export function isOverfull({ bytes }: QueueState): boolean {
-  return bytes > OVERFULL_BYTES;
+export function isOverfull({ archive, bytes }: QueueState): boolean {
+  return archive === undefined && bytes > OVERFULL_BYTES;
+}
+
+/** Returns the heap item that precedes all paged-out jobs, or `null` if there are none. */
+export function firstPaged({ stop }: QueueState): string | null {
+  return stop === 0 ? null : heapItem(PRIORITY_MAX, stop);
 }
 
 /** Returns the next pages to write, or `null` if too few jobs qualify. */
 export function nextPages(state: QueueState): NewPages | null {
-  const { head, stop, stopEnd, removals } = state;
+  const { archive, head, stop, stopEnd, removals } = state;
+  if (archive !== undefined) return null;
   const start = stop > 0 ? stopEnd : collectJobs(state, head, residentBytes(state)).to;
   const pages: NewPage[] = [];
   let left = Math.min(RESIDENT_BYTES, state.bytes - LARGE_BYTES);
@@ -121,7 +127,7 @@ export function pageOut(
   age: number,
 ): boolean {
   const { entries, stop, stopEnd, head } = state;
-  if (age > PAGE_AGE_MS_MAX) return false;
+  if (age > PAGE_AGE_MS_MAX || state.archive !== undefined) return false;
   if (removals !== state.removals || (stop > 0 ? from !== stopEnd : from < head)) return false;
   for (let job = from; job < to; job++) {
     if (!isFifoJob(state, job)) continue;
@@ -139,7 +145,8 @@ export function pageOut(
 /** Whether a worker should be asked to load the first page. */
 export function needsPage(state: QueueState, now: number): boolean {
   const { stop, head, bringingUntil, crowdedUntil = 0 } = state;
-  if (stop === 0 || bringingUntil > now || (isOverfull(state) && crowdedUntil > now)) return false;
+  if (stop === 0 || state.archive !== undefined || bringingUntil > now) return false;
+  if (isOverfull(state) && crowdedUntil > now) return false;
   return head === stop || (stop - head <= PREFETCH_DISTANCE && !isLarge(state));
 }
 
@@ -218,21 +225,13 @@ export function removeFromPage(state: QueueState, name: string, job: number): bo
   return true;
 }
 
-/** The names of all pages. */
-export function pageNames(state: QueueState): string[] {
+/** The names of the first pages. */
+export function pageNames(state: QueueState, count = Number.POSITIVE_INFINITY): string[] {
   const names: string[] = [];
-  for (let index = state.pageFrom; index < state.pageNext; index++) {
+  for (let index = state.pageFrom; index < state.pageNext && names.length < count; index++) {
     names.push(nameOf(state, index) as string);
   }
   return names;
-}
-
-/**
- * Returns all page names and invalidates the pages being written, whose writers must start over.
- */
-export function seal(state: QueueState): string[] {
-  state.removals++;
-  return pageNames(state);
 }
 
 function startOf({ entries }: QueueState, index: number): number {

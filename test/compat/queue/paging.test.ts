@@ -1,6 +1,7 @@
-/** Paging and orphan cleanup under process stalls and clock skew. */
+/** The legacy layout, which a queue uses while older nodes are in the cluster. */
 import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
+import type { QueueKeyspace, Transactor } from "../../../ts/parts/queue/connection.ts";
 import { type JobOptions, newJob } from "../../../ts/parts/queue/job.ts";
 import {
   type QueueCommand,
@@ -8,14 +9,14 @@ import {
   queueModule,
   type WorkResult,
 } from "../../../ts/parts/queue/module.ts";
-import { type QueueKeyspace, QueueStore } from "../../../ts/parts/queue/store.ts";
-import { sleep } from "../node/support/waiting.ts";
-import { START } from "./queue-harness.ts";
+import { QueueStore } from "../../../ts/parts/queue/store.ts";
+import { sleep } from "../../integration/node/support/waiting.ts";
+import { START } from "../../integration/parts/queue-harness.ts";
 
 const HOURS = 2 * 3_600_000;
 
 /** Awaited before each call of a process, to delay it. */
-type Interceptor = (call: QueueCommand["type"] | "keys") => unknown;
+type Interceptor = (call: QueueCommand["type"]) => unknown;
 
 function large(count: number, options?: JobOptions) {
   return Array.from({ length: count }, () => newJob("x".repeat(100_000), options));
@@ -24,8 +25,6 @@ function large(count: number, options?: JobOptions) {
 /** An in-memory keyspace with a queue large enough for paging. */
 class MemoryKeyspace {
   now = START;
-  /** The clock skew of the shard that holds the pages. */
-  ahead = 0;
   readonly values = new Map<string, Parameters<typeof queueModule.query>[0]>();
 
   constructor() {
@@ -40,23 +39,21 @@ class MemoryKeyspace {
 
   /** Opens the store of another process. */
   open(way: Interceptor = () => {}): QueueStore {
-    const { values } = this;
-    return new QueueStore({
-      command: async (key: string, command: QueueCommand) => {
-        await way(command.type);
-        return this.command(key, command);
-      },
-      query: async (key: string, query: QueueQuery) => this.query(key, query),
-      async *keys() {
-        await way("keys");
-        yield* [...values.keys()];
-      },
-    } as unknown as QueueKeyspace);
+    return new QueueStore(
+      {} as Transactor,
+      {
+        command: async (key: string, command: QueueCommand) => {
+          await way(command.type);
+          return this.command(key, command);
+        },
+        query: async (key: string, query: QueueQuery) => this.query(key, query),
+      } as unknown as QueueKeyspace,
+    );
   }
 
   command(key: string, command: QueueCommand): unknown {
     const before = this.values.get(key);
-    const [answer, , next] = queueModule.command(before, 1, key, command, this.context(key));
+    const [answer, , next] = queueModule.command(before, 1, key, command, this.context());
     if (next === undefined) this.values.delete(key);
     else this.values.set(key, next);
     return answer;
@@ -64,11 +61,11 @@ class MemoryKeyspace {
 
   query(key: string, query: QueueQuery): unknown {
     const value = this.values.get(key);
-    return value && queueModule.query(value, 1, key, query, this.context(key))[0];
+    return value && queueModule.query(value, 1, key, query, this.context())[0];
   }
 
-  private context(key: string) {
-    return { now: this.now + (key === "queue" ? 0 : this.ahead), random: Math.random };
+  private context() {
+    return { now: this.now, random: Math.random };
   }
 }
 
@@ -94,52 +91,9 @@ async function expectNoOrphans(keys: MemoryKeyspace): Promise<void> {
   expect(kept).toEqual(needed);
 }
 
-it("keeps pages written while the cleanup was stalled", async () => {
-  const keys = new MemoryKeyspace();
-  const { way, open } = gate("keys");
-  await keys.open(way).makeRoom();
-  keys.now += HOURS;
-  open();
-  await expectNoOrphans(keys);
-});
-
-it("rejects a page that was cleaned up in flight, despite a clock jump", async () => {
-  const keys = new MemoryKeyspace();
-  const { way, open } = gate("release");
-  const slow = keys.open(way).makeRoom();
-  await sleep(10);
-  keys.ahead = HOURS;
-  // This one dies before it has written anything.
-  void keys.open(gate("write page").way).makeRoom();
-  await sleep(10);
-  open();
-  await slow;
-  await expectNoOrphans(keys);
-});
-
-it("removes the page of a process that died", async () => {
-  const keys = new MemoryKeyspace();
-  void keys.open(gate("release").way).makeRoom();
-  await sleep(10);
-  keys.now += HOURS;
-  await keys.open().makeRoom();
-  await expectNoOrphans(keys);
-});
-
-it("deletes nothing if the leader does not support seal", async () => {
-  const keys = new MemoryKeyspace();
-  await keys.open().makeRoom();
-  const jobs = Array.from({ length: 10 }, () => newJob("x".repeat(100_000), undefined));
-  keys.command("queue", { type: "add", jobs, isAgain: true });
-  const command = keys.command.bind(keys);
-  keys.command = (key, request) => (request.type === "seal" ? undefined : command(key, request));
-  await keys.open().makeRoom();
-  await expectNoOrphans(keys);
-});
-
 it("keeps pages that an older release suspects to be orphans", async () => {
   const keys = new MemoryKeyspace();
-  await keys.open().makeRoom();
+  await keys.open().pager.pageAllOut();
   keys.now += HOURS;
   for (const key of keys.pages[1]) keys.command(key, { type: "remove page", isUnknown: true });
   await expectNoOrphans(keys);
@@ -148,12 +102,12 @@ it("keeps pages that an older release suspects to be orphans", async () => {
 it("warns of a missing page but not of one that was already loaded", async () => {
   using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
   const keys = new MemoryKeyspace();
-  await keys.open().makeRoom();
+  await keys.open().pager.pageAllOut();
   const [first, second] = keys.query("queue", "pages") as [string, string];
-  for (const _process of [1, 2]) await keys.open().loadPages(first);
+  for (const _process of [1, 2]) await keys.open().pager.loadPages(first);
   expect(warn).not.toHaveBeenCalled();
   keys.values.delete(`page ${second}`);
-  await keys.open().loadPages(second);
+  await keys.open().pager.loadPages(second);
   expect(warn.mock.calls).toEqual([[expect.stringContaining("restore"), "RaftKV"]]);
 });
 
@@ -211,7 +165,7 @@ it("pages large jobs out and in by batches, preserving order", async () => {
     given.push(...jobs.map(([job]) => job));
     if (page === null) continue;
     const before = keys.pages[0].length;
-    await store.loadPages(page, ...more);
+    await store.pager.loadPages(page, ...more);
     brought.push(before - keys.pages[0].length);
   }
   expect(given).toEqual(Array.from(given, (_, at) => at + 1));
@@ -225,7 +179,7 @@ it("backs off from paging after losing a race", async () => {
   const calls = vi.fn(way);
   const slow = keys.open(calls);
   await slow.add(large(20));
-  await keys.open().makeRoom();
+  await keys.open().pager.pageAllOut();
   open();
   await expectNoOrphans(keys);
   calls.mockClear();
@@ -238,11 +192,11 @@ it("reserves space for new jobs when loading pages into a nearly full queue", as
   const keys = new MemoryKeyspace();
   const store = keys.open();
   await store.add(large(50));
-  await store.makeRoom();
+  await store.pager.pageAllOut();
   await store.add(large(90, { delay: HOURS }));
   const all = await work(store, 100);
   keys.now += 1_000;
   const { page, more = [] } = await work(store, 100, all);
-  await store.loadPages(page!, ...more);
+  await store.pager.loadPages(page!, ...more);
   expect(await store.add(large(20))).toHaveLength(20);
 });

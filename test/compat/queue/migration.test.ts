@@ -1,0 +1,151 @@
+/** Queues of earlier releases migrate with every job, and keep working in a mixed cluster. */
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { brotliDecompressSync } from "node:zlib";
+import { expect, it, vi } from "vitest";
+import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
+import type { JoiningNode } from "../../../ts/fleet/commands.ts";
+import { RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
+import { openQueue, type Queue } from "../../../ts/parts/index.ts";
+import { QueueConnection } from "../../../ts/parts/queue/connection.ts";
+import type { Page } from "../../../ts/parts/queue/legacy/pages.ts";
+import { expectCode } from "../../integration/node/support/errors.ts";
+import { openNode, scratchDirectory } from "../../integration/node/support/nodes.ts";
+import { collect, eventually } from "../../integration/node/support/waiting.ts";
+import { EMPTY_COUNTS, settle } from "../../integration/parts/idle-queue.ts";
+import { POLICY, REMOVED, TEXT, WAITING, waitingJob } from "./jobs.mjs";
+
+const LEFT = Array.from({ length: WAITING }, (_, at) => at).filter((at) => !REMOVED.includes(at));
+
+/** Unpacks the data directory or the backup that `write-queue.mjs` wrote. */
+function unpack(folder: "data" | "backup"): string {
+  const directory = scratchDirectory();
+  const packed = readFileSync(join(import.meta.dirname, "paged-queue.json.br"));
+  const files = JSON.parse(brotliDecompressSync(packed).toString()) as Record<string, string>;
+  for (const [name, content] of Object.entries(files)) {
+    if (!name.startsWith(folder)) continue;
+    mkdirSync(dirname(join(directory, name)), { recursive: true });
+    writeFileSync(join(directory, name), Buffer.from(content, "base64"));
+  }
+  return join(directory, folder);
+}
+
+function open({ kv }: RaftKVNode): Promise<Queue> {
+  return openQueue("jobs", { kv, policy: POLICY, lease: 60_000 });
+}
+
+async function pageKeys({ kv }: RaftKVNode): Promise<unknown[]> {
+  return (await collect(kv.keys("jobs"))).filter((key) => `${key}`.startsWith("page "));
+}
+
+/** Runs a worker until only the dead and the delayed job remain. Returns the waiting jobs' order. */
+async function drain(queue: Queue): Promise<number[]> {
+  const done: unknown[] = [];
+  await using _ = queue.work(({ data }) =>
+    done.push(typeof data === "string" ? data : (data as { at: number }).at),
+  );
+  await expect.poll(() => queue.counts()).toEqual({ ...EMPTY_COUNTS, dead: 1, delayed: 1 });
+  expect(done.filter((data) => typeof data === "string")).toEqual(["urgent", "active"]);
+  return done.filter((data) => typeof data === "number");
+}
+
+async function checkJobs(node: RaftKVNode, queue: Queue): Promise<void> {
+  const { id, data } = waitingJob(900);
+  expect(await queue.get(id!)).toEqual({ id, data, state: "waiting", priority: 0, attempts: 0 });
+  expect(await queue.add(0, { id })).toEqual({ id, added: false });
+  expect(await queue.get("dead")).toMatchObject({ error: "Error: broken", attempts: 1 });
+  expect(await queue.get("delayed")).toMatchObject({ state: "delayed", data: new Date(7) });
+  expect(await drain(queue)).toEqual(LEFT);
+  await expect.poll(() => pageKeys(node)).toEqual([]);
+}
+
+it("migrates a data directory", async () => {
+  const node = await openNode({ dataDir: unpack("data") });
+  await checkJobs(node, await open(node));
+});
+
+it("migrates a backup that is restored into an open queue", async () => {
+  const node = await openNode();
+  const queue = await open(node);
+  await queue.pause();
+  await node.fleet.admin.restore(unpack("backup"), { overwrite: true });
+  await checkJobs(node, queue);
+});
+
+it("continues after losing the process before and after every step", async () => {
+  const node = await openNode({ dataDir: unpack("data") });
+  const { transact } = QueueConnection.prototype;
+  const crashed = new WeakSet<QueueConnection>();
+  let crashes = 0;
+  using crash = vi.spyOn(QueueConnection.prototype, "transact");
+  crash.mockImplementation(async function (this: QueueConnection, commands) {
+    if (!crashed.has(this) && crashes++ % 2 === 1) await transact.call(this, commands);
+    crashed.add(this);
+    throw new RaftKVError("CLOSED", "the process died");
+  });
+  do await settle(await open(node)).catch(() => {});
+  while ((await pageKeys(node)).length > 0);
+  crash.mockRestore();
+  expect(crashes).toBeGreaterThan(20);
+  await checkJobs(node, await open(node));
+});
+
+it("waits for a missing page until it is skipped", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const node = await openNode({ dataDir: unpack("data") });
+  const paused = vi.spyOn(QueueConnection.prototype, "transact").mockRejectedValue(new Error());
+  const queue = await open(node);
+  const [, name] = (await node.kv.query("jobs", "queue", "pages")) as string[];
+  const page = (await node.kv.query("jobs", `page ${name}`, "page")) as Page;
+  const lost = page.map(([, record]) => Number(/"at":(\d+)/.exec(record as string)![1]));
+  await node.kv.command("jobs", `page ${name}`, { type: "remove page", isUnknown: false });
+  paused.mockRestore();
+
+  const draining = drain(queue);
+  await eventually("a warning", () =>
+    warn.mock.calls.some(([text]) => /skipMissing/.test(`${text}`)),
+  );
+  expect([await queue.skipMissing(), await queue.skipMissing()]).toEqual([1, 0]);
+  expect(await draining).toEqual(LEFT.filter((at) => !lost.includes(at)));
+  const { id } = waitingJob(lost.find((at) => at % 10 === 0)!);
+  expect(await queue.add(0, { id })).toEqual({ id, added: true });
+});
+
+it("pages while an older node is in the cluster, and migrates once it is upgraded", async () => {
+  const network = { listen: "127.0.0.1:0", durability: "buffered" } as const;
+  const node = await openNode({ ...network, dataDir: scratchDirectory() });
+  const seeds = (await node.fleet.admin.nodes()).map(({ address }) => address as string);
+  const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
+  const { description } = members;
+  using older = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
+    const { supportsTransactions: _, ...rest } = description.call(this);
+    return rest as JoiningNode;
+  });
+  const options = { ...network, seeds, dataDir: scratchDirectory() };
+  const second = await openNode(options);
+  const [queue] = (await Promise.all([node, second].map(open))) as [Queue];
+  const add = async (from: number) => {
+    await queue.addMany(Array.from({ length: 200 }, (_, at) => ({ data: [from + at, TEXT] })));
+  };
+  for (let from = 0; from < 2_000; from += 200) await add(from);
+  expect((await pageKeys(node)).length).toBeGreaterThan(3);
+  expect([await queue.remove("1000"), (await queue.counts()).waiting]).toEqual([true, 1_999]);
+  await expectCode(() => queue.get("1001"), "UPGRADE_REQUIRED");
+  await expectCode(() => queue.add(1, { keepResult: 1 }), "UPGRADE_REQUIRED");
+  const done: number[] = [];
+  await using _ = queue.work(async ({ data }) => {
+    if (done.push((data as [number])[0]) === 800) await queue.pause();
+  });
+  await expect.poll(() => queue.counts()).toMatchObject({ paused: true, active: 0 });
+
+  const addresses = (await node.fleet.admin.nodes()).map(({ address }) => address as string);
+  const listen = addresses.find((address) => !seeds.includes(address))!;
+  await second.close();
+  older.mockRestore();
+  await open(await openNode({ ...options, listen }));
+  await expect.poll(() => pageKeys(node)).toEqual([]);
+  await add(2_000);
+  await queue.resume();
+  await expect.poll(() => queue.counts()).toEqual(EMPTY_COUNTS);
+  expect(done).toEqual(Array.from({ length: 2_200 }, (_, at) => at).filter((at) => at !== 999));
+});

@@ -1,0 +1,77 @@
+/** Backup and restore of a large queue while its workers run. */
+import { join } from "node:path";
+import { expect, it } from "vitest";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
+import { openNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
+import { collect, eventually, sleep, waitForShards } from "../node/support/waiting.ts";
+import { EMPTY_COUNTS, waitUntilDrained } from "../parts/idle-queue.ts";
+
+const TEXT = "x".repeat(20_000);
+const JOBS = 600;
+
+function open({ kv }: RaftKVNode) {
+  const policy = { maxShards: 3, maxKeysPerShard: 20 };
+  return openQueue<[number, string]>("jobs", { kv, policy, lease: 2_000 });
+}
+
+function jobs(from: number) {
+  return Array.from({ length: 100 }, (_, at) => ({ data: [from + at, TEXT] as [number, string] }));
+}
+
+/** Backs a queue up while a worker drains it, and returns the jobs that had not started by then. */
+async function backUpInUse() {
+  const node = await openNode(QUICK);
+  const queue = await open(node);
+  for (let from = 0; from < JOBS; from += 100) await queue.addMany(jobs(from));
+  await waitForShards(node, "jobs", 3);
+  const started = new Set<number>();
+  const worker = queue.work(({ data: [at] }) => {
+    // The second half is left for after the restore.
+    return started.add(at).size < JOBS / 2 ? sleep(1) : queue.pause();
+  });
+  await eventually("the worker to load jobs", () => started.size > 50);
+  const directory = join(scratchDirectory(), "backup");
+  await node.fleet.admin.backup(directory);
+  await worker.close();
+  const owed = Array.from({ length: JOBS }, (_, at) => at).filter((at) => !started.has(at));
+  expect(owed.length).toBeGreaterThan(JOBS / 3);
+  return { node, queue, directory, owed };
+}
+
+it("restores into a new cluster whose workers are running", async () => {
+  const { directory, owed } = await backUpInUse();
+  const node = await openNode(QUICK);
+  const queue = await open(node);
+  const done: number[] = [];
+  await using _ = queue.work(({ data: [at] }) => done.push(at));
+  await node.fleet.admin.restore(directory);
+  await queue.resume();
+  await waitUntilDrained(queue);
+  expect(done).toEqual(expect.arrayContaining(owed));
+  expect(new Set(done).size).toBe(done.length);
+  expect(await queue.counts()).toEqual(EMPTY_COUNTS);
+  expect(await collect(node.kv.keys("jobs"))).toEqual(["queue"]);
+});
+
+it("overwrites a queue whose workers are running with exactly the saved jobs", async () => {
+  const { node, queue, directory, owed } = await backUpInUse();
+  for (let from = 0; from < 200; from += 100) await queue.addMany(jobs(10_000 + from));
+  await queue.addMany(jobs(20_000).map((job) => ({ ...job, delay: 3_600_000 })));
+  await queue.resume();
+  let isRestored = false;
+  const done: number[] = [];
+  await using _ = queue.work(({ data: [at] }) => {
+    done.push(at);
+    return isRestored || sleep(2);
+  });
+  await node.fleet.admin.restore(directory, { overwrite: true });
+  isRestored = true;
+  const before = done.length;
+  await queue.resume();
+  await waitUntilDrained(queue);
+  expect(done).toEqual(expect.arrayContaining(owed));
+  expect(done.slice(before).filter((at) => at >= JOBS)).toEqual([]);
+  expect(await queue.counts()).toEqual(EMPTY_COUNTS);
+  expect(await collect(node.kv.keys("jobs"))).toEqual(["queue"]);
+});

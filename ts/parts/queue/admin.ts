@@ -1,0 +1,291 @@
+/** The operations that inspect and edit a queue. They need no worker and start no timer. */
+import { checkArguments, checkOptions, checkString, invalid } from "../validation.ts";
+import { hasArchive } from "./archive/archive.ts";
+import type { QueueKeyspace, Transactor } from "./connection.ts";
+import type { DeadRecord } from "./dead-letters.ts";
+import { clearDeadJobs, editJob } from "./edits.ts";
+import type { QueueCounts } from "./head-queries.ts";
+import { type JobRecord, readRecord } from "./job.ts";
+import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
+import { QueueStore } from "./store.ts";
+
+/** A job as stored in the queue. Fields that do not apply are absent. */
+export interface JobInfo<Data = unknown> {
+  readonly id: string;
+  readonly state: JobState;
+  readonly data: Data;
+  readonly priority: number;
+  /** The number of failed attempts. */
+  readonly attempts: number;
+  /** Absent if an older release accepted the job. */
+  readonly addedAt?: Date;
+  /** When a delayed job becomes due. */
+  readonly runAt?: Date;
+  /** The last value that an active job passed to `updateProgress`. */
+  readonly progress?: unknown;
+  /** The error of a dead job's last attempt. */
+  readonly error?: string;
+  /** When the job completed or died. */
+  readonly finishedAt?: Date;
+  /** The value that a completed job's handler returned. */
+  readonly result?: unknown;
+}
+
+/** Options of `Queue.list`. */
+export interface ListJobsOptions {
+  /** The maximum number of jobs, from 1 to 1,000. Default: 100. */
+  readonly limit?: number | undefined;
+  /** The `cursor` of the previous page. */
+  readonly cursor?: string | undefined;
+}
+
+/** A page of jobs. */
+export interface JobPage<Data = unknown> {
+  readonly jobs: JobInfo<Data>[];
+  /** Pass this to get the next page. Absent after the last one. */
+  readonly cursor?: string;
+}
+
+/** The result of `Queue.status`. */
+export interface QueueStatus extends QueueCounts {
+  /**
+   * For how many milliseconds the oldest waiting job has been ready to run. `null` if no job is
+   * waiting, or older releases accepted the oldest ones.
+   */
+  readonly oldestWaitingAge: number | null;
+}
+
+/** A dead letter: a job that failed permanently. */
+export interface DeadJob<Data> {
+  readonly id: string;
+  readonly data: Data;
+  /** The error of the last attempt. */
+  readonly error: string;
+  readonly attempts: number;
+  readonly diedAt: Date;
+}
+
+const STATES: readonly JobState[] = ["waiting", "delayed", "active", "dead", "completed"];
+const LIST_MAX = 1_000;
+const DEAD_MAX = 10_000;
+const CURSOR = /^([a-z]+):(\d{28})$/;
+
+/** Inspects and edits the jobs of a queue. The base class of `Queue`. */
+export class QueueAdmin<Data = unknown> {
+  /** The name of the queue and of its keyspace. */
+  readonly name: string;
+  /** @internal */
+  protected readonly store: QueueStore;
+
+  /** @internal Created by `queueAdmin`. */
+  constructor(store: QueueStore) {
+    this.name = store.keyspace.name;
+    this.store = store;
+  }
+
+  /**
+   * Counts the queue's jobs.
+   *
+   * @returns The number of jobs in each state, and whether the queue is paused.
+   * @throws The errors of `Keyspace.query`.
+   */
+  async counts(): Promise<QueueCounts> {
+    const counts = await this.store.counts();
+    return counts ?? { waiting: 0, delayed: 0, active: 0, dead: 0, paused: false };
+  }
+
+  /**
+   * Reports what monitoring needs.
+   *
+   * @returns The result of `counts`, and the age of the oldest waiting job.
+   * @throws The errors of `Keyspace.query`.
+   */
+  async status(): Promise<QueueStatus> {
+    const counts = await this.counts();
+    const oldestWaitingAge = counts.waiting === 0 ? null : await this.store.lookup.oldestAge();
+    return { ...counts, oldestWaitingAge };
+  }
+
+  /**
+   * Looks a job up.
+   *
+   * @param id - The job's id.
+   * @returns The job, or `undefined` if it does not exist. A completed job exists only for the time
+   *   given by its `keepResult`.
+   * @throws `INVALID_OPTION`, `UPGRADE_REQUIRED`, and the errors of `Keyspace.query`.
+   */
+  async get(id: string): Promise<JobInfo<Data> | undefined> {
+    checkString("id", id);
+    const found = await this.store.locate(id);
+    const job = found && asOf(found.job, found.now);
+    return job && toJobInfo(job);
+  }
+
+  /**
+   * Lists the jobs of one state: waiting jobs in delivery order, delayed ones by due time, active
+   * ones as added, dead ones by time of death and completed ones by expiry. A listing is no
+   * snapshot, and a page of large jobs ends after about 8 MiB.
+   *
+   * @param state - The state.
+   * @param options - The page's size and position.
+   * @returns A page of jobs.
+   * @throws `INVALID_OPTION`, `UPGRADE_REQUIRED`, and the errors of `Keyspace.query`.
+   */
+  async list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage<Data>> {
+    if (!STATES.includes(state)) throw invalid("The state", state, `one of ${STATES.join(", ")}`);
+    checkOptions(options, ["limit", "cursor"]);
+    const { limit = 100, cursor } = options;
+    checkCount("The option limit", limit, LIST_MAX);
+    const [, from, after = ""] = (typeof cursor === "string" && CURSOR.exec(cursor)) || [];
+    if (cursor !== undefined && from !== state) {
+      throw invalid("The option cursor", cursor, `the cursor of a page of ${state} jobs`);
+    }
+    if (state === "waiting" || state === "delayed") await this.store.catchUp();
+    const { jobs, hasMore } = await this.store.lookup.list(state, after, limit);
+    const next = hasMore && { cursor: `${state}:${itemOf(jobs.at(-1) as Segment)}` };
+    return { jobs: jobs.map((job) => toJobInfo(job)), ...next };
+  }
+
+  /** Stops all workers from taking jobs until `resume`. Jobs already leased still run. */
+  async pause(): Promise<void> {
+    await this.store.command({ type: "pause", isPaused: true });
+  }
+
+  /** Resumes a paused queue for all processes. */
+  async resume(): Promise<void> {
+    await this.store.command({ type: "pause", isPaused: false });
+    this.wake();
+  }
+
+  /**
+   * Lists the first dead letters. Use `list("dead")` to page through all of them.
+   *
+   * @param count - The maximum number of jobs, from 1 to 10,000. Default: 100.
+   * @returns The jobs, oldest failure first.
+   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.query`.
+   */
+  async dead(count = 100): Promise<DeadJob<Data>[]> {
+    checkArguments(arguments, {
+      usage: "queue.dead(count)",
+      count: 1,
+      remedy: "Filter the results in your own code.",
+    });
+    checkCount("The number of jobs", count, DEAD_MAX);
+    const { store } = this;
+    const records: readonly DeadRecord[] = hasArchive(await store.view({ view: "archive" }))
+      ? (await store.lookup.list("dead", "", count)).jobs.map(toDeadRecord)
+      : ((await store.query<DeadRecord[]>({ dead: count })) ?? []);
+    return records.map(([number, record, attempts, diedAt, error]) => {
+      const { data, settings } = readRecord(record);
+      const id = settings.id ?? String(number);
+      return { id, data: data as Data, error, attempts, diedAt: new Date(diedAt) };
+    });
+  }
+
+  /**
+   * Requeues a dead job and resets its attempts.
+   *
+   * @param id - The job's id.
+   * @returns Whether a dead job had this id.
+   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
+   */
+  async retry(id: string): Promise<boolean> {
+    checkArguments(arguments, {
+      usage: "queue.retry(id)",
+      count: 1,
+      remedy: "It retries one job immediately, with its original options.",
+    });
+    const { store } = this;
+    const exists = await store.keyspace.beforeClose(editJob(store, "retry", checkString("id", id)));
+    this.wake();
+    return exists;
+  }
+
+  /**
+   * Removes a job that is not active, and frees its id.
+   *
+   * @param id - The job's id.
+   * @returns `false` if the job does not exist or is active.
+   * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
+   */
+  async remove(id: string): Promise<boolean> {
+    checkArguments(arguments, {
+      usage: "queue.remove(id)",
+      count: 1,
+      remedy: "Call it once for each job.",
+      isHandler: true,
+    });
+    checkString("id", id);
+    this.flush();
+    const { store } = this;
+    return store.keyspace.beforeClose(store.inOrder(id, () => editJob(store, "remove", id)));
+  }
+
+  /**
+   * Requeues all jobs that are dead now, in batches. If the call fails, repeat it.
+   *
+   * @returns The number of jobs.
+   * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
+   */
+  async retryDead(): Promise<number> {
+    checkArguments(arguments, {
+      usage: "queue.retryDead()",
+      count: 0,
+      remedy: "It retries all dead jobs. For one job, call retry(id).",
+    });
+    const count = await clearDeadJobs(this.store, "retry");
+    this.wake();
+    return count;
+  }
+
+  /**
+   * Removes all jobs that are dead now, in batches. If the call fails, repeat it.
+   *
+   * @returns The number of jobs.
+   * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
+   */
+  async removeDead(): Promise<number> {
+    checkArguments(arguments, {
+      usage: "queue.removeDead()",
+      count: 0,
+      remedy: "It removes all dead jobs. For one job, call remove(id).",
+    });
+    return clearDeadJobs(this.store, "remove");
+  }
+
+  /** @internal Sends the adds that are being batched. */
+  protected flush(): void {}
+
+  /** @internal Tells this process's workers that there may be jobs. */
+  protected wake(): void {}
+}
+
+/** @internal Administers a queue through a handle to its keyspace, which need not be open. */
+export function queueAdmin(kv: Transactor, keyspace: QueueKeyspace): QueueAdmin {
+  return new QueueAdmin(new QueueStore(kv, keyspace));
+}
+
+function checkCount(name: string, count: number, max: number): void {
+  if (Number.isInteger(count) && count >= 1 && count <= max) return;
+  throw invalid(name, count, `a whole number from 1 to ${max}`);
+}
+
+function toDeadRecord({ first, records, note, diedAt = 0, error = "" }: Segment): DeadRecord {
+  return [first, records[0] as JobRecord, note?.[1] ?? 0, diedAt, error];
+}
+
+function toJobInfo<Data>(job: Segment): JobInfo<Data> {
+  const { state, rank, first, records, note: [priority, attempts] = [0, 0], progress, error } = job;
+  const { data, settings, at } = readRecord(records[0] as JobRecord);
+  const result = job.result === undefined ? undefined : readRecord(job.result);
+  const finishedAt = job.diedAt ?? result?.at;
+  return {
+    ...{ id: settings.id ?? String(first), state, data: data as Data, priority, attempts },
+    ...(at !== undefined && { addedAt: new Date(at) }),
+    ...(state === "delayed" && { runAt: new Date(rank) }),
+    ...(progress !== undefined && { progress: readRecord(progress).data }),
+    ...(error !== undefined && { error }),
+    ...(finishedAt !== undefined && { finishedAt: new Date(finishedAt) }),
+    ...(result !== undefined && { result: result.data }),
+  };
+}

@@ -1,0 +1,170 @@
+/**
+ * A queue's keys and the values under all but the head. They are part of the data format.
+ *
+ * | Key | Value |
+ * |---|---|
+ * | `"queue"` | The head (`state.ts`) |
+ * | `[state, rank, first job, bytes]` | A `Segment`. Listing a state yields its jobs in order |
+ * | `["id", id]` | The key of the job's segment, or nothing but a TTL once the job has completed |
+ * | `["inbox", time, sequence, random, bytes, delay]` | A job added by a transaction, on its way to the head |
+ * | `"restore"` | When a restore last wrote to the queue |
+ *
+ * The sizes in the keys let a reader limit a batch before it reads any value.
+ * Waiting jobs of priority 0 need no id key for their number: it is part of the segment's key.
+ */
+import type { CommandContext } from "../../../core-api.ts";
+import { unknownRequest } from "../../validation.ts";
+import {
+  bytesOfAll,
+  customIdOf,
+  type NewJob,
+  PRIORITY_MAX,
+  readRecord,
+  unpackJob,
+} from "../job.ts";
+import { type JobState, type Segment, segmentBytes } from "../segment.ts";
+import { DONE_MS } from "../state.ts";
+
+export const HEAD_KEY = "queue";
+export const RESTORE_KEY = "restore";
+
+/** The key of a segment. */
+export type SegmentKey = readonly [state: JobState, rank: number, first: number, bytes: number];
+
+/** The key of a job in the inbox. `time` is that of the producer's clock. */
+export type InboxKey = readonly [
+  table: "inbox",
+  time: number,
+  sequence: number,
+  random: string,
+  bytes: number,
+  delay: number,
+];
+
+/** Any key of a queue. */
+export type QueueKey = string | readonly (string | number)[];
+
+/** The value under a segment's key or an id key. `version` is that of the move that wrote it. */
+export interface Archived {
+  readonly version: number;
+  readonly segment?: Segment;
+  readonly key?: SegmentKey;
+}
+
+/** The value under an inbox key. */
+export interface InboxJob {
+  readonly job: NewJob;
+  readonly addedAt: number;
+}
+
+/** A value under one of these keys. */
+export type SideValue = Archived | InboxJob | number;
+
+/** Commands on these keys. */
+export type SideCommand =
+  | { readonly type: "put"; readonly value: Archived; readonly endsAt: number | undefined }
+  | { readonly type: "delete" }
+  /** Stores a job in the inbox and returns its id. */
+  | { readonly type: "enqueue"; readonly job: NewJob }
+  /** On `RESTORE_KEY`: throws `OUTDATED` unless the key has this value. */
+  | { readonly type: "expect"; readonly restoredAt: number | undefined };
+
+/** Describes an archived value without its jobs. */
+export interface Summary {
+  readonly version: number;
+  readonly jobs: number;
+}
+
+/** The state of `RESTORE_KEY`. */
+export interface RestoreMark {
+  readonly restoredAt: number;
+  readonly age: number;
+}
+
+/** Thrown to abort a transaction that is based on an outdated read. Callers match this text. */
+export const OUTDATED = "the queue has changed since it was read";
+
+/** Returns a segment's key. */
+export function segmentKey(segment: Segment): SegmentKey {
+  return [segment.state, segment.rank, segment.first, segmentBytes(segment)];
+}
+
+/** Returns the key of a custom id, or of a job number as a string. */
+export function idKey(id: string): QueueKey {
+  return ["id", id];
+}
+
+/** Returns the ids for which a segment has id keys. */
+export function idsOf({ state, rank, first, records }: Segment): string[] {
+  const isInKey = state === "waiting" && rank === PRIORITY_MAX;
+  const ids: string[] = [];
+  for (const [at, record] of records.entries()) {
+    const id = customIdOf(record) ?? (isInKey ? undefined : String(first + at));
+    if (id !== undefined) ids.push(id);
+  }
+  return ids;
+}
+
+/** A command of a transaction. */
+export type Write = readonly [key: QueueKey, command: SideCommand];
+
+/** Returns the commands that store a segment and its id keys. */
+export function writesOf(segment: Segment, version: number): Write[] {
+  const key = segmentKey(segment);
+  const { result, rank } = segment;
+  const endsAt = result === undefined ? undefined : rank;
+  const idEndsAt = result && Math.max(rank, (readRecord(result).at as number) + DONE_MS);
+  const pointer = { type: "put", value: { version, key }, endsAt: idEndsAt || undefined } as const;
+  return [
+    [key, { type: "put", value: { version, segment }, endsAt }],
+    ...idsOf(segment).map((id): Write => [idKey(id), pointer]),
+  ];
+}
+
+/** Returns the commands that delete a segment and its id keys. */
+export function deletesOf(segment: Segment): Write[] {
+  return [segmentKey(segment), ...idsOf(segment).map(idKey)].map(deleteOf);
+}
+
+/** Returns the command that deletes a key. */
+export function deleteOf(key: QueueKey): Write {
+  return [key, { type: "delete" }];
+}
+
+/** Runs a command on one of these keys, and returns its result and the next value. */
+export function sideCommand(
+  before: SideValue | undefined,
+  command: SideCommand,
+  context: CommandContext,
+): [result: unknown, next: SideValue | undefined] {
+  switch (command.type) {
+    case "put":
+      context.endsAt = command.endsAt;
+      return [null, command.value];
+    case "delete":
+      return [null, undefined];
+    case "enqueue":
+      return [unpackJob(command.job)[1], { job: command.job, addedAt: context.now }];
+    case "expect":
+      if (before !== command.restoredAt) throw new Error(OUTDATED);
+      return [null, before];
+    default:
+      throw unknownRequest("command");
+  }
+}
+
+/** Answers a query on one of these keys. */
+export function sideQuery(value: SideValue, query: unknown, now: number): unknown {
+  if (query !== "value" && query !== "summary") throw unknownRequest("query", '"value"');
+  if (typeof value === "number") return { restoredAt: value, age: now - value } as RestoreMark;
+  if (query === "value") return value;
+  const { version, segment } = value as Archived;
+  return { version, jobs: segment?.records.length ?? 0 } satisfies Summary;
+}
+
+/** Returns a value's approximate size. */
+export function sideBytes(value: SideValue): number {
+  if (typeof value === "number") return 0;
+  if ("job" in value) return bytesOfAll([value.job]);
+  return value.segment === undefined ? 0 : segmentBytes(value.segment);
+}

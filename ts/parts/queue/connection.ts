@@ -1,0 +1,97 @@
+/** The calls that a process makes on a queue's keyspace. */
+import {
+  type Keyspace,
+  type ListEntry,
+  RaftKVError,
+  type RaftKVFunctions,
+} from "../../core-api.ts";
+import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
+import type { HeadView, ViewRequest } from "./head-queries.ts";
+import type { QueueCommand, QueueQuery } from "./module.ts";
+
+/** A queue's keyspace. */
+export type QueueKeyspace = Keyspace<QueueKey, QueueCommand, unknown, QueueQuery, unknown>;
+
+/** Starts transactions. */
+export type Transactor = Pick<RaftKVFunctions, "atomic">;
+
+/** A range of keys, and the number to fetch at a time. */
+export interface KeyRange {
+  readonly prefix?: readonly (string | number)[];
+  readonly start?: QueueKey;
+  readonly end?: QueueKey;
+  readonly reverse?: boolean;
+  readonly limit: number;
+  readonly query?: QueueQuery;
+}
+
+/** Error codes after which no further call can succeed. */
+export const TERMINAL_CODES: ReadonlySet<string> = new Set([
+  "CLOSED",
+  "NOT_ACTIVE",
+  "NO_SUCH_KEYSPACE",
+]);
+
+/** Typed access to the head and the other keys of a queue. */
+export class QueueConnection {
+  readonly keyspace: QueueKeyspace;
+  private readonly kv: Transactor;
+
+  constructor(kv: Transactor, keyspace: QueueKeyspace) {
+    this.kv = kv;
+    this.keyspace = keyspace;
+  }
+
+  /** Runs a command on the head. */
+  command<Answer>(command: QueueCommand): Promise<Answer> {
+    return this.keyspace.command(HEAD_KEY, command) as Promise<Answer>;
+  }
+
+  /** Queries a key, by default the head. Returns `undefined` if it does not exist. */
+  query<Answer>(query: QueueQuery, key: QueueKey = HEAD_KEY): Promise<Answer | undefined> {
+    return this.keyspace.query(key, query) as Promise<Answer | undefined>;
+  }
+
+  /** Reads the head. Returns `undefined` if it does not exist, and `null` if its leader is older. */
+  async view(request: ViewRequest): Promise<HeadView | null | undefined> {
+    const answer = await this.query<HeadView | readonly []>({ ...request, dead: 0 });
+    return Array.isArray(answer) ? null : (answer as HeadView | undefined);
+  }
+
+  /** Yields the entries of a range in key order. */
+  async *scan<Key, Value = undefined>(range: KeyRange): AsyncGenerator<ListEntry<Key, Value>> {
+    let cursor: string | undefined;
+    do {
+      const page = await this.keyspace.list({ ...range, cursor } as never);
+      yield* page.entries as unknown as readonly ListEntry<Key, Value>[];
+      ({ cursor } = page);
+    } while (cursor !== undefined);
+  }
+
+  /** Commits commands atomically. Returns `false` if they were based on an outdated read. */
+  async transact(commands: readonly (readonly [QueueKey, QueueCommand])[]): Promise<boolean> {
+    const operation = this.kv.atomic();
+    for (const [key, command] of commands) operation.command(this.keyspace, key, command);
+    try {
+      await operation.commit();
+      return true;
+    } catch (error) {
+      if (!(error instanceof RaftKVError)) throw error;
+      const isOutdated = error.code === "COMMAND_FAILED" && error.message.includes(OUTDATED);
+      if (isOutdated || error.code === "CONFLICT") return false;
+      throw error;
+    }
+  }
+
+  /** Creates the error for a feature that the legacy layout lacks. */
+  upgradeRequired(): RaftKVError {
+    const { name } = this.keyspace;
+    const message = `The queue ${name} still uses the layout of an older release. Upgrade raft-kv on all nodes, and open the queue with this release.`;
+    return new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name, outcome: "not applied" });
+  }
+}
+
+/** Waits without keeping the process alive. */
+export function sleep(milliseconds: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, milliseconds).unref());
+}
