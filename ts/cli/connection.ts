@@ -43,6 +43,12 @@ export class CallFailed extends Error {
   }
 }
 
+/**
+ * A reused connection ended before any response. Usually the server had closed it as idle while
+ * either process was blocked, but the request may also have run.
+ */
+export class StaleConnection extends CallFailed {}
+
 /** Calls a node's admin server, and adds CLI-specific advice to errors. */
 export class Connection {
   private readonly settings: ConnectionSettings;
@@ -170,7 +176,11 @@ export class Connection {
         const isConnected = outgoing.socket?.connecting === false;
         outgoing.destroy(this.timeoutError(isConnected, timeoutMs / 1000));
       });
-      outgoing.on("error", fail);
+      outgoing.on("error", (error: NodeJS.ErrnoException) => {
+        const isClosed = error.code === "EPIPE" || error.code === "ECONNRESET";
+        if (!isClosed || !outgoing.reusedSocket) return fail(error);
+        reject(new StaleConnection("NO_ANSWER", `${this.address} closed the connection`));
+      });
       outgoing.end(body);
     });
   }

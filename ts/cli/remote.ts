@@ -16,7 +16,7 @@ import type {
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../errors.ts";
 import { chunksOf } from "../rpc/spool.ts";
 import type { ConflictRule } from "../shard/requests.ts";
-import { CallFailed, type Connection } from "./connection.ts";
+import { CallFailed, type Connection, StaleConnection } from "./connection.ts";
 
 /** The response of older releases, which always send one chunk in base64. */
 interface Base64Chunk {
@@ -25,6 +25,8 @@ interface Base64Chunk {
 
 /** The timeout for closing a scan after an interruption. */
 const CLOSE_TIMEOUT_MS = 1_000;
+/** Every pooled connection may be stale, and there is one per chunk in flight. */
+const STALE_RETRIES_MAX = 8;
 
 /** A backup source and restore target backed by a node's admin server. */
 export class RemoteCluster implements BackupSource {
@@ -113,10 +115,17 @@ export class RemoteCluster implements BackupSource {
     args: Readonly<Record<string, unknown>>,
     signal = this.signal,
   ): Promise<T> {
-    try {
-      return await this.server.call<T>(operation, args, signal);
-    } catch (error) {
-      throw error instanceof CallFailed ? toRaftKVError(error) : error;
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this.server.call<T>(operation, args, signal);
+      } catch (error) {
+        if (!(error instanceof CallFailed)) throw error;
+        if (!(error instanceof StaleConnection) || retries === STALE_RETRIES_MAX)
+          throw toRaftKVError(error);
+        // Only this request is not idempotent: a repeat could skip a chunk. The scan is reopened.
+        if (operation === "backup/next")
+          throw new RaftKVError("NO_LEADER", `the shard scan was interrupted: ${error.message}`);
+      }
     }
   }
 }

@@ -1,7 +1,7 @@
 /** The built CLI's `export` and `import` commands. */
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { cp } from "node:fs/promises";
-import { createServer } from "node:net";
+import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { type Key, openStore, type ValuePerKey } from "../../../ts/index.ts";
@@ -207,6 +207,36 @@ test.skipIf(process.platform !== "linux")("an export that fails leaves no file",
   ]);
 });
 
+test("both commands continue when the server has closed an idle connection", async () => {
+  const { environment } = await startNode();
+  const [host, port] = environment.RAFT_KV_CONNECT.split(":") as [string, string];
+  const pending = new Set(["restore/begin", "restore/place", "backup/open", "backup/next"]);
+  // Each of these requests once finds its reused connection closed.
+  const proxy = createServer((socket) => {
+    const node = connect(Number(port), host);
+    let isReused = false;
+    node.on("data", () => {
+      isReused = true;
+    });
+    node.on("error", () => undefined).pipe(socket);
+    socket.on("error", () => undefined).on("close", () => node.destroy());
+    socket.on("data", (bytes) => {
+      const operation = /^POST \/v1\/(\S+)/.exec(bytes.toString("latin1"))?.[1] ?? "";
+      if (isReused && pending.delete(operation)) socket.destroy();
+      else node.write(bytes);
+    });
+  });
+  await new Promise<void>((resolve) => proxy.listen(0, "127.0.0.1", resolve));
+  onTestFinished(() => void proxy.close());
+  const RAFT_KV_CONNECT = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  const run = (...args: string[]) => raftKv(args, { ...environment, RAFT_KV_CONNECT });
+  const text = linesOf(numbered(1));
+  expect(await json(run("import", fileOf(text), "--json"))).toMatchObject({ created: 1 });
+  expect(await run("export")).toMatchObject({ code: 0, output: text });
+  // A slow machine may not reuse every connection.
+  expect(pending.size).toBeLessThan(4);
+});
+
 test("an unreadable input creates no keyspace", async () => {
   const { node, run } = await startNode();
   const directory = scratchDirectory();
@@ -223,7 +253,7 @@ test("no mistake prints the password of a Redis URL", async () => {
   const server = createServer((socket) => socket.destroy());
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   onTestFinished(() => void server.close());
-  const host = `127.0.0.1:${(server.address() as { port: number }).port}`;
+  const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const url = `redis://user:hunter2@${host}`;
   const mistakes = [
     [[url], "after --from-redis"],
