@@ -71,4 +71,4 @@ test("a value of 68 MiB survives a merge, a split, a backup and a restore across
     code: "RESTORE_CONFLICT",
     outcome: "not applied",
   });
-}, 240_000);
+});
