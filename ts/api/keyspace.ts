@@ -356,10 +356,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       const message = `keyspace ${name} was opened on another node or client. Start the transaction there, or open the keyspace here`;
       throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
     }
-    const { number, checks } = this.find();
+    const { number, checks, module } = this.find();
     checks?.[isCommand ? "commands" : "queries"].check(arg);
     const settings = lifecycle.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
-    return { name, number, rank: DURABILITY_RANK[settings?.durability ?? "fsync"] };
+    const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
+    return { name, number, rank, generatesCalls: module?.generatesCalls };
   }
 
   /** Resolves the keyspace on the active node, or throws if it cannot be called. */

@@ -96,6 +96,8 @@ export interface ValuePerKey<
   readonly readsLocally?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */
   readonly valueQuery?: string | undefined;
+  /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */
+  readonly generatesCalls?: boolean | undefined;
   /**
    * With `localReads`, a follower answers queries only while its module has the same version as the
    * leader's. Change it when a release changes the results of queries. Default: a hash of the

@@ -18,6 +18,8 @@ export interface PlannedKeyspace {
   readonly number: number;
   /** Orders keyspaces so that the most durable one decides. */
   readonly rank: number;
+  /** Its keys and arguments are not compared when a transaction is repeated with an id. */
+  readonly generatesCalls?: boolean | undefined;
 }
 
 /** One key with its operations. */

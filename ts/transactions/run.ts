@@ -154,7 +154,9 @@ export class AtomicRun extends TransactionRun {
   }
 
   protected checksum(): string {
-    const calls = this.calls.map(({ keyspace, key, operation }) => [keyspace.name, key, operation]);
+    const calls = this.calls.map(({ keyspace, key, operation }) =>
+      keyspace.generatesCalls ? [keyspace.name] : [keyspace.name, key, operation],
+    );
     return createHash("sha256").update(encodeValue(calls)).digest("base64").slice(0, 22);
   }
 }

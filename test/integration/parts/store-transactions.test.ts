@@ -1,6 +1,7 @@
 /** The plain store's `atomic` and `transaction`. */
 import { expect, expectTypeOf, it, onTestFinished } from "vitest";
 import { connect, type Key, openStore, type ValuePerKey } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { openNode } from "../node/support/nodes.ts";
 
@@ -189,6 +190,35 @@ it("commits together with other stores and keyspaces", async () => {
   await expect(interactive(0)).rejects.toMatchObject({ code: "COMMAND_FAILED" });
   await interactive(5);
   expect(await state()).toEqual([2, 2, 10]);
+});
+
+it("adds a job only if the store's steps commit, and once for a repeated id", async () => {
+  const { kv, store, listen } = await open();
+  const mails = await openQueue<string>("mails", { kv });
+  const client = await connect({ seeds: [listen], logger: null });
+  onTestFinished(() => client.close());
+  const remote = {
+    kv: client.kv,
+    store: await openStore({ kv: client.kv }),
+    mails: await openQueue<string>("mails", { kv: client.kv }),
+  };
+  const signUp = (user: string, caller = { kv, store, mails }) =>
+    caller.store
+      .atomic(caller.kv.atomic().command(...caller.mails.addCommand(user)))
+      .check("email", undefined)
+      .set("email", user)
+      .commit({ id: `sign-up-${user}` });
+  const first = await signUp("ada");
+  expect(first).toEqual({ ok: true, results: [expect.any(String), true, true] });
+  expect(await signUp("ada", remote)).toEqual(first);
+  expect(await signUp("bob")).toEqual({ ok: false });
+  await kv.transaction(async (tx) => {
+    await tx.command(...mails.addCommand(`goodbye ${await store.in(tx).get("email")}`));
+    await store.in(tx).delete("email");
+  });
+  const sent: string[] = [];
+  mails.work(async ({ data }) => void sent.push(data));
+  await expect.poll(() => sent.toSorted()).toEqual(["ada", "goodbye ada"]);
 });
 
 it("rejects invalid arguments without changing anything", async () => {

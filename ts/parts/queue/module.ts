@@ -180,6 +180,7 @@ export const queueModule: ValuePerKey<
 > = {
   kind: "a queue",
   builtInVersion: 1,
+  generatesCalls: true,
   restoreMarker: RESTORE_KEY,
   command(before, _size, key, command, context) {
     const { now } = context;
