@@ -59,7 +59,12 @@ async function measure(
   const hot = await measureRounds(transferEntrants(deployments, "hot"), { ...schedule, ...longer });
   report("10 accounts, 32 callers per process", throughputTable(hot));
   const members = deployments.filter(({ name }) => name === "members");
-  const latencies = await measureRounds(members.flatMap(latencyEntrants), schedule);
+  const single = members.flatMap(latencyEntrants);
+  // The first round looks up the accounts' shards, and single-key commands are not optimized yet.
+  for (const entrant of single.slice(0, 1)) {
+    await measureRound(entrant, { seconds: timing.jitSeconds, warmUpSeconds: 0 });
+  }
+  const latencies = await measureRounds(single, schedule);
   report("One caller on a member", latencyTable(latencies));
 
   const rateGoal = (peer: string, minimum: number): Measure => {
