@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (f92b386b543d2841) by `npm run build`. Private.
+// Generated from crates/addon/src (e1f0fedc707c2f9b) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -258,6 +258,11 @@ export declare class NativeEngine {
   rebuildShard(group: number, index: number): Promise<boolean>
   /** Stops waiting for the leader's snapshot. Safe to call on a closed engine. */
   endRebuild(group: number): void
+  /**
+   * Raises the data directory's format so that releases without transactions refuse to open it.
+   * `group` is any open group.
+   */
+  allowTransactions(group: number): Promise<void>
   /**
    * Replies to a "run" event. `outcome` is 0 if all commands completed, 1 if none ran, or 2 if
    * some may have taken effect. Returns whether the sender is still waiting.

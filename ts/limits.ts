@@ -258,3 +258,7 @@ export const TRANSACTION_BYTES_MAX: number = 4 * 1024 * 1024;
 
 /** Entries in one page of an ordered listing. */
 export const LIST_ENTRIES_MAX = 1_000;
+/** The keys and answers that the shards send for such a page, unless its first entry is larger. */
+export const LIST_BYTES_MAX: number = 16 * 1024 * 1024;
+/** An ordered key is at most nine times as long as its key, as for an array of small numbers. */
+export const ORDERED_KEY_BYTES_MAX: number = 9 * KEY_BYTES_MAX;

@@ -293,6 +293,8 @@ export class NativeShardEngine extends EngineCore implements NativeShards {
     return null;
   }
 
+  async allowTransactions(): Promise<void> {}
+
   async scrub(): Promise<boolean> {
     return true;
   }

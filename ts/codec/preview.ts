@@ -27,7 +27,7 @@ const IDENTIFIER = /^[A-Za-z_$][\w$]*$/;
  * so a value with many shared references is never expanded in full.
  */
 export function previewOf(value: unknown, options: PreviewOptions): Preview {
-  const charactersMax = Math.min(options.charactersMax, CHARACTERS_MAX) || 0;
+  const charactersMax = Math.max(0, Math.min(options.charactersMax, CHARACTERS_MAX)) || 0;
   const writer = new PreviewWriter({ ...options, charactersMax });
   writer.value(value);
   const { text, isFull } = writer;

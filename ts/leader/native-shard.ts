@@ -495,12 +495,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return runQueryWithExpiry(keyspace, module, this, found, argument, null, context);
   }
 
-  answerListedChunks(sought: LookupKey, argument: unknown): unknown {
+  answerListedFromCache(sought: LookupKey, argument: unknown): unknown {
     if (!this.owns(sought.hash)) return beingMoved();
     const key = this.lookUp(sought, true) as CachedKey | undefined;
     const found = key && this.unexpired(key);
     if (key === undefined || found === undefined) return this.isClosed ? beingMoved() : ABSENT;
     if (found instanceof Refusal) return found;
+    if (argument === undefined) return undefined;
     return runTracked(this.engine, key, () => this.answerListed(found, argument));
   }
 

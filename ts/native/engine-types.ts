@@ -441,6 +441,11 @@ export interface NativeShards {
    * triggers a repair. Rejects if a file cannot be opened.
    */
   scrub(group: number): Promise<boolean>;
+  /**
+   * Raises the data directory's format so that releases without transactions refuse to open it.
+   * `group` is any open group.
+   */
+  allowTransactions(group: number): Promise<void>;
   /** Takes a point-in-time snapshot of a shard, or returns null if there is no such shard. */
   shardState(group: number): NativeShardState | null;
   /**

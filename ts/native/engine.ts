@@ -329,6 +329,10 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     return callNativeAsync(() => this.#native.scrub(group));
   }
 
+  allowTransactions(group: number): Promise<void> {
+    return callNativeAsync(() => this.#native.allowTransactions(group));
+  }
+
   shardState(group: number): NativeShardState | null {
     const state = callNative(() => this.#native.shardState(group));
     return state && { index: state.index, next: () => callNative(() => state.next()) };

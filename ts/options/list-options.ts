@@ -5,7 +5,7 @@ import type { CallSettings } from "../client/call.ts";
 import type { Key } from "../codec/key.ts";
 import { copyValue } from "../codec/value.ts";
 import { RaftKVError } from "../errors.ts";
-import { LIST_ENTRIES_MAX } from "../limits.ts";
+import { LIST_ENTRIES_MAX, ORDERED_KEY_BYTES_MAX } from "../limits.ts";
 import { orderedKey } from "../native/ordered-key.ts";
 import type { KeyBounds } from "../shard/requests.ts";
 import { checkOptions, invalidOption, validateInput } from "../validation.ts";
@@ -108,7 +108,8 @@ export function cursorOf({ scope }: ListPlan, boundary: string): string {
 function readCursor(plan: ListPlan, cursor: unknown): string {
   if (typeof cursor === "string") {
     const boundary = Buffer.from(cursor, "base64url").toString("latin1", CURSOR_CHECKSUM_BYTES);
-    if (cursorOf(plan, boundary) === cursor) return boundary;
+    if (boundary.length <= ORDERED_KEY_BYTES_MAX && cursorOf(plan, boundary) === cursor)
+      return boundary;
   }
   const message =
     "the cursor is damaged, or belongs to a listing with another keyspace, prefix or direction. " +

@@ -238,15 +238,14 @@ export interface ListRead extends HashRange, KeyBounds {
   readonly limit: number;
   /** The argument of the module's query, or `undefined` for keys only. */
   readonly query: unknown;
+  /** The reply ends before the entry with which its keys and answers would exceed this size. */
+  readonly bytes: number;
+  /** Exempts the key at the starting bound from `bytes`, because it is the page's next one. */
+  readonly needsFirst: boolean;
 }
 
 /** An ordered key, its key, and the query's answer or failure. */
-export type ListedEntry = readonly [
-  ordered: string,
-  key: unknown,
-  value?: unknown,
-  failure?: PackedAnswer,
-];
+export type ListedEntry = readonly [ordered: string, key: unknown, answer: PackedAnswer];
 
 /** Answer to `list`. */
 export interface ListReply {
@@ -256,6 +255,8 @@ export interface ListReply {
   readonly entries: readonly ListedEntry[];
   /** If more keys may follow, the bound that replaces the one at which the scan began. */
   readonly resume: string | null;
+  /** The entry at `resume` did not fit in `bytes`. */
+  readonly isFull: boolean;
 }
 
 /** Answer to `indexed`, and to `list` while the ordered index is incomplete. */

@@ -21,6 +21,17 @@ use crate::{
 
 #[napi]
 impl NativeEngine {
+    /// Raises the data directory's format so that releases without transactions refuse to open it.
+    /// `group` is any open group.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn allow_transactions<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {
+        let (engine, group) = (self.delivery.engine()?, id("group", group)?);
+        let handle = engine.clone();
+        promise(env, &engine, async move {
+            handle.allow_transactions(group).await
+        })
+    }
+
     /// Replies to a "run" event. `outcome` is 0 if all commands completed, 1 if none ran, or 2 if
     /// some may have taken effect. Returns whether the sender is still waiting.
     #[napi(catch_unwind)]

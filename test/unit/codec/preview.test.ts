@@ -55,3 +55,8 @@ test("stops at the limit in values that could not be expanded in full", () => {
     expect(isTruncated).toBe(true);
   }
 });
+
+test("a negative limit yields no text", () => {
+  const preview = previewOf("x".repeat(100), { ...LINE, charactersMax: -1 });
+  expect(preview).toEqual({ text: "", isTruncated: true });
+});

@@ -35,7 +35,7 @@ const METHODS = [
     "hostReady",
   ],
   ...["snapshotPiece", "finishSnapshot", "failSnapshot", "resumeTimeFrom", "damaged", "scrub"],
-  ...["allowReadLeases", "requestReadLease", "readLease"],
+  ...["allowReadLeases", "requestReadLease", "readLease", "allowTransactions", "listShard"],
 ] as const satisfies readonly (keyof NativeEngine)[];
 
 let engine: NativeEngine;

@@ -64,9 +64,7 @@ export class ClusterTarget implements RestoreTarget {
     for (const keyspace of keyspaces) this.checkModule(keyspace);
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
-      const lacksIndex = keyspace.ordered && !known?.settings.ordered;
-      if (known === undefined || known.shards.length === 0 || lacksIndex)
-        await ports.register(keyspace);
+      if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
     }
     return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
   }

@@ -1,9 +1,10 @@
 /** A shard's part of a page of an ordered listing. */
-import { keyIdentity, Reader, readKey } from "../../codec/index.ts";
+import { encodeValue, isPrimitive, keyIdentity, Reader, readKey } from "../../codec/index.ts";
 import { notYet } from "../../format/entry.ts";
-import { HASH_END, LIST_ENTRIES_MAX } from "../../limits.ts";
-import { Refusal } from "../../machine/machine.ts";
+import { HASH_END, LIST_BYTES_MAX, LIST_ENTRIES_MAX, ORDERED_KEY_BYTES_MAX } from "../../limits.ts";
+import { EncodedResult, estimateResultBytes, Refusal, type Result } from "../../machine/machine.ts";
 import { packAnswer } from "../../machine/result.ts";
+import { ALARM } from "../../module/expiry.ts";
 import type { NativeEngine } from "../../native/engine-types.ts";
 import { orderedKey } from "../../native/ordered-key.ts";
 import { andThen, type MaybePromise } from "../../native/pages.ts";
@@ -22,14 +23,29 @@ export interface ListedShard {
   readonly indexedBelow: number;
   /** Runs the module's query without calling the hook or renewing a TTL. */
   answerListed(found: CommittedKey, argument: unknown): unknown;
-  /** Like `answerListed`, through the key cache. Returns `ABSENT` for a key that does not exist. */
-  answerListedChunks(sought: LookupKey, argument: unknown): unknown;
+  /**
+   * Like `answerListed`, through the key cache. Returns `ABSENT` for a key that does not exist, and
+   * runs no query for the argument `undefined`.
+   */
+  answerListedFromCache(sought: LookupKey, argument: unknown): unknown;
 }
 
 /** A listed key has been deleted or has expired. */
 export const ABSENT: unique symbol = Symbol("absent");
 
 type Engine = Pick<NativeEngine, "listShard" | "findChunks">;
+
+/** The offset of the expiry field in a record. */
+const RECORD_DUE_AT = 16;
+
+/** The refusal for a read that exceeds the limits, or `null`. It may come from a client. */
+export function checkListRead({ lower, upper, limit, bytes }: ListRead): Refusal | null {
+  const isBound = (it: unknown) => typeof it === "string" && it.length <= ORDERED_KEY_BYTES_MAX;
+  const isCount = (it: number, max: number) => Number.isInteger(it) && it >= 1 && it <= max;
+  const isWithinLimits = isCount(limit, LIST_ENTRIES_MAX) && isCount(bytes, LIST_BYTES_MAX);
+  if (isBound(lower) && isBound(upper) && isWithinLimits) return null;
+  return new Refusal("REJECTED", "the request for a page is malformed");
+}
 
 /** Whether a key, which need not exist, lies within the bounds of a read. */
 export function isListed({ key, hash }: Pick<ShardEntry, "key" | "hash">, read: ListRead): boolean {
@@ -53,13 +69,12 @@ export function readList(
   read: ListRead,
   waits: boolean,
 ): MaybePromise<ListReply | IndexedReply | Refusal> {
-  const { start, end, reverse } = read;
+  const { start, end, reverse, limit } = read;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
-  const limit = Math.min(Math.max(1, read.limit), LIST_ENTRIES_MAX);
   const { group, now } = shard;
   const reading = engine.listShard(group, start, end, lower, upper, reverse, limit, now, waits);
   return andThen(reading, (page) => {
-    if (page !== null) return replyOf(shard, engine, page, read.query);
+    if (page !== null) return replyOf(shard, engine, page, read);
     return shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
   });
 }
@@ -68,7 +83,7 @@ function replyOf(
   shard: ListedShard,
   engine: Engine,
   page: Buffer,
-  query: unknown,
+  read: ListRead,
 ): ListReply | Refusal {
   let at = 4;
   const nextItem = () => {
@@ -76,9 +91,11 @@ function replyOf(
     at = start + page.readUInt32LE(at);
     return start;
   };
+  const end = page.readUInt32LE(0);
   const resume = page.toString("latin1", nextItem(), at) || null;
   const entries: ListedEntry[] = [];
-  const { group, now } = shard;
+  const { now } = shard;
+  let bytes = 0;
   while (at < page.length) {
     const [hash, fingerprint] = [page.readUInt32LE(at), page.readInt32LE(at + 4)];
     at += 8;
@@ -86,20 +103,43 @@ function replyOf(
     const encoded = page.subarray(nextItem(), at);
     const record = page.subarray(nextItem(), at);
     const key = readKey(new Reader(encoded));
-    let answer: unknown;
-    if (query !== undefined && record.length === 0) {
-      const sought = { key, identity: keyIdentity(key), hash, fingerprint, encoded };
-      answer = shard.answerListedChunks(sought, query);
-    } else if (query !== undefined) {
-      const { value, size, ends } = committedOf(engine, group, { encoded }, record);
-      // The engine cannot see the expiry time of a value whose alarm is due first.
-      const isExpired = ends !== 0 && ends <= now;
-      answer = isExpired ? ABSENT : shard.answerListed({ key, value, size, ends }, query);
+    const found = { key, hash, fingerprint, encoded, record };
+    const answer = answerOf(shard, engine, found, read.query, now);
+    if (answer === ABSENT) continue;
+    if (answer instanceof Refusal && answer.code !== "QUERY_FAILED") return answer;
+    const isPlain = answer instanceof Refusal || isPrimitive(answer);
+    const result = isPlain ? (answer as Result) : new EncodedResult(encodeValue(answer));
+    bytes += ordered.length + encoded.length + estimateResultBytes(result);
+    if (bytes > read.bytes) {
+      const before = read.reverse ? `${ordered}\0` : ordered;
+      const isNeeded = read.needsFirst && before === (read.reverse ? read.upper : read.lower);
+      if (!isNeeded) return { type: "list", end, entries, resume: before, isFull: true };
     }
-    if (answer instanceof Refusal) {
-      if (answer.code !== "QUERY_FAILED") return answer;
-      entries.push([ordered, key, undefined, packAnswer(answer)]);
-    } else if (answer !== ABSENT) entries.push([ordered, key, answer]);
+    entries.push([ordered, key, packAnswer(result)]);
   }
-  return { type: "list", end: page.readUInt32LE(0), entries, resume };
+  return { type: "list", end, entries, resume, isFull: false };
+}
+
+/** A key of the engine's page. The record is empty if the value is chunked. */
+interface FoundKey extends Omit<LookupKey, "identity"> {
+  readonly record: Buffer;
+}
+
+function answerOf(
+  shard: ListedShard,
+  engine: Engine,
+  found: FoundKey,
+  query: unknown,
+  now: number,
+): unknown {
+  const { key, record } = found;
+  const isChunked = record.length === 0;
+  const due = isChunked ? 0 : record.readDoubleLE(RECORD_DUE_AT);
+  // The engine knows only the time of an alarm, which may hide an expiry or go on to postpone it.
+  const hasDueAlarm = due >= ALARM && due - ALARM <= now;
+  if (query === undefined && !hasDueAlarm) return undefined;
+  if (isChunked || hasDueAlarm)
+    return shard.answerListedFromCache({ ...found, identity: keyIdentity(key) }, query);
+  const { value, size, ends } = committedOf(engine, shard.group, found, record);
+  return shard.answerListed({ key, value, size, ends }, query);
 }

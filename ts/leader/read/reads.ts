@@ -43,7 +43,7 @@ import { QueryAccess } from "../cache/watched-map.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
 import type { KeyLookup } from "./key-lookup.ts";
-import { isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
+import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 
 const writer = new Writer(256);
@@ -145,6 +145,7 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
       );
     case "list":
       return (
+        checkListRead(read) ??
         shard.outside(read.start) ??
         afterLocks(
           shard,

@@ -358,6 +358,7 @@ export class Core implements NodeContext, HostListener {
     if (!this.isOpen) return;
     this.cluster.fleetApplied();
     if (!this.cluster.isJoined) return;
+    this.transactionSupport.fleetChanged();
     this.controller.fleetChanged(this.localFleet.follow());
     this.onMetadataChange?.();
   }

@@ -2,7 +2,7 @@
 import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../client/call.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
 import { RaftKVError } from "../../errors.ts";
-import { type FleetNode, nodesWithoutTransactions } from "../../fleet/state.ts";
+import { FLEET_GROUP, type FleetNode, nodesWithoutTransactions } from "../../fleet/state.ts";
 import { isClientNode } from "../../limits.ts";
 
 /** Asks a member to enable the feature on behalf of a client. */
@@ -28,6 +28,7 @@ export class TransactionSupport {
   private readonly ports: TransactionSupportPorts;
   /** The fleet has confirmed the feature, although the local copy may not show it yet. */
   private isConfirmed = false;
+  private isFormatRaised = false;
   private enabling: Promise<void> | undefined;
 
   constructor(core: NodeContext, ports: TransactionSupportPorts) {
@@ -67,6 +68,20 @@ export class TransactionSupport {
       this.enabling = undefined;
     });
     return this.enabling;
+  }
+
+  /**
+   * Locks older releases out of a member's directory once the feature is on. The fleet's refusal is
+   * not enough: a downgraded member's own replica would accept its join, and it would keep voting.
+   */
+  fleetChanged(): void {
+    const { core } = this;
+    if (this.isFormatRaised || core.fleet.transactionsEnabled !== true) return;
+    this.isFormatRaised = true;
+    core.engine.allowTransactions(FLEET_GROUP).catch((error: unknown) => {
+      this.isFormatRaised = false;
+      if (core.isOpen) core.warn("could not raise the data directory's format", error);
+    });
   }
 
   private async enable(): Promise<void> {

@@ -102,12 +102,16 @@ export abstract class KeyspaceAccess {
   async list(name: string, plan: ListPlan): Promise<MergedPage> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
-    // Another node may just have changed the setting.
-    if (!this.requireEntry(name).settings.ordered) await this.catchUp(plan.call);
-    const entry = this.requireEntry(name);
-    if (entry.settings.ordered) return this.listing.page(entry, plan);
+    if (await this.isOrdered(name, plan.call))
+      return this.listing.page(this.requireEntry(name), plan);
     const message = `keyspace ${name} has no ordered index: open it with { ordered: true }, or use keys()`;
     throw new RaftKVError("NOT_ORDERED", message, { keyspace: name });
+  }
+
+  /** Whether a keyspace is ordered, even if another node has only just changed the setting. */
+  async isOrdered(name: string, call?: CallSettings): Promise<boolean> {
+    if (!this.requireEntry(name).settings.ordered) await this.catchUp(call);
+    return this.requireEntry(name).settings.ordered === true;
   }
 
   /** Waits until an ordered keyspace can be listed, and emits `indexProgress` events meanwhile. */

@@ -5,8 +5,9 @@ import type { KeyspaceEntry } from "../../directory/state.ts";
 import { RaftKVError } from "../../errors.ts";
 import { pollDelayMs } from "../../flow/backoff.ts";
 import { Deadline, pause } from "../../flow/deadline.ts";
-import { GROUP_WAIT_MS_MAX, HASH_END } from "../../limits.ts";
-import type { Refusal } from "../../machine/machine.ts";
+import { resultValue } from "../../host/replica.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../limits.ts";
+import { Refusal } from "../../machine/machine.ts";
 import { unpackAnswer } from "../../machine/result.ts";
 import { type ListEntry, type ListPlan, resumedAt } from "../../options/list-options.ts";
 import type { IndexedReply, ListedEntry, ListReply, ShardRead } from "../../shard/requests.ts";
@@ -14,8 +15,6 @@ import type { HashRange } from "../../shard/status.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyPages } from "./key-pages.ts";
 
-/** A page ends early once the shards have sent this much for it. */
-const PAGE_BYTES_MAX: number = 16 * 1024 * 1024;
 /** The initial interval at which an incomplete index is polled. */
 const INDEX_POLL_MS = 2;
 /** The shortest interval between two `indexProgress` events. */
@@ -30,6 +29,8 @@ export interface MergedPage {
 /** A hash range whose keys have been read up to a boundary. */
 interface Stream extends HashRange {
   readonly resume: string;
+  /** Its next entry did not fit in its share of the bytes. */
+  readonly isFull: boolean;
 }
 
 /** The replies that have arrived for one page. */
@@ -59,25 +60,38 @@ export class Listing {
   async page(keyspace: KeyspaceEntry, plan: ListPlan): Promise<MergedPage> {
     const { reverse, limit } = plan;
     const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
+    const compare = (a: string, b: string) => (a === b ? 0 : isBefore(a, b) ? -1 : 1);
     const collected: Collected = { entries: [], streams: [], bytes: 0 };
     const { entries } = collected;
     const resume = reverse ? plan.upper : plan.lower;
-    let wanted = rangesOf(keyspace).map(({ start, end }) => ({ start, end, resume }));
+    let wanted = rangesOf(keyspace).map(({ start, end }) => ({
+      start,
+      end,
+      resume,
+      isFull: false,
+    }));
+    let nearest: Stream | undefined;
     // An entry is final once every unfinished range has been read past it.
     let final = 0;
-    while (wanted.length > 0 && (final === 0 || collected.bytes < PAGE_BYTES_MAX)) {
+    while (wanted.length > 0 && (final === 0 || collected.bytes < LIST_BYTES_MAX)) {
       const rest = { ...plan, limit: limit - final };
-      await Promise.all(wanted.map((stream) => this.read(keyspace, rest, stream, collected)));
-      entries.sort(([a], [b]) => (a < b !== reverse ? -1 : 1));
-      const { streams } = collected;
-      const isFinal = ([key]: ListedEntry) => streams.every((it) => isBefore(key, it.resume));
-      while (final < Math.min(limit, entries.length) && isFinal(entries[final] as ListedEntry))
-        final++;
+      await Promise.all(
+        wanted.map((it) => this.read(keyspace, rest, it, it === nearest, collected)),
+      );
+      entries.sort(([a], [b]) => compare(a, b));
+      const streams = collected.streams.sort((a, b) => compare(a.resume, b.resume));
+      nearest = streams[0];
+      const isFinal = (entry?: ListedEntry) =>
+        entry !== undefined && (nearest === undefined || isBefore(entry[0], nearest.resume));
+      while (final < limit && isFinal(entries[final])) final++;
       const last = entries[limit - 1]?.[0];
-      wanted = streams.filter((it) => last === undefined || !isBefore(last, it.resume));
+      // A large entry is fetched only once it is the next one.
+      wanted = streams
+        .filter((it) => last === undefined || !isBefore(last, it.resume))
+        .filter((it) => !it.isFull || it === nearest);
       collected.streams = streams.filter((it) => !wanted.includes(it));
     }
-    const hasMore = entries.length > final || collected.streams.length + wanted.length > 0;
+    const hasMore = entries.length > final || nearest !== undefined;
     const last = entries[final - 1]?.[0] as string;
     return {
       entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry)),
@@ -90,13 +104,19 @@ export class Listing {
     keyspace: KeyspaceEntry,
     plan: ListPlan,
     { start, end, resume }: Stream,
+    needsFirst: boolean,
     collected: Collected,
   ): Promise<void> {
     const { lower, upper, reverse, query, call } = resumedAt(plan, resume);
     let building: { readonly since: number; readonly deadline: Deadline } | undefined;
     while (start < end) {
       const limit = shareOf(plan.limit, end - start);
-      const read = { type: "list", start, end, lower, upper, reverse, limit, query } as const;
+      const budget = {
+        limit,
+        bytes: Math.ceil((LIST_BYTES_MAX * (end - start)) / HASH_END),
+        needsFirst,
+      };
+      const read = { type: "list", start, end, lower, upper, reverse, query, ...budget } as const;
       const bytes = await this.ask(keyspace, start, read, call);
       const reply = decodeValue(bytes) as ListReply | IndexedReply;
       if (reply.type === "indexed") {
@@ -108,7 +128,12 @@ export class Listing {
       collected.bytes += bytes.length;
       collected.entries.push(...reply.entries);
       if (reply.resume !== null)
-        collected.streams.push({ start, end: reply.end, resume: reply.resume });
+        collected.streams.push({
+          start,
+          end: reply.end,
+          resume: reply.resume,
+          isFull: reply.isFull,
+        });
       start = reply.end;
     }
   }
@@ -180,19 +205,20 @@ function rangesOf({ shards }: KeyspaceEntry): readonly HashRange[] {
 
 /**
  * How many of a page's entries to request from a range of this width. Hashes are uniform, so the
- * expected share and a margin of 2.5 standard deviations rarely need a second request.
+ * expected share and a margin of two standard deviations seldom need a second request.
  */
 function shareOf(limit: number, hashes: number): number {
   const expected = (limit * hashes) / HASH_END;
-  return Math.min(limit, Math.ceil(expected + 2.5 * Math.sqrt(expected) + 1));
+  return Math.min(limit, Math.ceil(expected + 2 * Math.sqrt(expected)));
 }
 
 function entryOf(
   { name }: KeyspaceEntry,
-  [, key, value, failure]: ListedEntry,
+  [, key, answer]: ListedEntry,
 ): ListEntry<unknown, unknown> {
-  if (failure !== undefined) throw queryError(unpackAnswer(failure) as Refusal, { keyspace: name });
-  return { key, value };
+  const result = unpackAnswer(answer);
+  if (result instanceof Refusal) throw queryError(result, { keyspace: name });
+  return { key, value: resultValue(result) };
 }
 
 function stillBuilding(keyspace: string): RaftKVError {

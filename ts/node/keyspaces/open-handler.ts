@@ -40,6 +40,7 @@ interface Registry {
   ): Promise<void>;
   label(name: string, labels: KeyspaceLabels): Promise<void>;
   order(name: string): Promise<void>;
+  isOrdered(name: string): Promise<boolean>;
   waitUntilCreated(name: string): Promise<void>;
   waitUntilReady(name: string): Promise<void>;
 }
@@ -100,8 +101,16 @@ export class OpenHandler {
     if (mode === "register" && entry.token !== token) {
       throw refusal("ALREADY_REGISTERED", `keyspace ${name} is registered already`, name);
     }
-    if (request.options.ordered) await this.registry.order(name);
+    if (request.options.ordered) await this.order(name, builtIn);
     return { number: entry.number };
+  }
+
+  /** An index is permanent and costs memory, so only members add one to their own keyspaces. */
+  private async order(name: string, builtIn: BuiltInId | undefined): Promise<void> {
+    if (builtIn !== undefined) return this.registry.order(name);
+    if (await this.registry.isOrdered(name)) return;
+    const message = `a client cannot add an ordered index to keyspace ${name}: open it with { ordered: true } on a member first`;
+    throw refusal("ACCESS_DENIED", message, name);
   }
 
   /** Creates the keyspace if it is missing, and has all members host it if it is built in. */

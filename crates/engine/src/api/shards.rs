@@ -297,6 +297,14 @@ impl Engine {
         checksum.transpose().map_err(|_| unreadable(group))
     }
 
+    /// Raises the data directory's format so that releases without transactions refuse to open it.
+    /// `group` is any open group.
+    pub async fn allow_transactions(&self, group: u32) -> Result<(), EngineError> {
+        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
+        let raised = world::blocking(move || open.replica.log.allow_transactions());
+        Ok(raised.await.map_err(|_| EngineError::Closed)??)
+    }
+
     /// Any unrepaired damage of the local replica.
     #[must_use]
     pub fn damaged(&self, group: u32) -> Option<Damaged> {

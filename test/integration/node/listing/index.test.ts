@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { type IndexProgress, RaftKVError } from "../../../../ts/index.ts";
 import { Leadership } from "../../../../ts/leader/leadership.ts";
+import { scheduleModule } from "../../../../ts/schedules/module.ts";
 import { newClient } from "../../clients/members.ts";
 import { startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";
@@ -92,7 +93,11 @@ it("members and clients list every key once while shards split and a leader stop
   );
   const stable = range(0, 300).map((at) => 10 * at);
   await fill(member!, stable);
-  const client = await openOrdered(await newClient(addresses));
+  const connected = await newClient(addresses);
+  await expect(openOrdered(connected)).rejects.toMatchObject({ code: "ACCESS_DENIED" });
+  await expect(member!.list()).rejects.toMatchObject({ code: "NOT_ORDERED" });
+  await openOrdered(nodes[1]!);
+  const client = await openOrdered(connected);
   const check = async () => {
     for (const map of [member!, client]) {
       const keys = (await keysOf(map, { limit: 70 })) as number[];
@@ -152,16 +157,40 @@ it("keeps the index when a keyspace moves from memory to disk", async () => {
   expect(await keysOf(map)).toEqual(range(0, 300));
 });
 
-it.each(["bound", "open"])("a restore orders a keyspace that is %s", async (state) => {
+it("a restore creates an ordered keyspace, and leaves an existing one as it is", async () => {
   const source = await openNode(QUICK);
   await fill(await openOrdered(source), range(0, 300));
   const directory = join(scratchDirectory(), "backup");
   await source.fleet.admin.backup(directory);
 
-  const { kv, fleet } = await openNode(QUICK);
-  const map = await kv.bindKeyspace("map", mapModule);
-  if (state === "open") await kv.openKeyspace("map", mapModule, null, ONE_SHARD);
-  await fleet.admin.restore(directory);
+  const empty = await openNode(QUICK);
+  const map = await empty.kv.bindKeyspace("map", mapModule);
+  await empty.fleet.admin.restore(directory);
   expect(await keysOf(map)).toEqual(range(0, 300));
-  expect(await fleet.admin.keyspaces()).toMatchObject([{ name: "map", ordered: true }]);
+  expect(await empty.fleet.admin.keyspaces()).toMatchObject([{ name: "map", ordered: true }]);
+
+  const used = await openNode(QUICK);
+  const existing = await used.kv.openKeyspace("map", mapModule, null, ONE_SHARD);
+  await fill(existing, [1], "other");
+  await expect(used.fleet.admin.restore(directory)).rejects.toMatchObject({
+    code: "RESTORE_CONFLICT",
+  });
+  await expect(existing.list()).rejects.toMatchObject({ code: "NOT_ORDERED" });
+  expect(coreOf(used).transactionSupport.isEnabled).toBe(false);
+});
+
+it("a client can order a built-in keyspace", async () => {
+  const { nodes, addresses } = await startCluster(1, QUICK, scratchDirectory);
+  await nodes[0]!.kv.init();
+  const { kv } = await newClient(addresses);
+  await kv.openKeyspace("schedules", scheduleModule, null, ONE_SHARD);
+  await kv.openKeyspace("schedules", scheduleModule, null, ONE_SHARD, { ordered: true });
+  expect(await kv.list("schedules")).toEqual({ entries: [] });
+});
+
+it("a member without an ordered shard also gets directory format 7", async () => {
+  const dataDir = scratchDirectory();
+  const node = await openNode({ ...QUICK, dataDir });
+  await coreOf(node).transactionSupport.require();
+  await eventually("format 7", () => readFileSync(join(dataDir, "format"), "utf8") === "7\n");
 });

@@ -1,6 +1,10 @@
 /** What an ordered listing returns, and how it rejects bad input. */
-import { expect, expectTypeOf, it } from "vitest";
+import { expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
+import { encodeValue } from "../../../../ts/codec/value.ts";
 import { defineValue, type Key, type ListPage } from "../../../../ts/index.ts";
+import { ExpiryScanner } from "../../../../ts/leader/expiry/expiry.ts";
+import { KeyPages } from "../../../../ts/node/keyspaces/key-pages.ts";
+import { replicaOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { FOUR_SHARDS, fill, keysOf, openOrdered, pagesOf, range } from "./support.ts";
@@ -135,6 +139,61 @@ it("skips expired keys", async () => {
   await new Promise((resolve) => setTimeout(resolve, 5));
   const { entries } = await accounts.list({ query: "name" });
   expect(entries.map(({ key }) => key)).toEqual([1, 2, 4, 5]);
+});
+
+it("skips an expired key whose earlier alarm has not fired yet", async () => {
+  const scans = (["start", "expect"] as const).map((name) =>
+    vi.spyOn(ExpiryScanner.prototype, name).mockReturnValue(),
+  );
+  onTestFinished(() => void scans.map((spy) => spy.mockRestore()));
+  const module = defineValue({
+    commands: {
+      set: (_: number | undefined, _size: number, _key: number, ttl: number, context) => {
+        context.alarms = { early: context.now + 1 };
+        context.endsAt = context.now + ttl;
+        return [null, 1, ttl, 1] as const;
+      },
+    },
+    queries: { ttl: (ttl: number) => [ttl, 1] as const },
+    alarm: (ttl) => [null, 1, ttl, 1],
+  });
+  const { kv } = await openNode(QUICK);
+  const keys = await kv.openKeyspace("keys", module, null, { maxShards: 1 }, { ordered: true });
+  await Promise.all([2, 3_600_000].map((ttl, key) => keys.command(key, { set: ttl })));
+  await new Promise((resolve) => setTimeout(resolve, 5));
+  expect((await keys.list()).entries).toEqual([{ key: 1, value: undefined }]);
+  expect((await keys.list({ query: "ttl" })).entries).toEqual([{ key: 1, value: 3_600_000 }]);
+});
+
+it("fetches a large answer only if it is on the page", async () => {
+  const map = await openOrdered(await openNode(QUICK));
+  const value = "x".repeat(4_500_000);
+  for (const key of range(0, 6)) await fill(map, [key], value);
+  const reads = vi.spyOn(KeyPages.prototype, "readOwner");
+  onTestFinished(() => reads.mockRestore());
+  for (const reverse of [false, true]) {
+    reads.mockClear();
+    const { entries } = await map.list({ query: "get", limit: 1, reverse, retry: 30 });
+    expect(entries.map((it) => [it.key, it.value === value])).toEqual([[reverse ? 5 : 0, true]]);
+    const sizes = reads.mock.settledResults.map((it) => (it.value as Uint8Array).length);
+    expect(sizes.filter((size) => size > value.length)).toHaveLength(1);
+  }
+  const options = { query: "get", limit: 1_000 };
+  expect(await keysOf(map, options)).toEqual(range(0, 6));
+});
+
+it("a shard refuses a read with unbounded fields", async () => {
+  const node = await openNode(QUICK);
+  await openOrdered(node, { maxShards: 1 });
+  const bounds = { start: 0, end: 1, lower: "", upper: "\xff", reverse: false };
+  const answer = (fields: object) =>
+    replicaOf(node, "map_0").machine.query(
+      encodeValue({ type: "list", ...bounds, limit: 1, bytes: 1, ...fields }),
+    );
+  expect(answer({})).not.toHaveProperty("code");
+  const fields = [{ lower: { length: 10 } }, { upper: "x".repeat(1e6) }, { limit: 1_001 }];
+  for (const field of [...fields, { bytes: 2 ** 30 }])
+    expect(answer(field)).toMatchObject({ code: "REJECTED" });
 });
 
 it("sees every key that an acknowledged transaction has created or deleted", async () => {
