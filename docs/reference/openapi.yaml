@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: raft-kv data API
   version: "1"
-  description: Reads and writes keys through the admin server of any node.
+  description: Reads and writes keys and manages queues through the admin server of any node.
   license: { name: MIT, identifier: MIT }
 servers:
   - url: "{scheme}://{address}"
@@ -159,6 +159,182 @@ paths:
                 data: {"key":["visits","home"],"before":{"$undefined":true},"after":1,"isPresent":true}
 
         default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/jobs:
+    post:
+      operationId: listJobs
+      summary: List one page of a queue's jobs in one state
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [keyspace]
+              additionalProperties: false
+              properties:
+                keyspace: { type: string }
+                state: { $ref: "#/components/schemas/JobState" }
+                limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
+                cursor: { type: string, description: The previous page's `cursor`. }
+            example: { keyspace: mail, state: dead, limit: 1 }
+      responses:
+        "200":
+          description: The default state is dead. `cursor` is null on the last page.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [jobs, cursor]
+                properties:
+                  jobs: { type: array, items: { $ref: "#/components/schemas/Job" } }
+                  cursor: { type: [string, "null"] }
+              example:
+                jobs:
+                  - id: job-0
+                    state: dead
+                    attempts: 1
+                    priority: 0
+                    addedAt: "2027-01-04T09:00:00.000Z"
+                    finishedAt: "2027-01-04T09:00:02.000Z"
+                    error: "Error: no such mailbox"
+                    data: { to: ada }
+                cursor: CURSOR
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/job:
+    post:
+      operationId: getJob
+      summary: Look a job up by its id
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JobReference" }
+            example: { keyspace: mail, id: job-0 }
+      responses:
+        "200":
+          description: The job, or null if it does not exist.
+          content:
+            application/json:
+              schema:
+                oneOf: [{ $ref: "#/components/schemas/Job" }, { type: "null" }]
+              example:
+                id: job-0
+                state: dead
+                attempts: 1
+                priority: 0
+                addedAt: "2027-01-04T09:00:00.000Z"
+                finishedAt: "2027-01-04T09:00:02.000Z"
+                error: "Error: no such mailbox"
+                data: { to: ada }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/retry:
+    post:
+      operationId: retryJob
+      summary: Requeue a dead job
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JobReference" }
+            example: { keyspace: mail, id: job-0 }
+      responses:
+        "200":
+          description: The count is 0 if no dead job has this id.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobsChanged" }
+              example: { changed: 1 }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/remove:
+    post:
+      operationId: removeJob
+      summary: Remove a job that is not active
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/JobReference" }
+            example: { keyspace: mail, id: job-1 }
+      responses:
+        "200":
+          description: The count is 0 if the job is active or does not exist.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobsChanged" }
+              example: { changed: 1 }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/retry-dead:
+    post:
+      operationId: retryDeadJobs
+      summary: Requeue all dead jobs
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/QueueReference" }
+            example: { keyspace: mail }
+      responses:
+        "200":
+          description: The number of requeued jobs.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobsChanged" }
+              example: { changed: 1 }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/remove-dead:
+    post:
+      operationId: removeDeadJobs
+      summary: Remove all dead jobs
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/QueueReference" }
+            example: { keyspace: mail }
+      responses:
+        "200":
+          description: The number of removed jobs.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/JobsChanged" }
+              example: { changed: 0 }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/pause:
+    post:
+      operationId: pauseQueue
+      summary: Stop all workers from taking jobs
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/QueueReference" }
+            example: { keyspace: mail }
+      responses:
+        "200":
+          description: Active jobs still finish.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Paused" }
+              example: { paused: true }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/queue/resume:
+    post:
+      operationId: resumeQueue
+      summary: Resume a paused queue
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/QueueReference" }
+            example: { keyspace: mail }
+      responses:
+        "200":
+          description: Workers take jobs again.
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Paused" }
+              example: { paused: false }
+        default: { $ref: "#/components/responses/Failure" }
 components:
   securitySchemes:
     token: { type: http, scheme: bearer, description: The node's admin.dataToken. }
@@ -189,6 +365,38 @@ components:
         keyspace: { type: string }
         key: { $ref: "#/components/schemas/Key" }
         argument: { $ref: "#/components/schemas/Value" }
+    QueueReference:
+      type: object
+      required: [keyspace]
+      additionalProperties: false
+      properties:
+        keyspace: { type: string, description: The queue's name. }
+    JobReference:
+      type: object
+      required: [keyspace, id]
+      additionalProperties: false
+      properties:
+        keyspace: { type: string, description: The queue's name. }
+        id: { type: string }
+    JobState: { type: string, enum: [waiting, delayed, active, dead, completed] }
+    Job:
+      description: Times are in ISO 8601. Fields that do not apply to the job's state are omitted.
+      type: object
+      required: [id, state, attempts, data]
+      properties:
+        id: { type: string }
+        state: { $ref: "#/components/schemas/JobState" }
+        attempts: { type: integer, description: The attempts that have failed. }
+        priority: { type: number }
+        addedAt: { type: string }
+        runAt: { type: string, description: When a delayed job is due. }
+        finishedAt: { type: string }
+        error: { type: string }
+        data: { $ref: "#/components/schemas/Value" }
+        progress: { $ref: "#/components/schemas/Value" }
+        result: { $ref: "#/components/schemas/Value" }
+    JobsChanged: { type: object, required: [changed], properties: { changed: { type: integer } } }
+    Paused: { type: object, required: [paused], properties: { paused: { type: boolean } } }
   responses:
     Keys:
       description: One page of keys. `next` is null on the last page.

@@ -20,7 +20,8 @@ const BROWSE_SCAN_MS_MAX = 3_000;
 /** Values read concurrently. Each is decoded in full on its leader. */
 const VALUES_AT_ONCE_MAX = 10;
 
-const IN_TABLE: PreviewOptions = { charactersMax: 200, isIndented: false };
+/** The preview in a table row. */
+export const IN_TABLE: PreviewOptions = { charactersMax: 200, isIndented: false };
 const IN_DETAIL: PreviewOptions = { charactersMax: 65_536, isIndented: true };
 
 /** The keys that a page covers, and the continuation. */

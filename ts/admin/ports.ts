@@ -15,6 +15,7 @@ import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { CutParticipant } from "./backup/cut-participant.ts";
 import type { BackupScans } from "./backup/scans.ts";
 import type { ValuePreview } from "./browse-types.ts";
+import type { QueueMonitor } from "./queues/monitor.ts";
 import type { NodeReports } from "./reports.ts";
 import type { ShardInformation } from "./types.ts";
 
@@ -125,4 +126,9 @@ export interface AdminPorts {
   query(keyspace: string, key: Key, argument: unknown): Promise<unknown>;
   /** @throws `CLOSED` or the storage error if the node no longer receives cluster updates */
   checkFollows(): void;
+}
+
+/** `AdminPorts` with the queues, whose handles only the node's lifecycle can create. */
+export interface QueuePorts extends AdminPorts {
+  readonly queues: QueueMonitor;
 }

@@ -12,6 +12,7 @@ import { importData } from "./commands/import.ts";
 import { init } from "./commands/init.ts";
 import { keyspaces } from "./commands/keyspaces.ts";
 import { nodes } from "./commands/nodes.ts";
+import { queue } from "./commands/queue.ts";
 import { recover } from "./commands/recover.ts";
 import { merge, split } from "./commands/resharding.ts";
 import { safeToStop } from "./commands/safe-to-stop.ts";
@@ -29,7 +30,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, split, merge],
-  Data: [keys, get, query, command, exportData, importData],
+  Data: [keys, get, query, command, queue, exportData, importData],
   "Backup and recovery": [backup, restore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],

@@ -49,6 +49,13 @@ export class CallFailed extends Error {
  */
 export class StaleConnection extends CallFailed {}
 
+/** A node that did not respond may still have received the command. */
+export function withOutcome(error: unknown): never {
+  if (!(error instanceof CallFailed) || error.code !== "NO_ANSWER") throw error;
+  const message = `${error.message}. The command may have been applied`;
+  throw new CallFailed(error.code, message, error.action, "unknown");
+}
+
 /** Calls a node's admin server, and adds CLI-specific advice to errors. */
 export class Connection {
   private readonly settings: ConnectionSettings;

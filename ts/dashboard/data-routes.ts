@@ -1,13 +1,20 @@
-/** The routes by which the page reads keys and values. */
-import { browse, inspectKey } from "../admin/browse.ts";
+/** The routes by which the page reads keys, values and jobs. */
+import { browse, IN_TABLE, inspectKey } from "../admin/browse.ts";
 import type { AdminRequest, AdminResponse, Route } from "../admin/http/route.ts";
-import type { AdminPorts } from "../admin/ports.ts";
+import type { QueuePorts } from "../admin/ports.ts";
+import { jobView, listJobs } from "../admin/queues/operations.ts";
 import type { Json } from "../admin/types.ts";
+import { type PreviewOptions, previewOf } from "../codec/preview.ts";
 import { RaftKVError } from "../errors.ts";
-import { DATA_PATHS } from "./types.ts";
+import { DATA_PATHS, type ListedJob } from "./types.ts";
+
+/** Jobs on a page of the queue view. */
+const JOBS_PAGE = 50;
+/** Smaller than for a key, because a page carries the details of all its jobs. */
+const OF_JOB: PreviewOptions = { charactersMax: 8_192, isIndented: true };
 
 /** They require the same access as the CLI's `keys` and `get`. POST keeps keys out of URLs. */
-export function dataRoutes(ports: () => AdminPorts): Route[] {
+export function dataRoutes(ports: () => QueuePorts): Route[] {
   const route = (path: string, read: (body: AdminRequest["body"]) => Promise<unknown>): Route => ({
     method: "POST",
     path,
@@ -24,6 +31,16 @@ export function dataRoutes(ports: () => AdminPorts): Route[] {
     route(DATA_PATHS.value, ({ keyspace, key = null }) =>
       inspectKey(ports(), requireText("keyspace", keyspace), key),
     ),
+    route(DATA_PATHS.jobs, async ({ keyspace, state, cursor }) => {
+      const page = await listJobs(ports(), { keyspace, state, cursor, limit: JOBS_PAGE });
+      const jobs = page.jobs.map(
+        (job): ListedJob => ({
+          ...jobView(job, (value) => previewOf(value, OF_JOB)),
+          summary: previewOf(job.data, IN_TABLE),
+        }),
+      );
+      return { ...page, jobs };
+    }),
   ];
 }
 

@@ -1,4 +1,6 @@
 /** The JSON messages sent to the dashboard page. Field names are wire format. */
+import type { ValuePreview } from "../admin/browse-types.ts";
+import type { JobView, QueueView } from "../admin/queues/types.ts";
 import type { SchedulesView, TransactionsView } from "../admin/types.ts";
 
 /** The size of the hash space. */
@@ -8,7 +10,23 @@ export const HASHES = 2 ** 27;
 export const DATA_PATHS = {
   keys: "/dashboard/keys",
   value: "/dashboard/value",
+  jobs: "/dashboard/jobs",
+  retry: "/v1/queue/retry",
+  remove: "/v1/queue/remove",
+  retryDead: "/v1/queue/retry-dead",
+  removeDead: "/v1/queue/remove-dead",
+  pause: "/v1/queue/pause",
+  resume: "/v1/queue/resume",
 } as const;
+
+/** The beginning of a value's text. */
+export type ValueText = Pick<ValuePreview, "text" | "isTruncated">;
+
+/** A job in the queue view. */
+export interface ListedJob extends JobView<ValueText> {
+  /** Its data on one line. */
+  readonly summary: ValueText;
+}
 
 /** Upper bounds in seconds, or `null` if there were no requests. */
 export interface Latency {
@@ -145,6 +163,8 @@ export interface NodeState {
   readonly transactions?: TransactionsView | undefined;
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
+  /** Older releases omit them. */
+  readonly queues?: readonly QueueView[];
   /** Omitted if there are none, and by older releases. */
   readonly schedules?: SchedulesView;
 }

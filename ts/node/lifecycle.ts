@@ -2,7 +2,9 @@
 import { AdminFunctions } from "../admin/admin.ts";
 import { AdminServer } from "../admin/http/server.ts";
 import type { AdminSettings } from "../admin/http/settings.ts";
-import type { AdminPorts } from "../admin/ports.ts";
+import type { QueuePorts } from "../admin/ports.ts";
+import { QueueMonitor } from "../admin/queues/monitor.ts";
+import type { ManagedQueue } from "../admin/queues/ports.ts";
 import {
   asError,
   type CallTarget,
@@ -54,7 +56,7 @@ import {
   type State,
   untilCancelled,
 } from "./lifecycle-states.ts";
-import { type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
+import { METRICS_QUEUE_WAIT_MS, type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
 import { SharedNode } from "./shared/shared-node.ts";
 import type { CallTrace } from "./traces.ts";
@@ -65,6 +67,7 @@ import {
   dashboardServerRoutes,
 } from "./wiring/admin-routes.ts";
 import { dashboardSource } from "./wiring/dashboard-source.ts";
+import { queueSource } from "./wiring/queue-source.ts";
 
 /** Poll interval while a leaving node waits for its calls in flight. */
 const PENDING_CALLS_POLL_MS = 5;
@@ -103,6 +106,8 @@ async function startService({ core, keyspaces }: Gateway): Promise<KeyspaceServi
  * A node whose disk filled up reopens automatically.
  */
 export class NodeLifecycle implements AdministeredNode {
+  /** Set by the package's entry point, because queues are in a higher layer. */
+  static openQueue: ((lifecycle: NodeLifecycle, name: string) => ManagedQueue) | undefined;
   readonly events: RaftKVEventEmitter;
   readonly admin = new AdminFunctions(
     () => this.adminPorts(),
@@ -114,6 +119,7 @@ export class NodeLifecycle implements AdministeredNode {
   readonly delays = new CloseDelays();
   /** While set, the node is not ready, and clients open their keyspaces through other members. */
   isStarting = false;
+  private readonly queues: QueueMonitor;
   private readonly owner: NodeLifecycle | undefined;
   private readonly openEngine: EngineOpener;
   private options: NodeOptions;
@@ -139,7 +145,9 @@ export class NodeLifecycle implements AdministeredNode {
     this.modules = owner?.modules ?? new Map();
     this.settings = owner?.settings;
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
-    this.dashboard = new Dashboard(dashboardSource(active, this.events));
+    const openQueue = (name: string) => NodeLifecycle.openQueue?.(this, name);
+    this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
+    this.dashboard = new Dashboard(dashboardSource(active, this.events, this.queues));
     this.options = options;
     this.openEngine = open;
   }
@@ -341,9 +349,10 @@ export class NodeLifecycle implements AdministeredNode {
   }
 
   /** The admin ports of the active node. @throws `NOT_ACTIVE` */
-  adminPorts(): AdminPorts {
+  adminPorts(): QueuePorts {
     const { core, keyspaces } = this.active();
-    return new NodeAdminPorts(core, keyspaces, () => this.service());
+    const ports = new NodeAdminPorts(core, keyspaces, () => this.service());
+    return Object.assign(ports, { queues: this.queues });
   }
 
   /** Starts the keyspace service. Repeated calls share one start. */
@@ -396,10 +405,11 @@ export class NodeLifecycle implements AdministeredNode {
   }
 
   /** The active node's metrics. @throws `NOT_ACTIVE` */
-  metrics(options: MetricsOptions = {}): string {
+  async metrics(options: MetricsOptions = {}): Promise<string> {
     checkOptions("option of metrics", options, ["shards"]);
+    const queues = await this.queues.read(METRICS_QUEUE_WAIT_MS);
     const { core, keyspaces } = this.active();
-    return nodeMetrics(core, keyspaces, options);
+    return nodeMetrics(core, keyspaces, queues, options);
   }
 
   /** Readiness in any lifecycle state. */

@@ -1,5 +1,6 @@
 /** A node's Prometheus metrics: calls, engine, cluster and shards. */
 
+import type { QueueReading } from "../admin/queues/monitor.ts";
 import { DIRECTORY_NAME, type DirectoryState, type ShardEntry } from "../directory/state.ts";
 import { isOnProbation } from "../fleet/safety.ts";
 import { FLEET_GROUP } from "../fleet/state.ts";
@@ -17,12 +18,16 @@ export interface MetricsOptions {
   readonly shards?: boolean | undefined;
 }
 
+/** A scrape waits this long for the queues' status, and otherwise reports the previous one. */
+export const METRICS_QUEUE_WAIT_MS = 500;
+
 const CLUSTER_WIDE = "(cluster-wide, as seen by this node)";
 
 /** Renders all metrics in the Prometheus text format. */
 export function nodeMetrics(
   core: Core,
   keyspaces: LocalKeyspaces,
+  queues: readonly QueueReading[],
   { shards = false }: MetricsOptions = {},
 ): string {
   const out = new Exposition();
@@ -37,6 +42,7 @@ export function nodeMetrics(
   cluster(out, core);
   deployment(out, core, keyspaces);
   if (keyspaces.directory !== undefined) directory(out, keyspaces.directory, shards);
+  if (queues.length > 0) jobs(out, queues);
   eventLoop(out);
   return out.text();
 }
@@ -314,6 +320,42 @@ function directory(out: Exposition, { keyspaces, workflows }: DirectoryState, ea
       { kind },
       [...workflows.values()].filter((workflow) => workflow.kind === kind).length,
     ]),
+  );
+}
+
+function jobs(out: Exposition, queues: readonly QueueReading[]): void {
+  out.gauge(
+    "queue_up",
+    "1 if this node could read the queue's status.",
+    queues.map(({ keyspace, status }) => [{ keyspace }, Number(status !== null)]),
+  );
+  const known = queues.flatMap(({ keyspace, status, ageMs }) =>
+    status === null ? [] : [{ keyspace, ageMs, ...status }],
+  );
+  const states = ["waiting", "delayed", "active", "dead"] as const;
+  out.gauge(
+    "queue_jobs",
+    `Jobs by state ${CLUSTER_WIDE}.`,
+    known.flatMap((queue) =>
+      states.map((state): Sample => [{ keyspace: queue.keyspace, state }, queue[state]]),
+    ),
+  );
+  out.gauge(
+    "queue_oldest_waiting_seconds",
+    `Time that the oldest runnable job has waited, or 0 if none waits ${CLUSTER_WIDE}.`,
+    known
+      .filter(({ waiting, oldestWaitingAge }) => waiting === 0 || oldestWaitingAge !== null)
+      .map(({ keyspace, oldestWaitingAge }) => [{ keyspace }, (oldestWaitingAge ?? 0) / 1000]),
+  );
+  out.gauge(
+    "queue_paused",
+    `1 while the queue is paused ${CLUSTER_WIDE}.`,
+    known.map(({ keyspace, paused }) => [{ keyspace }, Number(paused)]),
+  );
+  out.gauge(
+    "queue_status_age_seconds",
+    "Time since this node read the queue's status.",
+    known.map(({ keyspace, ageMs }) => [{ keyspace }, Math.round(ageMs) / 1000]),
   );
 }
 

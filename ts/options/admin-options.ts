@@ -29,8 +29,9 @@ export interface AdminOptions {
    */
   readonly readToken?: string | undefined;
   /**
-   * A bearer token for the data routes of the admin server: `get`, `query`, `command`, `keys` and
-   * `watch`, on all keyspaces. It allows nothing else and needs no client certificate.
+   * A bearer token for the data routes of the admin server: `get`, `query`, `command`, `keys`,
+   * `watch` and the queue operations, on all keyspaces. It allows nothing else and needs no client
+   * certificate.
    */
   readonly dataToken?: string | undefined;
   /**

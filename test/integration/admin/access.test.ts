@@ -6,9 +6,11 @@ import type { AdminFunctions } from "../../../ts/admin/admin.ts";
 import { backupRoutes } from "../../../ts/admin/http/backup.ts";
 import { healthRoutes } from "../../../ts/admin/http/health.ts";
 import { operationRoutes } from "../../../ts/admin/http/operations.ts";
+import { queueRoutes } from "../../../ts/admin/http/queues.ts";
 import type { Access, Route } from "../../../ts/admin/http/route.ts";
 import { AdminServer } from "../../../ts/admin/http/server.ts";
 import type { AdminSettings } from "../../../ts/admin/http/settings.ts";
+import { dataRoutes } from "../../../ts/dashboard/data-routes.ts";
 import { dashboardRoutes } from "../../../ts/dashboard/routes.ts";
 import { dashboardUrl } from "../../../ts/dashboard/url.ts";
 import type { AdminOptions } from "../../../ts/index.ts";
@@ -64,6 +66,8 @@ test("read-only routes that expose no keys or values are open to readers", () =>
   };
   const routes = [
     ...operationRoutes({} as AdminFunctions),
+    ...queueRoutes(none),
+    ...dataRoutes(none),
     ...backupRoutes(none, none, none),
     ...healthRoutes({ metrics: none, readiness: none }),
     ...dashboardRoutes({ open: none }),
@@ -76,7 +80,7 @@ test("read-only routes that expose no keys or values are open to readers", () =>
   expect(open("readers")).toEqual(
     new Set([
       ...["/metrics", "/dashboard/stream", "/v1/status", "/v1/nodes", "/v1/groups", "/v1/top"],
-      ...["/v1/keyspaces", "/v1/shards", "/v1/safe-to-stop", "/v1/sysdump"],
+      ...["/v1/keyspaces", "/v1/shards", "/v1/safe-to-stop", "/v1/sysdump", "/v1/queues"],
     ]),
   );
 });

@@ -9,6 +9,7 @@ import { adminRoutes } from "../../../ts/node/wiring/admin-routes.ts";
 import { resolveAdmin, resolveDashboard } from "../../../ts/options/admin-options.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { openNode } from "../node/support/nodes.ts";
+import { queueWithDeadJobs } from "./support/queues.ts";
 import { clientTls, post, READ_TOKEN, SERVER_TLS, sendRequest, TOKEN } from "./support/requests.ts";
 
 interface Body {
@@ -72,6 +73,12 @@ async function call(node: RaftKVNode, operation: (typeof OPERATIONS)[number], ar
   return { status: response.status, body, example };
 }
 
+/** Blanks the times and cursors, which differ between runs. */
+function stable(body: unknown): unknown {
+  const varies = (name: string, value: unknown) => /At$|^cursor$/.test(name) && value !== null;
+  return JSON.parse(JSON.stringify(body, (name, value) => (varies(name, value) ? "" : value)));
+}
+
 test("the OpenAPI file lists exactly the data routes", () => {
   const names = (routes: readonly { method: string; path: string }[]) =>
     routes.map(({ method, path }) => `${method} ${path}`).sort();
@@ -82,6 +89,7 @@ test("the OpenAPI file lists exactly the data routes", () => {
 
 test("a node matches the OpenAPI file's examples, arguments and schemas", async () => {
   const node = await serve();
+  await queueWithDeadJobs(node, 3);
   for (const operation of OPERATIONS) {
     const query = operation.parameters?.filter((it) => it.in === "query") ?? [];
     const json = operation.requestBody?.content["application/json"];
@@ -91,7 +99,7 @@ test("a node matches the OpenAPI file's examples, arguments and schemas", async 
       json?.schema.required ?? query.filter((it) => it.required).map((it) => it.name);
     if (json) expect(ajv.validate(json.schema, args)).toBe(true);
     const { status, body, example } = await call(node, operation, args);
-    expect([status, body], operation.path).toEqual([200, example]);
+    expect([status, stable(body)], operation.path).toEqual([200, stable(example)]);
     for (const name of required) {
       const others = Object.fromEntries(Object.entries(args).filter(([it]) => it !== name));
       expect((await call(node, operation, others)).status, name).toBe(400);

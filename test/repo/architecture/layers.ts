@@ -51,6 +51,7 @@ export const LAYERS: Readonly<Record<string, readonly string[]>> = {
 
 /** The sibling folders that a subfolder may import directly. An unlisted one may import none. */
 export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
+  "admin/http": ["queues"],
   "cluster/health": ["reconfiguration"],
   "cluster/membership": ["groups"],
   "cluster/recovery": ["groups", "membership"],

@@ -5,7 +5,7 @@ import type { Route } from "./route.ts";
 /** Supplies the node's metrics and readiness. */
 export interface HealthSource {
   /** @throws `NOT_ACTIVE` while the node is not active */
-  metrics(options: { readonly shards: boolean }): string;
+  metrics(options: { readonly shards: boolean }): Promise<string>;
   readiness(): { readonly ready: boolean; readonly reasons: readonly string[] };
 }
 
@@ -32,9 +32,9 @@ export function healthRoutes(source: HealthSource): Route[] {
       method: "GET",
       path: "/metrics",
       access: "readers",
-      answer: ({ query }) => {
+      answer: async ({ query }) => {
         const shards = ["1", "true"].includes(query.get("shards") ?? "");
-        return { type: EXPOSITION_TYPE, text: source.metrics({ shards }) };
+        return { type: EXPOSITION_TYPE, text: await source.metrics({ shards }) };
       },
     },
   ];

@@ -10,19 +10,21 @@ import type { AdminFunctions } from "../admin.ts";
 import type { Json, RecoverOptions } from "../types.ts";
 import type { Access, AdminRequest, Route } from "./route.ts";
 
-type Arguments = { readonly [name: string]: Json };
+/** An operation's arguments, by name. */
+export type Arguments = { readonly [name: string]: Json };
 
-interface Operation {
+/** An operation on `Target`, served at `/v1/NAME`. */
+export interface Operation<Target> {
   readonly name: string;
   /** Whether it is also available by GET. */
   readonly isReadOnly: boolean;
   /** Default: `readers` if it is read-only, otherwise `operators`. */
   readonly access?: Access;
   readonly parameters: readonly string[];
-  run(admin: AdminFunctions, args: Arguments, request: AdminRequest): Promise<unknown>;
+  run(target: Target, args: Arguments, request: AdminRequest): Promise<unknown>;
 }
 
-const OPERATIONS: readonly Operation[] = [
+const OPERATIONS: readonly Operation<AdminFunctions>[] = [
   { name: "status", isReadOnly: true, parameters: [], run: (admin) => admin.status() },
   { name: "nodes", isReadOnly: true, parameters: [], run: (admin) => admin.nodes() },
   { name: "groups", isReadOnly: true, parameters: [], run: (admin) => admin.groups() },
@@ -129,11 +131,19 @@ const OPERATIONS: readonly Operation[] = [
 
 /** The routes of all operations. */
 export function operationRoutes(admin: AdminFunctions): Route[] {
-  return OPERATIONS.flatMap((operation) => {
+  return routesOf(OPERATIONS, () => admin);
+}
+
+/** Routes that check the names of an operation's arguments and run it on the current target. */
+export function routesOf<Target>(
+  operations: readonly Operation<Target>[],
+  target: () => Target,
+): Route[] {
+  return operations.flatMap((operation) => {
     const path = `/v1/${operation.name}`;
     const answer = async (args: Arguments, request: AdminRequest) => {
       checkNames(operation, args);
-      return { json: (await operation.run(admin, args, request)) as Json };
+      return { json: (await operation.run(target(), args, request)) as Json };
     };
     const { access = operation.isReadOnly ? "readers" : "operators" } = operation;
     const post: Route = {
@@ -169,7 +179,7 @@ function fromBody({ query, body }: AdminRequest): Arguments {
   return body;
 }
 
-function checkNames({ name, parameters: takes }: Operation, args: Arguments): void {
+function checkNames({ name, parameters: takes }: Operation<never>, args: Arguments): void {
   for (const one of Object.keys(args)) {
     if (takes.includes(one)) continue;
     const near = nearestName(one, takes);

@@ -89,10 +89,14 @@ async function proxyCall(
   } catch (error) {
     if (!(error instanceof CallFailed)) throw error;
     const { code, message, action } = error;
+    const outcome = error.outcome ?? (code === "NO_ANSWER" ? "unknown" : null);
     if (code === "ACCESS_DENIED") {
       return forbidden(`the node refused the credentials of \`raft-kv dashboard\`: ${message}`);
     }
-    return { status: action === "fix" ? 400 : 502, json: { error: { code, message, action } } };
+    return {
+      status: action === "fix" ? 400 : 502,
+      json: { error: { code, message, action, outcome } },
+    };
   }
 }
 

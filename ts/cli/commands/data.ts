@@ -4,7 +4,7 @@ import { escapeControls, toPrintableJson } from "../../admin/escape.ts";
 import type { Json, KeysView, StoredValue } from "../../admin/types.ts";
 import { VALUE_NESTING_MAX } from "../../limits.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
-import { CallFailed } from "../connection.ts";
+import { withOutcome } from "../connection.ts";
 import { stdoutClosed } from "../signals.ts";
 
 const AS_JSON =
@@ -76,13 +76,6 @@ function callOf(words: readonly (string | undefined)[]): Readonly<Record<string,
   return argument === undefined
     ? call
     : { ...call, argument: wordAsJson(argument, JSON_LIKE_ARGUMENT) };
-}
-
-/** A node that did not respond may still have received the command. */
-function withOutcome(error: unknown): never {
-  if (!(error instanceof CallFailed) || error.code !== "NO_ANSWER") throw error;
-  const message = `${error.message}. The command may have been applied`;
-  throw new CallFailed(error.code, message, error.action, "unknown");
 }
 
 export const get: CliCommand = {

@@ -9,10 +9,13 @@ const REQUEST_TIMEOUT_MS = 30_000;
 export class RequestFailed extends Error {
   /** The token is insufficient, and the page is already prompting for another. */
   readonly isLocked: boolean;
+  /** A requested change may have been applied nevertheless. */
+  readonly mayHaveRun: boolean;
 
-  constructor(message: string, isLocked = false) {
+  constructor(message: string, { isLocked = false, mayHaveRun = false }) {
     super(message);
     this.isLocked = isLocked;
+    this.mayHaveRun = mayHaveRun;
   }
 }
 
@@ -60,16 +63,16 @@ export class DataClient {
       });
       answer = await response.json();
     } catch {
-      throw new RequestFailed("The node is not responding.");
+      throw new RequestFailed("The node is not responding.", { mayHaveRun: true });
     }
     signal.throwIfAborted();
     const isLocked = response.status === 401;
     this.form.hidden = !isLocked;
     if (response.ok) return answer as T;
-    const { error } = Object(answer) as { error?: { message?: string } };
+    const { error } = Object(answer) as { error?: { message?: string; outcome?: string } };
     const message = sentence(error?.message ?? `the server answered ${response.status}`);
     if (isLocked) setText(byId("unlock-problem"), message);
-    throw new RequestFailed(message, isLocked);
+    throw new RequestFailed(message, { isLocked, mayHaveRun: error?.outcome === "unknown" });
   }
 }
 

@@ -1,5 +1,5 @@
 /** Human-readable formatting. */
-import { type GroupSummary, HASHES } from "../types.ts";
+import { type GroupSummary, HASHES, type ValueText } from "../types.ts";
 
 /** An integer with thousands separators. */
 export function count(value: number): string {
@@ -41,6 +41,11 @@ export function age(milliseconds: number): string {
   const first = parts.findIndex(([value]) => value > 0);
   const shown = parts.slice(first, first + 2).filter(([value]) => value > 0);
   return shown.map(([value, unit]) => `${count(value)} ${unit}`).join(" ");
+}
+
+/** A value's preview, with an ellipsis if it is incomplete. */
+export function previewText({ text, isTruncated }: ValueText): string {
+  return isTruncated ? `${text}…` : text;
 }
 
 /** Names a keyspace's module. The stored kinds are phrases, such as "a queue". */

@@ -29,7 +29,7 @@ export class Header {
       this.announcer.announce("health", `The cluster: ${text}`);
     }
     this.healthText = text;
-    const load = `Load is ${per(view.loadInterval)}.`;
+    const load = `Load is measured ${per(view.loadInterval)}.`;
     const served = `Served by ${shortName(view.node)}, raft-kv ${view.version}.`;
     setText(
       byId("footer"),

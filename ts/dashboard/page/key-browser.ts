@@ -4,7 +4,7 @@ import { DATA_PATHS } from "../types.ts";
 import { type DataClient, problemOf } from "./data-client.ts";
 import { closeDetail, showDetail } from "./detail.ts";
 import { byId, makeScrollable, setText } from "./dom.ts";
-import { age, count, pluralize } from "./format.ts";
+import { age, count, pluralize, previewText } from "./format.ts";
 import { Pager } from "./pager.ts";
 import { keyspaceLink } from "./route.ts";
 import { fillButton, Table } from "./table.ts";
@@ -27,7 +27,7 @@ export class KeyBrowser {
     {
       title: "Value",
       kind: "value",
-      text: ({ text, isTruncated }) => (isTruncated ? `${text}…` : text),
+      text: previewText,
     },
     { title: "TTL", kind: "number", text: ttlText },
     { title: "Shard", kind: "secondary", text: ({ shard }) => shard },
@@ -131,7 +131,7 @@ export class KeyBrowser {
           ["TTL", ttlText(found)],
           ["Shard", found.shard],
         ],
-        blocks: [["Value", found.isTruncated ? `${found.text}…` : found.text]],
+        blocks: [["Value", previewText(found)]],
         note: found.isTruncated ? truncated : undefined,
       });
     } catch (error) {

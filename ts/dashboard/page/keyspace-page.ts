@@ -6,18 +6,21 @@ import { byId, markCurrent, setAttribute, setText } from "./dom.ts";
 import { compact, kindName, per, pluralize } from "./format.ts";
 import { KeyBrowser } from "./key-browser.ts";
 import type { Model } from "./model.ts";
+import { QueuePanel } from "./queue-panel.ts";
 import { type KeyspaceRoute, keyspaceLink, type Tab } from "./route.ts";
 import { ShardCharts } from "./shards.ts";
 
-const TABS: readonly Tab[] = ["shards", "keys"];
+const TABS: readonly Tab[] = ["queue", "shards", "keys"];
 
 /** Shows a keyspace's heading and the selected tab. */
 export class KeyspacePage {
   private readonly keys: KeyBrowser;
+  private readonly queue: QueuePanel;
   private charts: ShardCharts | undefined;
 
   constructor(model: Model, client: DataClient, changed: () => void) {
     this.keys = new KeyBrowser(client);
+    this.queue = new QueuePanel(client);
     byId("metric").addEventListener("change", ({ target }) => {
       if (!(target instanceof HTMLInputElement)) return;
       model.metric = target.value === "keys" ? "keys" : "load";
@@ -33,7 +36,14 @@ export class KeyspacePage {
     setText(byId("keyspace-title"), name);
     setText(byId("keyspace-meta"), keyspace === undefined ? "" : summaryOf(keyspace, view));
     byId("tabs").hidden = !mayExist;
-    const shown = mayExist && (keyspace !== undefined || route.tab !== "shards") ? route.tab : null;
+    const queue = view.queues?.find((one) => one.keyspace === name);
+    byId("queue-tab").hidden = queue === undefined;
+    const isAvailable = {
+      shards: keyspace !== undefined,
+      keys: mayExist,
+      queue: queue !== undefined,
+    };
+    const shown = isAvailable[route.tab] ? route.tab : null;
     for (const tab of TABS) {
       const link = byId(`${tab}-tab`);
       setAttribute(link, "href", keyspaceLink(name, tab));
@@ -42,18 +52,22 @@ export class KeyspacePage {
     }
     const missing = byId("keyspace-missing");
     missing.hidden = shown !== null;
-    const reason = mayExist
-      ? `Only the first ${pluralize(view.keyspaces.length, "keyspace")} have charts.`
-      : `There is no keyspace ${name}.`;
-    setText(missing, reason);
+    const reason =
+      route.tab === "queue"
+        ? `${name} is not a queue.`
+        : `Only the first ${pluralize(view.keyspaces.length, "keyspace")} have charts.`;
+    if (shown === null) setText(missing, mayExist ? reason : `There is no keyspace ${name}.`);
+    if (shown !== "keys") this.keys.leave();
+    if (shown !== "queue") this.queue.leave();
     if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
     if (shown === "keys") this.keys.show(name, route.prefix);
-    else this.keys.leave();
+    if (shown === "queue" && queue !== undefined) this.queue.show(queue);
   }
 
   /** Drops the stored data that the page has read. */
   leave(): void {
     this.keys.leave();
+    this.queue.leave();
   }
 
   private showCharts(keyspace: KeyspaceSummary, view: View, model: Model): void {

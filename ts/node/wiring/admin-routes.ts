@@ -5,8 +5,9 @@ import { ClusterTarget } from "../../admin/backup/target.ts";
 import { backupRoutes } from "../../admin/http/backup.ts";
 import { healthRoutes } from "../../admin/http/health.ts";
 import { operationRoutes } from "../../admin/http/operations.ts";
+import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
-import type { AdminPorts } from "../../admin/ports.ts";
+import type { QueuePorts } from "../../admin/ports.ts";
 import type { Dashboard } from "../../dashboard/dashboard.ts";
 import { dataRoutes, disabledDataRoutes } from "../../dashboard/data-routes.ts";
 import { dashboardRoutes } from "../../dashboard/routes.ts";
@@ -21,11 +22,11 @@ export interface AdministeredNode {
   readonly admin: AdminFunctions;
   readonly dashboard: Dashboard;
   /** @throws `NOT_ACTIVE` */
-  adminPorts(): AdminPorts;
+  adminPorts(): QueuePorts;
   /** The active node. @throws `NOT_ACTIVE` */
   gateway(): Gateway;
   /** The active node's metrics. @throws `NOT_ACTIVE` */
-  metrics(options: MetricsOptions | undefined): string;
+  metrics(options: MetricsOptions | undefined): Promise<string>;
   readiness(): Readiness;
 }
 
@@ -42,7 +43,8 @@ export function adminRoutes(node: AdministeredNode): Route[] {
   );
   const watch = watchRoutes(() => node.gateway());
   const dashboard = [...dashboardRoutes(node.dashboard), ...dataRoutes(() => node.adminPorts())];
-  return [...operationRoutes(node.admin), ...backup, ...health, ...watch, ...dashboard];
+  const queues = queueRoutes(() => node.adminPorts());
+  return [...operationRoutes(node.admin), ...queues, ...backup, ...health, ...watch, ...dashboard];
 }
 
 /** The routes of a server that has only the dashboard. */

@@ -2,6 +2,7 @@
 import { type DeploymentFindings, deploymentFindings } from "../../admin/diagnostics/deployment.ts";
 import { lockProblems, sumTransactions } from "../../admin/diagnostics/transactions.ts";
 import { type Membership, type Memberships, membershipsOf } from "../../admin/members.ts";
+import type { QueueMonitor } from "../../admin/queues/monitor.ts";
 import { schedulesView } from "../../admin/schedules-view.ts";
 import type { SchedulesView, TransactionsView } from "../../admin/types.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
@@ -30,6 +31,7 @@ import { VERSION } from "../../version.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { type Readiness, readinessOf } from "../readiness.ts";
+import { builtInKindOf } from "./queue-source.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
 
 /** Groups that the dashboard lists. */
@@ -38,6 +40,11 @@ const DASHBOARD_GROUPS_MAX = 500;
 const DASHBOARD_SHARDS_MAX = 500;
 /** Shards that the dashboard lists for all keyspaces together. */
 const DASHBOARD_SHARDS_TOTAL_MAX = 4_000;
+
+/** A view waits this long for the queues' status, and otherwise shows the previous one. */
+const QUEUE_WAIT_MS = 200;
+/** Each queue lengthens the interval between reads by this, which bounds their total rate. */
+const QUEUE_INTERVAL_MS = 100;
 
 /** The active node. */
 export interface ActiveNode {
@@ -62,12 +69,13 @@ type EventFormatter<Name extends keyof RaftKVEvents> = (
 export function dashboardSource(
   active: () => ActiveNode | undefined,
   events: RaftKVEventEmitter,
+  queues: QueueMonitor,
 ): DashboardSource {
   let shown: NodeDashboardView | undefined;
   return {
     node() {
       const now = active();
-      if (shown?.active !== now) shown = now && new NodeDashboardView(now);
+      if (shown?.active !== now) shown = now && new NodeDashboardView(now, queues);
       return shown;
     },
     follow: (onEvent) => follow(events, onEvent),
@@ -81,9 +89,11 @@ class NodeDashboardView implements DashboardNode {
   private deployment: DeploymentFindings = { problems: [], warnings: [] };
   private transactions: TransactionsView | undefined;
   private schedules: { readonly schedules?: SchedulesView } = {};
+  private readonly queues: QueueMonitor;
 
-  constructor(active: ActiveNode) {
+  constructor(active: ActiveNode, queues: QueueMonitor) {
     this.active = active;
+    this.queues = queues;
   }
 
   async state(): Promise<NodeState> {
@@ -97,7 +107,11 @@ class NodeDashboardView implements DashboardNode {
       hits: this.active.keyspaces.cacheHits(),
     };
     const groups = fleet.groups.values();
-    const memberships = await membershipsOf(reports, groups, reachedNodes(core));
+    const [memberships, readings] = await Promise.all([
+      membershipsOf(reports, groups, reachedNodes(core)),
+      this.queues.read(QUEUE_WAIT_MS, QUEUE_INTERVAL_MS * this.queues.source.names().length),
+    ]);
+    const queues = readings.map(({ keyspace, status, error }) => ({ keyspace, status, error }));
     const state = stateOf(this.active, groups, memberships, this.remoteLeaders);
     const { transactions } = this;
     const problems = [
@@ -105,7 +119,16 @@ class NodeDashboardView implements DashboardNode {
       ...lockProblems(transactions?.oldestLockMs ?? 0),
     ];
     const warnings = [...peerPortWarnings(core.settings), ...this.deployment.warnings];
-    return { ...readiness, ...state, transactions, problems, warnings, storage, ...this.schedules };
+    return {
+      ...readiness,
+      ...state,
+      transactions,
+      problems,
+      warnings,
+      storage,
+      queues,
+      ...this.schedules,
+    };
   }
 
   sampled(): KeyspaceSample[] {
@@ -228,7 +251,10 @@ function stateOf(
     groupCount: groups.length,
     groups: shown.slice(0, DASHBOARD_GROUPS_MAX),
     keyspaceCount: known.length,
-    keyspaces: listed.map((keyspace) => keyspaceOf(keyspace, workflows, leaders, shardsMax)),
+    keyspaces: listed.map((keyspace) => ({
+      ...keyspaceOf(keyspace, workflows, leaders, shardsMax),
+      kind: builtInKindOf(keyspace, keyspaces),
+    })),
     loadInterval: core.settings.statsCollectionInterval,
   };
 }
@@ -310,7 +336,7 @@ function groupState(group: FleetGroup, isLeaderless: boolean): GroupSummary["sta
 }
 
 function keyspaceOf(
-  { name, policy, settings, shards }: KeyspaceEntry,
+  { name, policy, shards }: KeyspaceEntry,
   workflows: DirectoryState["workflows"],
   leaders: ReadonlyMap<string, string | null>,
   shardsMax: number,
@@ -321,7 +347,6 @@ function keyspaceOf(
   };
   return {
     name,
-    kind: settings.builtIn?.kind ?? settings.holds ?? null,
     count: shards.length,
     keys: total(shards.map(({ statistics }) => statistics?.keys ?? null)),
     shards: shards.slice(0, shardsMax).map(({ statistics, lock, ...shard }) => ({

@@ -1,0 +1,99 @@
+/** The queue view in a real Chromium. */
+import { expect, test } from "vitest";
+import { queueWithDeadJobs } from "../admin/support/queues.ts";
+import { READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
+import { startRaftKv } from "../cli/support.ts";
+import { openNode } from "../node/support/nodes.ts";
+import { overflowOf, textsOf, useChromium, waitForText } from "./support/chromium.ts";
+
+const QUEUE = "#/keyspaces/mail/queue";
+const open = useChromium();
+
+test("retries, removes, pauses and resumes through `raft-kv dashboard`", async () => {
+  const node = await openNode({ admin: { port: 0, token: TOKEN } });
+  const queue = await queueWithDeadJobs(node, 51);
+  const environment = { RAFT_KV_CONNECT: node.fleet.adminAddress!, RAFT_KV_ADMIN_TOKEN: TOKEN };
+  const { process: child, ended, line } = startRaftKv(["dashboard"], environment);
+  const { page, errors } = await open(await line((text) => text.startsWith("http://")));
+  const press = (name: string) => page.getByRole("button", { name, exact: true }).click();
+  await waitForText(page, "#queue-list tbody", /^mail\s+running\s+0\s+–\s+0\s+0\s+51$/);
+  expect(await overflowOf(page)).toEqual([0, 0]);
+  await page.click("#queue-list a");
+  await waitForText(page, "#jobs-status", /^Page 1: 50 failed jobs/);
+  await waitForText(page, "#jobs tbody tr", /^job-0\s.*no such mailbox.*\s\{ to: "ada" \}\s+1\s/);
+  expect(await overflowOf(page)).toEqual([0, 0]);
+
+  // Emptying the last page returns to the one before it.
+  await page.click("#jobs-next");
+  await press("Retry job job-50");
+  await waitForText(page, "#queue-result", /^Requeued job job-50/);
+  await waitForText(page, "#jobs-status", /^Page 1/);
+  await waitForText(page, "#queue-waiting", /^1$/);
+  await waitForText(page, "#queue-oldest", /^\d+ m?s$/);
+
+  page.once("dialog", (dialog) => dialog.dismiss());
+  await press("Remove all failed");
+  page.once("dialog", (dialog) => dialog.accept());
+  await press("Remove job job-0");
+  await waitForText(page, "#jobs-status", /^Page 1: 49 failed jobs/);
+  await queue.remove("job-1");
+  await press("Retry job job-1");
+  await waitForText(page, "#queue-result", /^Nothing was changed/);
+
+  await press("Pause");
+  await waitForText(page, "#queue-state", /^paused$/);
+  expect(await queue.counts()).toMatchObject({ waiting: 1, dead: 48, paused: true });
+  page.once("dialog", (dialog) => dialog.accept());
+  await press("Retry all failed");
+  await waitForText(page, "#jobs-status", /^No failed jobs/);
+  await press("Resume");
+  await waitForText(page, "#queue-state", /^running$/);
+  await page.click("#job-state >> text=Waiting");
+  await waitForText(page, "#jobs-status", /^Page 1: 49 waiting jobs/);
+
+  // An empty list fills by itself.
+  await page.click("#job-state >> text=Delayed");
+  await waitForText(page, "#jobs-status", /^No delayed jobs/);
+  await queue.add("later", { delay: 3_600_000 });
+  await waitForText(page, "#jobs tbody", /"later"/);
+  expect(errors).toEqual([]);
+  child.kill("SIGINT");
+  await ended;
+});
+
+test("shows a job's error and data as text, also on a phone", async () => {
+  const node = await openNode();
+  const markup = "<img src=x><b>bold</b>";
+  const data = { markup, large: "x".repeat(20_000) };
+  await queueWithDeadJobs(node, 1, { data, error: `${markup}\u202e\nsecond line` });
+  const { url } = await node.fleet.dashboard({ port: 0, data: true });
+  const { page, errors } = await open(url + QUEUE, 390, 844);
+  await page.getByRole("button", { name: "job-0", exact: true }).click();
+  await waitForText(page, "#detail .caption", /truncated/);
+  const [error, shown] = await textsOf(page, "#detail pre");
+  expect(error).toContain(`${markup}\\u202e\nsecond line`);
+  expect(shown).toContain(`markup: "${markup}"`);
+  expect(await page.locator("body img, #jobs b, #detail b").count()).toBe(0);
+  expect((await overflowOf(page))[0]).toBe(0);
+  expect(errors).toEqual([]);
+});
+
+test("the read-only token shows counts, and needs another token for jobs and actions", async () => {
+  const node = await openNode({ admin: { port: 0, token: TOKEN, readToken: READ_TOKEN } });
+  const queue = await queueWithDeadJobs(node, 1);
+  // A link to a page survives the prompt for the token.
+  const { page } = await open(`http://${node.fleet.adminAddress}/dashboard${QUEUE}`);
+  await page.fill("#token-text", READ_TOKEN);
+  await page.press("#token-text", "Enter");
+  await waitForText(page, "#queue-dead", /^1$/);
+  await waitForText(page, "#unlock-problem", /requires the admin token/);
+  const refusal = page.waitForResponse((response) => response.url().endsWith("/pause"));
+  await page.click("#queue-pause");
+  expect((await refusal).status()).toBe(401);
+  await waitForText(page, "#queue-result", /^Nothing was changed/);
+  expect(await page.content()).not.toContain("no such mailbox");
+  await page.fill("#unlock-text", TOKEN);
+  await page.press("#unlock-text", "Enter");
+  await waitForText(page, "#jobs tbody", /no such mailbox/);
+  expect(await queue.counts()).toMatchObject({ paused: false });
+});

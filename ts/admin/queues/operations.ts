@@ -1,0 +1,107 @@
+/** The queue operations of the CLI and the dashboard. */
+import { RaftKVError } from "../../errors.ts";
+import { ENDED, within } from "../../flow/deadline.ts";
+import { findKeyspace } from "../lookup.ts";
+import type { QueuePorts } from "../ports.ts";
+import type { Json } from "../types.ts";
+import { readStatus } from "./monitor.ts";
+import type { ManagedQueue, StoredJob } from "./ports.ts";
+import { JOB_STATES, type JobsView, type JobView, type QueueView } from "./types.ts";
+
+/** Jobs on a page by default, and at most. */
+const JOBS_PAGE_DEFAULT = 100;
+const JOBS_PAGE_MAX = 1_000;
+/** Shorter than the CLI's timeout, so that one unavailable queue does not hide the others. */
+const STATUS_WAIT_MS = 5_000;
+
+/** The unchecked arguments that select a page of jobs. */
+export interface JobsSelection {
+  readonly keyspace?: Json | undefined;
+  readonly state?: Json | undefined;
+  readonly limit?: Json | undefined;
+  readonly cursor?: Json | undefined;
+}
+
+/** The current status of one queue, or of all. */
+export function queueViews(ports: QueuePorts, keyspace: Json | undefined): Promise<QueueView[]> {
+  ports.checkInitialized();
+  const { source } = ports.queues;
+  const names = keyspace === undefined ? source.names() : [findQueue(ports, keyspace)];
+  const views = names.map(async (name): Promise<QueueView> => {
+    const view = await within(readStatus(source, name), STATUS_WAIT_MS, undefined);
+    return view === ENDED ? { keyspace: name, status: null, error: "TIMEOUT" } : view;
+  });
+  return Promise.all(views);
+}
+
+/** One page of the jobs in a state, by default of the dead ones. */
+export async function listJobs(
+  ports: QueuePorts,
+  { keyspace, state: wanted = "dead", limit = JOBS_PAGE_DEFAULT, cursor }: JobsSelection,
+): Promise<JobsView<StoredJob>> {
+  const queue = ports.queues.source.open(findQueue(ports, keyspace));
+  const state = JOB_STATES.find((one) => one === wanted);
+  if (state === undefined) throw invalidArgument(`state must be one of ${JOB_STATES.join(", ")}`);
+  if (typeof limit !== "number" || !Number.isInteger(limit) || limit < 1 || limit > JOBS_PAGE_MAX) {
+    throw invalidArgument(`limit must be an integer from 1 to ${JOBS_PAGE_MAX}`);
+  }
+  const from = cursor === undefined ? {} : { cursor: requireString("cursor", cursor) };
+  const page = await queue.list(state, { limit, ...from });
+  return { jobs: page.jobs, cursor: page.cursor ?? null };
+}
+
+/** Looks a job up by its id. */
+export function findJob(
+  ports: QueuePorts,
+  keyspace: Json | undefined,
+  id: Json | undefined,
+): Promise<StoredJob | undefined> {
+  return ports.queues.source.open(findQueue(ports, keyspace)).get(requireString("id", id));
+}
+
+/** Runs an operation that changes a queue. The monitor then reads its status again. */
+export async function changeQueue<T>(
+  ports: QueuePorts,
+  keyspace: Json | undefined,
+  change: (queue: ManagedQueue) => Promise<T>,
+): Promise<T> {
+  const name = findQueue(ports, keyspace);
+  try {
+    return await change(ports.queues.source.open(name));
+  } finally {
+    ports.queues.invalidate(name);
+  }
+}
+
+/** Converts a job to JSON. `show` converts the application's values. */
+export function jobView<Value>(job: StoredJob, show: (value: unknown) => Value): JobView<Value> {
+  const { id, state, attempts, priority, addedAt, runAt, finishedAt, error } = job;
+  return {
+    ...{ id, state, attempts },
+    ...(priority !== undefined && { priority }),
+    ...(addedAt !== undefined && { addedAt: addedAt.toJSON() }),
+    ...(runAt !== undefined && { runAt: runAt.toJSON() }),
+    ...(finishedAt !== undefined && { finishedAt: finishedAt.toJSON() }),
+    ...(error !== undefined && { error }),
+    data: show(job.data),
+    ...(job.progress !== undefined && { progress: show(job.progress) }),
+    ...(job.result !== undefined && { result: show(job.result) }),
+  };
+}
+
+/** @throws `INVALID_ARGUMENT` */
+export function requireString(name: string, value: Json | undefined): string {
+  if (typeof value === "string" && value !== "") return value;
+  throw invalidArgument(`${name} must be a non-empty string`);
+}
+
+/** Another module would misread the queue's commands. @throws `NO_SUCH_KEYSPACE` */
+function findQueue(ports: QueuePorts, keyspace: Json | undefined): string {
+  const { name } = findKeyspace(ports, requireString("keyspace", keyspace));
+  if (ports.queues.source.names().includes(name)) return name;
+  throw invalidArgument(`the keyspace ${name} is not a queue; name one opened with openQueue`);
+}
+
+function invalidArgument(message: string): RaftKVError {
+  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+}

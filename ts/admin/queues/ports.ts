@@ -1,0 +1,41 @@
+/** The admin layer's access to job queues, which are implemented in a higher layer. */
+import type { JobState, QueueStatus } from "./types.ts";
+
+/** A job as the queue reports it. */
+export interface StoredJob {
+  readonly id: string;
+  readonly state: JobState;
+  readonly data: unknown;
+  readonly attempts: number;
+  readonly priority?: number | undefined;
+  readonly addedAt?: Date | undefined;
+  readonly runAt?: Date | undefined;
+  readonly finishedAt?: Date | undefined;
+  readonly error?: string | undefined;
+  readonly progress?: unknown;
+  readonly result?: unknown;
+}
+
+/** The methods of `Queue` that operators use. */
+export interface ManagedQueue {
+  status(): Promise<QueueStatus>;
+  list(
+    state: JobState,
+    options: { readonly limit: number; readonly cursor?: string },
+  ): Promise<{ readonly jobs: readonly StoredJob[]; readonly cursor?: string | undefined }>;
+  get(id: string): Promise<StoredJob | undefined>;
+  retry(id: string): Promise<boolean>;
+  remove(id: string): Promise<boolean>;
+  retryDead(): Promise<number>;
+  removeDead(): Promise<number>;
+  pause(): Promise<void>;
+  resume(): Promise<void>;
+}
+
+/** The queues of the active node's cluster. */
+export interface QueueSource {
+  /** The names of the keyspaces that hold a queue, sorted. Empty before `RaftKV.init`. */
+  names(): readonly string[];
+  /** A handle to one of them. It needs no closing. */
+  open(name: string): ManagedQueue;
+}

@@ -1,0 +1,43 @@
+/** Finds the cluster's job queues for the admin tools. */
+import type { ManagedQueue, QueueSource } from "../../admin/queues/ports.ts";
+import type { KeyspaceEntry } from "../../directory/state.ts";
+import { RaftKVError } from "../../errors.ts";
+import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
+import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+
+/** The stored kind of the queue's module. */
+const QUEUE_KIND = "a queue";
+
+/** The kind of a keyspace's built-in module, or `null` if the application supplies the module. */
+export function builtInKindOf(
+  { name, settings }: KeyspaceEntry,
+  keyspaces: LocalKeyspaces,
+): string | null {
+  const recorded = settings.builtIn?.kind ?? settings.holds;
+  if (recorded !== undefined) return recorded;
+  // Older releases recorded no kind.
+  const local = keyspaces.get(name);
+  return local.predatesRemoval ? null : (builtInIdOf(local.module)?.kind ?? null);
+}
+
+/** `keyspaces` returns those of the active node, if there is one. */
+export function queueSource(
+  keyspaces: () => LocalKeyspaces | undefined,
+  open: (name: string) => ManagedQueue | undefined,
+): QueueSource {
+  return {
+    names() {
+      const local = keyspaces();
+      if (local?.directory === undefined) return [];
+      return [...local.directory.keyspaces.values()]
+        .filter((entry) => builtInKindOf(entry, local) === QUEUE_KIND)
+        .map(({ name }) => name)
+        .sort();
+    },
+    open(name) {
+      const queue = open(name);
+      if (queue !== undefined) return queue;
+      throw new RaftKVError("INTERNAL", "the package's entry point has not been loaded");
+    },
+  };
+}
