@@ -100,6 +100,8 @@ export interface AdminPorts {
   register(keyspace: KeyspaceDescription): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
+  /** Runs a command on every key of a keyspace. */
+  commandOnAllKeys(keyspace: string, argument: unknown): Promise<void>;
   /** The `restoreMarker` of a keyspace's module, if this node knows the module. */
   restoreMarker(keyspace: string): string | undefined;
   /** Reads a stored value from the shard that owns the key. */

@@ -153,12 +153,19 @@ export interface PlacedEntries {
 export interface TargetKeyspace extends Registration {
   /** It may have keys, and so conflicts. Older releases have no `check` and never set this. */
   readonly needsCheck?: boolean;
+  /** Its keys depend on each other, so its module must know when they are being written. */
+  readonly needsMarks?: boolean;
 }
+
+/** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
+export type RestoreStep = "start" | "replace" | "finish";
 
 /** A cluster to restore into. */
 export interface RestoreTarget {
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
+  /** Announces a step of the restore to a keyspace that has `needsMarks`. */
+  mark(keyspace: Registration, step: RestoreStep): Promise<void>;
   /** A dry run of `place` without `overwrite`. */
   check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries>;
   /**

@@ -48,7 +48,10 @@ export async function restoreBackup(
           done += count;
           report(done);
         };
+        const isMarked = step === "place" && into(keyspace).needsMarks;
+        if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
         await sendChunks(readChunks(directory, keyspace), send, { signal });
+        if (isMarked) await target.mark(into(keyspace), "finish");
         results.push(result);
         before += keyspace.keys;
       }

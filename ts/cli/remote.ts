@@ -86,6 +86,9 @@ export class RemoteCluster implements BackupSource {
         // Older releases omit the list.
         return begun.keyspaces ?? [];
       },
+      mark: async ({ name, number }, step) => {
+        await this.call("restore/mark", { keyspace: name, number, step });
+      },
       check: (keyspace, entries) =>
         this.send("restore/check", keyspace, entries, { overwrite: false }),
       place: (keyspace, entries, overwrite, keepExisting) =>

@@ -1,5 +1,5 @@
 /** Writes a stream of records into a keyspace, as backup entries through the restore interface. */
-import type { EntryChunk, Registration, RestoreTarget } from "../backup/ports.ts";
+import type { EntryChunk, RestoreTarget, TargetKeyspace } from "../backup/ports.ts";
 import { sendChunks } from "../backup/send-chunks.ts";
 import { type Key, type KeyIdentity, keyIdentity, Writer, writeKey } from "../codec/index.ts";
 import { checkKeySize } from "../codec/store-key.ts";
@@ -64,10 +64,15 @@ export async function importRecords(
     ...{ records: 0, created: 0, overwritten: 0 },
     ...{ unchanged: 0, kept: 0, expired: 0 },
   };
-  let registration: Promise<Registration> | undefined;
+  let registration: Promise<TargetKeyspace> | undefined;
+  const register = async (): Promise<TargetKeyspace> => {
+    const [known] = await target.begin([keyspace]);
+    if (known?.needsMarks) await target.mark(known, "start");
+    return known ?? keyspace;
+  };
   const write = async ({ count, entries }: ImportChunk) => {
     // Registering late keeps an unreadable input from creating a keyspace.
-    registration ??= target.begin([keyspace]).then(([known]) => known ?? keyspace);
+    registration ??= register();
     const reply = await target.place(await registration, entries, overwrite, !overwrite);
     const { placed, equal, differing, kept = 0, example } = reply;
     if (differing > 0 && !overwrite) throw cannotKeep(keyspace.name, example);
@@ -85,6 +90,8 @@ export async function importRecords(
   };
   try {
     await sendChunks(chunksOf(source, limitsKeys), send, { mustFollow: sharesKey });
+    const known = await registration;
+    if (known?.needsMarks) await target.mark(known, "finish");
     return counts;
   } catch (error) {
     if (!(error instanceof RaftKVError) || isDryRun || counts.records === 0) throw error;

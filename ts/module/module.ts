@@ -88,8 +88,9 @@ export interface ValuePerKey<
    */
   readonly builtInVersion?: number | undefined;
   /**
-   * @internal A key that a restore sets to the current time around each chunk that it writes, for
-   * modules whose keys depend on each other.
+   * @internal For modules whose keys depend on each other: a key that a restore sets to the negated
+   * time before it writes, and to the time once it has finished. With `overwrite`, it first runs the
+   * command `{ type: "discard" }` on every key.
    */
   readonly restoreMarker?: string | undefined;
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */

@@ -1,13 +1,16 @@
 /** Backup and restore of a large queue while its workers run. */
 import { join } from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
+import { Archive } from "../../../ts/parts/queue/archive/archive.ts";
 import { openNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually, sleep, waitForShards } from "../node/support/waiting.ts";
-import { EMPTY_COUNTS, waitUntilDrained } from "../parts/idle-queue.ts";
+import { EMPTY_COUNTS, settle, waitUntilDrained } from "../parts/idle-queue.ts";
 
 const TEXT = "x".repeat(20_000);
+const { mark } = ClusterTarget.prototype;
 const JOBS = 600;
 
 function open({ kv }: RaftKVNode) {
@@ -74,4 +77,46 @@ it("overwrites a queue whose workers are running with exactly the saved jobs", a
   expect(done.slice(before).filter((at) => at >= JOBS)).toEqual([]);
   expect(await queue.counts()).toEqual(EMPTY_COUNTS);
   expect(await collect(node.kv.keys("jobs"))).toEqual(["queue"]);
+});
+
+it("keeps the archive closed during a stalled restore, until it is rerun or skipped", async () => {
+  const { node, queue, directory, owed } = await backUpInUse();
+  const stalled = vi.spyOn(ClusterTarget.prototype, "mark");
+  stalled.mockImplementation(async function (this: ClusterTarget, keyspace, step) {
+    if (step === "finish") throw new Error("the restore died");
+    await mark.call(this, keyspace, step);
+  });
+  await expect(node.fleet.admin.restore(directory, { overwrite: true })).rejects.toThrow();
+  stalled.mockRestore();
+  const keys = (await collect(node.kv.keys("jobs"))).length;
+  await queue.resume();
+  const done: number[] = [];
+  await using _ = queue.work(({ data: [at] }) => done.push(at));
+  using recover = vi.spyOn(Archive.prototype, "recover");
+  await eventually("refused moves", () => recover.mock.calls.length > 5);
+  expect(await collect(node.kv.keys("jobs"))).toHaveLength(keys);
+  await queue.skipMissing();
+  await waitUntilDrained(queue);
+  expect(done).toEqual(expect.arrayContaining(owed));
+});
+
+it("replaces the jobs and ids of another history", async () => {
+  const node = await openNode(QUICK);
+  const queue = await open(node);
+  const [monday, tuesday] = [join(scratchDirectory(), "a"), join(scratchDirectory(), "b")];
+  const named = (from: number) => jobs(from).map((job) => ({ ...job, id: `job ${job.data[0]}` }));
+  for (const from of [0, 100]) await queue.addMany(named(from));
+  await settle(queue);
+  await node.fleet.admin.backup(monday);
+  for (let at = 0; at < 200; at += 2) await queue.remove(`job ${at}`);
+  await node.fleet.admin.backup(tuesday);
+  await node.fleet.admin.restore(monday, { overwrite: true });
+  await node.fleet.admin.restore(tuesday, { overwrite: true });
+  const again = await queue.addMany(named(100));
+  expect(again.map(({ added }) => added)).toEqual(again.map((_, at) => at % 2 === 0));
+  const done: number[] = [];
+  await using _ = queue.work(({ data: [at] }) => done.push(at));
+  await waitUntilDrained(queue);
+  const expected = Array.from({ length: 200 }, (_, at) => at).filter((at) => at % 2 || at >= 100);
+  expect(done.sort((a, b) => a - b)).toEqual(expected);
 });

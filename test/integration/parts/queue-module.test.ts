@@ -223,3 +223,23 @@ it("passes the module check", () => {
     queries: ["wait", "counts", { dead: 10 }],
   });
 });
+
+it("assigns no task to an older client, and gives it the earlier capacity", () => {
+  const queue = new QueueHarness();
+  queue.send({ type: "create archive" });
+  for (let job = 0; job < 10; job++) queue.add("x".repeat(900_000));
+  expect(queue.work({}).hasTask).toBeUndefined();
+  expect(queue.work({ canMaintain: true }).hasTask).toBe(true);
+});
+
+it("does not plan to evict a result that has expired", () => {
+  const queue = new QueueHarness();
+  queue.send({ type: "create archive" });
+  for (let job = 0; job < 5; job++) queue.add("x".repeat(900_000));
+  const done = queue.take(5).map(({ job, token }) => {
+    return [job, token, undefined, [job * HOUR, "[1]"]] as const;
+  });
+  queue.work({ ends: { ...NO_OUTCOMES, done } });
+  queue.now += HOUR;
+  expect(queue.query({ view: "task", dead: 0 })).toMatchObject({ segments: [{ first: 2 }] });
+});

@@ -3,6 +3,7 @@ import type {
   KeyspaceDescription,
   PlacedEntries,
   Registration,
+  RestoreStep,
   RestoreTarget,
   TargetKeyspace,
 } from "../../backup/ports.ts";
@@ -94,7 +95,9 @@ export class ClusterTarget implements RestoreTarget {
       );
     });
     const answers = await within(Promise.all(empty), KEY_COUNT_TIMEOUT_MS, undefined);
-    return { name, number, needsCheck: !Array.isArray(answers) || answers.includes(false) };
+    const needsCheck = !Array.isArray(answers) || answers.includes(false);
+    const needsMarks = this.ports.restoreMarker(name) !== undefined;
+    return { name, number, needsCheck, ...(needsMarks && { needsMarks }) };
   }
 
   check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries> {
@@ -104,31 +107,34 @@ export class ClusterTarget implements RestoreTarget {
     });
   }
 
-  async place(
+  place(
     keyspace: Registration,
     entries: Uint8Array,
     overwrite: boolean,
     keepExisting = false,
   ): Promise<PlacedEntries> {
     const rule = { overwrite, ...(keepExisting && { keepExisting }) };
-    await this.mark(keyspace);
-    const placed = await this.route(keyspace, entries, overwrite, (group, bytes) =>
+    return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),
     );
-    await this.mark(keyspace);
-    return placed;
   }
 
-  /** Tells the keyspace's module that a restore is in progress, if the module needs to know. */
-  private async mark(keyspace: Registration): Promise<void> {
-    const key = this.ports.restoreMarker(keyspace.name);
+  async mark(keyspace: Registration, step: RestoreStep): Promise<void> {
+    const { ports } = this;
+    if (!["start", "replace", "finish"].includes(step)) {
+      throw new RaftKVError("INVALID_ARGUMENT", 'the step must be "start", "replace" or "finish"');
+    }
+    const key = ports.restoreMarker(keyspace.name);
     if (key === undefined) return;
     const entry = { hash: 0, fingerprint: 0, version: 0, size: 0, ends: 0, alarms: null };
+    const value = step === "finish" ? Date.now() : -Date.now();
     const writer = new Writer();
-    writeBackupEntry(writer, { ...entry, key, identity: keyIdentity(key), value: Date.now() });
-    await this.route(keyspace, writer.copy(), true, (group, bytes) =>
-      this.write(group, bytes, { overwrite: true }),
-    );
+    writeBackupEntry(writer, { ...entry, key, identity: keyIdentity(key), value });
+    const send = (group: number, bytes: Uint8Array) =>
+      this.write(group, bytes, { overwrite: true });
+    await this.route(keyspace, writer.copy(), true, send, true);
+    if (step !== "replace" || !ports.isBound(keyspace.name)) return;
+    await ports.commandOnAllKeys(keyspace.name, { type: "discard" });
   }
 
   /** Sends each entry to the shard that owns it, until all are covered by a reply. */
@@ -137,11 +143,14 @@ export class ClusterTarget implements RestoreTarget {
     entries: Uint8Array,
     overwrite: boolean,
     send: (group: number, entries: Uint8Array) => Promise<PlacedReply>,
+    isMark = false,
   ): Promise<PlacedEntries> {
     const { ports } = this;
     const deadline = new Deadline(timeoutForPayload(BACKUP_OWNER_WAIT_MS, entries.length));
     const total = { placed: 0, equal: 0, differing: 0, kept: 0, example: "" };
-    let left = this.hashEntries(keyspace, entries);
+    // A marker in the backup says nothing about this restore.
+    const skipped = isMark ? undefined : ports.restoreMarker(keyspace.name);
+    let left = this.hashEntries(keyspace, entries, skipped);
     for (;;) {
       let failure: unknown;
       const batches = batchByOwner(left, findRegistered(ports, keyspace, "restore").shards);
@@ -192,7 +201,11 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   /** Splits a chunk into entries and rehashes their keys for this cluster. */
-  private hashEntries(keyspace: Registration, entries: Uint8Array): HashedEntry[] {
+  private hashEntries(
+    keyspace: Registration,
+    entries: Uint8Array,
+    skipped: string | undefined,
+  ): HashedEntry[] {
     const { number } = findRegistered(this.ports, keyspace, "restore");
     const found: HashedEntry[] = [];
     const reader = new Reader(entries);
@@ -200,6 +213,7 @@ export class ClusterTarget implements RestoreTarget {
     while (reader.at < entries.length) {
       const from = reader.at;
       const image = decodeEntry(reader);
+      if (skipped !== undefined && image.key === skipped) continue;
       key.reset();
       writeKey(key, image.key);
       const hashes = this.ports.hashOf(number, key.bytes.subarray(0, key.length));

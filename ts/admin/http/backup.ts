@@ -10,6 +10,7 @@ import type {
   CutKeyspace,
   KeyspaceDescription,
   Registration,
+  RestoreStep,
   RestoreTarget,
 } from "../../backup/ports.ts";
 import { RaftKVError } from "../../errors.ts";
@@ -58,6 +59,10 @@ export function backupRoutes(
     post("/v1/restore/begin", async (body) => ({
       keyspaces: await target().begin(keyspaces(body)),
     })),
+    post("/v1/restore/mark", async (body) => {
+      await target().mark(registration(body), text(body, "step") as RestoreStep);
+      return {};
+    }),
     postEntries("/v1/restore/upload", async (body) => {
       spool().write({
         id: text(body, "id"),

@@ -233,6 +233,10 @@ export class NodeAdminPorts implements AdminPorts {
     return findBuiltInModule(builtIn) !== undefined;
   }
 
+  async commandOnAllKeys(keyspace: string, argument: unknown): Promise<void> {
+    await (await this.service()).commandOnKeyspace(keyspace, argument, SHARD_COMMAND_CALL);
+  }
+
   restoreMarker(keyspace: string): string | undefined {
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
     const module = builtIn ? findBuiltInModule(builtIn) : this.keyspaces.get(keyspace).module;

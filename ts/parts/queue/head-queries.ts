@@ -106,7 +106,7 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
 function detailsOf(state: QueueState, request: ViewRequest, now: number): Partial<HeadView> {
   switch (request.view) {
     case "task":
-      return nextTask(state, now) === "evict" ? planEviction(state) : {};
+      return nextTask(state, now) === "evict" ? planEviction(state, now) : {};
     case "oldest":
       return { segments: oldestWaiting(state, now) };
     case "job":

@@ -91,6 +91,8 @@ interface AddCommand {
   readonly isAgain: boolean;
   /** Absent if no job has a custom id, or the sender runs an older release. */
   readonly check?: IdCheck;
+  /** Whether the sender accepts tasks. Older releases do not. */
+  readonly canMaintain?: boolean;
 }
 
 /** Commands on the head. Durations are in milliseconds. */
@@ -101,6 +103,7 @@ type HeadCommand =
       readonly type: "work";
       readonly ends: JobOutcomes;
       readonly want: number;
+      readonly canMaintain?: boolean;
       readonly lease: number;
     }
   /** Extends leases. Returns the tokens that were lost. */
@@ -118,12 +121,14 @@ type HeadCommand =
   /** See `clearDead`. */
   | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
   | { readonly type: "pause"; readonly isPaused: boolean }
+  /** Does only what precedes every command. */
+  | { readonly type: "expire" }
   | { readonly type: "create archive" }
   | Move
   | PagingCommand;
 
 /** Commands on any key of a queue. */
-export type QueueCommand = HeadCommand | SideCommand | PageCommand;
+export type QueueCommand = HeadCommand | SideCommand | PageCommand | { readonly type: "discard" };
 
 /** Tells a process whether to maintain the archive. */
 export interface Assignment {
@@ -182,8 +187,14 @@ export const queueModule: ValuePerKey<
   builtInVersion: 1,
   generatesCalls: true,
   restoreMarker: RESTORE_KEY,
-  command(before, _size, key, command, context) {
+  command(before, size, key, command, context) {
     const { now } = context;
+    if (command.type === "discard") {
+      // See `restoreMarker`. The restore overwrites the head.
+      return key === HEAD_KEY || key === RESTORE_KEY
+        ? [null, 1, before, size]
+        : [null, 1, undefined, 0];
+    }
     if (key === HEAD_KEY) {
       const state = (before as QueueState | undefined) ?? emptyQueue(now);
       refreshTotals(state);
@@ -207,7 +218,6 @@ export const queueModule: ValuePerKey<
     return [sideQuery(value as SideValue, query, now), 1];
   },
   resolveRestoreConflict(current, saved, key) {
-    if (key === RESTORE_KEY) return "current";
     if (key !== HEAD_KEY) return undefined;
     if (isUnused(current as QueueState)) return "saved";
     return isUnused(saved as QueueState) ? "current" : undefined;
@@ -236,7 +246,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       return {
         numbers: addAll(state, command, now),
         isLarge: isLarge(state),
-        hasTask: assignTask(state, now),
+        hasTask: command.canMaintain && assignTask(state, now),
         idsVersion: state.archive?.idsVersion,
       } satisfies AddResult;
     case "work": {
@@ -245,7 +255,8 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       for (const outcome of failed) fail(state, outcome, now);
       for (const outcome of back) requeue(state, outcome);
       const [token, jobs] = leaseJobs(state, command.want, command.lease, now);
-      const tasks = { hasTask: assignTask(state, now), ...pageTask(state, now) };
+      const hasTask = command.canMaintain && assignTask(state, now);
+      const tasks = { hasTask, ...pageTask(state, now) };
       return { token, jobs, wait: pollDelay(state, now), ...tasks } satisfies WorkResult;
     }
     case "renew":
@@ -261,6 +272,8 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       if (typeof command.isPaused !== "boolean") throw unknownRequest("command", OPERATOR_COMMANDS);
       state.isPaused = command.isPaused;
       return true;
+    case "expire":
+      return null;
     case "create archive":
       return createArchive(state);
     case "move":
@@ -283,7 +296,7 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
   const { jobs, isAgain, check } = command;
   const { archive } = state;
   if (state.isFull && !isAgain) return null;
-  state.isFull = lacksRoom(state, jobs);
+  state.isFull = lacksRoom(state, jobs, command.canMaintain === true);
   if (state.isFull) return null;
   if (archive !== undefined && check !== undefined && check.version !== archive.idsVersion) {
     archive.frozenUntil = Math.max(archive.frozenUntil, now + check.freeze);

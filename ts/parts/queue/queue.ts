@@ -286,14 +286,14 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
   }
 
   /**
-   * Continues after restoring an incomplete backup of an older release, by abandoning the jobs that
-   * it stored under missing keys. Call it only after the restore has finished.
+   * Continues after a restore that was interrupted, or whose backup lacks keys, by abandoning the
+   * missing jobs. Call it only when no restore is running.
    *
-   * @returns The number of missing keys.
+   * @returns The number of keys missing from a backup of an older release.
    * @throws The errors of `Keyspace.command`.
    */
   skipMissing(): Promise<number> {
-    return this.store.keyspace.beforeClose(this.store.pager.skipMissing());
+    return this.store.keyspace.beforeClose(this.store.skipMissing());
   }
 
   private flushSoon(): void {

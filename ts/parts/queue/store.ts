@@ -3,7 +3,7 @@ import { RaftKVError } from "../../core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
 import { Archive, hasArchive } from "./archive/archive.ts";
 import { Inbox } from "./archive/inbox.ts";
-import { HEAD_KEY } from "./archive/keys.ts";
+import { HEAD_KEY, RESTORE_KEY } from "./archive/keys.ts";
 import { JobLookup, type Located } from "./archive/lookup.ts";
 import { QueueConnection, type QueueKeyspace, sleep, type Transactor } from "./connection.ts";
 import type { QueueCounts } from "./head-queries.ts";
@@ -117,6 +117,14 @@ export class QueueStore extends QueueConnection {
     }
   }
 
+  /** Continues with whatever a restore has written. Returns the number of missing pages. */
+  async skipMissing(): Promise<number> {
+    if (await this.archive.isRestoring()) {
+      await this.keyspace.command(RESTORE_KEY, { type: "finish restore" });
+    }
+    return this.pager.skipMissing();
+  }
+
   /** Resolves when work may be available. Does not keep the process alive. */
   async untilWork(signal: AbortSignal): Promise<void> {
     const options = { signal, interval: Number, ref: false };
@@ -175,7 +183,13 @@ export class QueueStore extends QueueConnection {
     check: IdCheck | undefined,
     since: number,
   ): Promise<readonly number[] | null> {
-    const command = { type: "add", jobs, isAgain, ...(check && { check }) } as const;
+    const command = {
+      type: "add",
+      jobs,
+      isAgain,
+      canMaintain: true,
+      ...(check && { check }),
+    } as const;
     const result = await this.command<AddResult>(command);
     this.idsVersion = result.idsVersion ?? 0;
     // After two outdated checks in a row, the head pauses eviction so that the third succeeds.

@@ -177,7 +177,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     let result: WorkResult | undefined;
     try {
       const report = { done: ends.done, failed: ends.failed, back: ends.back };
-      const command = { type: "work", ends: report, want, lease } as const;
+      const command = { type: "work", ends: report, want, lease, canMaintain: true } as const;
       result = await this.ports.command<WorkResult>(command);
       this.failingSince = undefined;
     } catch (error) {

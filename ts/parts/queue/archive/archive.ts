@@ -1,5 +1,6 @@
 /** Moves jobs between a queue's head and its archive. */
-import type { QueueConnection } from "../connection.ts";
+import { RaftKVError } from "../../../core-api.ts";
+import { type QueueConnection, sleep } from "../connection.ts";
 import type { HeadView } from "../head-queries.ts";
 import { heapItem } from "../heap.ts";
 import type { LegacyPager } from "../legacy/pager.ts";
@@ -12,6 +13,7 @@ import {
   idKey,
   idsOf,
   RESTORE_KEY,
+  type RestoreMark,
   type SegmentKey,
   type Write,
   writesOf,
@@ -29,6 +31,13 @@ export type Step = "moved" | "outdated" | "idle";
 const HORIZON_MS = 1_000;
 /** After this many lost races in a row, another process is evidently doing the work. */
 const LOSSES_MAX = 3;
+/** Failed moves back off up to the first time, and reject once they have failed for the second. */
+const BACKOFF_MS_MAX = 250;
+const FAILING_MS_MAX = 30_000;
+/** A restore that takes longer causes a warning, at this interval. */
+const WARN_INTERVAL_MS = 60_000;
+const RESTORE_ADVICE =
+  "If a restore of it was interrupted, run that again, or call skipMissing() to continue with what was restored.";
 
 /** Whether a view is of a head that has an archive. */
 export function hasArchive(view: HeadView | null | undefined): view is ArchiveView {
@@ -45,6 +54,9 @@ export class Archive {
   private stepping: Promise<Step> | undefined;
   private maintaining: Promise<void> | undefined;
   private requests = 0;
+  /** When the current run of failed moves began, and when the last one failed. */
+  private failing: { since: number; last: number } | undefined;
+  private silentUntil = 0;
   private recovering: Promise<void> | undefined;
 
   constructor(connection: QueueConnection, pager: LegacyPager) {
@@ -153,6 +165,14 @@ export class Archive {
 
   /** Returns those custom ids that belong to an archived job, or to one that completed recently. */
   async takenIds(ids: readonly string[]): Promise<string[]> {
+    const taken = await this.findIds(ids);
+    if (taken.length === 0 || !(await this.isRestoring())) return taken;
+    // The recovery may delete some of them.
+    await this.recover();
+    return this.findIds(taken);
+  }
+
+  private async findIds(ids: readonly string[]): Promise<string[]> {
     const found = await Promise.all(ids.map((id) => this.connection.query("summary", idKey(id))));
     return ids.filter((_, at) => found[at] !== undefined);
   }
@@ -178,9 +198,28 @@ export class Archive {
   ): Promise<Step> {
     const guard: Write = [RESTORE_KEY, { type: "expect", restoredAt: undefined }];
     const head: Move = { type: "move", from: version, to: nextVersion(version), ...move };
-    if (await this.connection.transact([guard, [HEAD_KEY, head], ...commands])) return "moved";
+    if (await this.connection.transact([guard, [HEAD_KEY, head], ...commands])) {
+      this.failing = undefined;
+      return "moved";
+    }
+    // The aborted move also undid the head's own expiries, which may be what outdated it.
+    await this.connection.command({ type: "expire" });
     await this.recover();
+    await this.backOff();
     return "outdated";
+  }
+
+  /** Bounds every loop that repeats a move. @throws `SHARD_BUSY` */
+  private async backOff(): Promise<void> {
+    const now = performance.now();
+    const { failing } = this;
+    const since = failing && now - failing.last < FAILING_MS_MAX / 6 ? failing.since : now;
+    this.failing = { since, last: now };
+    await sleep(Math.min(BACKOFF_MS_MAX, (now - since) / 4));
+    if (now - since < FAILING_MS_MAX) return;
+    const keyspace = this.connection.keyspace.name;
+    const message = `The archive of the queue ${keyspace} is busy or being restored. Retry later. ${RESTORE_ADVICE}`;
+    throw new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
   }
 
   /** Whether a restore is in progress, so that no move can commit. */
@@ -188,11 +227,22 @@ export class Archive {
     return (await this.connection.query("value", RESTORE_KEY)) !== undefined;
   }
 
-  /** Repairs the archive if a restore has ended, and waits briefly if one is in progress. */
+  /** Reopens the archive if a restore has finished. */
   recover(): Promise<void> {
-    this.recovering ??= recoverFromRestore(this.connection).finally(() => {
+    this.recovering ??= this.checkRestore().finally(() => {
       this.recovering = undefined;
     });
     return this.recovering;
+  }
+
+  private async checkRestore(): Promise<void> {
+    const { connection } = this;
+    const mark = await connection.query<RestoreMark>("value", RESTORE_KEY);
+    if (mark === undefined) return;
+    if (mark.restoredAt > 0) return recoverFromRestore(connection, mark);
+    if (mark.age < WARN_INTERVAL_MS || performance.now() < this.silentUntil) return;
+    this.silentUntil = performance.now() + WARN_INTERVAL_MS;
+    const message = `The queue ${connection.keyspace.name} delivers no archived jobs until its restore has finished. ${RESTORE_ADVICE}`;
+    process.emitWarning(message, "RaftKV");
   }
 }

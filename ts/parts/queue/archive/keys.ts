@@ -7,7 +7,7 @@
  * | `[state, rank, first job, bytes]` | A `Segment`. Listing a state yields its jobs in order |
  * | `["id", id]` | The key of the job's segment, or nothing but a TTL once the job has completed |
  * | `["inbox", time, sequence, random, bytes, delay]` | A job added by a transaction, on its way to the head |
- * | `"restore"` | When a restore last wrote to the queue |
+ * | `"restore"` | The negated start time of a restore, or the time at which it finished |
  *
  * The sizes in the keys let a reader limit a batch before it reads any value.
  * Waiting jobs of priority 0 need no id key for their number: it is part of the segment's key.
@@ -66,6 +66,8 @@ export type SideCommand =
   | { readonly type: "delete" }
   /** Stores a job in the inbox and returns its id. */
   | { readonly type: "enqueue"; readonly job: NewJob }
+  /** On `RESTORE_KEY`: declares an interrupted restore finished. */
+  | { readonly type: "finish restore" }
   /** On `RESTORE_KEY`: throws `OUTDATED` unless the key has this value. */
   | { readonly type: "expect"; readonly restoredAt: number | undefined };
 
@@ -78,6 +80,7 @@ export interface Summary {
 /** The state of `RESTORE_KEY`. */
 export interface RestoreMark {
   readonly restoredAt: number;
+  /** The milliseconds since the key was set. */
   readonly age: number;
 }
 
@@ -145,6 +148,8 @@ export function sideCommand(
       return [null, undefined];
     case "enqueue":
       return [unpackJob(command.job)[1], { job: command.job, addedAt: context.now }];
+    case "finish restore":
+      return [null, typeof before === "number" ? Math.abs(before) : before];
     case "expect":
       if (before !== command.restoredAt) throw new Error(OUTDATED);
       return [null, before];
@@ -156,7 +161,8 @@ export function sideCommand(
 /** Answers a query on one of these keys. */
 export function sideQuery(value: SideValue, query: unknown, now: number): unknown {
   if (query !== "value" && query !== "summary") throw unknownRequest("query", '"value"');
-  if (typeof value === "number") return { restoredAt: value, age: now - value } as RestoreMark;
+  if (typeof value === "number")
+    return { restoredAt: value, age: now - Math.abs(value) } as RestoreMark;
   if (query === "value") return value;
   const { version, segment } = value as Archived;
   return { version, jobs: segment?.records.length ?? 0 } satisfies Summary;

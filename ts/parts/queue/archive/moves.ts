@@ -134,14 +134,14 @@ export function assignTask(state: QueueState, now: number): boolean | undefined 
 }
 
 /** Selects the jobs or ids that are needed last. */
-export function planEviction(state: QueueState): Eviction {
+export function planEviction(state: QueueState, now: number): Eviction {
   // The larger excess goes first, so that neither kind starves the other.
   if (state.doneBytes / RETIRED_BYTES > Math.max(1, inactiveBytes(state) / EVICTION_BYTES)) {
     return { segments: [], retired: oldestIds(state) };
   }
   const segments: Segment[] = [];
   let [keys, bytes] = [0, 0];
-  for (const segment of coldSegments(state)) {
+  for (const segment of coldSegments(state, now)) {
     keys += 1 + idsOf(segment).length;
     bytes += segmentBytes(segment);
     if (segments.length > 0 && (keys > MOVE_KEYS_MAX || bytes > 1.5 * MOVE_BYTES_MAX)) break;
@@ -164,9 +164,9 @@ function oldestIds({ entries, doneFrom, doneNext }: QueueState): RetiredIds {
 }
 
 /** Yields finished jobs, then all but the first delayed and waiting ones, from the back. */
-function* coldSegments(state: QueueState): Generator<Segment> {
+function* coldSegments(state: QueueState, now: number): Generator<Segment> {
   const single = (job: number) => describe(state, job) as Segment;
-  for (const job of jobsIn(state, "completed")) yield single(job);
+  for (const job of jobsIn(state, "completed", now)) yield single(job);
   for (const job of jobsIn(state, "dead")) yield single(job);
   for (const job of afterFirst(state, jobsIn(state, "delayed"), RESIDENT_BYTES / 4).reverse()) {
     yield single(job);

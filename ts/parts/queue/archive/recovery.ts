@@ -1,12 +1,13 @@
 /**
  * Makes the head and the archive agree after a restore, which writes keys one at a time, in any
- * order, and deletes none.
+ * order.
  *
- * A restore keeps updating `RESTORE_KEY`. While that key exists no move commits, so workers cannot
- * consume a restored key before the restored head arrives. Afterward, values of a later version
- * than the head's are deleted, because they were written after the backup, and the rest is counted.
+ * While `RESTORE_KEY` exists no move commits, so workers cannot consume a restored key before the
+ * restored head arrives. Once the restore has marked it as finished, the archive is counted. Values
+ * of a later version than the head's are deleted: they remain if no node had the module to discard
+ * them.
  */
-import { type QueueConnection, sleep } from "../connection.ts";
+import type { QueueConnection } from "../connection.ts";
 import { heapItem } from "../heap.ts";
 import type { ArchiveState } from "../state.ts";
 import {
@@ -21,16 +22,11 @@ import {
 } from "./keys.ts";
 import { MOVE_KEYS_MAX, type Move, nextVersion } from "./moves.ts";
 
-/** A restore that has not written for this long has ended. If it resumes, recovery is repeated. */
-const QUIET_MS = 5_000;
-const POLL_MS = 250;
-
-/** Recovers from a restore that has ended. If one is in progress, waits briefly instead. */
-export async function recoverFromRestore(connection: QueueConnection): Promise<void> {
-  const mark = await connection.query<RestoreMark>("value", RESTORE_KEY);
-  if (mark === undefined) return;
-  // A negative age means that the restoring node's clock is ahead.
-  if (Math.abs(mark.age) < QUIET_MS) return sleep(POLL_MS);
+/** Recovers from a restore that has finished. */
+export async function recoverFromRestore(
+  connection: QueueConnection,
+  mark: RestoreMark,
+): Promise<void> {
   const version = (await connection.view({ view: "archive" }))?.version;
   if (typeof version !== "number") return;
   // Fails once another process has finished the recovery, or the restore continues.
