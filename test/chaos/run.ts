@@ -260,8 +260,7 @@ class Run implements ChaosCluster {
     const { say } = this.settings;
     say(`transactions: ${JSON.stringify(countOutcomes(calls))}`);
     say(`Porcupine judges ${epochsOf(calls).length} histories`);
-    const faults = checkTransactions(calls, this.testbed.directory);
-    return this.totalReads().local ? faults : [...faults, "no follower answered a read locally"];
+    return checkTransactions(calls, this.testbed.directory);
   }
 
   /** With `localReads`, waits until followers answer reads of every keyspace. */
@@ -269,7 +268,7 @@ class Run implements ChaosCluster {
     if (!this.hasLocalReads) return;
     await this.countFollowerReads();
     // A leader of an earlier release grants no leases, and transactions leave them intermittent.
-    if (EARLIER !== undefined || this.settings.transactions) return;
+    if (EARLIER !== undefined || (this.settings.transactions && this.totalReads().local)) return;
     const before = KEYS.keyspaces.map((keyspace) => this.totalReads(keyspace).local ?? 0);
     const haveGrown = async () => {
       await sleep(LOCAL_READS_POLL_MS);

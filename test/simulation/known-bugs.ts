@@ -14,6 +14,10 @@ import { ExpiryScanner } from "../../ts/leader/expiry/expiry.ts";
 import type { Call } from "../../ts/leader/intake/calls.ts";
 import { IdempotencyKey } from "../../ts/leader/intake/idempotency.ts";
 import { Senders } from "../../ts/leader/intake/senders.ts";
+import { CommitRecords } from "../../ts/leader/transactions/commit-records.ts";
+import { KeyLocks } from "../../ts/leader/transactions/key-locks.ts";
+import type { Pause } from "../../ts/leader/transactions/pauses.ts";
+import { ShardTransactions } from "../../ts/leader/transactions/shard-transactions.ts";
 import { KeyQueues } from "../../ts/leader/write/key-queues.ts";
 import { LegacyShard } from "../../ts/legacy/shard.ts";
 import type { ShardState } from "../../ts/legacy/state.ts";
@@ -24,6 +28,7 @@ import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
 import { RangeTransfer } from "../../ts/resharding/transfer.ts";
 import type { ShardCommand } from "../../ts/shard/requests.ts";
+import { Coordinator } from "../../ts/transactions/coordinator.ts";
 import { EngineCore } from "./engine-core.ts";
 import { eventFrames } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
@@ -221,6 +226,64 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
   },
 ];
 
+/** Releases the locks although the decision may have committed. */
+function abortAfterwards(real: (...rest: unknown[]) => Promise<unknown>) {
+  return function decide(this: Coordinator, attempt: { mayCommit: boolean }, ...rest: unknown[]) {
+    return real.call(this, attempt, ...rest).finally(() => {
+      attempt.mayCommit = false;
+    });
+  };
+}
+
+/** Forgets a commit record as soon as its resolves are sent. */
+function forgetAtOnce(real: (name: string, record: unknown) => void) {
+  return function resolve(this: { complete: typeof real }, name: string, record: unknown) {
+    real.call(this, name, record);
+    this.complete(name, record);
+  };
+}
+
+const NO_PAUSE: Pause = { drained: Promise.resolve(true), isHeld: () => true, release: () => {} };
+
+const TRANSACTION_BUGS: readonly KnownBug[] = [
+  {
+    name: "reads do not wait for a transaction's locks",
+    inject: () => patch(KeyLocks.prototype, "lock", () => () => undefined),
+    violation: /a plain read missed t\d+/,
+    seed: 1,
+  },
+  {
+    name: "a new leader does not load the intents",
+    inject: () => patch(ShardTransactions.prototype, "load", () => () => undefined),
+    violation: /missed t\d+|holds half of|in place of t\d+|no release of all locks/,
+    seed: 1,
+  },
+  {
+    name: "a coordinator aborts after sending its decision",
+    inject: () => patch(Coordinator.prototype, "decide", abortAfterwards),
+    violation: /missed t\d+|holds half of|in place of t\d+/,
+    seed: 1,
+  },
+  {
+    name: "a read-only transaction is not validated",
+    inject: () => patch(Coordinator.prototype, "validate", () => async () => null),
+    violation: /an audit holds half of/,
+    seed: 1,
+  },
+  {
+    name: "a commit record is forgotten before all participants acknowledge",
+    inject: () => patch(CommitRecords.prototype, "resolve", forgetAtOnce),
+    violation: /missed t\d+|holds half of|in place of t\d+/,
+    seed: 4,
+  },
+  {
+    name: "a backup does not pause transactions",
+    inject: () => patch(ShardTransactions.prototype, "pause", () => () => NO_PAUSE),
+    violation: /a backup (holds half of|missed) t\d+/,
+    seed: 5,
+  },
+];
+
 const TASK_BUGS: readonly KnownBug[] = [
   {
     name: "a backup omits the keys of a range",
@@ -247,6 +310,7 @@ const TASK_BUGS: readonly KnownBug[] = [
 
 export const KNOWN_BUGS: readonly KnownBug[] = [
   ...[...NATIVE_SHARD_BUGS, ...TASK_BUGS].map((bug) => ({ ...bug, isNative: true })),
+  ...TRANSACTION_BUGS.map((bug) => ({ ...bug, isNative: true, tasks: ["transactions"] as const })),
   {
     name: "a retry is applied again instead of being deduplicated",
     inject: () => patch(Sessions.prototype, "find", () => () => undefined),

@@ -13,6 +13,7 @@ const OPENING_BALANCE = 100;
 /** Lists are replaced this often, so that each set of them has a short history of its own. */
 const EPOCH_NS = 1.5e9;
 const LISTS_PER_EPOCH = 4;
+const POLLS_PER_LIST = 4;
 const CALL = { timeout: 2_000 };
 const PATIENT = { timeout: 30_000 };
 
@@ -68,6 +69,8 @@ export class TransactionWork {
     this.session = `${process.pid}.${below(1e6)}`;
     this.calls = 0;
     this.loops = [];
+    /** The latest poll of each list of an epoch. */
+    this.lastPolls = [];
     this.isRunning = false;
   }
 
@@ -81,10 +84,10 @@ export class TransactionWork {
     };
     this.isRunning = true;
     this.loops.push(
-      repeat(80, () => this.appendAndRead(kv, via)),
-      repeat(80, () => this.appendAndRead(kv, via)),
-      repeat(100, () => (below(4) === 0 ? this.audit(kv, via, CALL) : this.transfer(kv, via))),
-      ...(via === "member" ? [repeat(8, () => this.pollList(kv))] : []),
+      repeat(250, () => this.appendAndRead(kv, via)),
+      repeat(250, () => this.appendAndRead(kv, via)),
+      repeat(300, () => (below(4) === 0 ? this.audit(kv, via, CALL) : this.transfer(kv, via))),
+      ...(via === "member" ? [repeat(10, () => this.pollLists(kv))] : []),
     );
   }
 
@@ -147,13 +150,17 @@ export class TransactionWork {
     });
   }
 
-  /**
-   * Reads often enough for a read lease. Of a run of equal results it records the first and the
-   * last, which are the ones that can be too early or too late.
-   */
-  async pollList(kv) {
+  /** A follower gets a read lease only if its reads outnumber the writes. */
+  pollLists(kv) {
     const { epoch } = this;
-    const key = listsOf(epoch)[this.session.at(-1) % LISTS_PER_EPOCH];
+    const polls = listsOf(epoch).flatMap((key, at) =>
+      Array.from({ length: POLLS_PER_LIST }, () => this.poll(kv, epoch, key, at)),
+    );
+    return Promise.all(polls);
+  }
+
+  /** Of a run of equal results, only the first and the last can be too early or too late. */
+  async poll(kv, epoch, key, at) {
     const call = this.now();
     const list = await kv.query(...place(key), "value", CALL).then(
       (found) => found ?? "",
@@ -161,8 +168,8 @@ export class TransactionWork {
     );
     if (list === undefined) return;
     const read = { epoch, key, list, call, end: this.now() };
-    const { last } = this;
-    this.last = read;
+    const last = this.lastPolls[at];
+    this.lastPolls[at] = read;
     if (last?.key === key && last.list === list) return;
     for (const it of last === undefined || last.isRecorded ? [read] : [last, read]) {
       const id = this.nextId();

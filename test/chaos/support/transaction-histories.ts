@@ -3,10 +3,18 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { judge, type ListStep, type ListTransaction } from "../checker/porcupine.ts";
 
-/** Codes that a fault explains. `COMMAND_FAILED` is an overdraft. */
+/** Codes that a fault explains. `COMMAND_FAILED` is an overdraft, and restarted members bind late. */
 const EXPECTED_CODES: readonly string[] = [
   ...["TIMEOUT", "NO_LEADER", "SHARD_BUSY", "OVERLOADED", "CONFLICT", "COMMAND_FAILED"],
-  ...["NOT_ACTIVE", "CLOSED", "SESSION_EXPIRED", "STORAGE_FULL", "STORAGE_FAILED"],
+  ...[
+    "NOT_ACTIVE",
+    "CLOSED",
+    "MODULE_NOT_BOUND",
+    "SESSION_EXPIRED",
+    "SHARD_TRANSITION_TIMEOUT",
+    "STORAGE_FULL",
+    "STORAGE_FAILED",
+  ],
 ];
 
 interface Account {
