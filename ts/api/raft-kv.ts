@@ -267,7 +267,7 @@ export class RaftKVFunctions {
    * to their own callers until they learn of the removal. The keyspace's transactions finish first.
    *
    * @param name - The keyspace's name.
-   * @throws `SHARD_BUSY` if one of them is waiting for an unavailable shard of another keyspace.
+   * @throws `SHARD_BUSY` if one of them is waiting for an unavailable shard.
    * @throws `NO_SUCH_KEYSPACE`.
    */
   async deregisterKeyspace(name: string): Promise<void> {

@@ -331,6 +331,17 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   await save(node);
   waits.areShort = true;
   await expectCode(() => node.kv.deregisterKeyspace("savings"), "SHARD_BUSY");
+  {
+    // A shard without a leader does not excuse the others.
+    const { id } = coreOf(node).group("savings_0")!;
+    const { reads, reports } = coreOf(node);
+    const leader = reads.leader.bind(reads);
+    using _leader = vi
+      .spyOn(reads, "leader")
+      .mockImplementation(async (group, call) => (group === id ? 0 : leader(group, call)));
+    using _quorums = vi.spyOn(reports, "quorumsOf").mockResolvedValue(new Map());
+    await expectCode(() => node.kv.deregisterKeyspace("savings"), "SHARD_BUSY");
+  }
   expect(await node.kv.shards("savings")).toHaveLength(2);
 
   waits.areShort = false;

@@ -9,6 +9,7 @@ import {
   BACKUP_OWNER_POLL_MS,
   BACKUP_OWNER_WAIT_MS,
   CUT_DRAIN_MS,
+  CUT_PAUSE_MS,
   HASH_END,
 } from "../../limits.ts";
 import { findRegistered } from "../lookup.ts";
@@ -79,7 +80,7 @@ export class CutCoordinator implements CutSource {
   /**
    * Runs `remove` once a keyspace's shards have no unfinished transaction. Without their commit
    * records, other keyspaces could keep part of one. The shards then stay paused until they are gone.
-   * A keyspace with an unavailable shard is drained as far as possible, since it must be removable.
+   * Shards without a reachable leader are skipped, since a keyspace must stay removable.
    *
    * @throws `SHARD_BUSY` if a transaction does not finish in time.
    */
@@ -91,19 +92,29 @@ export class CutCoordinator implements CutSource {
       return { ...shard, node: typeof node === "number" ? node : 0 };
     });
     const all = await Promise.all(located);
-    const shards = all.filter(({ node }) => node !== 0);
-    const handle = newHandle(shards);
-    const replies = this.pauseAll(handle, shards, "removal").map((reply) => reply.catch(() => []));
-    const paused = (await Promise.all(replies)).flat();
+    const led = all.filter(({ node }) => node !== 0);
+    // After data loss, two keyspaces may wait for each other's lost shards forever.
+    const isDamaged = led.length < all.length && this.ports.fleet().lost.size > 0;
+    const handles: CutHandle[] = [];
+    const drain = async (shards: readonly LedShard[]) => {
+      const handle = newHandle(shards);
+      handles.push(handle);
+      const replies = this.pauseAll(handle, shards, "removal").map((it) => it.catch(() => []));
+      const paused = (await Promise.all(replies)).flat();
+      if (!isDamaged && paused.some(({ isDrained }) => !isDrained)) throw undrained(name);
+      return shards.filter(({ group }) => paused.some((it) => it.group === group));
+    };
+    let renewals: NodeJS.Timeout | undefined;
     try {
-      if (paused.length === all.length && paused.some(({ isDrained }) => !isDrained)) {
-        const message = `the keyspace ${name} has a transaction that is waiting for another keyspace. Retry once that is available, or remove it first`;
-        throw new RaftKVError("SHARD_BUSY", message, { keyspace: name, outcome: "not applied" });
-      }
+      // A slow node may outlast the others' pauses, so those that answered are checked again.
+      const paused = await drain(await drain(led));
+      renewals = setInterval(() => drain(paused).catch(() => undefined), CUT_PAUSE_MS / 2).unref();
       await remove();
     } catch (error) {
-      await this.release(handle);
+      await Promise.all(handles.map((handle) => this.release(handle)));
       throw error;
+    } finally {
+      clearInterval(renewals);
     }
   }
 
@@ -220,6 +231,11 @@ function planRanges(
     start = end;
   }
   return plan;
+}
+
+function undrained(keyspace: string): RaftKVError {
+  const message = `the keyspace ${keyspace} has a transaction that is waiting for an unavailable shard. Retry once that is available; \`npx raft-kv status\` names it`;
+  return new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
 }
 
 function unavailable({ name, keyspace }: ListedShard, reason: string): RaftKVError {
