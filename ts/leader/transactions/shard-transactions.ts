@@ -352,7 +352,7 @@ export class ShardTransactions {
     }
   }
 
-  /** A decision's refusal is logged, because another copy of the request may be on its way. */
+  /** A decision's refusal is logged, because another copy of the request may be in flight. */
   private refuse(pending: PendingRequest, failure: TransactionReply): void {
     this.releaseKeys(pending);
     if (pending.request.type === "decide") this.decide(pending, pending.request, null, failure);

@@ -6,7 +6,7 @@
  * | `"queue"` | The head (`state.ts`) |
  * | `[state, rank, first job, bytes]` | A `Segment`. Listing a state yields its jobs in order |
  * | `["id", id]` | The key of the job's segment, or nothing but a TTL once the job has completed |
- * | `["inbox", time, sequence, random, bytes, delay]` | A job added by a transaction, on its way to the head |
+ * | `["inbox", time, sequence, random, bytes, delay]` | A job added by a transaction, not yet moved to the head |
  * | `"restore"` | The negated start time of a restore, or the time at which it finished |
  *
  * The sizes in the keys let a reader limit a batch before it reads any value.

@@ -62,11 +62,11 @@ enum Request {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// On its way to a leader, which evaluates each copy anew.
+    /// In flight to a leader, which evaluates each copy anew.
     Sent,
-    /// Evaluated, and on its way into the log.
+    /// Evaluated and proposed, but not applied.
     Proposed(Vec<u8>),
-    /// Applied at a log index. The reply is on its way back.
+    /// Applied at a log index. The reply is in flight.
     Answered(u64, Verdict),
 }
 
