@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (e1f0fedc707c2f9b) by `npm run build`. Private.
+// Generated from crates/addon/src (f92398d683f16897) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -337,6 +337,11 @@ export declare class NativeShardCursor {
    * many expired keys.
    */
   next(maxBytes: number): Buffer | null
+  /**
+   * Ends the cursor. Frees the view's memory and snapshot files without waiting for garbage
+   * collection.
+   */
+  close(): void
 }
 
 /** A point-in-time snapshot of a shard, which keeps accepting writes. */

@@ -300,7 +300,7 @@ class OpenEngine extends KeyCalls implements TestableEngine {
     if (cursor === null) return null;
     const next = (bytes: number) =>
       readNativePage(() => this.#native.nextPage(group, cursor, bytes));
-    return { end: cursor.end, keys: cursor.keys, next };
+    return { end: cursor.end, keys: cursor.keys, next, close: () => cursor.close() };
   }
 
   copyShard(...args: Parameters<NativeEngine["copyShard"]>): Page {

@@ -12,6 +12,8 @@ export interface NativeShardCursor {
    * expired keys. See "Shard buffers" in docs/internals/boundary.md.
    */
   next(maxBytes: number): Page;
+  /** Ends the cursor, and frees the view's memory and snapshot files. */
+  close(): void;
 }
 
 /** The status of a native shard. */

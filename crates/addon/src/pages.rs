@@ -170,11 +170,17 @@ impl NativeEngine {
     ) -> Result<Page<'env>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         let records = cursor.records.clone();
+        // A read in flight must return its page even if the cursor is closed meanwhile.
+        let start = records.lock().clone();
         self.page(env, id("group", group)?, false, move |_| {
-            let mut advanced = records.lock().clone();
+            let Some(mut advanced) = start.clone() else {
+                return Ok(None);
+            };
             let page = next_records(&mut advanced, bytes_max);
-            if !NonBlockingScan::is_aborted() {
-                *records.lock() = advanced;
+            if !NonBlockingScan::is_aborted()
+                && let Some(open) = records.lock().as_mut()
+            {
+                *open = advanced;
             }
             page
         })
@@ -210,7 +216,8 @@ pub struct NativeShardCursor {
     /// The shard's total key count.
     #[napi(readonly)]
     pub keys: f64,
-    records: Arc<Mutex<OwnedRecords>>,
+    /// `None` once closed.
+    records: Arc<Mutex<Option<OwnedRecords>>>,
 }
 
 impl From<OwnedRecords> for NativeShardCursor {
@@ -218,7 +225,7 @@ impl From<OwnedRecords> for NativeShardCursor {
         Self {
             end: records.end,
             keys: records.keys as f64,
-            records: Arc::new(Mutex::new(records)),
+            records: Arc::new(Mutex::new(Some(records))),
         }
     }
 }
@@ -230,7 +237,17 @@ impl NativeShardCursor {
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn next(&self, max_bytes: f64) -> Result<Option<Buffer>> {
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
-        js_result(next_records(&mut self.records.lock(), bytes_max))
+        match self.records.lock().as_mut() {
+            Some(records) => js_result(next_records(records, bytes_max)),
+            None => Ok(None),
+        }
+    }
+
+    /// Ends the cursor. Frees the view's memory and snapshot files without waiting for garbage
+    /// collection.
+    #[napi(catch_unwind)]
+    pub fn close(&self) {
+        self.records.lock().take();
     }
 }
 

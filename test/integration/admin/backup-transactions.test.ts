@@ -9,6 +9,7 @@ import { saveBackup } from "../../../ts/backup/save.ts";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { ShardTransactions } from "../../../ts/leader/transactions/shard-transactions.ts";
 import { BACKUP_IDLE_MS_MAX } from "../../../ts/limits.ts";
+import type { NativeShardCursor } from "../../../ts/native/shard-types.ts";
 import { raftKv } from "../cli/support.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -350,4 +351,17 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   held.release();
   await removal;
   expect(await balancesOf(node, "checking")).toEqual(each(1));
+});
+
+test("an aborted backup frees its pinned views without garbage collection", async () => {
+  const node = await openBank(await openNode());
+  await save(node);
+  using opened = vi.spyOn(coreOf(node).engine, "readShard");
+  const controller = new AbortController();
+  using _take = beforeStep("confirm", async () => controller.abort());
+  const { signal } = controller;
+  await expect(node.fleet.admin.backup(backupPath(), { signal })).rejects.toThrow();
+  const cursors = opened.mock.results.map(({ value }) => value as NativeShardCursor);
+  expect(cursors.some(({ keys }) => keys > 0)).toBe(true);
+  expect(cursors.map((cursor) => cursor.next(1024))).toEqual(cursors.map(() => null));
 });

@@ -13,7 +13,7 @@ export class BackupReader implements BackupScan {
   readonly start: number;
   readonly end: number;
   readonly keys: number;
-  private reading: NativeShardCursor | null;
+  private readonly reading: NativeShardCursor;
   private readonly writer = new Writer();
 
   constructor(reading: NativeShardCursor, from: number) {
@@ -24,7 +24,7 @@ export class BackupReader implements BackupScan {
   }
 
   next(): MaybePromise<EntriesPiece | null> {
-    const page = this.reading?.next(BACKUP_PIECE_BYTES) ?? null;
+    const page = this.reading.next(BACKUP_PIECE_BYTES);
     return andThen(page, (read) => read && this.pieceOf(read));
   }
 
@@ -37,7 +37,7 @@ export class BackupReader implements BackupScan {
   }
 
   close(): void {
-    this.reading = null;
+    this.reading.close();
   }
 
   /** Writes an entry in the format of `writeEntry` and returns the next entry's offset. */
