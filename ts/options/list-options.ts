@@ -43,7 +43,7 @@ export interface ListPage<K, Value> {
   readonly cursor?: string;
 }
 
-/** @internal Validated `ListOptions`. */
+/** Validated `ListOptions`. */
 export interface ListPlan extends KeyBounds {
   readonly reverse: boolean;
   readonly limit: number;

@@ -13,12 +13,13 @@ async function leads(electionTimeout: number, confirmedAfter: number) {
     electionTimeout,
     host: { replica: () => ({ leading: true, confirmed }) },
     problems: () => [],
-    engine: { statistics: () => ({}), damaged: () => null },
+    engine: { statistics: () => ({}), damaged: () => null, shardInfo: () => null },
     calls: { handle: () => undefined },
     storedGroups: () => [7],
     requestsInFlight: () => 0,
     hookCallsWaiting: () => new Map(),
     cacheHits: () => null,
+    transactions: () => ({ oldestLockMs: 0 }),
   } as unknown as ReportsContext);
   const asking = reports.reports([1]);
   await vi.runAllTimersAsync();

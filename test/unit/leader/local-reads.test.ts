@@ -56,6 +56,8 @@ function createShard() {
     timeOfDay: () => state.timeOfDay,
     resumeTimeFrom: () => undefined,
     collectDue: async () => Buffer.alloc(16),
+    describeTransactions: () => null,
+    mayBeLocked: () => false,
     propose: () => state.proposals++,
     leaseClock: () => state.tick,
     allowReadLeases: () => undefined,

@@ -47,7 +47,7 @@ const SHARD_COMMAND_CALL: CallSettings = {
 
 /** Returns the `KeyspaceService` that `init` starts. */
 export type FindService = () => Promise<
-  Pick<KeyspaceAccess, "keysFrom" | "list"> & {
+  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace"> & {
     shards: AdminPorts["shards"];
     registerIfMissing(
       name: string,

@@ -291,7 +291,7 @@ fn an_unknown_section_stops_the_replica_unless_it_may_be_skipped() {
     bytes.extend([40, 3, 1, 2, 3]);
     assert_eq!(Entry::decode(&bytes), Ok(empty()));
     // Kinds 11 and 13 are reserved.
-    for kind in [11, 13, 41] {
+    for kind in [11, 13, 127] {
         bytes[end] = kind;
         let error = Entry::decode(&bytes).unwrap_err();
         assert_eq!(error, EntryError::Unknown { kind: kind.into() });

@@ -48,6 +48,7 @@ const ofServer = ["prot", "port"] as const;
 const ofGroups = ["replica", "replicas"] as const;
 const ofPolicy = ["maxShard", "maxShards"] as const;
 const ofExamples = ["querys", "queries"] as const;
+const ofList = ["prefx", "prefix"] as const;
 const ofBackup = ["onProgres", "onProgress"] as const;
 
 const cases: Record<string, readonly Case[]> = {
@@ -138,6 +139,12 @@ const cases: Record<string, readonly Case[]> = {
   "Keyspace.commandOnAllKeys": [
     { typo: ofCall, call: (options) => keyspace.commandOnAllKeys("unset", options) },
   ],
+  "RaftKVFunctions.transaction": [
+    { typo: ofCall, call: (options) => node.kv.transaction(async () => undefined, options) },
+  ],
+  "RaftKVFunctions.list": [{ typo: ofList, call: (options) => node.kv.list("kv", options) }],
+  "Keyspace.list": [{ typo: ofList, call: (options) => keyspace.list(options) }],
+  "Keyspace.entries": [{ typo: ofList, call: async (options) => keyspace.entries(options).next() }],
   "Keyspace.delayClose": [
     { typo: ["finnish", "finish"], call: async (options) => keyspace.delayClose(options) },
   ],
@@ -204,7 +211,8 @@ for (const [called, all] of Object.entries(cases)) {
 }
 
 it("the table covers every public function that takes options or a policy", () => {
-  expect(PUBLIC.flatMap(functionsWithOptions).sort()).toEqual(Object.keys(cases).sort());
+  const found = new Set(PUBLIC.flatMap(functionsWithOptions));
+  expect([...found].sort()).toEqual(Object.keys(cases).sort());
 });
 
 /** Lists the exported functions and public methods in a file that take options or a policy. */
