@@ -3,7 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
 import { LEASE_SAFE_RATIO, openPart } from "../../../ts/parts/part.ts";
-import { type QueueCommand, queueModule } from "../../../ts/parts/queue/module.ts";
+import { type QueueCommand, queueModule, type WorkResult } from "../../../ts/parts/queue/module.ts";
 import { Queue } from "../../../ts/parts/queue/queue.ts";
 import { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { WorkerLeases } from "../../../ts/parts/queue/worker-leases.ts";
@@ -152,4 +152,27 @@ it("runs handlers in the worker's async context, not the producer's", async () =
   await Promise.all(["ada", "bob"].map((user) => context.run(user, () => near.add(user))));
   await waitUntilDrained(near);
   expect(seen).toEqual(["worker", "worker"]);
+});
+
+it("reports a job and leases the one that it triggered in one command", async () => {
+  const reports: string[] = [];
+  const { far } = await start(async (command, send) => {
+    const result = await send();
+    if (command.type === "work" && command.ends.done.length > 0) {
+      reports.push(
+        `${command.ends.done.length} done, ${(result as WorkResult).jobs.length} leased`,
+      );
+    }
+    return result;
+  });
+  let onRun = () => {};
+  await using _ = far.work(() => onRun(), { concurrency: 10 });
+  for (let job = 0; job < 10; job++) {
+    const hasRun = new Promise<void>((resolve) => {
+      onRun = resolve;
+    });
+    await Promise.all([far.add("job"), hasRun]);
+  }
+  await waitUntilDrained(far);
+  expect(reports.slice(-4)).toEqual([...Array(3).fill("1 done, 1 leased"), "1 done, 0 leased"]);
 });

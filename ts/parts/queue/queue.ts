@@ -271,6 +271,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     const ports = {
       lease,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
+      flushAdds: () => this.flush(),
       untilWork: (signal: AbortSignal) => store.untilWork(signal),
       maintain: (result: WorkResult) => store.maintain(result),
       delayClose: (delay: DelayCloseOptions) => store.keyspace.delayClose(delay),

@@ -24,6 +24,8 @@ export interface WorkerPorts {
   /** The lease duration in milliseconds. */
   readonly lease: number;
   command<Answer>(command: QueueCommand): Promise<Answer>;
+  /** Sends the adds that this process has batched. */
+  flushAdds(): void;
   /** Resolves once there may be work. */
   untilWork(signal: AbortSignal): Promise<void>;
   /** Starts the maintenance that a result assigns to this process, if any. */
@@ -153,6 +155,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.scheduledAt = performance.now();
     setImmediate(() => {
       this.scheduledAt = undefined;
+      // Sent after the adds, the same command can lease their jobs, which saves two Raft rounds.
+      this.ports.flushAdds();
       this.flush();
       this.startJobs();
     });
