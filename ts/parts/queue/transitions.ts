@@ -59,7 +59,7 @@ const STALLED_ERROR = "The processes that worked on it died, or stood still, one
 const STEPS_MAX = 1_000;
 const LEASED_BYTES_MAX = 4 * 1024 * 1024;
 
-/** Whether the head must shrink before it takes jobs from a process that can evict, or cannot. */
+/** Whether the head must shrink first. Senders that cannot evict get the legacy capacity. */
 export function lacksRoom(state: QueueState, jobs: readonly NewJob[], canEvict = true): boolean {
   if (state.archive !== undefined && canEvict) return inactiveBytes(state) > INACTIVE_BYTES_MAX;
   return jobs.reduce((sum, job) => sum + requiredBytes(job), state.bytes) > BYTES_MAX;

@@ -62,7 +62,7 @@ enum Request {
 
 #[derive(Clone, Debug)]
 enum Stage {
-    /// In flight to a leader, which evaluates each copy anew.
+    /// In flight to a leader, which evaluates each copy separately.
     Sent,
     /// Evaluated and proposed, but not applied.
     Proposed(Vec<u8>),
