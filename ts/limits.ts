@@ -121,7 +121,7 @@ export const SURVEY_CONFIRM_MS_MIN = 500;
 
 // Administration
 
-/** Timeout for collecting a report from another node. */
+/** Timeout for collecting a report or the latest metadata from another node. */
 export const ADMIN_CALL_MS = 2_000;
 /** Timeout for a leadership transfer, split or merge requested by an operator. */
 export const ADMIN_WAIT_MS = 60_000;

@@ -13,7 +13,7 @@ import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./b
 import { ClusterSource } from "./backup/source.ts";
 import { ClusterTarget } from "./backup/target.ts";
 import { command, get, type KeysOptions, keys, query } from "./data.ts";
-import { findKeyspace } from "./lookup.ts";
+import { findKeyspace, findLatest } from "./lookup.ts";
 import { type DrainOptions, drain, safeToStop, transferLeader } from "./maintenance.ts";
 import { groups, keyspaceViews, nodes, status, top } from "./overview.ts";
 import type { AdminPorts } from "./ports.ts";
@@ -111,7 +111,8 @@ export class AdminFunctions {
    */
   async shards(keyspace: string): Promise<readonly ShardInformation[]> {
     const ports = await this.ports();
-    return ports.shards(findKeyspace(ports, requireString("keyspace", keyspace)).name);
+    const { name } = await findLatest(findKeyspace, ports, requireString("keyspace", keyspace));
+    return ports.shards(name);
   }
 
   /**

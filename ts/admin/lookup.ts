@@ -1,11 +1,37 @@
 /** Resolves names given by an operator, and suggests corrections for unknown ones. */
 import type { Registration } from "../backup/ports.ts";
+import { emptyReport } from "../directory/commands.ts";
 import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
 import { type ErrorCode, RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import type { FleetNode } from "../fleet/state.ts";
+import { within } from "../flow/deadline.ts";
+import { ADMIN_CALL_MS } from "../limits.ts";
 import { nearestName } from "../suggestions.ts";
 import type { AdminPorts } from "./ports.ts";
+
+/**
+ * Like `find(ports, name)`, but also finds a name that another node has just created: after a miss,
+ * it updates the local metadata and looks again. Without a quorum, the miss is final.
+ */
+export async function findLatest<T>(
+  find: (ports: AdminPorts, name: string) => T,
+  ports: AdminPorts,
+  name: string,
+): Promise<T> {
+  try {
+    return find(ports, name);
+  } catch (error) {
+    if (!(error instanceof RaftKVError) || error.code === "NOT_ACTIVE") throw error;
+    // A no-op command completes once the local replica has applied all earlier entries.
+    const barrier: Promise<unknown> =
+      error.code === "NOT_FOUND"
+        ? ports.fleetCommand({ type: "confirmTargets", targets: [] })
+        : ports.directoryCommand(emptyReport(Date.now()));
+    await within(barrier, ADMIN_CALL_MS, undefined).catch(() => undefined);
+    return find(ports, name);
+  }
+}
 
 /** Finds a node by name or advertised address. @throws `NOT_FOUND` */
 export function findNode(ports: AdminPorts, name: string): FleetNode {

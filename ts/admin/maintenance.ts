@@ -13,7 +13,7 @@ import {
 import { majority } from "../fleet/targets.ts";
 import { ADMIN_DRAIN_MS } from "../limits.ts";
 import { whyNeededForRepair } from "./diagnostics/damage.ts";
-import { findGroup, findNode } from "./lookup.ts";
+import { findGroup, findLatest, findNode } from "./lookup.ts";
 import { pollUntil } from "./poll.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { Quorum, ReportsByNode } from "./reports.ts";
@@ -25,8 +25,8 @@ export async function transferLeader(
   groupName: string,
   nodeName: string,
 ): Promise<TransferredLeader> {
-  const group = findGroup(ports, groupName);
-  const node = findNode(ports, nodeName);
+  const group = await findLatest(findGroup, ports, groupName);
+  const node = await findLatest(findNode, ports, nodeName);
   checkCanLead(ports, group, node);
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
@@ -83,7 +83,7 @@ export async function drain(
     const message = "follow and undo cannot be combined: pass only one";
     throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
   }
-  const { id, name } = findNode(ports, nodeName);
+  const { id, name } = await findLatest(findNode, ports, nodeName);
   if (!follow && !undo) checkDiskRemains(ports, id);
   if (!follow) await ports.fleetCommand({ type: "drainNode", node: id, drained: !undo });
   const left = () => dependentGroups(ports, id).length;
@@ -144,7 +144,7 @@ export function dependentGroups(ports: AdminPorts, node: number): FleetGroup[] {
 
 /** Checks whether every group stays available without the node. */
 export async function safeToStop(ports: AdminPorts, nodeName: string): Promise<SafetyView> {
-  const { id, name } = findNode(ports, nodeName);
+  const { id, name } = await findLatest(findNode, ports, nodeName);
   const groups = dependentGroups(ports, id);
   const nodes = new Set(groups.flatMap(({ members }) => members));
   const ids = groups.map((group) => group.id);

@@ -1,18 +1,17 @@
 /** Manual splits and merges: starts the workflow, waits for it and checks its outcome. */
 
-import { emptyReport } from "../directory/commands.ts";
-import { keyspaceOfShardName, type ShardEntry } from "../directory/state.ts";
+import { keyspaceOfShardName } from "../directory/state.ts";
 import type { TransferWorkflow, Workflow } from "../directory/workflow.ts";
 import { RaftKVError } from "../errors.ts";
 import { shardRead } from "../shard/requests.ts";
-import { findRegistered, findShard } from "./lookup.ts";
+import { findLatest, findRegistered, findShard } from "./lookup.ts";
 import { pollUntil } from "./poll.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { MovedShard } from "./types.ts";
 
 /** Splits a shard in the middle of its hash range. */
 export async function splitShard(ports: AdminPorts, name: string): Promise<MovedShard> {
-  const { group } = await findCurrentShard(ports, name);
+  const { group } = await findLatest(findShard, ports, name);
   const statistics = await ports.shardRead(group, shardRead.statistics());
   if (statistics.type === "statistics" && statistics.keys === 1) {
     const message = `shard ${name} has one key, and a key cannot be divided`;
@@ -23,24 +22,12 @@ export async function splitShard(ports: AdminPorts, name: string): Promise<Moved
 
 /** Merges a shard into its left neighbour. */
 export async function mergeShard(ports: AdminPorts, name: string): Promise<MovedShard> {
-  const { start } = await findCurrentShard(ports, name);
+  const { start } = await findLatest(findShard, ports, name);
   const { shards = [] } = ports.directory().keyspaces.get(keyspaceOfShardName(name) ?? "") ?? {};
   const both = shards.filter((shard) => shard.start === start || shard.end === start);
   // Check both shards first: an unavailable one would keep the other locked.
   await Promise.all(both.map(({ group }) => ports.shardRead(group, shardRead.status())));
   return runTransfer(ports, "merge", name);
-}
-
-/** Also finds a shard that another node has just created, before this one has learned of it. */
-async function findCurrentShard(ports: AdminPorts, name: string): Promise<ShardEntry> {
-  try {
-    return findShard(ports, name);
-  } catch (error) {
-    if (!(error instanceof RaftKVError) || error.code !== "NO_SUCH_SHARD") throw error;
-    // A no-op command brings the local directory replica up to date.
-    await ports.directoryCommand(emptyReport(Date.now())).catch(() => Promise.reject(error));
-    return findShard(ports, name);
-  }
 }
 
 async function runTransfer(

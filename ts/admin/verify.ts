@@ -3,7 +3,7 @@ import { RaftKVError } from "../errors.ts";
 import type { FleetGroup } from "../fleet/group.ts";
 import { isRemoved } from "../fleet/state.ts";
 import { VERIFY_CONCURRENCY } from "../limits.ts";
-import { findGroup } from "./lookup.ts";
+import { findGroup, findLatest } from "./lookup.ts";
 import { membershipsOf } from "./members.ts";
 import type { AdminPorts } from "./ports.ts";
 import { DAMAGED } from "./reports.ts";
@@ -19,7 +19,7 @@ const ATTEMPTS = 3;
  * @throws `NOT_FOUND`, `INVALID_ARGUMENT`
  */
 export async function verify(ports: AdminPorts, name?: string): Promise<VerifyView> {
-  const left = name === undefined ? comparable(ports) : [named(ports, name)];
+  const left = name === undefined ? comparable(ports) : [await named(ports, name)];
   const groups: GroupChecksums[] = [];
   const work = async () => {
     for (let group = left.shift(); group !== undefined; group = left.shift()) {
@@ -40,8 +40,8 @@ function comparable(ports: AdminPorts): FleetGroup[] {
   );
 }
 
-function named(ports: AdminPorts, name: string): FleetGroup {
-  const group = findGroup(ports, name);
+async function named(ports: AdminPorts, name: string): Promise<FleetGroup> {
+  const group = await findLatest(findGroup, ports, name);
   if (!group.system) return group;
   const message = `${name} is a system group and runs no application code: there is nothing to compare`;
   throw new RaftKVError("INVALID_ARGUMENT", message, { group: name });

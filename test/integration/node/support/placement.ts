@@ -81,6 +81,20 @@ async function placementProblem(node: RaftKVNode, count: number): Promise<string
 export async function waitForPlacement(nodes: readonly RaftKVNode[]): Promise<void> {
   let problem: string | undefined;
   const hasConverged = async () => {
+    // A node that has not yet learned of a new group would find nothing to wait for.
+    const views = new Set(
+      nodes.map((node) =>
+        String(
+          groupsOf(node)
+            .map(({ id }) => id)
+            .sort(),
+        ),
+      ),
+    );
+    if (views.size > 1) {
+      problem = "the nodes know different groups";
+      return false;
+    }
     for (const node of nodes) {
       problem = await placementProblem(node, nodes.length);
       if (problem !== undefined) return false;

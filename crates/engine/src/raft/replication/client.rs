@@ -252,11 +252,10 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         }
         let client = &*self;
         let (node, mut credit) = (client.member.node, CatchUpCredit::default());
-        let holds_lease = move || client.replica.read_grants.is_holder(node);
-        let input = piggyback_commits(input, node, holds_lease).then(move |request| {
-            let bytes = credit
-                .bytes(&request)
-                .filter(|_| client.replica.shard.is_some());
+        let is_shard = client.replica.shard.is_some();
+        let is_urgent = move || !is_shard || client.replica.read_grants.is_holder(node);
+        let input = piggyback_commits(input, node, is_urgent).then(move |request| {
+            let bytes = credit.bytes(&request).filter(|_| is_shard);
             async move {
                 let permit =
                     acquire(bytes.map(|bytes| (client.links.catch_up_window(node), bytes))).await;

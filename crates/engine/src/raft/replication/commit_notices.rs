@@ -1,8 +1,9 @@
 //! Piggybacks commit notices on the next append.
 //!
 //! openraft sends each commit index immediately, which doubles the messages for sequential
-//! commands. A busy group therefore delays commit-only requests, unless callers on that follower
+//! commands. A busy shard therefore delays commit-only requests, unless callers on that follower
 //! are waiting for the entry, or it holds a read lease and cannot serve the entry's keys until then.
+//! The fleet and the directory never delay them, because every node acts on its own copy.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ type Request = AppendEntriesRequest<TypeConfig>;
 
 struct CommitCoalescer<S, H> {
     requests: Fuse<S>,
-    /// Whether the follower holds a read lease.
-    holds_lease: H,
+    /// Whether the follower needs every commit notice immediately.
+    is_urgent: H,
     /// The follower's node id.
     node: u64,
     /// The last entry that was sent.
@@ -40,11 +41,11 @@ struct CommitCoalescer<S, H> {
 pub(crate) fn piggyback_commits(
     requests: impl Stream<Item = Request> + Unpin,
     node: u64,
-    holds_lease: impl Fn() -> bool,
+    is_urgent: impl Fn() -> bool,
 ) -> impl Stream<Item = Request> {
     let coalescer = CommitCoalescer {
         requests: requests.fuse(),
-        holds_lease,
+        is_urgent,
         node,
         sent: None,
         awaited: None,
@@ -75,7 +76,7 @@ impl<S: Stream<Item = Request> + Unpin, H: Fn() -> bool> CommitCoalescer<S, H> {
     fn may_wait(&self, request: &Request) -> Option<Instant> {
         let committed = request.leader_commit.as_ref().map(|commit| commit.index);
         let awaited = self.awaited.is_some_and(|index| committed >= Some(index));
-        if awaited || !self.only_commits(request) || (self.holds_lease)() {
+        if awaited || !self.only_commits(request) || (self.is_urgent)() {
             return None;
         }
         let appended_at = self.appended_at.filter(|_| self.is_busy)?;
