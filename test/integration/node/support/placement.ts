@@ -82,16 +82,8 @@ export async function waitForPlacement(nodes: readonly RaftKVNode[]): Promise<vo
   let problem: string | undefined;
   const hasConverged = async () => {
     // A node that has not yet learned of a new group would find nothing to wait for.
-    const views = new Set(
-      nodes.map((node) =>
-        String(
-          groupsOf(node)
-            .map(({ id }) => id)
-            .sort(),
-        ),
-      ),
-    );
-    if (views.size > 1) {
+    const groupIds = nodes.map((node) => groupsOf(node).map(({ id }) => id));
+    if (new Set(groupIds.map((ids) => ids.sort().join())).size > 1) {
       problem = "the nodes know different groups";
       return false;
     }
