@@ -24,6 +24,12 @@ const CASES: Readonly<Record<string, readonly [Verdict, ...ListTransaction[]]>> 
     run(20, 30, "a", [""]),
     run(40, 50, "b", ["1"]),
   ],
+  "many reads that a fault has delayed": [
+    "Ok",
+    run(0, 100, "a+1", [""]),
+    run(1, 100, "a", [""]),
+    ...Array.from({ length: 40 }, (_, at) => run(2 + at, 100, "a", ["1"])),
+  ],
   "half a transaction": ["Illegal", WRITE, run(5, 15, "a b", ["1", ""])],
   "half a transaction in two plain reads": [
     "Illegal",

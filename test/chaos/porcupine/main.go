@@ -36,25 +36,51 @@ type transaction struct {
 	Seen []string
 }
 
-// Lists are their elements, concatenated.
-type store = map[string]string
+// A list's elements, concatenated, and how many steps have read it since the last append.
+type list struct {
+	elements string
+	reads    int
+}
 
-var model = porcupine.Model{
-	Init: func() any { return store{} },
-	Step: func(state, input, _ any) (bool, any) {
-		called := input.(transaction)
-		next := maps.Clone(state.(store))
-		for at, step := range called.Steps {
-			if called.Seen != nil && called.Seen[at] != next[step.Key] {
-				return false, state
-			}
-			if step.Append != "" {
-				next[step.Key] += step.Append
-			}
+type store = map[string]list
+
+type version struct{ key, elements string }
+
+// Lists only grow, so every read of a version precedes the append that replaces it. The model
+// rejects an earlier append at once. Otherwise the search would first try every subset of the
+// concurrent transactions, of which a fault leaves dozens.
+func modelFor(history []transaction) porcupine.Model {
+	reads := map[version]int{}
+	for _, called := range history {
+		for at, elements := range called.Seen {
+			reads[version{called.Steps[at].Key, elements}]++
 		}
-		return true, next
-	},
-	Equal: func(one, other any) bool { return maps.Equal(one.(store), other.(store)) },
+	}
+	return porcupine.Model{
+		Init: func() any { return store{} },
+		Step: func(state, input, _ any) (bool, any) {
+			called := input.(transaction)
+			next := maps.Clone(state.(store))
+			for at, step := range called.Steps {
+				current := next[step.Key]
+				if called.Seen != nil {
+					if called.Seen[at] != current.elements {
+						return false, state
+					}
+					current.reads++
+				}
+				if step.Append != "" {
+					if current.reads < reads[version{step.Key, current.elements}] {
+						return false, state
+					}
+					current = list{elements: current.elements + step.Append}
+				}
+				next[step.Key] = current
+			}
+			return true, next
+		},
+		Equal: func(one, other any) bool { return maps.Equal(one.(store), other.(store)) },
+	}
 }
 
 func check(history []transaction) porcupine.CheckResult {
@@ -65,7 +91,7 @@ func check(history []transaction) porcupine.CheckResult {
 			operations[at].Return = math.MaxInt64
 		}
 	}
-	return porcupine.CheckOperationsTimeout(model, operations, searchTimeout)
+	return porcupine.CheckOperationsTimeout(modelFor(history), operations, searchTimeout)
 }
 
 func main() {
