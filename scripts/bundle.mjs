@@ -24,12 +24,19 @@ const TYPES = join(DIST, "types");
 /** The name of the build stamp for type declarations. */
 const DECLARATIONS = "declarations";
 /** The dashboard's browser sources, and the directory that it is served from. */
-const PAGE = join(ROOT, "ts/dashboard/page");
+const PAGE = join(ROOT, "ts/admin/dashboard/page");
 const PAGE_OUTPUT = join(DIST, "dashboard");
 /** Executables, bundled as ES modules. */
-const PROGRAMS = { "dist/cli.mjs": "ts/cli/main.ts", "dist/demo.mjs": "ts/demo/main.ts" };
+const PROGRAMS = {
+  "dist/cli.mjs": "ts/tools/cli/main.ts",
+  "dist/demo.mjs": "ts/tools/demo/main.ts",
+};
 /** The package's entry points and their source files. */
-const ENTRIES = { index: "./index.ts", testing: "./testing/index.ts", parts: "./parts/index.ts" };
+const ENTRIES = {
+  index: "./index.ts",
+  testing: "./tools/testing/index.ts",
+  parts: "./parts/index.ts",
+};
 /** Each adapter is a separate entry point, so applications load only those they use. */
 const ADAPTERS = join(ROOT, "ts/adapters");
 /**
@@ -140,7 +147,7 @@ async function bundleAdapters() {
   const names = adapters();
   const entries = new Map([
     [join(ROOT, "ts/index.ts"), "../index.cjs"],
-    [join(ROOT, "ts/core-api.ts"), "../index.cjs"],
+    [join(ROOT, "ts/node/core-api.ts"), "../index.cjs"],
     [join(ROOT, "ts/parts/index.ts"), "../parts.cjs"],
   ]);
   /** @type {import("esbuild").Plugin} */

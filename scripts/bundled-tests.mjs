@@ -36,7 +36,7 @@ const SOURCE_LOCATIONS = /** @type {import("esbuild").Plugin} */ ({
 });
 
 /** A test that imports one of these, even indirectly, needs its own process. */
-const NEEDS_ISOLATION = ["ts/native/binding.ts", "node:child_process"];
+const NEEDS_ISOLATION = ["ts/replica/addon/binding.ts", "node:child_process"];
 
 /**
  * Bundles all tests except those that call `vi.mock`, which needs vitest's module loader.

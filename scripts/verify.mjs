@@ -10,7 +10,7 @@ const CHECKS = [
   ["generated files", checkGenerated],
   ["format and lint of TypeScript", () => tool("biome", ["check", "."])],
   ["types", () => tool("tsc", ["-p", ".", ...INCREMENTAL])],
-  ["types of the dashboard's page", () => tool("tsc", ["-p", "ts/dashboard/page"])],
+  ["types of the dashboard's page", () => tool("tsc", ["-p", "ts/admin/dashboard/page"])],
   ["docstrings", () => onceFor("docstrings", checkDocstrings)],
   ["Rust toolchain", requireRust],
   ["format of Rust", () => run("cargo", ["fmt", "--all", "--check"])],

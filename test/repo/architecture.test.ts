@@ -7,9 +7,9 @@ import { dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { staleBinding } from "../../scripts/sources.mjs";
-import { VERSION } from "../../ts/version.ts";
+import { VERSION } from "../../ts/base/version.ts";
 import { findCycles } from "./architecture/cycles.ts";
-import { LAYERS, SIBLINGS } from "./architecture/layers.ts";
+import { COMPONENTS, LAYERS, SIBLINGS } from "./architecture/layers.ts";
 import { moduleUses } from "./architecture/rust-modules.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
@@ -44,6 +44,12 @@ function layerOf(file: string): string {
   return file.split("/")[1]!.replace(/\.ts$/, "");
 }
 
+/** The component of a path: the longest listed path that contains it. */
+function componentOf(file: string): string {
+  const path = file.replace(/^ts\/|\.ts$/g, "");
+  return path in COMPONENTS || path === "." ? path : componentOf(dirname(path));
+}
+
 /** Every import between two files of ts/. */
 const IMPORTS = filesUnder("ts", /\.ts$/).flatMap((file) =>
   importsOf(file)
@@ -52,40 +58,50 @@ const IMPORTS = filesUnder("ts", /\.ts$/).flatMap((file) =>
 );
 
 test("every layer of ts/ imports only from the layers below it", () => {
-  expect(new Set(filesUnder("ts", /\.ts$/).map(layerOf))).toEqual(new Set(Object.keys(LAYERS)));
+  expect(new Set(filesUnder("ts", /\.ts$/).map(layerOf))).toEqual(new Set(LAYERS));
+  const wrong = IMPORTS.filter(
+    ({ file, target }) => LAYERS.indexOf(layerOf(target)) > LAYERS.indexOf(layerOf(file)),
+  );
+  expect(wrong).toEqual([]);
+});
+
+test("every component imports only the components that are listed for it", () => {
+  const found = new Set(filesUnder("ts", /\.ts$/).map(componentOf));
+  expect(found).toEqual(new Set(Object.keys(COMPONENTS)));
   const allowed = new Map<string, string[]>();
-  for (const [layer, direct] of Object.entries(LAYERS)) {
-    for (const used of direct) expect(allowed.has(used), `${used} is below ${layer}`).toBe(true);
-    allowed.set(layer, [...new Set([layer, ...direct.flatMap((used) => allowed.get(used)!)])]);
+  for (const [name, direct] of Object.entries(COMPONENTS)) {
+    for (const used of direct) expect(allowed.has(used), `${used} is below ${name}`).toBe(true);
+    allowed.set(name, [...new Set([name, ...direct.flatMap((used) => allowed.get(used)!)])]);
   }
   const wrong = IMPORTS.filter(
-    ({ file, target }) => !allowed.get(layerOf(file))!.includes(layerOf(target)),
+    ({ file, target }) => !allowed.get(componentOf(file))!.includes(componentOf(target)),
   );
   expect(wrong).toEqual([]);
 });
 
 test("subfolders import only the siblings that are listed for them", () => {
   const wrong = IMPORTS.filter(({ file, target }) => {
-    const [, layer, from] = dirname(file).split("/");
-    const [, targetLayer, to] = dirname(target).split("/");
-    if (layer !== targetLayer || !from || !to || from === to) return false;
-    return !SIBLINGS[`${layer}/${from}`]?.includes(to);
+    const component = componentOf(file);
+    if (component !== componentOf(target)) return false;
+    const depth = component.split("/").length + 1;
+    const [from, to] = [file, target].map((path) => dirname(path).split("/")[depth]);
+    if (!from || !to || from === to) return false;
+    return !SIBLINGS[`${component}/${from}`]?.includes(to);
   });
   expect(wrong).toEqual([]);
 });
 
 test("legacy shards are reached through one entry point", () => {
-  const entries = IMPORTS.filter(
-    ({ file, target }) => layerOf(target) === "legacy" && layerOf(file) !== "legacy",
-  );
-  expect([...new Set(entries.map(({ target }) => target))]).toEqual(["ts/legacy/index.ts"]);
+  const isLegacy = (file: string) => componentOf(file) === "shard/legacy";
+  const entries = IMPORTS.filter(({ file, target }) => isLegacy(target) && !isLegacy(file));
+  expect([...new Set(entries.map(({ target }) => target))]).toEqual(["ts/shard/legacy/index.ts"]);
 });
 
-test("only ts/native loads the addon", () => {
+test("only ts/replica/addon loads the addon", () => {
   const files = [...filesUnder("ts", /\.ts$/), ...filesUnder("bench", /\.ts$/)];
   expect(files.length).toBeGreaterThan(0);
   const users = files.filter((file) => /native\/binding\.c?js|\.node["']/.test(read(file)));
-  expect(users).toEqual(["ts/native/binding.ts"]);
+  expect(users).toEqual(["ts/replica/addon/binding.ts"]);
 });
 
 test("the generated declarations are up to date", () => {
@@ -194,7 +210,9 @@ test("only the addon may use N-API or unsafe code", () => {
 // V8 gives each such object its own hidden class once it gets more fields. With one object per
 // shard, property access becomes megamorphic.
 test("no object on the write path starts by spreading a literal", () => {
-  const files = ["ts/client", "ts/host", "ts/leader"].flatMap((it) => filesUnder(it, /\.ts$/));
+  const files = ["ts/calls", "ts/replica/host", "ts/shard/leader"].flatMap((it) =>
+    filesUnder(it, /\.ts$/),
+  );
   expect(files.filter((file) => /\{\s*\.\.\.\{/.test(read(file)))).toEqual([]);
 });
 

@@ -1,7 +1,7 @@
 /** The history of client calls. */
-import { RaftKVError } from "../../ts/errors.ts";
+import { RaftKVError } from "../../ts/base/errors.ts";
 import type { CallOptions, Keyspace } from "../../ts/index.ts";
-import type { ValuePerKey } from "../../ts/module/module.ts";
+import type { ValuePerKey } from "../../ts/shard/module/module.ts";
 import { checkVisible } from "./invariants/visible.ts";
 import { FAILING } from "./mutating-module.ts";
 import type { VirtualTime } from "./virtual-time.ts";

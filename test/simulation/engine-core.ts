@@ -1,10 +1,16 @@
 /** The base class of the simulated engine. */
-import { decodeValue } from "../../ts/codec/value.ts";
-import type { OnEvents } from "../../ts/native/engine.ts";
-import { LEASE_FOREVER, LEASE_TICK_MS, PEER_STATE } from "../../ts/native/frames.ts";
-import { type NativeShardSettings, shardPrefixLength } from "../../ts/native/shard-descriptor.ts";
-import { createStandaloneShard, type StandaloneShard } from "../../ts/native/standalone-shard.ts";
-import { events } from "../unit/host/support.ts";
+import { decodeValue } from "../../ts/base/codec/value.ts";
+import type { OnEvents } from "../../ts/replica/addon/engine.ts";
+import { LEASE_FOREVER, LEASE_TICK_MS, PEER_STATE } from "../../ts/replica/addon/frames.ts";
+import {
+  type NativeShardSettings,
+  shardPrefixLength,
+} from "../../ts/replica/addon/shard-descriptor.ts";
+import {
+  createStandaloneShard,
+  type StandaloneShard,
+} from "../../ts/replica/addon/standalone-shard.ts";
+import { events } from "../unit/replica/host/support.ts";
 import type { Forwarder } from "./forwarder.ts";
 import { eventFrames, type SubmittedRecord } from "./frames.ts";
 import type { SimulatedGroup, Snapshot } from "./group.ts";

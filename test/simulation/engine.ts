@@ -1,5 +1,5 @@
 /** The simulated replacement for the native engine. */
-import { RaftKVError } from "../../ts/errors.ts";
+import { RaftKVError } from "../../ts/base/errors.ts";
 import type {
   AddressResponse,
   EngineStatistics,
@@ -10,10 +10,10 @@ import type {
   MemberAddress,
   NativeEngine,
   StoredGroup,
-} from "../../ts/native/engine.ts";
-import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
-import { createStandaloneShard } from "../../ts/native/standalone-shard.ts";
-import { events } from "../unit/host/support.ts";
+} from "../../ts/replica/addon/engine.ts";
+import { COMMAND_REFUSAL } from "../../ts/replica/addon/frames.ts";
+import { createStandaloneShard } from "../../ts/replica/addon/standalone-shard.ts";
+import { events } from "../unit/replica/host/support.ts";
 import type { OpenGroup } from "./engine-core.ts";
 import { CommandLogForwarder, type Forwarder } from "./forwarder.ts";
 import { eventFrames, recordsOf, type SubmittedRecord, setHash } from "./frames.ts";

@@ -1,9 +1,9 @@
 /** Mutation tests of the eviction simulation: it must notice if either half of the fence is gone. */
 import { expect, onTestFinished, test } from "vitest";
-import type { SlowRequest } from "../../ts/client/write/in-flight.ts";
-import { RetryPolicy } from "../../ts/client/write/retries.ts";
-import type { EntryWriter } from "../../ts/format/entry.ts";
-import { EntrySessions } from "../../ts/leader/write/entry-sessions.ts";
+import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
+import { RetryPolicy } from "../../ts/calls/write/retries.ts";
+import type { EntryWriter } from "../../ts/shard/format/entry.ts";
+import { EntrySessions } from "../../ts/shard/leader/write/entry-sessions.ts";
 import { patch } from "./patch.ts";
 import { simulateEviction } from "./turnover/eviction.ts";
 

@@ -6,7 +6,7 @@
  * responses arrive in entry order. The real engine guarantees the same per key while pipelining.
  * Clearing `keepsOrder` disables all but the response order, to prove that violations are detected.
  */
-import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+import { COMMAND_REFUSAL } from "../../ts/replica/addon/frames.ts";
 import type { EngineCore } from "./engine-core.ts";
 import { batchOf, entryOf, type SubmittedRecord } from "./frames.ts";
 import type { Outcome, SimulatedGroup } from "./group.ts";

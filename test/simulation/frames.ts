@@ -1,6 +1,6 @@
 /** Frames as the engine reads and writes them: records of a submission, batches, entries, events. */
-import { BATCH, ENTRY, EVENT_TYPE, RECORD, ROUTE_GROUP } from "../../ts/native/frames.ts";
-import { event, long } from "../unit/host/support.ts";
+import { BATCH, ENTRY, EVENT_TYPE, RECORD, ROUTE_GROUP } from "../../ts/replica/addon/frames.ts";
+import { event, long } from "../unit/replica/host/support.ts";
 
 /** One record of a submission. */
 export interface SubmittedRecord {

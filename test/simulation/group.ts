@@ -1,5 +1,5 @@
 /** A model of a Raft group without Raft's messages. */
-import { shardPrefixLength } from "../../ts/native/shard-descriptor.ts";
+import { shardPrefixLength } from "../../ts/replica/addon/shard-descriptor.ts";
 import { stamped } from "./frames.ts";
 import type { World } from "./world.ts";
 

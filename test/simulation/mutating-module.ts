@@ -1,5 +1,5 @@
 /** The module used with native shards. */
-import type { ValuePerKey } from "../../ts/module/module.ts";
+import type { ValuePerKey } from "../../ts/shard/module/module.ts";
 import type { Ids } from "./calls.ts";
 
 /** The ids of a key's commands, in the order in which they took effect. */

@@ -1,8 +1,9 @@
 /** Forwards a node's commands to the leader of a native shard. */
-import { settleResults } from "../../ts/host/forwarded-results.ts";
-import type { Result } from "../../ts/machine/machine.ts";
-import { isFinal } from "../../ts/machine/sessions.ts";
-import { COMMAND_REFUSAL } from "../../ts/native/frames.ts";
+
+import { COMMAND_REFUSAL } from "../../ts/replica/addon/frames.ts";
+import { settleResults } from "../../ts/replica/host/forwarded-results.ts";
+import type { Result } from "../../ts/replica/machine/machine.ts";
+import { isFinal } from "../../ts/replica/machine/sessions.ts";
 import { FORWARD_ATTEMPTS_MAX, type Forwarder, HELLO_WAIT_MS, SILENT_MS } from "./forwarder.ts";
 import { batchOf, entryOf, type SubmittedRecord } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";

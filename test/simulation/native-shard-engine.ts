@@ -1,6 +1,6 @@
 /** Native shard support of the simulated engine. */
-import { RaftKVError } from "../../ts/errors.ts";
-import { loadBinding } from "../../ts/native/binding.ts";
+import { RaftKVError } from "../../ts/base/errors.ts";
+import { loadBinding } from "../../ts/replica/addon/binding.ts";
 import type {
   ExpiryLimits,
   HandoffSize,
@@ -11,10 +11,10 @@ import type {
   NativeShardSummary,
   NativeShards,
   TrackedRecord,
-} from "../../ts/native/engine-types.ts";
-import { RUN_OUTCOME } from "../../ts/native/frames.ts";
-import type { Page } from "../../ts/native/pages.ts";
-import type { StandaloneShard } from "../../ts/native/standalone-shard.ts";
+} from "../../ts/replica/addon/engine-types.ts";
+import { RUN_OUTCOME } from "../../ts/replica/addon/frames.ts";
+import type { Page } from "../../ts/replica/addon/pages.ts";
+import type { StandaloneShard } from "../../ts/replica/addon/standalone-shard.ts";
 import { EngineCore, type OpenGroup } from "./engine-core.ts";
 import { eventFrames, stamped } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";

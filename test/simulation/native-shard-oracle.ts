@@ -1,14 +1,17 @@
 /** The test oracle for a native shard. */
-import { writeKey } from "../../ts/codec/key.ts";
-import { Reader, readByte, readVarint } from "../../ts/codec/reader.ts";
-import { Writer } from "../../ts/codec/writer.ts";
-import { readApplyResult } from "../../ts/format/entry.ts";
-import { readLong } from "../../ts/format/fields.ts";
-import { readCommitted } from "../../ts/leader/cache/committed.ts";
-import { alarmTimes } from "../../ts/module/alarms.ts";
-import type { NativeShardInfo } from "../../ts/native/engine-types.ts";
-import type { NativeShardSettings } from "../../ts/native/shard-descriptor.ts";
-import { createStandaloneShard, type StandaloneShard } from "../../ts/native/standalone-shard.ts";
+import { writeKey } from "../../ts/base/codec/key.ts";
+import { Reader, readByte, readVarint } from "../../ts/base/codec/reader.ts";
+import { Writer } from "../../ts/base/codec/writer.ts";
+import type { NativeShardInfo } from "../../ts/replica/addon/engine-types.ts";
+import type { NativeShardSettings } from "../../ts/replica/addon/shard-descriptor.ts";
+import {
+  createStandaloneShard,
+  type StandaloneShard,
+} from "../../ts/replica/addon/standalone-shard.ts";
+import { readApplyResult } from "../../ts/shard/format/entry.ts";
+import { readLong } from "../../ts/shard/format/fields.ts";
+import { readCommitted } from "../../ts/shard/leader/cache/committed.ts";
+import { alarmTimes } from "../../ts/shard/module/alarms.ts";
 import type { Histories } from "./invariants/histories.ts";
 import type { ExecutionChecker } from "./invariants/serial-execution.ts";
 import type { Times } from "./invariants/time.ts";

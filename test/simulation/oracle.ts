@@ -1,27 +1,35 @@
 /** The test oracle: the committed state of the whole cluster. */
-import { decodeValue, encodeValue } from "../../ts/codec/value.ts";
-import { directoryModule } from "../../ts/directory/directory.ts";
-import { DIRECTORY_NAME, type DirectoryState } from "../../ts/directory/state.ts";
-import { FLEET_GROUP, type FleetState, fleetImage, groupById } from "../../ts/fleet/state.ts";
-import { fleetModule } from "../../ts/fleet/state-machine.ts";
-import { ConsistencyChecks } from "../../ts/host/consistency-checks.ts";
-import { ForwardedResults, WaitingTickets } from "../../ts/host/forwarded-results.ts";
-import { Leases } from "../../ts/host/leases.ts";
-import { ReadIndexRounds } from "../../ts/host/read-index.ts";
-import { Replica } from "../../ts/host/replica.ts";
-import { statusOf } from "../../ts/leader/shard-status.ts";
-import { LegacyShard } from "../../ts/legacy/shard.ts";
-import { DataMachine } from "../../ts/machine/data-machine.ts";
-import { EncodedResult, type EntryContext } from "../../ts/machine/machine.ts";
-import { Sessions } from "../../ts/machine/sessions.ts";
-import type { ValuePerKey } from "../../ts/module/module.ts";
-import { toEventBuffer } from "../../ts/native/event-buffer.ts";
-import { EVENT } from "../../ts/native/frames.ts";
-import { type NativeShardSettings, shardPrefixLength } from "../../ts/native/shard-descriptor.ts";
+import { decodeValue, encodeValue } from "../../ts/base/codec/value.ts";
+import { directoryModule } from "../../ts/cluster/directory/directory.ts";
+import { DIRECTORY_NAME, type DirectoryState } from "../../ts/cluster/directory/state.ts";
+import {
+  FLEET_GROUP,
+  type FleetState,
+  fleetImage,
+  groupById,
+} from "../../ts/cluster/placement/state.ts";
+import { fleetModule } from "../../ts/cluster/placement/state-machine.ts";
 import { keyspaceModule } from "../../ts/node/keyspaces/local-keyspaces.ts";
-import type { KeyIndex } from "../../ts/shard/entry.ts";
-import { type StatusReply, shardRead } from "../../ts/shard/requests.ts";
-import type { HashRange } from "../../ts/shard/status.ts";
+import { toEventBuffer } from "../../ts/replica/addon/event-buffer.ts";
+import { EVENT } from "../../ts/replica/addon/frames.ts";
+import {
+  type NativeShardSettings,
+  shardPrefixLength,
+} from "../../ts/replica/addon/shard-descriptor.ts";
+import { ConsistencyChecks } from "../../ts/replica/host/consistency-checks.ts";
+import { ForwardedResults, WaitingTickets } from "../../ts/replica/host/forwarded-results.ts";
+import { Leases } from "../../ts/replica/host/leases.ts";
+import { ReadIndexRounds } from "../../ts/replica/host/read-index.ts";
+import { Replica } from "../../ts/replica/host/replica.ts";
+import { DataMachine } from "../../ts/replica/machine/data-machine.ts";
+import { EncodedResult, type EntryContext } from "../../ts/replica/machine/machine.ts";
+import { Sessions } from "../../ts/replica/machine/sessions.ts";
+import { statusOf } from "../../ts/shard/leader/shard-status.ts";
+import { LegacyShard } from "../../ts/shard/legacy/shard.ts";
+import type { ValuePerKey } from "../../ts/shard/module/module.ts";
+import type { KeyIndex } from "../../ts/shard/protocol/entry.ts";
+import { type StatusReply, shardRead } from "../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../ts/shard/protocol/status.ts";
 import { KEYSPACE } from "./calls.ts";
 import { eventFrames } from "./frames.ts";
 import type { Entry, SimulatedGroup } from "./group.ts";

@@ -1,22 +1,22 @@
 /** Temporary replacements for product methods. */
 
-import type { CallSettings } from "../../ts/client/call.ts";
-import { QueueDelayLimit } from "../../ts/client/load-shedding.ts";
-import { SlowQueries } from "../../ts/client/read/slow-queries.ts";
-import { Client } from "../../ts/client/write/client.ts";
-import type { SlowRequest } from "../../ts/client/write/in-flight.ts";
-import { Scheduler, Slice, scheduler } from "../../ts/flow/scheduler.ts";
-import type { CachedKey } from "../../ts/leader/cache/cached-key.ts";
-import { CacheEvictor, type KeyCache } from "../../ts/leader/cache/key-cache.ts";
-import { TicketResults } from "../../ts/leader/intake/calls.ts";
+import { Scheduler, Slice, scheduler } from "../../ts/base/flow/scheduler.ts";
+import { LIGHT_VALUE_BYTES_MAX } from "../../ts/base/limits.ts";
+import type { CallSettings } from "../../ts/calls/call.ts";
+import { QueueDelayLimit } from "../../ts/calls/load-shedding.ts";
+import { SlowQueries } from "../../ts/calls/read/slow-queries.ts";
+import { Client } from "../../ts/calls/write/client.ts";
+import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
+import { CloseDelays } from "../../ts/node/close-delays.ts";
+import type { CachedKey } from "../../ts/shard/leader/cache/cached-key.ts";
+import { CacheEvictor, type KeyCache } from "../../ts/shard/leader/cache/key-cache.ts";
+import { TicketResults } from "../../ts/shard/leader/intake/calls.ts";
 import {
   ADMITTED_BYTES_MIN,
   Admission,
   PROPOSALS_IN_FLIGHT_MAX,
   ProposalLimiter,
-} from "../../ts/leader/write/proposals.ts";
-import { LIGHT_VALUE_BYTES_MAX } from "../../ts/limits.ts";
-import { CloseDelays } from "../../ts/node/close-delays.ts";
+} from "../../ts/shard/leader/write/proposals.ts";
 import { OWN_TIMEOUT } from "./callers.ts";
 import { EXPECTED } from "./calls.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";

@@ -1,5 +1,5 @@
 /** Drives resharding of the main keyspace. */
-import { RaftKVFunctions } from "../../ts/api/raft-kv.ts";
+import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { KEYSPACE } from "./calls.ts";
 import type { AnyNode } from "./tasks/runner.ts";
 import type { World } from "./world.ts";

@@ -6,8 +6,8 @@
  * The seed determines the whole run. The first violation of `invariants/` ends it.
  */
 
-import { RaftFleetFunctions } from "../../ts/api/raft-fleet.ts";
-import { RaftKVFunctions } from "../../ts/api/raft-kv.ts";
+import { RaftFleetFunctions } from "../../ts/node/api/raft-fleet.ts";
+import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { NodeLifecycle } from "../../ts/node/lifecycle.ts";
 import { bypassFastPath } from "../integration/node/support/fast-path.ts";
 import { setLegacyShards } from "../integration/node/support/legacy-shards.ts";

@@ -1,7 +1,7 @@
 /** The environment of the simulated processes. */
-import { RaftKVError } from "../../ts/errors.ts";
-import { FLEET_GROUP, type FleetState } from "../../ts/fleet/state.ts";
-import type { EngineOptions, NativeEngine, OnEvents } from "../../ts/native/engine.ts";
+import { RaftKVError } from "../../ts/base/errors.ts";
+import { FLEET_GROUP, type FleetState } from "../../ts/cluster/placement/state.ts";
+import type { EngineOptions, NativeEngine, OnEvents } from "../../ts/replica/addon/engine.ts";
 import { SimulatedEngine } from "./engine.ts";
 import type { Disk, EngineCore } from "./engine-core.ts";
 import { SILENT_MS } from "./forwarder.ts";

@@ -1,17 +1,24 @@
 /** The public administration API. */
-import { verifyBackup } from "../backup/reader.ts";
-import { restoreBackup } from "../backup/restore.ts";
-import { saveBackup } from "../backup/save.ts";
-import type { BackupOptions, BackupView, RestoreOptions, RestoreView } from "../backup/types.ts";
-import { refuse } from "../client/call.ts";
-import { RaftKVError } from "../errors.ts";
-import { scheduler } from "../flow/scheduler.ts";
-import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../limits.ts";
-import type { ScheduleStanding } from "../schedules/status.ts";
-import { checkArguments, checkOptions, invalidOption, isRecord } from "../validation.ts";
+
+import { RaftKVError } from "../base/errors.ts";
+import { scheduler } from "../base/flow/scheduler.ts";
+import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../base/limits.ts";
+import { checkArguments, checkOptions, invalidOption, isRecord } from "../base/validation.ts";
+import { refuse } from "../calls/call.ts";
+import type { ScheduleStanding } from "../calls/schedules/status.ts";
+import type { RecoveryResult } from "../cluster/recovery/result.ts";
 import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./backup/options.ts";
 import { ClusterSource } from "./backup/source.ts";
 import { ClusterTarget } from "./backup/target.ts";
+import { verifyBackup } from "./backup-file/reader.ts";
+import { restoreBackup } from "./backup-file/restore.ts";
+import { saveBackup } from "./backup-file/save.ts";
+import type {
+  BackupOptions,
+  BackupView,
+  RestoreOptions,
+  RestoreView,
+} from "./backup-file/types.ts";
 import { command, get, type KeysOptions, keys, query } from "./data.ts";
 import { findKeyspace, findLatest } from "./lookup.ts";
 import { type DrainOptions, drain, safeToStop, transferLeader } from "./maintenance.ts";
@@ -29,7 +36,6 @@ import type {
   MovedShard,
   NodeView,
   RecoverOptions,
-  RecoveryResult,
   SafetyView,
   ShardInformation,
   StatusView,

@@ -1,10 +1,10 @@
 /** Pages of keys with previews of their values, for the dashboard's key browser. */
-import { type Key, writeKey } from "../codec/key.ts";
-import type { PreviewOptions } from "../codec/preview.ts";
-import { Writer } from "../codec/writer.ts";
-import type { KeyspaceEntry } from "../directory/state.ts";
-import { RaftKVError } from "../errors.ts";
-import { HASH_END, KEYS_PAGE } from "../limits.ts";
+import { type Key, writeKey } from "../base/codec/key.ts";
+import type { PreviewOptions } from "../base/codec/preview.ts";
+import { Writer } from "../base/codec/writer.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
+import type { KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
 import { fromJson, toJson } from "./json.ts";
 import { findKeyspace } from "./lookup.ts";

@@ -1,6 +1,6 @@
 /** Data access with JSON keys, arguments and results. */
-import type { Key } from "../codec/key.ts";
-import { HASH_END, KEYS_PAGE } from "../limits.ts";
+import type { Key } from "../base/codec/key.ts";
+import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
 import { fromJson, toJson } from "./json.ts";
 import { findKeyspace } from "./lookup.ts";
 import type { AdminPorts } from "./ports.ts";

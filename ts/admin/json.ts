@@ -6,9 +6,9 @@
  * `{"$shown":"..."}` is a description that cannot be decoded. It replaces class instances and
  * cycles, and also repeated references and sparse arrays once the expansion budget is spent.
  */
-import { kindOf, objectKind } from "../codec/kind.ts";
-import { RaftKVError } from "../errors.ts";
-import { VALUE_NESTING_MAX } from "../limits.ts";
+import { kindOf, objectKind } from "../base/codec/kind.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { VALUE_NESTING_MAX } from "../base/limits.ts";
 import type { Json } from "./types.ts";
 
 /** Approximate budget per value for expanding repeated references and array holes. */

@@ -1,13 +1,14 @@
 /** Resolves names given by an operator, and suggests corrections for unknown ones. */
-import type { Registration } from "../backup/ports.ts";
-import { emptyReport } from "../directory/commands.ts";
-import type { KeyspaceEntry, ShardEntry } from "../directory/state.ts";
-import { type ErrorCode, RaftKVError } from "../errors.ts";
-import type { FleetGroup } from "../fleet/group.ts";
-import type { FleetNode } from "../fleet/state.ts";
-import { within } from "../flow/deadline.ts";
-import { ADMIN_CALL_MS } from "../limits.ts";
-import { nearestName } from "../suggestions.ts";
+
+import { type ErrorCode, RaftKVError } from "../base/errors.ts";
+import { within } from "../base/flow/deadline.ts";
+import { ADMIN_CALL_MS } from "../base/limits.ts";
+import { nearestName } from "../base/suggestions.ts";
+import { emptyReport } from "../cluster/directory/commands.ts";
+import type { KeyspaceEntry, ShardEntry } from "../cluster/directory/state.ts";
+import type { FleetGroup } from "../cluster/placement/group.ts";
+import type { FleetNode } from "../cluster/placement/state.ts";
+import type { Registration } from "./backup-file/ports.ts";
 import type { AdminPorts } from "./ports.ts";
 
 /**

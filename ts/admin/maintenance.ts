@@ -1,7 +1,8 @@
 /** Node maintenance: leadership transfer, drain and the safe-to-stop check. */
-import { RaftKVError } from "../errors.ts";
-import { describeModuleOwner, type FleetGroup } from "../fleet/group.ts";
-import { eligibleVoters, lacksDiskFor, mustVacate } from "../fleet/safety.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { ADMIN_DRAIN_MS } from "../base/limits.ts";
+import { describeModuleOwner, type FleetGroup } from "../cluster/placement/group.ts";
+import { eligibleVoters, lacksDiskFor, mustVacate } from "../cluster/placement/safety.ts";
 import {
   canLead,
   type FleetNode,
@@ -9,9 +10,8 @@ import {
   hasModule,
   needsSuccessor,
   nodesBlockingDrain,
-} from "../fleet/state.ts";
-import { majority } from "../fleet/targets.ts";
-import { ADMIN_DRAIN_MS } from "../limits.ts";
+} from "../cluster/placement/state.ts";
+import { majority } from "../cluster/placement/targets.ts";
 import { whyNeededForRepair } from "./diagnostics/damage.ts";
 import { findGroup, findLatest, findNode } from "./lookup.ts";
 import { pollUntil } from "./poll.ts";

@@ -1,13 +1,13 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
 
-import { type DirectoryState, HASH_SPACE, type ShardEntry } from "../directory/state.ts";
-import { isTransfer } from "../directory/workflow.ts";
-import type { FleetGroup } from "../fleet/group.ts";
-import { isOnProbation } from "../fleet/safety.ts";
-import type { FleetNode } from "../fleet/state.ts";
-import { TOP_SHARDS_MAX } from "../limits.ts";
-import { loadRatio } from "../policy.ts";
-import { VERSION } from "../version.ts";
+import { TOP_SHARDS_MAX } from "../base/limits.ts";
+import { loadRatio } from "../base/policy.ts";
+import { VERSION } from "../base/version.ts";
+import { type DirectoryState, HASH_SPACE, type ShardEntry } from "../cluster/directory/state.ts";
+import { isTransfer } from "../cluster/directory/workflow.ts";
+import type { FleetGroup } from "../cluster/placement/group.ts";
+import { isOnProbation } from "../cluster/placement/safety.ts";
+import type { FleetNode } from "../cluster/placement/state.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
 import { deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";

@@ -1,8 +1,9 @@
 /** Polls for the completion of an admin operation. */
-import { afterEffect } from "../client/call.ts";
-import { RaftKVError } from "../errors.ts";
-import { Deadline, pause } from "../flow/deadline.ts";
-import { ADMIN_POLL_MS, ADMIN_WAIT_MS } from "../limits.ts";
+
+import { RaftKVError } from "../base/errors.ts";
+import { Deadline, pause } from "../base/flow/deadline.ts";
+import { ADMIN_POLL_MS, ADMIN_WAIT_MS } from "../base/limits.ts";
+import { afterEffect } from "../calls/call.ts";
 import type { AdminPorts } from "./ports.ts";
 
 /**

@@ -1,19 +1,24 @@
 /** The admin layer's dependencies. */
 
-import type { KeyspaceDescription } from "../backup/ports.ts";
-import type { Key } from "../codec/key.ts";
-import type { PreviewOptions } from "../codec/preview.ts";
-import type { DirectoryCommand, DirectoryReplies } from "../directory/commands.ts";
-import type { BuiltInId, DirectoryState } from "../directory/state.ts";
-import type { RaftKVError } from "../errors.ts";
-import type { FleetCommand } from "../fleet/commands.ts";
-import type { FleetState } from "../fleet/state.ts";
-import type { KeyHash } from "../native/engine-types.ts";
-import type { Spool } from "../rpc/spool.ts";
-import type { ShardCommand, ShardRead, ShardReadReply, ShardReply } from "../shard/requests.ts";
+import type { Key } from "../base/codec/key.ts";
+import type { PreviewOptions } from "../base/codec/preview.ts";
+import type { RaftKVError } from "../base/errors.ts";
+import type { Spool } from "../calls/rpc/spool.ts";
+import type { DirectoryCommand, DirectoryReplies } from "../cluster/directory/commands.ts";
+import type { BuiltInId, DirectoryState } from "../cluster/directory/state.ts";
+import type { FleetCommand } from "../cluster/placement/commands.ts";
+import type { FleetState } from "../cluster/placement/state.ts";
+import type { KeyHash } from "../replica/addon/engine-types.ts";
+import type {
+  ShardCommand,
+  ShardRead,
+  ShardReadReply,
+  ShardReply,
+} from "../shard/protocol/requests.ts";
 import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { CutParticipant } from "./backup/cut-participant.ts";
 import type { BackupScans } from "./backup/scans.ts";
+import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { QueueMonitor } from "./queues/monitor.ts";
 import type { NodeReports } from "./reports.ts";

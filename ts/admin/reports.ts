@@ -1,13 +1,14 @@
 /** Admin RPCs between nodes. The field names of their messages are wire format. */
-import { isEstablished } from "../client/read/reads.ts";
-import { Deadline, pause } from "../flow/deadline.ts";
-import type { Host } from "../host/host.ts";
-import { ADMIN_CALL_MS, ADMIN_POLL_MS } from "../limits.ts";
-import { residentBytes } from "../metrics/process-memory.ts";
-import type { NativeEngine } from "../native/engine.ts";
-import { isUnreadable } from "../native/errors.ts";
-import type { NodeRpc } from "../rpc/node-rpc.ts";
-import { VERSION } from "../version.ts";
+
+import { Deadline, pause } from "../base/flow/deadline.ts";
+import { ADMIN_CALL_MS, ADMIN_POLL_MS } from "../base/limits.ts";
+import { residentBytes } from "../base/metrics/process-memory.ts";
+import { VERSION } from "../base/version.ts";
+import { isEstablished } from "../calls/read/reads.ts";
+import type { NodeRpc } from "../calls/rpc/node-rpc.ts";
+import type { NativeEngine } from "../replica/addon/engine.ts";
+import { isUnreadable } from "../replica/addon/errors.ts";
+import type { Host } from "../replica/host/host.ts";
 import type { DeploymentReport } from "./diagnostics/deployment.ts";
 import { catchUpProblems, lagProblems } from "./diagnostics/lag.ts";
 import { lockProblems } from "./diagnostics/transactions.ts";

@@ -1,9 +1,9 @@
 /** Manual splits and merges: starts the workflow, waits for it and checks its outcome. */
 
-import { keyspaceOfShardName } from "../directory/state.ts";
-import type { TransferWorkflow, Workflow } from "../directory/workflow.ts";
-import { RaftKVError } from "../errors.ts";
-import { shardRead } from "../shard/requests.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { keyspaceOfShardName } from "../cluster/directory/state.ts";
+import type { TransferWorkflow, Workflow } from "../cluster/directory/workflow.ts";
+import { shardRead } from "../shard/protocol/requests.ts";
 import { findLatest, findRegistered, findShard } from "./lookup.ts";
 import { pollUntil } from "./poll.ts";
 import type { AdminPorts } from "./ports.ts";

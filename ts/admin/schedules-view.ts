@@ -1,7 +1,7 @@
 /** The schedule summary of `status` and the dashboard. */
-import { ENDED, within } from "../flow/deadline.ts";
-import { ADMIN_CALL_MS } from "../limits.ts";
-import { type EndedRun, isRemoved, type Schedule } from "../schedules/module.ts";
+import { ENDED, within } from "../base/flow/deadline.ts";
+import { ADMIN_CALL_MS } from "../base/limits.ts";
+import { type EndedRun, isRemoved, type Schedule } from "../calls/schedules/module.ts";
 import type { ScheduleReads } from "./ports.ts";
 import { isSchedule } from "./schedules.ts";
 import type { SchedulesView, ScheduleView } from "./types.ts";

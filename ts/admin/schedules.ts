@@ -1,7 +1,7 @@
 /** Reads stored schedules directly, so the node does not need their code. */
-import { RaftKVError } from "../errors.ts";
-import type { Schedule } from "../schedules/module.ts";
-import { readScheduleStatuses, type ScheduleStanding } from "../schedules/status.ts";
+import { RaftKVError } from "../base/errors.ts";
+import type { Schedule } from "../calls/schedules/module.ts";
+import { readScheduleStatuses, type ScheduleStanding } from "../calls/schedules/status.ts";
 import { get, keys } from "./data.ts";
 import type { AdminPorts } from "./ports.ts";
 import { checkOneVersion } from "./versions.ts";

@@ -1,8 +1,8 @@
 /** On-demand replica comparison. */
-import { RaftKVError } from "../errors.ts";
-import type { FleetGroup } from "../fleet/group.ts";
-import { isRemoved } from "../fleet/state.ts";
-import { VERIFY_CONCURRENCY } from "../limits.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { VERIFY_CONCURRENCY } from "../base/limits.ts";
+import type { FleetGroup } from "../cluster/placement/group.ts";
+import { isRemoved } from "../cluster/placement/state.ts";
 import { findGroup, findLatest } from "./lookup.ts";
 import { membershipsOf } from "./members.ts";
 import type { AdminPorts } from "./ports.ts";

@@ -1,10 +1,10 @@
 /** Version gates for rolling upgrades: a replica that does not know a command would diverge. */
-import { isInMemory } from "../durability.ts";
-import { RaftKVError } from "../errors.ts";
-import { type FleetState, nodesWithoutMemoryGroups } from "../fleet/state.ts";
-import type { GroupOverrides } from "../group-overrides.ts";
-import { invalidOption } from "../validation.ts";
-import { VERSION } from "../version.ts";
+import { isInMemory } from "../base/durability.ts";
+import { RaftKVError } from "../base/errors.ts";
+import type { GroupOverrides } from "../base/group-overrides.ts";
+import { invalidOption } from "../base/validation.ts";
+import { VERSION } from "../base/version.ts";
+import { type FleetState, nodesWithoutMemoryGroups } from "../cluster/placement/state.ts";
 
 /** The node's defaults for groups. */
 interface NodeDefaults {

@@ -1,15 +1,15 @@
 /** The services that all components of an open node share. */
 
-import type { RaftKVError } from "../errors.ts";
-import type { FleetCommand, FleetError, FleetReplies } from "../fleet/commands.ts";
-import type { FleetState } from "../fleet/state.ts";
-import type { LogFields } from "../host/engine-log.ts";
-import type { Host } from "../host/host.ts";
-import type { RaftKVEventEmitter } from "../logging/events.ts";
-import type { NativeEngine } from "../native/engine.ts";
-import type { LogLevel } from "../options/logger.ts";
-import type { NodeSettings } from "../options/node-options.ts";
-import type { NodeRpc } from "../rpc/node-rpc.ts";
+import type { RaftKVError } from "../base/errors.ts";
+import type { NodeRpc } from "../calls/rpc/node-rpc.ts";
+import type { RaftKVEventEmitter } from "../config/logging/events.ts";
+import type { LogLevel } from "../config/options/logger.ts";
+import type { NodeSettings } from "../config/options/node-options.ts";
+import type { NativeEngine } from "../replica/addon/engine.ts";
+import type { LogFields } from "../replica/host/engine-log.ts";
+import type { Host } from "../replica/host/host.ts";
+import type { FleetCommand, FleetError, FleetReplies } from "./placement/commands.ts";
+import type { FleetState } from "./placement/state.ts";
 
 /** The subset of `Core` that components may use. Any other dependency is passed explicitly. */
 export interface NodeContext {

@@ -1,8 +1,8 @@
 /** Graceful shutdown: lets work release its leases, so that other processes need not wait. */
 
-import { RaftKVError } from "../errors.ts";
-import { catchHookRejection, reportHookFailure } from "../logging/hook-failures.ts";
-import { checkOptions, invalidOption, validateInput } from "../validation.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { checkOptions, invalidOption, validateInput } from "../base/validation.ts";
+import { catchHookRejection, reportHookFailure } from "../config/logging/hook-failures.ts";
 import type { Gateway } from "./cluster-client.ts";
 import type { Active } from "./lifecycle-states.ts";
 

@@ -6,17 +6,17 @@
  * the process alive only while a call is in flight.
  */
 
+import { encodeValue } from "../base/codec/value.ts";
 import { peerTlsConfig } from "../cluster/membership/peer-security.ts";
-import { encodeValue } from "../codec/value.ts";
-import { fleetImage } from "../fleet/state.ts";
-import type { RaftKVEventEmitter } from "../logging/events.ts";
-import type { EngineOpener } from "../native/engine.ts";
-import type { ClientSettings } from "../options/client-options.ts";
-import { ClientKeyspaces } from "./clients/client-keyspaces.ts";
-import { RouteClient } from "./clients/route-client.ts";
+import { fleetImage } from "../cluster/placement/state.ts";
+import type { RaftKVEventEmitter } from "../config/logging/events.ts";
+import type { ClientSettings } from "../config/options/client-options.ts";
+import type { EngineOpener } from "../replica/addon/engine.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { Core } from "./core/core.ts";
 import { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
+import { ClientKeyspaces } from "./remote/client/client-keyspaces.ts";
+import { RouteClient } from "./remote/client/route-client.ts";
 
 /** The engine must listen in order to dial. No inbound connections are expected. */
 const LISTEN = "127.0.0.1:0";

@@ -1,12 +1,13 @@
 /** Cluster metadata for a client, or a node that is leaving. */
-import { type CallSettings, OWN_CALL } from "../client/call.ts";
-import { readAt } from "../client/read/read-rpc.ts";
+
+import { encodeValue } from "../base/codec/value.ts";
+import { Backoff } from "../base/flow/backoff.ts";
+import { type CallSettings, OWN_CALL } from "../calls/call.ts";
+import { readAt } from "../calls/read/read-rpc.ts";
+import { DIRECTORY_NAME } from "../cluster/directory/state.ts";
+import { FLEET_GROUP, FLEET_NAME } from "../cluster/placement/state.ts";
 import { schedule } from "../cluster/timer.ts";
-import { encodeValue } from "../codec/value.ts";
-import { DIRECTORY_NAME } from "../directory/state.ts";
-import { FLEET_GROUP, FLEET_NAME } from "../fleet/state.ts";
-import { Backoff } from "../flow/backoff.ts";
-import { EncodedResult } from "../machine/machine.ts";
+import { EncodedResult } from "../replica/machine/machine.ts";
 import type { Core } from "./core/core.ts";
 import type { GroupFinder } from "./core/ports.ts";
 import type { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";

@@ -1,8 +1,8 @@
 /** Recovery from a full disk. */
 import { statfs } from "node:fs/promises";
-import { asError } from "../client/call.ts";
-import { Backoff } from "../flow/backoff.ts";
-import { pause } from "../flow/deadline.ts";
+import { Backoff } from "../base/flow/backoff.ts";
+import { pause } from "../base/flow/deadline.ts";
+import { asError } from "../calls/call.ts";
 
 /** Free space required before a node reopens after its disk filled up. */
 const FREE_DISK_BYTES_MIN: number = 32 * 1024 * 1024;

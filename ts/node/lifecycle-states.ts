@@ -1,12 +1,12 @@
 /** The states of `NodeLifecycle`. */
 import type { AdminServer } from "../admin/http/server.ts";
-import { callError, DEFAULT_CALL_MS } from "../client/call.ts";
-import type { RaftKVError } from "../errors.ts";
-import { ENDED, within } from "../flow/deadline.ts";
+import type { RaftKVError } from "../base/errors.ts";
+import { ENDED, within } from "../base/flow/deadline.ts";
+import { callError, DEFAULT_CALL_MS } from "../calls/call.ts";
 import type { Gateway } from "./cluster-client.ts";
 import type { Core } from "./core/core.ts";
 import type { KeyspaceService } from "./keyspaces/keyspace-service.ts";
-import type { SharedNode } from "./shared/shared-node.ts";
+import type { SharedNode } from "./remote/shared/shared-node.ts";
 
 /** A node that has joined its cluster, with its services. */
 export interface Active extends Gateway {

@@ -1,10 +1,14 @@
 /** The lifecycle of a node, from `activate` to `close`. */
 import { AdminFunctions } from "../admin/admin.ts";
+import { Dashboard } from "../admin/dashboard/dashboard.ts";
 import { AdminServer } from "../admin/http/server.ts";
-import type { AdminSettings } from "../admin/http/settings.ts";
 import type { QueuePorts } from "../admin/ports.ts";
 import { QueueMonitor } from "../admin/queues/monitor.ts";
 import type { ManagedQueue } from "../admin/queues/ports.ts";
+import { RaftKVError } from "../base/errors.ts";
+import { Deadline, pause } from "../base/flow/deadline.ts";
+import { scheduler } from "../base/flow/scheduler.ts";
+import { checkOptions } from "../base/validation.ts";
 import {
   asError,
   type CallTarget,
@@ -14,26 +18,20 @@ import {
   inTurn,
   refuse,
   withOutcome,
-} from "../client/call.ts";
+} from "../calls/call.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
-import { Dashboard } from "../dashboard/dashboard.ts";
-import { RaftKVError } from "../errors.ts";
-import { Deadline, pause } from "../flow/deadline.ts";
-import { scheduler } from "../flow/scheduler.ts";
-import { RaftKVEventEmitter } from "../logging/events.ts";
-import { type EngineOpener, openEngine } from "../native/engine.ts";
-import { checkZone } from "../options/checks.ts";
-import type { ClientSettings } from "../options/client-options.ts";
+import { RaftKVEventEmitter } from "../config/logging/events.ts";
+import type { AdminSettings } from "../config/options/admin-settings.ts";
+import { checkZone } from "../config/options/checks.ts";
+import type { ClientSettings } from "../config/options/client-options.ts";
 import {
   mergeNodeOptions,
   type NodeOptions,
   type NodeSettings,
   resolveNodeOptions,
   withAbsoluteDataDir,
-} from "../options/node-options.ts";
-import { checkOptions } from "../validation.ts";
-import type { ClientKeyspaces } from "./clients/client-keyspaces.ts";
-import { RouteServer } from "./clients/route-server.ts";
+} from "../config/options/node-options.ts";
+import { type EngineOpener, openEngine } from "../replica/addon/engine.ts";
 import { CloseDelays } from "./close-delays.ts";
 import {
   type Connected,
@@ -58,7 +56,9 @@ import {
 } from "./lifecycle-states.ts";
 import { METRICS_QUEUE_WAIT_MS, type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
-import { SharedNode } from "./shared/shared-node.ts";
+import type { ClientKeyspaces } from "./remote/client/client-keyspaces.ts";
+import { RouteServer } from "./remote/client/route-server.ts";
+import { SharedNode } from "./remote/shared/shared-node.ts";
 import type { CallTrace } from "./traces.ts";
 import { NodeAdminPorts } from "./wiring/admin-ports.ts";
 import {

@@ -1,21 +1,25 @@
 /** Consensus groups whose state is stored in the engine. */
 
+import { copyValue, decodeValue, encodeValue, isPrimitive } from "../base/codec/value.ts";
 import type { ApplicationMachine } from "../cluster/groups/hooked-machine.ts";
 import { callGroupHook, type GroupEvent } from "../cluster/groups/lifecycle-hooks.ts";
-import { copyValue, decodeValue, encodeValue, isPrimitive } from "../codec/value.ts";
-import { NativeShard } from "../leader/native-shard.ts";
-import type { NodeContext } from "../leader/node-context.ts";
-import { runTracked } from "../leader/read/reads.ts";
-import { catchHookRejection } from "../logging/hook-failures.ts";
-import { initialState, validateOutcome } from "../machine/data-machine.ts";
-import type { DataHook, DataModule } from "../machine/data-module.ts";
-import { EncodedResult, Refusal, type Result, type StateCopy } from "../machine/machine.ts";
-import { type EventBytes, NativeMachine, type SessionId } from "../machine/native-machine.ts";
-import { describeThrown } from "../module/describe.ts";
-import type { ValuePerKey } from "../module/module.ts";
-import type { ShardObserver } from "../module/observer.ts";
-import { runQuery } from "../module/query.ts";
-import type { NativeEngine } from "../native/engine-types.ts";
+import { catchHookRejection } from "../config/logging/hook-failures.ts";
+import type { NativeEngine } from "../replica/addon/engine-types.ts";
+import { initialState, validateOutcome } from "../replica/machine/data-machine.ts";
+import type { DataHook, DataModule } from "../replica/machine/data-module.ts";
+import { EncodedResult, Refusal, type Result, type StateCopy } from "../replica/machine/machine.ts";
+import {
+  type EventBytes,
+  NativeMachine,
+  type SessionId,
+} from "../replica/machine/native-machine.ts";
+import { NativeShard } from "../shard/leader/native-shard.ts";
+import type { NodeContext } from "../shard/leader/node-context.ts";
+import { runTracked } from "../shard/leader/read/reads.ts";
+import { describeThrown } from "../shard/module/describe.ts";
+import type { ValuePerKey } from "../shard/module/module.ts";
+import type { ShardObserver } from "../shard/module/observer.ts";
+import { runQuery } from "../shard/module/query.ts";
 
 type Boxed<State> = readonly [State];
 

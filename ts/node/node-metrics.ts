@@ -1,14 +1,18 @@
 /** A node's Prometheus metrics: calls, engine, cluster and shards. */
 
 import type { QueueReading } from "../admin/queues/monitor.ts";
-import { DIRECTORY_NAME, type DirectoryState, type ShardEntry } from "../directory/state.ts";
-import { isOnProbation } from "../fleet/safety.ts";
-import { FLEET_GROUP } from "../fleet/state.ts";
-import { overloadCounts } from "../flow/budget.ts";
-import type { RaftKVEvents } from "../logging/events.ts";
-import { Exposition, type Sample } from "../metrics/exposition.ts";
-import { takeLoopDelay } from "../metrics/loop-delay.ts";
-import { VERSION } from "../version.ts";
+import { overloadCounts } from "../base/flow/budget.ts";
+import { Exposition, type Sample } from "../base/metrics/exposition.ts";
+import { takeLoopDelay } from "../base/metrics/loop-delay.ts";
+import { VERSION } from "../base/version.ts";
+import {
+  DIRECTORY_NAME,
+  type DirectoryState,
+  type ShardEntry,
+} from "../cluster/directory/state.ts";
+import { isOnProbation } from "../cluster/placement/safety.ts";
+import { FLEET_GROUP } from "../cluster/placement/state.ts";
+import type { RaftKVEvents } from "../config/logging/events.ts";
 import type { Core } from "./core/core.ts";
 import type { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
 

@@ -1,8 +1,8 @@
 /** The readiness check behind `/readyz`. */
 import { catchUpProblems } from "../admin/diagnostics/lag.ts";
-import { isInMemory } from "../durability.ts";
-import { describeModuleOwner, type FleetGroup } from "../fleet/group.ts";
-import { FLEET_GROUP, hasModule } from "../fleet/state.ts";
+import { isInMemory } from "../base/durability.ts";
+import { describeModuleOwner, type FleetGroup } from "../cluster/placement/group.ts";
+import { FLEET_GROUP, hasModule } from "../cluster/placement/state.ts";
 import type { Core } from "./core/core.ts";
 
 /** Apply backlog above which a node is not ready. */

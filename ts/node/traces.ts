@@ -4,9 +4,9 @@
  * when it settles. Without subscribers, the only cost is checking for them.
  */
 import { tracingChannel } from "node:diagnostics_channel";
-import type { CallSettings } from "../client/call.ts";
-import { RaftKVError } from "../errors.ts";
-import { redactError } from "../logging/redaction.ts";
+import { RaftKVError } from "../base/errors.ts";
+import type { CallSettings } from "../calls/call.ts";
+import { redactError } from "../config/logging/redaction.ts";
 
 /** The message published for a call. All five channels receive the same object. */
 export interface CallTrace {

@@ -1,5 +1,5 @@
 /** Atomic counters. */
-import type { Keyspace, ValuePerKey } from "../core-api.ts";
+import type { Keyspace, ValuePerKey } from "../node/core-api.ts";
 import { openPart, type PartOptions } from "./part.ts";
 import { checkArguments, invalid } from "./validation.ts";
 

@@ -1,7 +1,7 @@
 /** Publish/subscribe between processes, used by the socket.io adapter. */
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../core-api.ts";
+import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../node/core-api.ts";
 import { type PartOptions, withKv } from "./part.ts";
 import { unknownRequest } from "./validation.ts";
 

@@ -1,5 +1,5 @@
 /** The modules of all parts and adapters. */
-import type { ValuePerKey } from "../core-api.ts";
+import type { ValuePerKey } from "../node/core-api.ts";
 import { cacheModule } from "./cache/module.ts";
 import { countersModule } from "./counters.ts";
 import { leaderboardsModule } from "./leaderboard/leaderboards.ts";

@@ -7,7 +7,7 @@ import {
   type RaftKVFunctions,
   type RaftOptions,
   type ValuePerKey,
-} from "../core-api.ts";
+} from "../node/core-api.ts";
 import { checkOptions, invalid } from "./validation.ts";
 
 /** Options that every part accepts. */

@@ -1,5 +1,5 @@
 /** Creates and starts a node whose lifecycle a web framework manages. */
-import { createNode, type NodeOptions, type RaftKVNode } from "../core-api.ts";
+import { createNode, type NodeOptions, type RaftKVNode } from "../node/core-api.ts";
 import { checkOptions, invalid, optionError } from "./validation.ts";
 
 /** The result of `createNode` or `connect`, or `{ fleet: RaftFleet, kv: RaftKV }`. */

@@ -1,6 +1,6 @@
 /** User sessions and their module. */
 import { randomBytes } from "node:crypto";
-import { type Keyspace, RaftKVError, type ValuePerKey } from "../core-api.ts";
+import { type Keyspace, RaftKVError, type ValuePerKey } from "../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "./part.ts";
 import {
   checkArguments,

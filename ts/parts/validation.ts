@@ -1,7 +1,7 @@
 /** Argument and option validation for parts and adapters. */
 
-import { RaftKVError } from "../core-api.ts";
-import { extraArgumentProblem, type Signature } from "../extra-arguments.ts";
+import { extraArgumentProblem, type Signature } from "../base/extra-arguments.ts";
+import { RaftKVError } from "../node/core-api.ts";
 
 /** About 300 years. A longer duration is assumed to be a mistake. */
 export const TIME_MS_MAX = 1e13;

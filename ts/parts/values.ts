@@ -1,5 +1,5 @@
 /** The store behind the keyv and unstorage adapters. */
-import type { Keyspace, ValuePerKey } from "../core-api.ts";
+import type { Keyspace, ValuePerKey } from "../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "./part.ts";
 import { unknownRequest } from "./validation.ts";
 import { walk } from "./walk.ts";

@@ -1,11 +1,11 @@
 /** Backup and restore of a legacy shard during commands and transfers. */
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { Reader } from "../../../ts/codec/index.ts";
-import type { LegacyBackupScan } from "../../../ts/legacy/backup-scan.ts";
-import { Refusal } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { type EntryImage, readEntry } from "../../../ts/shard/entry-codec.ts";
+import { Reader } from "../../../ts/base/codec/index.ts";
+import { Refusal } from "../../../ts/replica/machine/machine.ts";
+import type { LegacyBackupScan } from "../../../ts/shard/legacy/backup-scan.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { type EntryImage, readEntry } from "../../../ts/shard/protocol/entry-codec.ts";
 import {
   type ChangesReply,
   type ChunkReply,
@@ -14,7 +14,7 @@ import {
   type StatusReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { digestOf, END, Group, hashOf } from "./harness.ts";
 
 /** Mutates values in place, which must not affect a running backup. */

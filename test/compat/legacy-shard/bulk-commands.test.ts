@@ -1,14 +1,14 @@
 /** A bulk command reports the range it covered, and its result moves with its first hash. */
 import { beforeEach, expect, it } from "vitest";
-import { decodeValue, keyIdentity } from "../../../ts/codec/index.ts";
-import { EncodedResult, Refusal } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
+import { decodeValue, keyIdentity } from "../../../ts/base/codec/index.ts";
+import { EncodedResult, Refusal } from "../../../ts/replica/machine/machine.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
   type ChunkReply,
   type ShardReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { type Answered, END, fingerprintOf, Group } from "./harness.ts";
 
 const HALF = END / 2;

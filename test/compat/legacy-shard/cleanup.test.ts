@@ -1,10 +1,10 @@
 /** The timing of a shard's deferred cleanup is not observable. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { DeferredCleanup } from "../../../ts/host/cleanup.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/entry.ts";
-import { shardCommand } from "../../../ts/shard/requests.ts";
+import { DeferredCleanup } from "../../../ts/replica/host/cleanup.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
+import { shardCommand } from "../../../ts/shard/protocol/requests.ts";
 import { digestOf, END, Group } from "./harness.ts";
 
 const KEYS = 500;

@@ -5,9 +5,14 @@
  * Every branch continues from snapshots, so each run also covers a crash at every point. At the end
  * of a run, the logs are replayed from every snapshot taken. States seen before are pruned.
  */
-import { EncodedResult, PARKED, Refusal, type Result } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import type { ShardObserver } from "../../../ts/module/observer.ts";
+import {
+  EncodedResult,
+  PARKED,
+  Refusal,
+  type Result,
+} from "../../../ts/replica/machine/machine.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import type { ShardObserver } from "../../../ts/shard/module/observer.ts";
 import {
   type Certificate,
   type ChangesReply,
@@ -16,8 +21,8 @@ import {
   type StatusReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
-import type { HashRange } from "../../../ts/shard/status.ts";
+} from "../../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../../ts/shard/protocol/status.ts";
 import { type Answered, digestOf, END, Group } from "./harness.ts";
 import { checkAlways, checkEnd, checkOpened, entriesOf } from "./invariants.ts";
 

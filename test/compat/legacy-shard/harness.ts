@@ -6,8 +6,7 @@ import {
   Writer,
   writeKey,
   writeValue,
-} from "../../../ts/codec/index.ts";
-import { LegacyShard } from "../../../ts/legacy/shard.ts";
+} from "../../../ts/base/codec/index.ts";
 import {
   type Command,
   EncodedResult,
@@ -16,18 +15,19 @@ import {
   Refusal,
   type Result,
   type StateMachine,
-} from "../../../ts/machine/machine.ts";
-import { Sessions } from "../../../ts/machine/sessions.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import type { ShardObserver } from "../../../ts/module/observer.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/entry.ts";
+} from "../../../ts/replica/machine/machine.ts";
+import { Sessions } from "../../../ts/replica/machine/sessions.ts";
+import { LegacyShard } from "../../../ts/shard/legacy/shard.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import type { ShardObserver } from "../../../ts/shard/module/observer.ts";
+import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import type {
   ShardCommand,
   ShardRead,
   ShardReadReply,
   ShardReply,
-} from "../../../ts/shard/requests.ts";
-import type { HashRange } from "../../../ts/shard/status.ts";
+} from "../../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../../ts/shard/protocol/status.ts";
 
 export const END = 2 ** 27;
 

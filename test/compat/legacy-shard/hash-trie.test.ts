@@ -1,7 +1,7 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { compareEntries, HashTrie } from "../../../ts/legacy/hash-trie.ts";
-import { type Shard, ShardEntry } from "../../../ts/shard/entry.ts";
+import { compareEntries, HashTrie } from "../../../ts/shard/legacy/hash-trie.ts";
+import { type Shard, ShardEntry } from "../../../ts/shard/protocol/entry.ts";
 import { END } from "./harness.ts";
 
 const nowhere = undefined as unknown as Shard;

@@ -1,9 +1,13 @@
 /** The invariants of range transfer, as checks on the two shards of an exploration. */
-import { Reader } from "../../../ts/codec/index.ts";
-import { Refusal } from "../../../ts/machine/machine.ts";
-import { type EntryImage, readEntry } from "../../../ts/shard/entry-codec.ts";
-import { type ChunkReply, type StatusReply, shardRead } from "../../../ts/shard/requests.ts";
-import type { HashRange } from "../../../ts/shard/status.ts";
+import { Reader } from "../../../ts/base/codec/index.ts";
+import { Refusal } from "../../../ts/replica/machine/machine.ts";
+import { type EntryImage, readEntry } from "../../../ts/shard/protocol/entry-codec.ts";
+import {
+  type ChunkReply,
+  type StatusReply,
+  shardRead,
+} from "../../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../../ts/shard/protocol/status.ts";
 import { type Scenario, TRANSFER, type World } from "./explorer.ts";
 import { digestOf, END, type Group } from "./harness.ts";
 

@@ -1,15 +1,15 @@
 import { runInNewContext } from "node:vm";
 import { describe, expect, it, vi } from "vitest";
-import { decodeValue, encodeValue } from "../../../ts/codec/index.ts";
-import { type EncodedResult, PARKED, Refusal } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { findEntry } from "../../../ts/shard/entry.ts";
+import { decodeValue, encodeValue } from "../../../ts/base/codec/index.ts";
+import { type EncodedResult, PARKED, Refusal } from "../../../ts/replica/machine/machine.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { findEntry } from "../../../ts/shard/protocol/entry.ts";
 import {
   type KeysReply,
   type StatusReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { commandOf, digestOf, END, fingerprintOf, Group, hashOf, plain } from "./harness.ts";
 
 const ALL = { start: 0, end: END };

@@ -1,7 +1,7 @@
 /** The format in which a legacy shard's state migrates to a native shard. */
 import { expect, it } from "vitest";
-import { encodeValue, Writer } from "../../../ts/codec/index.ts";
-import { writeNativeCertificate, writeNativeEntry } from "../../../ts/format/migration.ts";
+import { encodeValue, Writer } from "../../../ts/base/codec/index.ts";
+import { writeNativeCertificate, writeNativeEntry } from "../../../ts/shard/format/migration.ts";
 
 // `crates/state/src/tests/legacy.rs` decodes the same bytes.
 const ENTRIES = "0004836b6579ac02bff0030000034e01010104836b657980808080802000000000";

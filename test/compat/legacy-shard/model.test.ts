@@ -1,8 +1,8 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import type { ChecksumPass, SnapshotWriter } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/entry.ts";
+import type { ChecksumPass, SnapshotWriter } from "../../../ts/replica/machine/machine.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import {
   type ChangesReply,
   type ChunkReply,
@@ -10,7 +10,7 @@ import {
   type StatusReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { digestOf, END, Group, hashOf, plain } from "./harness.ts";
 
 /** Values are changed in place as well as replaced: a snapshot must not see either. */

@@ -1,15 +1,15 @@
 /** Later commands on a key do not overtake a command that awaits a retry. */
 import { beforeEach, describe, expect, it } from "vitest";
-import { PARKED_TIME_MS_MAX } from "../../../ts/legacy/parked-commands.ts";
-import { PARKED, Refusal } from "../../../ts/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
+import { PARKED, Refusal } from "../../../ts/replica/machine/machine.ts";
+import { PARKED_TIME_MS_MAX } from "../../../ts/shard/legacy/parked-commands.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
   type ChunkReply,
   type ExpectCommand,
   type ShardReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { type Answered, END, Group, type Sent } from "./harness.ts";
 
 const HALF = END / 2;

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
-import { Tally } from "../../../ts/legacy/tally.ts";
-import type { ShardEntry } from "../../../ts/shard/entry.ts";
+import { Tally } from "../../../ts/shard/legacy/tally.ts";
+import type { ShardEntry } from "../../../ts/shard/protocol/entry.ts";
 
 it("a legacy shard's tally matches the one that crates/state computes", () => {
   const tally = new Tally();

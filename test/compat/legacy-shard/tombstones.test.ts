@@ -1,10 +1,10 @@
 import { expect, it, vi } from "vitest";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { type StatusReply, shardCommand, shardRead } from "../../../ts/shard/requests.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { type StatusReply, shardCommand, shardRead } from "../../../ts/shard/protocol/requests.ts";
 import { END, Group } from "./harness.ts";
 
 const LIMIT = 50;
-vi.mock("../../../ts/limits.ts", async (original) => ({
+vi.mock("../../../ts/base/limits.ts", async (original) => ({
   ...(await original<object>()),
   TOMBSTONES_MAX: 50,
 }));

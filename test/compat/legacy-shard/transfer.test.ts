@@ -1,14 +1,14 @@
 import { afterEach, describe, expect, it, vi } from "vitest";
-import { ChangeLog } from "../../../ts/legacy/change-log.ts";
-import { ParkedCommands } from "../../../ts/legacy/parked-commands.ts";
-import { Sessions } from "../../../ts/machine/sessions.ts";
-import type { ShardEntry } from "../../../ts/shard/entry.ts";
+import { Sessions } from "../../../ts/replica/machine/sessions.ts";
+import { ChangeLog } from "../../../ts/shard/legacy/change-log.ts";
+import { ParkedCommands } from "../../../ts/shard/legacy/parked-commands.ts";
+import type { ShardEntry } from "../../../ts/shard/protocol/entry.ts";
 import {
   type Certificate,
   type ShardCommand,
   type StatusReply,
   shardRead,
-} from "../../../ts/shard/requests.ts";
+} from "../../../ts/shard/protocol/requests.ts";
 import { type Budget, explore, type Scenario } from "./explorer.ts";
 import { END, Group } from "./harness.ts";
 

@@ -7,7 +7,7 @@ import { dirname, join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { afterEach, expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { setLegacyShards } from "../../integration/node/support/legacy-shards.ts";
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
 import { eventually, shardNames, sleep } from "../../integration/node/support/waiting.ts";

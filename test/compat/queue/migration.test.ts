@@ -4,7 +4,7 @@ import { dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 import { expect, it, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
-import type { JoiningNode } from "../../../ts/fleet/commands.ts";
+import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue, type Queue } from "../../../ts/parts/index.ts";
 import { QueueConnection } from "../../../ts/parts/queue/connection.ts";

@@ -9,7 +9,7 @@ import {
   RateLimiterRaftKV,
 } from "../../../ts/adapters/rate-limiter-flexible.ts";
 import type { RaftKVFunctions } from "../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
 import { eventually } from "../node/support/waiting.ts";
 

@@ -10,7 +10,7 @@ import {
   type SessionStore,
   type SessionStoreOptions,
 } from "../../../ts/adapters/express-session.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 
 /** A session with arbitrary fields. */

@@ -5,7 +5,7 @@ import Keyv, { type KeyvStoreAdapter } from "keyv";
 import Keyv6 from "keyv-6";
 import * as vitest from "vitest";
 import { KeyvStore, openKeyvStore } from "../../../ts/adapters/keyv.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 
 const { expect, it } = vitest;

@@ -5,7 +5,7 @@ import {
   type ComponentEntry,
   componentCache,
 } from "../../../ts/adapters/nextjs-use-cache.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
 let cluster: TestCluster;

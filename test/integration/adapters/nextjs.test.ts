@@ -8,7 +8,7 @@ import {
   type PageQuery,
   pageCache,
 } from "../../../ts/adapters/nextjs.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 

@@ -10,7 +10,11 @@ import {
   type SocketAdapterOptions,
   type SocketAdapters,
 } from "../../../ts/adapters/socket.io-adapter.ts";
-import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually } from "../node/support/waiting.ts";
 

@@ -2,7 +2,7 @@
 import { createStorage, prefixStorage, restoreSnapshot, type Storage, snapshot } from "unstorage";
 import { afterAll, afterEach, expect, it } from "vitest";
 import { openUnstorageDriver, type UnstorageDriver } from "../../../ts/adapters/unstorage.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 
 const cluster = await createTestCluster({ nodes: 2 });

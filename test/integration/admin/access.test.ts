@@ -3,18 +3,18 @@ import { Agent } from "node:https";
 import type { TLSSocket } from "node:tls";
 import { afterEach, expect, test } from "vitest";
 import type { AdminFunctions } from "../../../ts/admin/admin.ts";
+import { dataRoutes } from "../../../ts/admin/dashboard/data-routes.ts";
+import { dashboardRoutes } from "../../../ts/admin/dashboard/routes.ts";
+import { dashboardUrl } from "../../../ts/admin/dashboard/url.ts";
 import { backupRoutes } from "../../../ts/admin/http/backup.ts";
 import { healthRoutes } from "../../../ts/admin/http/health.ts";
 import { operationRoutes } from "../../../ts/admin/http/operations.ts";
 import { queueRoutes } from "../../../ts/admin/http/queues.ts";
 import type { Access, Route } from "../../../ts/admin/http/route.ts";
 import { AdminServer } from "../../../ts/admin/http/server.ts";
-import type { AdminSettings } from "../../../ts/admin/http/settings.ts";
-import { dataRoutes } from "../../../ts/dashboard/data-routes.ts";
-import { dashboardRoutes } from "../../../ts/dashboard/routes.ts";
-import { dashboardUrl } from "../../../ts/dashboard/url.ts";
+import { resolveAdmin, resolveDashboard } from "../../../ts/config/options/admin-options.ts";
+import type { AdminSettings } from "../../../ts/config/options/admin-settings.ts";
 import type { AdminOptions } from "../../../ts/index.ts";
-import { resolveAdmin, resolveDashboard } from "../../../ts/options/admin-options.ts";
 import {
   clientTls,
   READ_TOKEN,

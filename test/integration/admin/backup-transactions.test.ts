@@ -4,12 +4,12 @@ import { dirname } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { CutParticipant } from "../../../ts/admin/backup/cut-participant.ts";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
-import { CUT_ATTEMPTS } from "../../../ts/backup/cut.ts";
-import { saveBackup } from "../../../ts/backup/save.ts";
+import { CUT_ATTEMPTS } from "../../../ts/admin/backup-file/cut.ts";
+import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { BACKUP_IDLE_MS_MAX } from "../../../ts/base/limits.ts";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
-import { ShardTransactions } from "../../../ts/leader/transactions/shard-transactions.ts";
-import { BACKUP_IDLE_MS_MAX } from "../../../ts/limits.ts";
-import type { NativeShardCursor } from "../../../ts/native/shard-types.ts";
+import type { NativeShardCursor } from "../../../ts/replica/addon/shard-types.ts";
+import { ShardTransactions } from "../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { raftKv } from "../cli/support.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -22,8 +22,8 @@ import { post, remoteOf } from "./support/requests.ts";
 
 const waits = vi.hoisted(() => ({ areShort: false }));
 
-vi.mock("../../../ts/limits.ts", async (original) => {
-  const limits = await original<typeof import("../../../ts/limits.ts")>();
+vi.mock("../../../ts/base/limits.ts", async (original) => {
+  const limits = await original<typeof import("../../../ts/base/limits.ts")>();
   return {
     ...limits,
     BACKUP_IDLE_MS_MAX: 3_000,

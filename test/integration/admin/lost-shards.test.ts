@@ -2,9 +2,9 @@
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
+import { GROUP_WAIT_MS_MAX } from "../../../ts/base/limits.ts";
 import type { BackupOptions, RaftKVNode } from "../../../ts/index.ts";
-import { NativeShard } from "../../../ts/leader/native-shard.ts";
-import { GROUP_WAIT_MS_MAX } from "../../../ts/limits.ts";
+import { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";

@@ -7,7 +7,7 @@ import { mapModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { waitForPlacement } from "../node/support/placement.ts";
 
-vi.mock("../../../ts/limits.ts", async (original) => ({
+vi.mock("../../../ts/base/limits.ts", async (original) => ({
   ...(await original<object>()),
   ...{ ADMIN_WAIT_MS: 200, ADMIN_DRAIN_MS: 200, BACKUP_OWNER_WAIT_MS: 200 },
 }));

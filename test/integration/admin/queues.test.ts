@@ -1,7 +1,7 @@
 /** The queue routes, their access levels and the queue metrics. */
 import { describe, expect, test } from "vitest";
+import { DATA_PATHS } from "../../../ts/admin/dashboard/types.ts";
 import type { JobsView } from "../../../ts/admin/queues/types.ts";
-import { DATA_PATHS } from "../../../ts/dashboard/types.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { waitForView } from "../dashboard/support/stream.ts";

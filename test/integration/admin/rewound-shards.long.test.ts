@@ -1,6 +1,6 @@
 import { expect, it, vi } from "vitest";
+import { WorkflowSteps } from "../../../ts/cluster/resharding/steps.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
-import { WorkflowSteps } from "../../../ts/resharding/steps.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { coreOf } from "../node/support/internals.ts";
 import { mapModule } from "../node/support/modules.ts";

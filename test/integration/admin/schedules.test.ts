@@ -1,9 +1,9 @@
 /** The schedule summary in `status`. */
 import { expect, test } from "vitest";
 import { SCHEDULES_READ_MAX, SCHEDULES_SHOWN_MAX } from "../../../ts/admin/schedules-view.ts";
+import { scheduleModule } from "../../../ts/calls/schedules/module.ts";
 import type { ScheduleView } from "../../../ts/index.ts";
-import { scheduleModule } from "../../../ts/schedules/module.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";

@@ -1,6 +1,6 @@
 /** A leadership transfer that has become impossible fails without waiting for its timeout. */
 import { expect, it } from "vitest";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { coreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { eventually } from "../node/support/waiting.ts";

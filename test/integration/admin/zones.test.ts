@@ -1,7 +1,7 @@
 /** The warning that the cluster's quorum depends on one zone. */
 import { expect, it } from "vitest";
 import { zoneWarnings } from "../../../ts/admin/diagnostics/zones.ts";
-import { Fleet } from "../../unit/fleet/harness.ts";
+import { Fleet } from "../../unit/cluster/placement/harness.ts";
 
 it.each([
   ["aaabc", [expect.stringContaining("lose its quorum without zone a")]],

@@ -2,16 +2,16 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
-import type { BackupSource } from "../../../ts/backup/ports.ts";
-import { verifyBackup } from "../../../ts/backup/reader.ts";
-import { saveBackup } from "../../../ts/backup/save.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
+import type { BackupSource } from "../../../ts/admin/backup-file/ports.ts";
+import { verifyBackup } from "../../../ts/admin/backup-file/reader.ts";
+import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
 import {
   BACKUP_BATCH_BYTES,
   BACKUP_CALL_MS,
   BACKUP_PIECE_BYTES,
   HASH_END,
-} from "../../../ts/limits.ts";
+} from "../../../ts/base/limits.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { mapModule } from "../node/support/modules.ts";

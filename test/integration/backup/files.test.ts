@@ -16,13 +16,17 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import fc from "fast-check";
 import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { serializeManifest } from "../../../ts/backup/format.ts";
-import type { BackupSource, EntryChunk, Registration } from "../../../ts/backup/ports.ts";
-import { readChunks, verifyBackup } from "../../../ts/backup/reader.ts";
-import { saveBackup } from "../../../ts/backup/save.ts";
-import { encodeValue } from "../../../ts/codec/value.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
-import { HASH_END } from "../../../ts/limits.ts";
+import { serializeManifest } from "../../../ts/admin/backup-file/format.ts";
+import type {
+  BackupSource,
+  EntryChunk,
+  Registration,
+} from "../../../ts/admin/backup-file/ports.ts";
+import { readChunks, verifyBackup } from "../../../ts/admin/backup-file/reader.ts";
+import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { encodeValue } from "../../../ts/base/codec/value.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import { HASH_END } from "../../../ts/base/limits.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
 

@@ -2,10 +2,10 @@
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
-import { ChunkedValue, chunksOf } from "../../../ts/leader/cache/chunked-value.ts";
+import { ChunkedValue, chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 
-vi.mock("../../../ts/limits.ts", async (original) => ({
+vi.mock("../../../ts/base/limits.ts", async (original) => ({
   ...(await original<object>()),
   WRITER_BYTES_MAX: 8 * 1024 * 1024,
 }));

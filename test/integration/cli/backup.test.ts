@@ -3,9 +3,9 @@ import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs"
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
-import { ProgressBar } from "../../../ts/cli/progress.ts";
-import { Screen } from "../../../ts/cli/screen.ts";
 import type { BackupView, RaftKVNode } from "../../../ts/index.ts";
+import { ProgressBar } from "../../../ts/tools/cli/progress.ts";
+import { Screen } from "../../../ts/tools/cli/screen.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";

@@ -3,10 +3,10 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { AdminServer } from "../../../ts/admin/http/server.ts";
-import type { AdminSettings } from "../../../ts/admin/http/settings.ts";
-import { connectionOf } from "../../../ts/cli/arguments.ts";
-import { Connection } from "../../../ts/cli/connection.ts";
-import { resolveAdmin } from "../../../ts/options/admin-options.ts";
+import { resolveAdmin } from "../../../ts/config/options/admin-options.ts";
+import type { AdminSettings } from "../../../ts/config/options/admin-settings.ts";
+import { connectionOf } from "../../../ts/tools/cli/arguments.ts";
+import { Connection } from "../../../ts/tools/cli/connection.ts";
 import { SERVER_TLS } from "../admin/support/requests.ts";
 
 const CERTIFICATES = join(import.meta.dirname, "../node/support/certificates");

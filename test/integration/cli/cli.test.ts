@@ -1,10 +1,10 @@
 /** The built CLI against the admin server of an in-process node. */
 import { type AddressInfo, createServer } from "node:net";
 import { describe, expect, test } from "vitest";
-import type { CliCommand } from "../../../ts/cli/command.ts";
-import { COMMANDS_BY_SECTION } from "../../../ts/cli/commands.ts";
-import { usageOf } from "../../../ts/cli/usage.ts";
 import type { RaftKVNode, StatusView } from "../../../ts/index.ts";
+import type { CliCommand } from "../../../ts/tools/cli/command.ts";
+import { COMMANDS_BY_SECTION } from "../../../ts/tools/cli/commands.ts";
+import { usageOf } from "../../../ts/tools/cli/usage.ts";
 import { openStream, waitForView } from "../dashboard/support/stream.ts";
 import { freeAddresses, startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";

@@ -1,6 +1,6 @@
 /** Startup, readiness, shutdown and errors of `raft-kv serve`. */
 import { expect, test } from "vitest";
-import { freeAddresses } from "../../../ts/testing/cluster/ports.ts";
+import { freeAddresses } from "../../../ts/tools/testing/cluster/ports.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
 import { moduleFile, serve, startServer } from "./servers.ts";
 import { raftKv } from "./support.ts";

@@ -1,7 +1,7 @@
 /** `connect`: calls, errors and closing. */
 import { expect, it, onTestFinished } from "vitest";
+import { resolveClientOptions } from "../../../ts/config/options/client-options.ts";
 import { connect } from "../../../ts/index.ts";
-import { resolveClientOptions } from "../../../ts/options/client-options.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf } from "../node/support/internals.ts";

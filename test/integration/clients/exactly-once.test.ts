@@ -1,6 +1,6 @@
 /** The eviction fence as a connected client sees it. */
 import { expect, it, vi } from "vitest";
-import { StampClock } from "../../../ts/client/write/stamps.ts";
+import { StampClock } from "../../../ts/calls/write/stamps.ts";
 import { coreOf } from "../node/support/internals.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { newClient, openCounts, startMembers } from "./members.ts";

@@ -1,7 +1,7 @@
 /** Admission of a node whose release lacks a capability. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
-import type { JoiningNode } from "../../../ts/fleet/commands.ts";
+import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { createNode, openStore } from "../../../ts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";

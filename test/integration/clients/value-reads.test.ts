@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { type Key, openStore, type Store } from "../../../ts/index.ts";
 import { storeModule } from "../../../ts/parts/store/module.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { rolesOf } from "../node/support/local-reads.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { newClient } from "./members.ts";

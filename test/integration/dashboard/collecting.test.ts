@@ -4,24 +4,28 @@ import {
   DASHBOARD_LEADERS_MS,
   Dashboard,
   type DashboardNode,
-} from "../../../ts/dashboard/dashboard.ts";
+} from "../../../ts/admin/dashboard/dashboard.ts";
 import {
   DASHBOARD_EVENTS_MAX,
   DASHBOARD_REPEAT_MS,
   EventLog,
-} from "../../../ts/dashboard/event-log.ts";
+} from "../../../ts/admin/dashboard/event-log.ts";
 import {
   DASHBOARD_MARKS_MAX,
   DASHBOARD_SAMPLES_MAX,
   History,
-} from "../../../ts/dashboard/history.ts";
-import { type Counters, DASHBOARD_RATE_SECONDS, RecentRates } from "../../../ts/dashboard/rates.ts";
-import { CELL_NUMBERS, type NodeState } from "../../../ts/dashboard/types.ts";
+} from "../../../ts/admin/dashboard/history.ts";
+import {
+  type Counters,
+  DASHBOARD_RATE_SECONDS,
+  RecentRates,
+} from "../../../ts/admin/dashboard/rates.ts";
+import { CELL_NUMBERS, type NodeState } from "../../../ts/admin/dashboard/types.ts";
 import {
   DASHBOARD_CELLS_MAX,
   DASHBOARD_CELLS_TOTAL_MAX,
   DASHBOARD_KEYSPACES_MAX,
-} from "../../../ts/limits.ts";
+} from "../../../ts/base/limits.ts";
 
 const RATES = new RecentRates().get();
 

@@ -1,8 +1,8 @@
 /** The dashboard's assets, access control and stream on real nodes. */
 import { request } from "node:http";
 import { describe, expect, test } from "vitest";
-import { keysOf } from "../../../ts/dashboard/page/cells.ts";
-import { HASHES } from "../../../ts/dashboard/types.ts";
+import { keysOf } from "../../../ts/admin/dashboard/page/cells.ts";
+import { HASHES } from "../../../ts/admin/dashboard/types.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";

@@ -1,7 +1,7 @@
 /** The page's pure functions, without a browser. */
 import { fc, test as property } from "@fast-check/vitest";
 import { describe, expect, test } from "vitest";
-import { cellsOf, forwardFill, keysOf, maxValue } from "../../../ts/dashboard/page/cells.ts";
+import { cellsOf, forwardFill, keysOf, maxValue } from "../../../ts/admin/dashboard/page/cells.ts";
 import {
   compact,
   duration,
@@ -11,15 +11,15 @@ import {
   percent,
   pluralize,
   share,
-} from "../../../ts/dashboard/page/format.ts";
-import { healthOf, problemsOf, warningsOf } from "../../../ts/dashboard/page/health.ts";
-import { Model } from "../../../ts/dashboard/page/model.ts";
-import { segmentsOf } from "../../../ts/dashboard/page/segments.ts";
-import { slicesOf } from "../../../ts/dashboard/page/slices.ts";
-import { spanOf } from "../../../ts/dashboard/page/span.ts";
-import { SseParser } from "../../../ts/dashboard/page/sse-parser.ts";
-import { RecentRates } from "../../../ts/dashboard/rates.ts";
-import { HASHES, type Sample, type View } from "../../../ts/dashboard/types.ts";
+} from "../../../ts/admin/dashboard/page/format.ts";
+import { healthOf, problemsOf, warningsOf } from "../../../ts/admin/dashboard/page/health.ts";
+import { Model } from "../../../ts/admin/dashboard/page/model.ts";
+import { segmentsOf } from "../../../ts/admin/dashboard/page/segments.ts";
+import { slicesOf } from "../../../ts/admin/dashboard/page/slices.ts";
+import { spanOf } from "../../../ts/admin/dashboard/page/span.ts";
+import { SseParser } from "../../../ts/admin/dashboard/page/sse-parser.ts";
+import { RecentRates } from "../../../ts/admin/dashboard/rates.ts";
+import { HASHES, type Sample, type View } from "../../../ts/admin/dashboard/types.ts";
 
 const rates = new RecentRates().get();
 

@@ -2,10 +2,10 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { findDestination } from "../../../ts/import-export/destination.ts";
-import { exportLines } from "../../../ts/import-export/export.ts";
-import { importRecords } from "../../../ts/import-export/import.ts";
-import { JsonLinesSource } from "../../../ts/import-export/json-lines.ts";
+import { findDestination } from "../../../ts/admin/import-export/destination.ts";
+import { exportLines } from "../../../ts/admin/import-export/export.ts";
+import { importRecords } from "../../../ts/admin/import-export/import.ts";
+import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
 import { openStore, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
 import { setLegacyShards } from "../node/support/legacy-shards.ts";

@@ -2,10 +2,10 @@
 import { join } from "node:path";
 import { afterEach, expect, it, vi } from "vitest";
 import { RaftKVError, type ValuePerKey } from "../../../ts/index.ts";
-import { ExpiryScanner } from "../../../ts/leader/expiry/expiry.ts";
-import { BackupReader } from "../../../ts/leader/transfer/backup-reader.ts";
-import { BulkOperations } from "../../../ts/leader/write/bulk-operations.ts";
 import { BULK_SHARDS_PER_NODE } from "../../../ts/node/keyspaces/bulk-commands.ts";
+import { ExpiryScanner } from "../../../ts/shard/leader/expiry/expiry.ts";
+import { BackupReader } from "../../../ts/shard/leader/transfer/backup-reader.ts";
+import { BulkOperations } from "../../../ts/shard/leader/write/bulk-operations.ts";
 import { cachedKeysOf, coreOf } from "./support/internals.ts";
 import { openNode, scratchDirectory } from "./support/nodes.ts";
 import { sleep } from "./support/waiting.ts";

@@ -16,8 +16,8 @@ import {
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
-import { OWN_CALL } from "../../../ts/client/call.ts";
-import { FOR_HOSTS, groupRoute } from "../../../ts/client/write/requests.ts";
+import { OWN_CALL } from "../../../ts/calls/call.ts";
+import { FOR_HOSTS, groupRoute } from "../../../ts/calls/write/requests.ts";
 import type { NodeOptions, RaftKVNode } from "../../../ts/index.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
 import { add, counters, KEYS, MEMORY, open, textOf } from "./support/counters.ts";

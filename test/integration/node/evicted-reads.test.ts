@@ -2,9 +2,9 @@
 import { existsSync, readFileSync } from "node:fs";
 import { setImmediate } from "node:timers/promises";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { YIELD_AFTER_MS } from "../../../ts/flow/scheduler.ts";
+import { YIELD_AFTER_MS } from "../../../ts/base/flow/scheduler.ts";
 import type { ValuePerKey } from "../../../ts/index.ts";
-import { NativeShard } from "../../../ts/leader/native-shard.ts";
+import { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { coreOf } from "./support/internals.ts";
 import { openNode, scratchDirectory } from "./support/nodes.ts";
 import { eventually } from "./support/waiting.ts";

@@ -1,7 +1,7 @@
 /** Details of application errors reach the application's logger but are redacted from sysdumps. */
 import { afterEach, expect, it } from "vitest";
+import { HOOK_LOG_MESSAGES_MAX } from "../../../ts/config/logging/node-log.ts";
 import type { Logger, RaftKVError, ValuePerKey } from "../../../ts/index.ts";
-import { HOOK_LOG_MESSAGES_MAX } from "../../../ts/logging/node-log.ts";
 import { ODD_KEYS } from "../admin/support/odd-names.ts";
 import { setLegacyShards } from "./support/legacy-shards.ts";
 import { counterModule } from "./support/modules.ts";

@@ -2,8 +2,8 @@
 import { readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
-import { OWN_CALL } from "../../../ts/client/call.ts";
-import { FOR_HOSTS, groupRoute } from "../../../ts/client/write/requests.ts";
+import { OWN_CALL } from "../../../ts/calls/call.ts";
+import { FOR_HOSTS, groupRoute } from "../../../ts/calls/write/requests.ts";
 import { createNode, type NodeOptions, type RaftKVNode } from "../../../ts/index.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
 import { add, counters } from "./support/counters.ts";

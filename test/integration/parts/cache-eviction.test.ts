@@ -3,7 +3,11 @@ import { expect, it, vi } from "vitest";
 import { Cache } from "../../../ts/parts/cache/cache.ts";
 import { type CacheKeyspace, cacheModule } from "../../../ts/parts/cache/module.ts";
 import { type CacheOptions, openCache, openPart } from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 

@@ -6,7 +6,7 @@ import {
   cacheModule,
   type Entry,
 } from "../../../ts/parts/cache/module.ts";
-import { assertValuePerKey } from "../../../ts/testing/index.ts";
+import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 
 const entry = (id: string): Entry => ({ type: "entry", id, value: { of: id }, tags: [["a", "1"]] });
 

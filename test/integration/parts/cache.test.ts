@@ -5,7 +5,7 @@ import { cacheModule } from "../../../ts/parts/cache/module.ts";
 import { SingleFlight } from "../../../ts/parts/cache/single-flight.ts";
 import { type CacheOptions, openCache } from "../../../ts/parts/index.ts";
 import { openPart } from "../../../ts/parts/part.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { sleep } from "../node/support/waiting.ts";
 

@@ -3,8 +3,8 @@
  */
 import { once } from "node:events";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
-import { Keyspace } from "../../../ts/api/keyspace.ts";
 import type { RaftKVFunctions } from "../../../ts/index.ts";
+import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { CloseDelays } from "../../../ts/node/close-delays.ts";
 import { cacheModule } from "../../../ts/parts/cache/module.ts";
 import {
@@ -22,7 +22,7 @@ import { openMessages } from "../../../ts/parts/messages.ts";
 import { NextCache } from "../../../ts/parts/nextjs/cache.ts";
 import type { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { openValues } from "../../../ts/parts/values.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
 const lease = 3_600_000;

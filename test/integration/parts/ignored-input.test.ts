@@ -6,7 +6,7 @@ import { openThrottlerStore } from "../../../ts/adapters/nestjs-throttler.ts";
 import { openRateLimiterClient } from "../../../ts/adapters/rate-limiter-flexible.ts";
 import type { ValuePerKey } from "../../../ts/index.ts";
 import * as parts from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 
 class OrderId {
   readonly #text = "order-7";

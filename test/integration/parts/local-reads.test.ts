@@ -12,7 +12,7 @@ import {
   openSessions,
 } from "../../../ts/parts/index.ts";
 import { NextCache } from "../../../ts/parts/nextjs/cache.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { readUntil, rolesOf } from "../node/support/local-reads.ts";
 import { followerReadsOf } from "../node/support/metrics.ts";

@@ -6,7 +6,7 @@ import {
   type LockState,
   lockModule,
 } from "../../../ts/parts/lock/module.ts";
-import { assertValuePerKey } from "../../../ts/testing/index.ts";
+import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 import { pick } from "../node/support/random.ts";
 
 const START = Date.UTC(2030, 0, 1);

@@ -3,7 +3,7 @@ import { expect, it, vi } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
 import { type Lock, Locks, openLocks, openPart } from "../../../ts/parts/index.ts";
 import { lockModule } from "../../../ts/parts/lock/module.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";

@@ -3,10 +3,10 @@ import { randomBytes } from "node:crypto";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, it, vi } from "vitest";
-import { Keyspace } from "../../../ts/api/keyspace.ts";
 import { createNode, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
+import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { Messages, openMessages } from "../../../ts/parts/messages.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually } from "../node/support/waiting.ts";
 

@@ -1,13 +1,13 @@
 /** Tag revalidation in the Next.js cache module. */
 import { expect, it } from "vitest";
-import { WatchedMap } from "../../../ts/leader/cache/watched-map.ts";
 import {
   MARKS,
   type NextCacheCommand,
   type NextCacheEntry,
   nextCacheModule,
 } from "../../../ts/parts/nextjs/module.ts";
-import { assertValuePerKey } from "../../../ts/testing/index.ts";
+import { WatchedMap } from "../../../ts/shard/leader/cache/watched-map.ts";
+import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 
 const START = Date.UTC(2030, 0, 1);
 const entry: NextCacheEntry = {

@@ -2,7 +2,7 @@
 import { afterEach, expect, it, vi } from "vitest";
 import { componentCache } from "../../../ts/adapters/nextjs-use-cache.ts";
 import { NextCache } from "../../../ts/parts/nextjs/cache.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
 

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import { createNode, type RaftKVFunctions } from "../../../ts/index.ts";
 import { openCache, openCounters, openLocks } from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 
 it("rejects a keyspace used by another part until it is removed", async () => {
   await using cluster = await createTestCluster({ nodes: 1 });

@@ -1,8 +1,8 @@
 /** Presence across several processes. */
 import { getEventListeners } from "node:events";
 import { expect, it, vi } from "vitest";
-import { Keyspace } from "../../../ts/api/keyspace.ts";
 import type { CommandContext } from "../../../ts/index.ts";
+import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { openPresence, type Presence, type PresenceChange } from "../../../ts/parts/index.ts";
 import {
   type Heartbeat,
@@ -10,7 +10,7 @@ import {
   presenceModule,
   type Room,
 } from "../../../ts/parts/presence/module.ts";
-import { assertValuePerKey, createTestCluster } from "../../../ts/testing/index.ts";
+import { assertValuePerKey, createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode } from "../node/support/nodes.ts";

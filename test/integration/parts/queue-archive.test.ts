@@ -7,7 +7,7 @@ import {
   type Queue,
   UnrecoverableError,
 } from "../../../ts/parts/index.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";
 import { collect, eventually } from "../node/support/waiting.ts";
 import { EMPTY_COUNTS, listAll, settle, waitUntilDrained } from "./idle-queue.ts";

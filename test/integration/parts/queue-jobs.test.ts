@@ -2,7 +2,7 @@
 import { expect, it, vi } from "vitest";
 import { defineValue } from "../../../ts/index.ts";
 import { JobFailedError, openQueue } from "../../../ts/parts/index.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { newClient, startMembers } from "../clients/members.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode } from "../node/support/nodes.ts";

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import { newJob } from "../../../ts/parts/queue/job.ts";
 import { type AddResult, type QueueCommand, queueModule } from "../../../ts/parts/queue/module.ts";
-import { assertValuePerKey } from "../../../ts/testing/index.ts";
+import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 import { LEASE, NO_OUTCOMES, QueueHarness, START, type TestJob } from "./queue-harness.ts";
 
 const HOUR = 3_600_000;

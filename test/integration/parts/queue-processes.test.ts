@@ -1,7 +1,7 @@
 /** Queues with several producers and workers, under crashes and partitions. */
 import { expect, it } from "vitest";
 import { type Job, openQueue, type Queue } from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import { EMPTY_COUNTS, waitUntilDrained } from "./idle-queue.ts";

@@ -1,11 +1,11 @@
 /** The size of a queue's head and the cost of its commands. `QueueHarness` has no archive. */
 import { expect, it, vi } from "vitest";
-import { encodeValue } from "../../../ts/codec/value.ts";
-import { chunksOf } from "../../../ts/leader/cache/chunked-value.ts";
+import { encodeValue } from "../../../ts/base/codec/value.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { newJob } from "../../../ts/parts/queue/job.ts";
 import { BYTES_MAX, type NewPage, type Page } from "../../../ts/parts/queue/legacy/pages.ts";
 import type { AddResult } from "../../../ts/parts/queue/module.ts";
+import { chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { waitUntilDrained } from "./idle-queue.ts";
 import { LEASE, NO_OUTCOMES, QueueHarness, type TestJob } from "./queue-harness.ts";

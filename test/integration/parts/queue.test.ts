@@ -1,8 +1,8 @@
 /** The public queue API. */
 import { expect, it } from "vitest";
-import { VALUE_NESTING_MAX } from "../../../ts/limits.ts";
+import { VALUE_NESTING_MAX } from "../../../ts/base/limits.ts";
 import { openQueue, type QueueWorker, UnrecoverableError } from "../../../ts/parts/index.ts";
-import { createTestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";

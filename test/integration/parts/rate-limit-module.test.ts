@@ -7,7 +7,7 @@ import {
   limitModule,
 } from "../../../ts/parts/rate-limit/module.ts";
 import { packStatus, toStatus, unpackStatus } from "../../../ts/parts/rate-limit/status.ts";
-import { assertValuePerKey } from "../../../ts/testing/index.ts";
+import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 
 const START = Date.UTC(2030, 0, 1);
 

@@ -1,7 +1,7 @@
 /** The packed encoding of a rate limit status. */
 import { fc, it } from "@fast-check/vitest";
 import { expect } from "vitest";
-import { decodeValue, encodeValue } from "../../../ts/codec/value.ts";
+import { decodeValue, encodeValue } from "../../../ts/base/codec/value.ts";
 import { packStatus, toStatus, unpackStatus } from "../../../ts/parts/rate-limit/status.ts";
 
 const time = fc.oneof(

@@ -1,7 +1,7 @@
 /** Sessions: concurrent updates, expiry and destruction. */
 import { expect, it, vi } from "vitest";
 import { openSessions, type Sessions } from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf } from "../node/support/internals.ts";
 import { openNode } from "../node/support/nodes.ts";

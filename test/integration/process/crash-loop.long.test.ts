@@ -1,7 +1,7 @@
 /** A node in a crash loop does not regain leadership, and its calls still succeed. */
 import { expect, it } from "vitest";
 import type { StatusView } from "../../../ts/admin/types.ts";
-import { DEFAULT_CALL_MS } from "../../../ts/client/call.ts";
+import { DEFAULT_CALL_MS } from "../../../ts/calls/call.ts";
 import { RESTARTS_TOLERATED } from "../../../ts/cluster/health/leader-offload.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { clusterOf, leaderOf, type ProcessNode, waitForReplication } from "./support/cluster.ts";

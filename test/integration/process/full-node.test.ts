@@ -1,6 +1,6 @@
 /** A node with a full disk counts as unreachable, so no handoff waits for it. */
 import { expect, it } from "vitest";
-import { placeGroup } from "../../../ts/fleet/placement.ts";
+import { placeGroup } from "../../../ts/cluster/placement/placement.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { fleetOf, type GroupInfo, ProcessNode, waitForReplication } from "./support/cluster.ts";

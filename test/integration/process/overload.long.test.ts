@@ -4,8 +4,8 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { expect, it } from "vitest";
-import { REMOTE_READS_MAX } from "../../../ts/client/read/reads.ts";
-import { REQUESTS_IN_FLIGHT_MAX } from "../../../ts/limits.ts";
+import { REQUESTS_IN_FLIGHT_MAX } from "../../../ts/base/limits.ts";
+import { REMOTE_READS_MAX } from "../../../ts/calls/read/reads.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import { type GroupInfo, leaderOf, type ProcessNode, startCounting } from "./support/cluster.ts";
 

@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import type { GroupView, StatusView } from "../../../ts/admin/types.ts";
-import { FLEET_NAME } from "../../../ts/fleet/state.ts";
+import { FLEET_NAME } from "../../../ts/cluster/placement/state.ts";
 import { pick, seeded } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import {

@@ -1,7 +1,7 @@
 /** Exactly-once writes and bounded resources while thousands of clients come and go. */
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type RaftKVFunctions } from "../../../ts/index.ts";
-import { freeAddresses } from "../../../ts/testing/cluster/ports.ts";
+import { freeAddresses } from "../../../ts/tools/testing/cluster/ports.ts";
 import { type Server, serve } from "../cli/servers.ts";
 import { json, raftKv } from "../cli/support.ts";
 import { collect, sleep } from "../node/support/waiting.ts";

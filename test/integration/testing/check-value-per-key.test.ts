@@ -7,7 +7,7 @@ import {
   checkValuePerKey,
   type ModuleExamples,
   type ModuleProblem,
-} from "../../../ts/testing/index.ts";
+} from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 
 type Outcome = readonly [unknown, number, unknown, number];

@@ -1,7 +1,7 @@
 /** Advancing the clock of a test cluster. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { setLegacyShards } from "../node/support/legacy-shards.ts";
 

@@ -6,7 +6,11 @@ import { type AddressInfo, createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { createNode } from "../../../ts/index.ts";
-import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { counterModule } from "../node/support/modules.ts";
 

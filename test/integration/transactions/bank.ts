@@ -6,8 +6,12 @@ import {
   type RaftKVFunctions,
   type RaftOptions,
 } from "../../../ts/index.ts";
-import type { TransactionRequest } from "../../../ts/shard/transaction-messages.ts";
-import { createTestCluster, type TestCluster, type TestNode } from "../../../ts/testing/index.ts";
+import type { TransactionRequest } from "../../../ts/shard/protocol/transaction-messages.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../ts/tools/testing/index.ts";
 import { gatewayCoreOf } from "../node/support/internals.ts";
 import { eventually } from "../node/support/waiting.ts";
 

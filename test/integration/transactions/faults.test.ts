@@ -1,6 +1,6 @@
 /** Transactions whose coordinator stalls or dies, or whose shards change underneath them. */
 import { expect, it } from "vitest";
-import type { TestNode } from "../../../ts/testing/index.ts";
+import type { TestNode } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { gatewayCoreOf } from "../node/support/internals.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";

@@ -8,10 +8,10 @@ import { fileURLToPath } from "node:url";
 import { transformSync } from "esbuild";
 import { expect, it } from "vitest";
 import { attempt } from "../../../scripts/steps.mjs";
-import { readArguments } from "../../../ts/cli/arguments.ts";
-import type { CliCommand } from "../../../ts/cli/command.ts";
-import { COMMANDS_BY_SECTION } from "../../../ts/cli/commands.ts";
-import { ERROR_CODES } from "../../../ts/errors.ts";
+import { ERROR_CODES } from "../../../ts/base/errors.ts";
+import { readArguments } from "../../../ts/tools/cli/arguments.ts";
+import type { CliCommand } from "../../../ts/tools/cli/command.ts";
+import { COMMANDS_BY_SECTION } from "../../../ts/tools/cli/commands.ts";
 import { scratchDirectory } from "../../integration/process/support/programs.ts";
 
 const ROOT = fileURLToPath(new URL("../../../", import.meta.url));

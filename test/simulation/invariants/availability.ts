@@ -2,7 +2,7 @@
  * A group with a live, unpaused majority accepts commands again soon after any fault
  * (docs/guide/guarantees.md).
  */
-import { FIRST_GROUP as DIRECTORY } from "../../../ts/fleet/state.ts";
+import { FIRST_GROUP as DIRECTORY } from "../../../ts/cluster/placement/state.ts";
 import type { SimulatedGroup } from "../group.ts";
 
 /** The documented bound on failover time. */

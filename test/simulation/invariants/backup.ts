@@ -1,5 +1,5 @@
 /** The backup invariant (docs/operations/backup.md). */
-import type { EntryImage } from "../../../ts/shard/entry-codec.ts";
+import type { EntryImage } from "../../../ts/shard/protocol/entry-codec.ts";
 import type { Calls, Ids } from "../calls.ts";
 import { type IdMap, idsOf } from "../mutating-module.ts";
 import { RANDOM_KEYS } from "../workloads/random.ts";

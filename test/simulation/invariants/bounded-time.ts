@@ -1,6 +1,6 @@
 /**
  * Every call settles in bounded time, whatever happens to other nodes; only those of a process that
- * has died do not (docs/internals/guarantees.md; `client/call.ts` has the settings).
+ * has died do not (docs/internals/guarantees.md; `calls/call.ts` has the settings).
  */
 import type { Call } from "../calls.ts";
 

@@ -2,8 +2,8 @@
  * An idle cluster converges: no workflows or orphan groups remain, and shards have their keyspace's
  * options and replica count (docs/internals/cluster.md).
  */
-import { type DirectoryState, needsMigration } from "../../../ts/directory/state.ts";
-import { FLEET_GROUP, type FleetState, groupById } from "../../../ts/fleet/state.ts";
+import { type DirectoryState, needsMigration } from "../../../ts/cluster/directory/state.ts";
+import { FLEET_GROUP, type FleetState, groupById } from "../../../ts/cluster/placement/state.ts";
 import type { World } from "../world.ts";
 
 /** Describes the first thing that has not converged, if any. */

@@ -1,9 +1,10 @@
 /** Replicas with the same entries applied are equal (docs/internals/replicas.md). */
-import type { Replica } from "../../../ts/host/replica.ts";
-import { LegacyShard } from "../../../ts/legacy/shard.ts";
-import { HASH_END } from "../../../ts/limits.ts";
-import { packResult } from "../../../ts/machine/result.ts";
-import type { StandaloneShard } from "../../../ts/native/standalone-shard.ts";
+
+import { HASH_END } from "../../../ts/base/limits.ts";
+import type { StandaloneShard } from "../../../ts/replica/addon/standalone-shard.ts";
+import type { Replica } from "../../../ts/replica/host/replica.ts";
+import { packResult } from "../../../ts/replica/machine/result.ts";
+import { LegacyShard } from "../../../ts/shard/legacy/shard.ts";
 
 /** Compares a native shard with the fully applied `expected`, unless it lags. */
 export function checkEqualState(

@@ -3,7 +3,7 @@
  * commits (docs/guide/guarantees.md). An `untilDone` hook is retried until it succeeds, before the
  * key's next event.
  */
-import type { LeaderHook } from "../../../ts/module/module.ts";
+import type { LeaderHook } from "../../../ts/shard/module/module.ts";
 import type { Call, Ids } from "../calls.ts";
 import { type IdMap, idsOf } from "../mutating-module.ts";
 import type { Owner, VirtualTime } from "../virtual-time.ts";

@@ -2,7 +2,7 @@
  * At no time do two shards own a hash, and owned ranges tile the whole space, but for ranges between
  * hand-over and opening (docs/internals/range-transfer.md).
  */
-import type { HashRange } from "../../../ts/shard/status.ts";
+import type { HashRange } from "../../../ts/shard/protocol/status.ts";
 
 const END = 2 ** 27;
 

@@ -1,5 +1,5 @@
 /** Placement never lowers safety (docs/internals/cluster.md, "Safe placement"). */
-import type { FleetState } from "../../../ts/fleet/state.ts";
+import type { FleetState } from "../../../ts/cluster/placement/state.ts";
 
 /**
  * Checks the targets that one entry of the fleet's log has set, in a cluster whose groups are all

@@ -1,5 +1,5 @@
 /** The watch invariant (docs/guide/watching.md). */
-import type { Change } from "../../../ts/feeds/watch.ts";
+import type { Change } from "../../../ts/calls/watch/watch.ts";
 import type { Ids } from "../calls.ts";
 import { type IdMap, idsOf } from "../mutating-module.ts";
 

@@ -1,5 +1,5 @@
 /** Selects and runs the background tasks of a simulation. */
-import { isInMemory } from "../../../ts/durability.ts";
+import { isInMemory } from "../../../ts/base/durability.ts";
 import type { Calls, Ids } from "../calls.ts";
 import { BackupChecker } from "../invariants/backup.ts";
 import type { ObservationChecker } from "../invariants/committed-reads.ts";

@@ -2,17 +2,17 @@
 import { isDeepStrictEqual } from "node:util";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { withCut } from "../../../ts/backup/cut.ts";
+import { withCut } from "../../../ts/admin/backup-file/cut.ts";
 import type {
   BackupSource,
   EntryChunk,
   OpenedRange,
   Registration,
-} from "../../../ts/backup/ports.ts";
-import { Reader } from "../../../ts/codec/index.ts";
-import { HASH_END } from "../../../ts/limits.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
-import { type EntryImage, readEntry } from "../../../ts/shard/entry-codec.ts";
+} from "../../../ts/admin/backup-file/ports.ts";
+import { Reader } from "../../../ts/base/codec/index.ts";
+import { HASH_END } from "../../../ts/base/limits.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
+import { type EntryImage, readEntry } from "../../../ts/shard/protocol/entry-codec.ts";
 import { KEYSPACE } from "../calls.ts";
 import type { BackupChecker } from "../invariants/backup.ts";
 import { hasCode, type Task, type TaskProcess, type TaskRunner } from "./runner.ts";

@@ -1,5 +1,5 @@
 /** Administrative tasks. */
-import type { GroupOptions } from "../../../ts/options/raft-options.ts";
+import type { GroupOptions } from "../../../ts/config/options/raft-options.ts";
 import { type Calls, type Ids, KEYSPACE } from "../calls.ts";
 import { checkVisible } from "../invariants/visible.ts";
 import { type IdMap, idsOf } from "../mutating-module.ts";

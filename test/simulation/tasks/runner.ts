@@ -1,7 +1,8 @@
 /** Background tasks: operator and application actions that run alongside the client load. */
-import type { RaftFleetFunctions } from "../../../ts/api/raft-fleet.ts";
-import { RaftKVFunctions } from "../../../ts/api/raft-kv.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
+
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { RaftFleetFunctions } from "../../../ts/node/api/raft-fleet.ts";
+import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import type { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
 import type { IdKeyspace } from "../calls.ts";
 import { type Owner, VirtualTime } from "../virtual-time.ts";

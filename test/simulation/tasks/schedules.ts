@@ -1,6 +1,6 @@
 /** Tasks that start, close and remove a schedule. */
-import { scheduleModule } from "../../../ts/schedules/module.ts";
-import type { Schedules } from "../../../ts/schedules/schedules.ts";
+import { scheduleModule } from "../../../ts/calls/schedules/module.ts";
+import type { Schedules } from "../../../ts/calls/schedules/schedules.ts";
 import type { Owner, VirtualTime } from "../virtual-time.ts";
 import type { Task, TaskProcess, TaskRunner } from "./runner.ts";
 

@@ -1,6 +1,6 @@
 /** Transfers between the accounts of two keyspaces, with audits, plain calls and backups. */
-import { RaftKVError } from "../../../ts/errors.ts";
-import type { ValuePerKey } from "../../../ts/module/module.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
   LedgerChecker,
   type LedgerEntry,

@@ -1,7 +1,8 @@
 /** Tasks on a transient keyspace. */
-import { Keyspace } from "../../../ts/api/keyspace.ts";
+
+import type { GroupOptions } from "../../../ts/config/options/raft-options.ts";
+import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { keyspaceModule } from "../../../ts/node/keyspaces/local-keyspaces.ts";
-import type { GroupOptions } from "../../../ts/options/raft-options.ts";
 import { type Ids, idModule } from "../calls.ts";
 import type { Registrations } from "../invariants/registrations.ts";
 import type { VirtualTime } from "../virtual-time.ts";

@@ -1,5 +1,5 @@
 /** Decides which processes bind the modules of the transient keyspace and group. */
-import { isBoundAnywhere } from "../../../ts/fleet/state.ts";
+import { isBoundAnywhere } from "../../../ts/cluster/placement/state.ts";
 import type { Owner } from "../virtual-time.ts";
 import {
   type AnyNode,

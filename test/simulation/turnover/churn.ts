@@ -7,7 +7,7 @@
  * they do become voters, and each starts only after the connections to the previous one have failed:
  * until then the two count as alive together, which only probation makes safe.
  */
-import type { NodeOptions } from "../../../ts/options/node-options.ts";
+import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
 import { Calls, idModule } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";

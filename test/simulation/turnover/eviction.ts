@@ -3,9 +3,9 @@
  * retries and duplicates arrive after an eviction. Meanwhile shards split and merge, leaders change,
  * nodes pause and clocks jump. The eviction fence must keep every command from applying twice.
  */
-import { Writer, writeKey } from "../../../ts/codec/index.ts";
-import type { NodeOptions } from "../../../ts/options/node-options.ts";
-import { entryOf } from "../../unit/host/support.ts";
+import { Writer, writeKey } from "../../../ts/base/codec/index.ts";
+import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
+import { entryOf } from "../../unit/replica/host/support.ts";
 import { Calls, EXPECTED, idModule } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";

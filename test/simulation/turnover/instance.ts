@@ -1,9 +1,10 @@
 /** A simulated service instance. */
-import { RaftFleetFunctions } from "../../../ts/api/raft-fleet.ts";
-import { RaftKVFunctions } from "../../../ts/api/raft-kv.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
+
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
+import { RaftFleetFunctions } from "../../../ts/node/api/raft-fleet.ts";
+import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
-import type { NodeOptions } from "../../../ts/options/node-options.ts";
 import { type Calls, type IdKeyspace, KEYSPACE } from "../calls.ts";
 import { mutatingModule } from "../mutating-module.ts";
 import { FEW } from "../policies.ts";

@@ -5,7 +5,7 @@
  * Every wave must finish, leaving exactly the remaining nodes in the fleet. No acknowledged write
  * may be lost, and without faults no call may fail.
  */
-import type { NodeOptions } from "../../../ts/options/node-options.ts";
+import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
 import { Calls, idModule } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";

@@ -1,5 +1,5 @@
 /** The workload of bulk commands and key scans. */
-import type { LeaderHook, ValuePerKey } from "../../../ts/module/module.ts";
+import type { LeaderHook, ValuePerKey } from "../../../ts/shard/module/module.ts";
 import { type IdKeyspace, type Ids, isExpected } from "../calls.ts";
 import type { IdMap } from "../mutating-module.ts";
 import type { Owner, VirtualTime } from "../virtual-time.ts";

@@ -2,7 +2,7 @@
  * Random actions of a module function: keep, delete, mutate or replace the value, change its expiry
  * time and alarms, and possibly fail afterwards.
  */
-import type { CommandContext } from "../../../ts/module/module.ts";
+import type { CommandContext } from "../../../ts/shard/module/module.ts";
 import type { VirtualTime } from "../virtual-time.ts";
 
 /** Upper bounds on TTLs and alarm delays. */

@@ -1,9 +1,10 @@
 /** The workload of non-deterministic module functions, on a few keys and a consensus group. */
-import type { RaftFleetFunctions } from "../../../ts/api/raft-fleet.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
+
+import { RaftKVError } from "../../../ts/base/errors.ts";
 import type { CommandOptions } from "../../../ts/index.ts";
-import type { Expiry } from "../../../ts/module/expiry.ts";
-import type { CommandContext, LeaderHook, ValuePerKey } from "../../../ts/module/module.ts";
+import type { RaftFleetFunctions } from "../../../ts/node/api/raft-fleet.ts";
+import type { Expiry } from "../../../ts/shard/module/expiry.ts";
+import type { CommandContext, LeaderHook, ValuePerKey } from "../../../ts/shard/module/module.ts";
 import { EXPECTED, type IdKeyspace } from "../calls.ts";
 import { ObservationChecker } from "../invariants/committed-reads.ts";
 import {

@@ -1,5 +1,5 @@
 /** The TTL workload, which has its own keys. */
-import type { LeaderHook, ValuePerKey } from "../../../ts/module/module.ts";
+import type { LeaderHook, ValuePerKey } from "../../../ts/shard/module/module.ts";
 import { type IdKeyspace, type Ids, isExpected } from "../calls.ts";
 import { ExpiryChecker } from "../invariants/expiry.ts";
 import { type IdMap, idsOf } from "../mutating-module.ts";

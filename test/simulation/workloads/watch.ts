@@ -1,5 +1,5 @@
 /** The watch workload. */
-import { RaftKVError } from "../../../ts/errors.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
 import { EXPECTED, type IdKeyspace } from "../calls.ts";
 import type { ObservationChecker } from "../invariants/committed-reads.ts";
 import { WatchChecker } from "../invariants/watch.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { QueueMonitor } from "../../../ts/admin/queues/monitor.ts";
 import type { ManagedQueue } from "../../../ts/admin/queues/ports.ts";
 import type { QueueStatus } from "../../../ts/admin/queues/types.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
 
 const STATUS: QueueStatus = {
   ...{ waiting: 1, delayed: 0, active: 0, dead: 0 },

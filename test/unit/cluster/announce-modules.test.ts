@@ -1,9 +1,9 @@
 /** A node binds modules or starts leaving before it learns that it was purged. */
 import { expect, onTestFinished, test, vi } from "vitest";
+import { REJOIN_WAIT_MS } from "../../../ts/base/limits.ts";
 import { announceModules } from "../../../ts/cluster/membership/announce-modules.ts";
 import type { NodeContext } from "../../../ts/cluster/node-context.ts";
-import { REJOIN_WAIT_MS } from "../../../ts/limits.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { Fleet } from "./placement/harness.ts";
 
 /**
  * Announces a module of node 3, which rejoins at `backAt`. Returns the outcome and whether the

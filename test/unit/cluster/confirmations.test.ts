@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
+import type { ReachedTarget } from "../../../ts/cluster/placement/commands.ts";
 import {
   CONFIRMED_TARGETS_MAX,
   TargetConfirmations,
 } from "../../../ts/cluster/reconfiguration/target-confirmations.ts";
-import type { ReachedTarget } from "../../../ts/fleet/commands.ts";
 import { eventually } from "../../integration/node/support/waiting.ts";
 
 const target = (group: number): ReachedTarget => ({ group, version: 1, members: [1] });

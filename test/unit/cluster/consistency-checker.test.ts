@@ -6,8 +6,8 @@ import {
   COMPARISONS_AT_ONCE_MAX,
   ConsistencyChecker,
 } from "../../../ts/cluster/repair/consistency-checker.ts";
-import type { ChecksumResult, HostCommand } from "../../../ts/host/consistency-checks.ts";
-import type { Replica } from "../../../ts/host/replica.ts";
+import type { ChecksumResult, HostCommand } from "../../../ts/replica/host/consistency-checks.ts";
+import type { Replica } from "../../../ts/replica/host/replica.ts";
 import { VirtualClock } from "./timers.ts";
 
 const INTERVAL = 5_000;

@@ -1,13 +1,17 @@
 /** Real engines in one process, connected over loopback, each with a runtime, RPC and client. */
 
-import { Reads } from "../../../ts/client/read/reads.ts";
-import { Client } from "../../../ts/client/write/client.ts";
-import { Host, type HostCall, type HostListener } from "../../../ts/host/host.ts";
-import type { Replica } from "../../../ts/host/replica.ts";
-import type { Result, StateMachine } from "../../../ts/machine/machine.ts";
-import { type MemberAddress, type NativeEngine, openEngine } from "../../../ts/native/engine.ts";
-import { NodeRpc } from "../../../ts/rpc/node-rpc.ts";
-import { OPTIONS } from "../native/support.ts";
+import { Reads } from "../../../ts/calls/read/reads.ts";
+import { NodeRpc } from "../../../ts/calls/rpc/node-rpc.ts";
+import { Client } from "../../../ts/calls/write/client.ts";
+import {
+  type MemberAddress,
+  type NativeEngine,
+  openEngine,
+} from "../../../ts/replica/addon/engine.ts";
+import { Host, type HostCall, type HostListener } from "../../../ts/replica/host/host.ts";
+import type { Replica } from "../../../ts/replica/host/replica.ts";
+import type { Result, StateMachine } from "../../../ts/replica/machine/machine.ts";
+import { OPTIONS } from "../replica/addon/support.ts";
 
 const CLUSTER = 4711;
 

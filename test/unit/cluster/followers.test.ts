@@ -1,7 +1,7 @@
 /** Follower changes are reported once, after they commit. */
 import { expect, test } from "vitest";
 import { FollowerTracker } from "../../../ts/cluster/groups/follower-tracker.ts";
-import type { GroupStatus } from "../../../ts/native/engine.ts";
+import type { GroupStatus } from "../../../ts/replica/addon/engine.ts";
 
 const LEADER = 1;
 const NONE = { added: [], removed: [] };

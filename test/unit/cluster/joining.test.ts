@@ -1,11 +1,11 @@
 /** Nodes form one cluster despite any start order, crashes and restarts. */
 import { describe, expect, it } from "vitest";
+import { RaftKVError } from "../../../ts/base/errors.ts";
 import {
   JOIN_WARNING_MS,
   type JoinPorts,
   joinCluster,
 } from "../../../ts/cluster/membership/joining.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
 import { seeded } from "../../integration/node/support/random.ts";
 
 class Killed extends Error {}

@@ -1,5 +1,7 @@
 /** Leader offload from nodes that stall or restart repeatedly, in virtual time. */
 import { expect, test } from "vitest";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { RpcHandler, RpcMessage } from "../../../ts/calls/rpc/node-rpc.ts";
 import {
   IDLE_AFTER_MS,
   LeaderOffload,
@@ -7,10 +9,8 @@ import {
   RESTARTS_PROBATION_MS,
   STALL_WINDOW_MS,
 } from "../../../ts/cluster/health/leader-offload.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
-import type { FleetNode, FleetState } from "../../../ts/fleet/state.ts";
-import type { RpcHandler, RpcMessage } from "../../../ts/rpc/node-rpc.ts";
-import { Fleet } from "../fleet/harness.ts";
+import type { FleetNode, FleetState } from "../../../ts/cluster/placement/state.ts";
+import { Fleet } from "./placement/harness.ts";
 import { VirtualClock } from "./timers.ts";
 
 const NODES = [1, 2, 3];

@@ -1,19 +1,19 @@
 /** The membership reconcilers of a whole cluster, in virtual time with injected failures. */
 import { describe, expect, test } from "vitest";
-import { nextStep, type StepInput } from "../../../ts/cluster/reconfiguration/next-step.ts";
-import { MEMBERSHIP_INTERVAL_MS } from "../../../ts/cluster/reconfiguration/reconciler.ts";
-import { TRANSFEREE_BACKOFF_MS_MAX } from "../../../ts/cluster/reconfiguration/transfer-backoff.ts";
-import type { FleetGroup } from "../../../ts/fleet/group.ts";
-import { placeGroup } from "../../../ts/fleet/placement.ts";
+import type { FleetGroup } from "../../../ts/cluster/placement/group.ts";
+import { placeGroup } from "../../../ts/cluster/placement/placement.ts";
 import {
   FLEET_GROUP,
   FLEET_NAME,
   type FleetNode,
   groupById,
   withGroup,
-} from "../../../ts/fleet/state.ts";
-import { nextTargets } from "../../../ts/fleet/targets.ts";
-import { Fleet } from "../fleet/harness.ts";
+} from "../../../ts/cluster/placement/state.ts";
+import { nextTargets } from "../../../ts/cluster/placement/targets.ts";
+import { nextStep, type StepInput } from "../../../ts/cluster/reconfiguration/next-step.ts";
+import { MEMBERSHIP_INTERVAL_MS } from "../../../ts/cluster/reconfiguration/reconciler.ts";
+import { TRANSFEREE_BACKOFF_MS_MAX } from "../../../ts/cluster/reconfiguration/transfer-backoff.ts";
+import { Fleet } from "./placement/harness.ts";
 import { Simulation } from "./simulation.ts";
 
 const ZONES = ["a", "b", "c"] as const;

@@ -1,5 +1,6 @@
 /** Node monitors on a real fleet state machine, in virtual time. */
 import { describe, expect, test } from "vitest";
+import { UNREACHABLE_AFTER_MS } from "../../../ts/base/limits.ts";
 import {
   type MonitorCommand,
   NodeMonitor,
@@ -7,9 +8,8 @@ import {
   SPREAD_AFTER_MS,
   WATCH_RETRY_MS,
 } from "../../../ts/cluster/health/node-monitor.ts";
-import { nextTargets } from "../../../ts/fleet/targets.ts";
-import { UNREACHABLE_AFTER_MS } from "../../../ts/limits.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { nextTargets } from "../../../ts/cluster/placement/targets.ts";
+import { Fleet } from "./placement/harness.ts";
 import { Timers } from "./timers.ts";
 
 const INTERVAL = 1_000;

@@ -1,15 +1,15 @@
 /** Partial partition detection in virtual time. */
 import { expect, test } from "vitest";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import { SYSTEM_VOTERS_MAX } from "../../../ts/base/limits.ts";
+import type { RpcHandler, RpcMessage } from "../../../ts/calls/rpc/node-rpc.ts";
 import {
   PARTITION_AFTER_MS,
   PARTITION_POLL_MS,
   PARTITION_TTL_MS,
   PartitionDetector,
 } from "../../../ts/cluster/health/partition-detector.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
-import { SYSTEM_VOTERS_MAX } from "../../../ts/limits.ts";
-import type { RpcHandler, RpcMessage } from "../../../ts/rpc/node-rpc.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { Fleet } from "./placement/harness.ts";
 import { Timers } from "./timers.ts";
 
 const NODES = [1, 2, 3, 4];

@@ -3,15 +3,15 @@
  * isolate membership and leadership changes.
  */
 import { afterEach, expect, test } from "vitest";
+import type { FleetGroup } from "../../../ts/cluster/placement/group.ts";
+import { placeGroup } from "../../../ts/cluster/placement/placement.ts";
+import { groupsOfNode } from "../../../ts/cluster/placement/state.ts";
+import { nextTargets, sameNodes } from "../../../ts/cluster/placement/targets.ts";
 import { MembershipReconciler } from "../../../ts/cluster/reconfiguration/reconciler.ts";
-import type { FleetGroup } from "../../../ts/fleet/group.ts";
-import { placeGroup } from "../../../ts/fleet/placement.ts";
-import { groupsOfNode } from "../../../ts/fleet/state.ts";
-import { nextTargets, sameNodes } from "../../../ts/fleet/targets.ts";
-import { Host } from "../../../ts/host/host.ts";
-import { DataMachine } from "../../../ts/machine/data-machine.ts";
-import { type NativeEngine, openEngine } from "../../../ts/native/engine.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { type NativeEngine, openEngine } from "../../../ts/replica/addon/engine.ts";
+import { Host } from "../../../ts/replica/host/host.ts";
+import { DataMachine } from "../../../ts/replica/machine/data-machine.ts";
+import { Fleet } from "./placement/harness.ts";
 
 const DESCRIPTOR = new TextEncoder().encode("m");
 const MODULE = {

@@ -1,17 +1,17 @@
 /** Quarantined replicas copy their leader's state or transfer leadership. */
 import { expect, test } from "vitest";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { RpcHandler, RpcMessage } from "../../../ts/calls/rpc/node-rpc.ts";
 import {
   REBUILD_IDLE_MS_MAX,
   REBUILD_RETRY_MS,
   REBUILDS_SENT_AT_ONCE_MAX,
   ReplicaRebuilder,
 } from "../../../ts/cluster/repair/rebuilder.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
-import type { Difference } from "../../../ts/host/consistency-checks.ts";
-import type { Quarantine } from "../../../ts/host/quarantine.ts";
-import type { Replica } from "../../../ts/host/replica.ts";
-import type { StateCopy } from "../../../ts/machine/machine.ts";
-import type { RpcHandler, RpcMessage } from "../../../ts/rpc/node-rpc.ts";
+import type { Difference } from "../../../ts/replica/host/consistency-checks.ts";
+import type { Quarantine } from "../../../ts/replica/host/quarantine.ts";
+import type { Replica } from "../../../ts/replica/host/replica.ts";
+import type { StateCopy } from "../../../ts/replica/machine/machine.ts";
 import { VirtualClock } from "./timers.ts";
 
 const GROUP = 7;

@@ -1,12 +1,12 @@
 /** Replica reports from before a move must not cause a group to be declared lost. */
 import { expect, onTestFinished, test, vi } from "vitest";
+import { FLEET_GROUP } from "../../../ts/cluster/placement/state.ts";
 import { GroupRecovery } from "../../../ts/cluster/recovery/coordinator.ts";
 import {
   MEMORY_GROUP_POLL_MS,
   MemoryGroupRecovery,
 } from "../../../ts/cluster/recovery/memory-groups.ts";
-import { FLEET_GROUP } from "../../../ts/fleet/state.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { Fleet } from "./placement/harness.ts";
 
 const LED = { voterSets: [[1]], established: true };
 

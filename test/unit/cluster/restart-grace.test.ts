@@ -1,8 +1,8 @@
 /** The rebalancing grace period after a node restarts. */
 import { expect, test } from "vitest";
 import { RETURN_LEADERLESS_MS, RestartGrace } from "../../../ts/cluster/health/restart-grace.ts";
-import { nextTargets } from "../../../ts/fleet/targets.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { nextTargets } from "../../../ts/cluster/placement/targets.ts";
+import { Fleet } from "./placement/harness.ts";
 
 const GRACE_MS = 60_000;
 const LIMIT = 32;

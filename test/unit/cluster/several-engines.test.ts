@@ -1,12 +1,12 @@
 /** Commands and reads from nodes that do not lead, or have no replica, over real engines. */
 import { afterEach, expect, test } from "vitest";
-import { DEFAULT_CALL } from "../../../ts/client/call.ts";
-import { groupRoute, NO_KEY } from "../../../ts/client/write/requests.ts";
-import { encodeValue } from "../../../ts/codec/value.ts";
-import { RaftKVError } from "../../../ts/errors.ts";
-import { resultValue } from "../../../ts/host/replica.ts";
-import { DataMachine } from "../../../ts/machine/data-machine.ts";
-import { Refusal } from "../../../ts/machine/machine.ts";
+import { encodeValue } from "../../../ts/base/codec/value.ts";
+import { RaftKVError } from "../../../ts/base/errors.ts";
+import { DEFAULT_CALL } from "../../../ts/calls/call.ts";
+import { groupRoute, NO_KEY } from "../../../ts/calls/write/requests.ts";
+import { resultValue } from "../../../ts/replica/host/replica.ts";
+import { DataMachine } from "../../../ts/replica/machine/data-machine.ts";
+import { Refusal } from "../../../ts/replica/machine/machine.ts";
 import { EngineNode, type Members } from "./engines.ts";
 
 const GROUP = 7;

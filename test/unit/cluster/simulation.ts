@@ -6,17 +6,18 @@
  * new voters hold it. It may be lost if the leader dies first. The seed determines every delay,
  * failure, crash and election.
  */
+
+import { balancingRound } from "../../../ts/cluster/placement/balancing.ts";
+import type { FleetCommand } from "../../../ts/cluster/placement/commands.ts";
+import type { FleetGroup } from "../../../ts/cluster/placement/group.ts";
+import { type FleetState, groupById } from "../../../ts/cluster/placement/state.ts";
+import { fleetModule } from "../../../ts/cluster/placement/state-machine.ts";
+import { majority, sameNodes } from "../../../ts/cluster/placement/targets.ts";
 import {
   MEMBERSHIP_GROUPS_AT_ONCE,
   MembershipReconciler,
 } from "../../../ts/cluster/reconfiguration/reconciler.ts";
-import { balancingRound } from "../../../ts/fleet/balancing.ts";
-import type { FleetCommand } from "../../../ts/fleet/commands.ts";
-import type { FleetGroup } from "../../../ts/fleet/group.ts";
-import { type FleetState, groupById } from "../../../ts/fleet/state.ts";
-import { fleetModule } from "../../../ts/fleet/state-machine.ts";
-import { majority, sameNodes } from "../../../ts/fleet/targets.ts";
-import type { GroupStatus, MemberAddress } from "../../../ts/native/engine.ts";
+import type { GroupStatus, MemberAddress } from "../../../ts/replica/addon/engine.ts";
 import { SeededTime } from "./seeded-time.ts";
 
 /** The time until all nodes detect a crash or restart. */

@@ -1,11 +1,11 @@
 /** The startup grace period for new groups. */
 import { expect, test } from "vitest";
+import { ARRIVAL_MS_MAX } from "../../../ts/base/limits.ts";
 import {
   ARRIVAL_QUIET_MS,
   StartupGrace,
 } from "../../../ts/cluster/reconfiguration/startup-grace.ts";
-import { ARRIVAL_MS_MAX } from "../../../ts/limits.ts";
-import { Fleet } from "../fleet/harness.ts";
+import { Fleet } from "./placement/harness.ts";
 
 const STEP = ARRIVAL_QUIET_MS / 2;
 

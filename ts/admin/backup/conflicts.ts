@@ -1,14 +1,14 @@
 /** The dry run of a restore. */
 
-import { RaftKVError } from "../../errors.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
-import type { Host } from "../../host/host.ts";
-import { BACKUP_CALL_MS, HASH_END, PLACED_ENTRY_BYTES_MAX } from "../../limits.ts";
-import type { NodeRpc } from "../../rpc/node-rpc.ts";
-import { type Spool, timeoutForPayload } from "../../rpc/spool.ts";
-import { isShard } from "../../shard/hosted-shard.ts";
-import type { PlacedReply } from "../../shard/requests.ts";
-import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/restore.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { BACKUP_CALL_MS, HASH_END, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
+import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
+import type { Host } from "../../replica/host/host.ts";
+import { isShard } from "../../shard/protocol/hosted-shard.ts";
+import type { PlacedReply } from "../../shard/protocol/requests.ts";
+import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 
 const CALL = "restore.check";
 

@@ -1,17 +1,17 @@
 /** Coordinates the pause of cross-shard transactions that a backup or a keyspace removal needs. */
 import { randomUUID } from "node:crypto";
-import type { Cut, CutHandle, CutKeyspace, CutSource } from "../../backup/ports.ts";
-import { parseShardName, type ShardEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import { Deadline, pause, within } from "../../flow/deadline.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause, within } from "../../base/flow/deadline.ts";
 import {
   BACKUP_OWNER_POLL_MS,
   BACKUP_OWNER_WAIT_MS,
   CUT_DRAIN_MS,
   CUT_PAUSE_MS,
   HASH_END,
-} from "../../limits.ts";
+} from "../../base/limits.ts";
+import { parseShardName, type ShardEntry } from "../../cluster/directory/state.ts";
+import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
+import type { Cut, CutHandle, CutKeyspace, CutSource } from "../backup-file/ports.ts";
 import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { PausedShard, Purpose } from "./cut-participant.ts";

@@ -1,15 +1,15 @@
 /** A shard leader's part in a backup cut. */
-import { RaftKVError } from "../../errors.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
-import { readStoredTransactions } from "../../format/transactions.ts";
-import type { Host } from "../../host/host.ts";
-import { NativeShard } from "../../leader/native-shard.ts";
-import type { Pause } from "../../leader/transactions/pauses.ts";
-import { CUT_DRAIN_MS, CUT_PAUSE_MS } from "../../limits.ts";
-import type { NativeEngine } from "../../native/engine.ts";
-import type { NodeRpc } from "../../rpc/node-rpc.ts";
-import { isShard } from "../../shard/hosted-shard.ts";
-import type { HashRange } from "../../shard/status.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { CUT_DRAIN_MS, CUT_PAUSE_MS } from "../../base/limits.ts";
+import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Host } from "../../replica/host/host.ts";
+import { readStoredTransactions } from "../../shard/format/transactions.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { Pause } from "../../shard/leader/transactions/pauses.ts";
+import { isShard } from "../../shard/protocol/hosted-shard.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
 
 const CALL = "backup.cut";

@@ -1,7 +1,8 @@
 /** Finds the leaders that a backup reads from, and describes their scans. */
-import type { OpenedRange } from "../../backup/ports.ts";
-import { RaftKVError } from "../../errors.ts";
-import { groupById, holdersOf } from "../../fleet/state.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { groupById, holdersOf } from "../../cluster/placement/state.ts";
+import type { OpenedRange } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { OpenedScan } from "./scans.ts";
 

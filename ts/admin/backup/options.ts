@@ -1,7 +1,8 @@
 /** Validates backup and restore options. */
-import type { BackupOptions, RestoreOptions } from "../../backup/types.ts";
-import { RaftKVError } from "../../errors.ts";
-import { checkNames } from "../../validation.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { checkNames } from "../../base/validation.ts";
+import type { BackupOptions, RestoreOptions } from "../backup-file/types.ts";
 
 const STATUS_NAMES = ["onProgress", "signal"];
 const BACKUP_NAMES = ["keyspaces", "lost", "lostFrom", ...STATUS_NAMES];

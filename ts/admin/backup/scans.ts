@@ -1,16 +1,10 @@
 /** Shard scans for backups. */
-import { hasLargeChunk, tooLargeForCaller } from "../../backup/format.ts";
-import type { ChunkBatch, EntryChunk } from "../../backup/ports.ts";
-import { filterChunk } from "../../backup/range-filter.ts";
-import { decodeMessage, encodeValue } from "../../codec/value.ts";
-import { RaftKVError } from "../../errors.ts";
-import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import { overloaded } from "../../flow/budget.ts";
-import { Deadline, ENDED, pause, within } from "../../flow/deadline.ts";
-import { scheduler } from "../../flow/scheduler.ts";
-import type { Host } from "../../host/host.ts";
-import type { Replica, SelfIdentity } from "../../host/replica.ts";
-import { BackupReader } from "../../leader/transfer/backup-reader.ts";
+
+import { decodeMessage, encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { overloaded } from "../../base/flow/budget.ts";
+import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
 import {
   BACKUP_BATCH_BYTES,
   BACKUP_BATCH_MS,
@@ -19,14 +13,21 @@ import {
   BACKUP_OWNER_POLL_MS,
   BACKUP_PIECE_BYTES,
   HASH_END,
-} from "../../limits.ts";
-import { Refusal } from "../../machine/machine.ts";
-import type { NativeEngine } from "../../native/engine.ts";
-import { isUnreadable } from "../../native/errors.ts";
-import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
-import { type Spool, type SpoolHandle, timeoutForPayload } from "../../rpc/spool.ts";
-import { type BackupScan, isShard } from "../../shard/hosted-shard.ts";
-import type { HashRange } from "../../shard/status.ts";
+} from "../../base/limits.ts";
+import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { type Spool, type SpoolHandle, timeoutForPayload } from "../../calls/rpc/spool.ts";
+import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import { isUnreadable } from "../../replica/addon/errors.ts";
+import type { Host } from "../../replica/host/host.ts";
+import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
+import { type BackupScan, isShard } from "../../shard/protocol/hosted-shard.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import { hasLargeChunk, tooLargeForCaller } from "../backup-file/format.ts";
+import type { ChunkBatch, EntryChunk } from "../backup-file/ports.ts";
+import { filterChunk } from "../backup-file/range-filter.ts";
 
 /** Backups that read from a node concurrently. */
 const BACKUPS_MAX = 4;

@@ -1,4 +1,11 @@
 /** The cluster side of a backup. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
+import { shardName } from "../../cluster/directory/state.ts";
+import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import {
   type BackupSource,
   type ChunkBatch,
@@ -6,13 +13,7 @@ import {
   describeKeyspace,
   type OpenedRange,
   type Registration,
-} from "../../backup/ports.ts";
-import { emptyReport } from "../../directory/commands.ts";
-import { shardName } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../limits.ts";
+} from "../backup-file/ports.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";

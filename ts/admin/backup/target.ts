@@ -1,4 +1,25 @@
 /** The cluster side of a restore. */
+
+import { keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause, within } from "../../base/flow/deadline.ts";
+import {
+  BACKUP_OWNER_POLL_MS,
+  BACKUP_OWNER_WAIT_MS,
+  BACKUP_PIECE_BYTES,
+  PLACED_ENTRY_BYTES_MAX,
+} from "../../base/limits.ts";
+import { timeoutForPayload } from "../../calls/rpc/spool.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
+import { describeKey } from "../../shard/module/describe.ts";
+import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
+import {
+  type ConflictRule,
+  type PlacedReply,
+  shardCommand,
+  shardRead,
+} from "../../shard/protocol/requests.ts";
+import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 import type {
   KeyspaceDescription,
   PlacedEntries,
@@ -6,27 +27,7 @@ import type {
   RestoreStep,
   RestoreTarget,
   TargetKeyspace,
-} from "../../backup/ports.ts";
-import { keyIdentity, Reader, Writer, writeKey } from "../../codec/index.ts";
-import { emptyReport } from "../../directory/commands.ts";
-import { RaftKVError } from "../../errors.ts";
-import { Deadline, pause, within } from "../../flow/deadline.ts";
-import {
-  BACKUP_OWNER_POLL_MS,
-  BACKUP_OWNER_WAIT_MS,
-  BACKUP_PIECE_BYTES,
-  PLACED_ENTRY_BYTES_MAX,
-} from "../../limits.ts";
-import { describeKey } from "../../module/describe.ts";
-import { timeoutForPayload } from "../../rpc/spool.ts";
-import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/entry-codec.ts";
-import {
-  type ConflictRule,
-  type PlacedReply,
-  shardCommand,
-  shardRead,
-} from "../../shard/requests.ts";
-import { NOTHING_PLACED } from "../../shard/restore.ts";
+} from "../backup-file/ports.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { checkOneVersion } from "../versions.ts";

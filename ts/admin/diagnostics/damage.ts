@@ -1,7 +1,7 @@
 /** Status problems of lost or damaged replicas. */
-import type { FleetGroup } from "../../fleet/group.ts";
-import { isLost, SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import { votersOf } from "../../fleet/state.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { isLost, SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
+import { votersOf } from "../../cluster/placement/state.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { ReportsByNode } from "../reports.ts";
 

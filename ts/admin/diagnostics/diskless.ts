@@ -1,7 +1,7 @@
 /** The warnings of `status` for clusters that mix nodes with and without disks. */
-import { isInMemory } from "../../durability.ts";
-import { describeModuleOwner } from "../../fleet/group.ts";
-import type { FleetState } from "../../fleet/state.ts";
+import { isInMemory } from "../../base/durability.ts";
+import { describeModuleOwner } from "../../cluster/placement/group.ts";
+import type { FleetState } from "../../cluster/placement/state.ts";
 
 /** Names the keyspaces and groups that have fewer replicas on disk than the node count suggests. */
 export function disklessWarnings({ nodes, groups }: FleetState): string[] {

@@ -1,5 +1,5 @@
 /** Status problems of a lagging node. If another node stopped, groups would wait for this one. */
-import type { EngineStatistics } from "../../native/engine.ts";
+import type { EngineStatistics } from "../../replica/addon/engine.ts";
 
 /** Replica lag above which `status` reports it. */
 const REPLICA_LAG_SECONDS_MAX = 10;

@@ -1,7 +1,7 @@
 /** Status problems of modules that too few nodes have bound. */
-import { describeModuleOwner, isNativeGroup } from "../../fleet/group.ts";
-import { lacksDiskFor } from "../../fleet/safety.ts";
-import { type FleetNode, type FleetState, hasModule } from "../../fleet/state.ts";
+import { describeModuleOwner, isNativeGroup } from "../../cluster/placement/group.ts";
+import { lacksDiskFor } from "../../cluster/placement/safety.ts";
+import { type FleetNode, type FleetState, hasModule } from "../../cluster/placement/state.ts";
 
 /**
  * Reports groups that are under-replicated because too few nodes have their code. A native shard

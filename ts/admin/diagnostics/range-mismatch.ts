@@ -2,12 +2,13 @@
  * Detects shards whose range disagrees with the directory. After a recovery, each group resumes
  * from a survivor's state, which may predate a split or merge that other groups have seen.
  */
-import { emptyReport } from "../../directory/commands.ts";
-import { keyspaceOfShardName, type ShardEntry, shardName } from "../../directory/state.ts";
-import { CATCH_UP } from "../../fleet/commands.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
-import { ADMIN_CALL_MS } from "../../limits.ts";
-import { shardRead } from "../../shard/requests.ts";
+
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { ADMIN_CALL_MS } from "../../base/limits.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
+import { keyspaceOfShardName, type ShardEntry, shardName } from "../../cluster/directory/state.ts";
+import { CATCH_UP } from "../../cluster/placement/commands.ts";
+import { shardRead } from "../../shard/protocol/requests.ts";
 import type { AdminPorts } from "../ports.ts";
 
 interface RangeMismatch extends ShardEntry {

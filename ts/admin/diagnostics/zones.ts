@@ -1,10 +1,16 @@
 /** Status warnings for quorums that depend on one zone although there are at least three. */
-import { describeModuleOwner } from "../../fleet/group.ts";
-import { placeGroup, systemVoters } from "../../fleet/placement.ts";
-import { isOnProbation, lacksDiskFor } from "../../fleet/safety.ts";
-import { FLEET_GROUP, type FleetNode, type FleetState, hasModule } from "../../fleet/state.ts";
-import { majority } from "../../fleet/targets.ts";
-import { FAULT_TOLERANT_VOTERS } from "../../limits.ts";
+
+import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
+import { describeModuleOwner } from "../../cluster/placement/group.ts";
+import { placeGroup, systemVoters } from "../../cluster/placement/placement.ts";
+import { isOnProbation, lacksDiskFor } from "../../cluster/placement/safety.ts";
+import {
+  FLEET_GROUP,
+  type FleetNode,
+  type FleetState,
+  hasModule,
+} from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
 
 /**
  * This has two causes: placement prefers nodes with the code over zone diversity, and up to five

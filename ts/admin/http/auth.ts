@@ -7,10 +7,10 @@
 import { createHash, timingSafeEqual } from "node:crypto";
 import type { IncomingMessage } from "node:http";
 import type { TLSSocket } from "node:tls";
-import { unquote } from "../../environment.ts";
-import { RaftKVError } from "../../errors.ts";
+import { unquote } from "../../base/environment.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { type AdminSettings, isLoopback } from "../../config/options/admin-settings.ts";
 import type { Access, Route } from "./route.ts";
-import { type AdminSettings, isLoopback } from "./settings.ts";
 
 /** Rejects an unauthorized request. @throws `ACCESS_DENIED` */
 export function checkAccess(

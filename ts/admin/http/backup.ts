@@ -3,7 +3,12 @@
  * amount of entries per request, as base64 in JSON. A request with `pieces` gets a binary response,
  * because base64 would dominate a backup's event-loop time.
  */
-import { hasLargeChunk, tooLargeForCaller } from "../../backup/format.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { HASH_END } from "../../base/limits.ts";
+import { isRecord } from "../../base/validation.ts";
+import type { Spool } from "../../calls/rpc/spool.ts";
+import { hasLargeChunk, tooLargeForCaller } from "../backup-file/format.ts";
 import type {
   BackupSource,
   CutHandle,
@@ -12,11 +17,7 @@ import type {
   Registration,
   RestoreStep,
   RestoreTarget,
-} from "../../backup/ports.ts";
-import { RaftKVError } from "../../errors.ts";
-import { HASH_END } from "../../limits.ts";
-import type { Spool } from "../../rpc/spool.ts";
-import { isRecord } from "../../validation.ts";
+} from "../backup-file/ports.ts";
 import type { Json } from "../types.ts";
 import type { AdminResponse, Route } from "./route.ts";
 

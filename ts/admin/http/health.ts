@@ -1,5 +1,5 @@
 /** Endpoints for health probes and Prometheus. */
-import { EXPOSITION_TYPE } from "../../metrics/exposition.ts";
+import { EXPOSITION_TYPE } from "../../base/metrics/exposition.ts";
 import type { Route } from "./route.ts";
 
 /** Supplies the node's metrics and readiness. */

@@ -2,10 +2,10 @@
  * Exposes `RaftFleet.admin` as `POST /v1/NAME`, with named arguments in a JSON object. Read-only
  * operations also accept `GET /v1/NAME?argument=value`.
  */
-import { RaftKVError } from "../../errors.ts";
-import { COMMAND_ID_LENGTH_MAX } from "../../limits.ts";
-import { nearestName } from "../../suggestions.ts";
-import { describeInput } from "../../validation.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { COMMAND_ID_LENGTH_MAX } from "../../base/limits.ts";
+import { nearestName } from "../../base/suggestions.ts";
+import { describeInput } from "../../base/validation.ts";
 import type { AdminFunctions } from "../admin.ts";
 import type { Json, RecoverOptions } from "../types.ts";
 import type { Access, AdminRequest, Route } from "./route.ts";

@@ -1,7 +1,7 @@
 /** Writes the admin server's HTTP responses. */
 import type { ServerResponse } from "node:http";
-import { encodeValue } from "../../codec/value.ts";
-import { type ErrorCode, RaftKVError } from "../../errors.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { type AdminResponse, type SendPart, VALUE_TYPE } from "./route.ts";
 
 const STATUS: Partial<Record<ErrorCode, number>> = {

@@ -2,14 +2,14 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
-import { RaftKVError } from "../../errors.ts";
-import { overloaded } from "../../flow/budget.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { overloaded } from "../../base/flow/budget.ts";
+import type { AdminSettings } from "../../config/options/admin-settings.ts";
 import type { Json } from "../types.ts";
 import { checkAccess, checkContentType } from "./auth.ts";
 import { Connections } from "./connections.ts";
 import { writeError, writeResponse } from "./responses.ts";
 import type { AdminRequest, Route } from "./route.ts";
-import type { AdminSettings } from "./settings.ts";
 
 /** Header size of an admin request. A watch token grows with the number of shards. */
 const ADMIN_HEADER_BYTES_MAX: number = 128 * 1024;

@@ -1,6 +1,6 @@
 /** Reads the status of all queues for metrics and the dashboard. */
-import { RaftKVError } from "../../errors.ts";
-import { within } from "../../flow/deadline.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { within } from "../../base/flow/deadline.ts";
 import type { QueueSource } from "./ports.ts";
 import type { QueueStatus, QueueView } from "./types.ts";
 

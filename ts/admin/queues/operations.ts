@@ -1,6 +1,6 @@
 /** The queue operations of the CLI and the dashboard. */
-import { RaftKVError } from "../../errors.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
 import { findKeyspace } from "../lookup.ts";
 import type { QueuePorts } from "../ports.ts";
 import type { Json } from "../types.ts";

@@ -1,16 +1,17 @@
 /** Detects groups that cannot serve requests, so that calls fail fast. */
-import { callError } from "../../client/call.ts";
-import type { Reads } from "../../client/read/reads.ts";
-import { RaftKVError } from "../../errors.ts";
-import { type FleetGroup, isNativeGroup } from "../../fleet/group.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { callError } from "../../calls/call.ts";
+import type { Reads } from "../../calls/read/reads.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import { type FleetGroup, isNativeGroup } from "../placement/group.ts";
 import {
   type FleetState,
   groupById,
   isBoundAnywhere,
   isRemoved,
   votersOf,
-} from "../../fleet/state.ts";
-import type { NativeEngine } from "../../native/engine.ts";
+} from "../placement/state.ts";
 import type { LocalGroups } from "./local-groups.ts";
 
 /** The node state that these checks read. */

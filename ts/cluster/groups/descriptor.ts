@@ -1,11 +1,11 @@
 /** The group descriptor: the encoded configuration with which every replica is created. */
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import {
   encodeShardPrefix,
   type NativeShardSettings,
   shardPrefixLength,
-} from "../../native/shard-descriptor.ts";
+} from "../../replica/addon/shard-descriptor.ts";
+import type { FleetGroup } from "../placement/group.ts";
 
 /** The identity and configuration of a group. */
 export type HostedGroup = Pick<FleetGroup, "id" | "name" | "module" | "settings">;

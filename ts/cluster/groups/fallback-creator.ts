@@ -1,6 +1,6 @@
 /** Fallback for new groups whose first member fails to initialize them. */
-import { isInMemory } from "../../durability.ts";
-import { type FleetGroup, isNativeGroup } from "../../fleet/group.ts";
+import { isInMemory } from "../../base/durability.ts";
+import { type FleetGroup, isNativeGroup } from "../placement/group.ts";
 import { schedule } from "../timer.ts";
 
 /** Time that a voter of a new group gives each preceding voter to initialize the group. */

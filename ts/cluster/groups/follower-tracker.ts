@@ -1,5 +1,5 @@
 /** Detects added and removed followers for group hooks. */
-import type { GroupStatus } from "../../native/engine-types.ts";
+import type { GroupStatus } from "../../replica/addon/engine-types.ts";
 
 /** The changes since the previous report. */
 export interface FollowerChanges {

@@ -1,10 +1,10 @@
 /** The state machines of application consensus groups, with leader-side hooks. */
 
-import { RaftKVError } from "../../errors.ts";
-import { catchHookRejection } from "../../logging/hook-failures.ts";
-import { DataMachine } from "../../machine/data-machine.ts";
-import type { DataHook, DataModule } from "../../machine/data-module.ts";
-import type { StateMachine } from "../../machine/machine.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { catchHookRejection } from "../../config/logging/hook-failures.ts";
+import { DataMachine } from "../../replica/machine/data-machine.ts";
+import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
+import type { StateMachine } from "../../replica/machine/machine.ts";
 import { callGroupHook, type GroupEvent, type GroupEventListener } from "./lifecycle-hooks.ts";
 
 /** The state machine of an application's consensus group, native or legacy. */

@@ -1,10 +1,10 @@
 /** Lifecycle hooks of groups: election, follower changes and restore from disk. */
 
-import { groupById } from "../../fleet/state.ts";
-import type { Replica } from "../../host/replica.ts";
-import { catchHookRejection } from "../../logging/hook-failures.ts";
-import type { GroupStatus } from "../../native/engine-types.ts";
+import { catchHookRejection } from "../../config/logging/hook-failures.ts";
+import type { GroupStatus } from "../../replica/addon/engine-types.ts";
+import type { Replica } from "../../replica/host/replica.ts";
 import type { NodeContext } from "../node-context.ts";
+import { groupById } from "../placement/state.ts";
 import { schedule } from "../timer.ts";
 import { FollowerTracker } from "./follower-tracker.ts";
 

@@ -1,12 +1,12 @@
 /** The local view of the fleet's state. */
 
-import { FleetGroups, type GroupChange } from "../../fleet/group-index.ts";
-import { FLEET_GROUP, FLEET_NAME, type FleetState, fleetImage } from "../../fleet/state.ts";
-import { fleetModule } from "../../fleet/state-machine.ts";
-import type { Host } from "../../host/host.ts";
-import { KnownState, type StateVersion } from "../../host/known-state.ts";
-import { DataMachine } from "../../machine/data-machine.ts";
-import type { NativeEngine } from "../../native/engine.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Host } from "../../replica/host/host.ts";
+import { KnownState, type StateVersion } from "../../replica/host/known-state.ts";
+import { DataMachine } from "../../replica/machine/data-machine.ts";
+import { FleetGroups, type GroupChange } from "../placement/group-index.ts";
+import { FLEET_GROUP, FLEET_NAME, type FleetState, fleetImage } from "../placement/state.ts";
+import { fleetModule } from "../placement/state-machine.ts";
 import type { LocalGroups } from "./local-groups.ts";
 
 /** Holds the state of the local fleet replica or, on a node outside the fleet, a peer's copy. */

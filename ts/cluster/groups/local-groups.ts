@@ -1,23 +1,23 @@
 /** The lifecycle of this node's replicas. */
-import { isInMemory } from "../../durability.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import type { GroupChange } from "../../fleet/group-index.ts";
+import { isInMemory } from "../../base/durability.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Batcher } from "../../base/flow/batcher.ts";
+import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import { LogDeduplicator } from "../../config/logging/rate-limit.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Host } from "../../replica/host/host.ts";
+import type { Replica } from "../../replica/host/replica.ts";
+import type { StateMachine } from "../../replica/machine/machine.ts";
+import type { Sessions } from "../../replica/machine/sessions.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import type { GroupChange } from "../placement/group-index.ts";
 import {
   FLEET_GROUP,
   type FleetState,
   groupById,
   isGroupDeleted,
   isRemoved,
-} from "../../fleet/state.ts";
-import { Batcher } from "../../flow/batcher.ts";
-import type { Host } from "../../host/host.ts";
-import type { Replica } from "../../host/replica.ts";
-import { GROUP_WAIT_MS_MAX } from "../../limits.ts";
-import { LogDeduplicator } from "../../logging/rate-limit.ts";
-import type { StateMachine } from "../../machine/machine.ts";
-import type { Sessions } from "../../machine/sessions.ts";
-import type { NativeEngine } from "../../native/engine.ts";
+} from "../placement/state.ts";
 import { decodeGroupDescriptor, encodeGroupDescriptor, type HostedGroup } from "./descriptor.ts";
 import { FallbackCreator } from "./fallback-creator.ts";
 import { addressesOf, RemoteGroups } from "./remote-groups.ts";

@@ -1,7 +1,7 @@
 /** Per-group overrides of node options. */
-import type { Durability } from "../../durability.ts";
-import type { GroupChange } from "../../fleet/group-index.ts";
-import type { NativeEngine } from "../../native/engine.ts";
+import type { Durability } from "../../base/durability.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { GroupChange } from "../placement/group-index.ts";
 
 type Engine = Pick<NativeEngine, "setDurabilityOverrides" | "setElectionTimeout">;
 

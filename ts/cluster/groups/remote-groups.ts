@@ -1,7 +1,8 @@
 /** Routing for groups without an open local replica. */
-import type { FleetGroup } from "../../fleet/group.ts";
-import type { FleetState } from "../../fleet/state.ts";
-import type { MemberAddress, NativeEngine } from "../../native/engine.ts";
+
+import type { MemberAddress, NativeEngine } from "../../replica/addon/engine.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import type { FleetState } from "../placement/state.ts";
 
 /** Looks up node addresses in the fleet's state. */
 export function addressesOf(fleet: FleetState, nodes: readonly number[]): MemberAddress[] {

@@ -1,5 +1,5 @@
 /** Per-group waits with a timeout. */
-import { ENDED, withinDeadline } from "../../flow/deadline.ts";
+import { ENDED, withinDeadline } from "../../base/flow/deadline.ts";
 
 interface Waiter<T> {
   readonly resolve: (value: T) => void;

@@ -1,6 +1,7 @@
 /** Moves leadership away from nodes that stall or restart repeatedly. */
-import { type FleetState, groupsOfNode } from "../../fleet/state.ts";
-import type { Caller, NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
+
+import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { type FleetState, groupsOfNode } from "../placement/state.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** Interval of the timer that detects event-loop stalls. */

@@ -1,16 +1,17 @@
 /** Failure detection, and the control loop of the fleet's leader. */
+
+import { DEPARTED_NODES, OPTION_TIME_MAX_MS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
 import {
   type BalancingCommand,
   balancingRound,
   canGrowSingleVoterGroup,
-} from "../../fleet/balancing.ts";
-import type { FleetCommand } from "../../fleet/commands.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import { spreadingRound } from "../../fleet/leader-spreading.ts";
-import { isOnProbation } from "../../fleet/safety.ts";
-import { type FleetNode, type FleetState, purgeDelay } from "../../fleet/state.ts";
-import { wantedVoters } from "../../fleet/voters.ts";
-import { DEPARTED_NODES, OPTION_TIME_MAX_MS, UNREACHABLE_AFTER_MS } from "../../limits.ts";
+} from "../placement/balancing.ts";
+import type { FleetCommand } from "../placement/commands.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import { spreadingRound } from "../placement/leader-spreading.ts";
+import { isOnProbation } from "../placement/safety.ts";
+import { type FleetNode, type FleetState, purgeDelay } from "../placement/state.ts";
+import { wantedVoters } from "../placement/voters.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 import { ProbationTimers } from "./probation.ts";
 import { RestartGrace } from "./restart-grace.ts";

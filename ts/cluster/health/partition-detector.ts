@@ -1,8 +1,8 @@
 /** Detects partial network partitions. */
-import { RaftKVError } from "../../errors.ts";
-import { FLEET_GROUP, type FleetState } from "../../fleet/state.ts";
-import { SYSTEM_VOTERS_MAX } from "../../limits.ts";
-import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { SYSTEM_VOTERS_MAX } from "../../base/limits.ts";
+import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { FLEET_GROUP, type FleetState } from "../placement/state.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** Interval for checking whether peers can reach a node that this one cannot. */

@@ -1,6 +1,6 @@
 /** Times the probation of new nodes. */
-import { isOnProbation } from "../../fleet/safety.ts";
-import type { FleetState } from "../../fleet/state.ts";
+import { isOnProbation } from "../placement/safety.ts";
+import type { FleetState } from "../placement/state.ts";
 
 /**
  * Tracks when each node's probation ends, on this node's monotonic clock. Every node tracks it, so

@@ -1,14 +1,14 @@
 /** A grace period for restarted nodes to bind their modules again. */
-import { canGrowSingleVoterGroup } from "../../fleet/balancing.ts";
-import { type FleetGroup, isNativeGroup } from "../../fleet/group.ts";
+import { canGrowSingleVoterGroup } from "../placement/balancing.ts";
+import { type FleetGroup, isNativeGroup } from "../placement/group.ts";
 import {
   canLead,
   eligibleNodes,
   type FleetNode,
   type FleetState,
   hasModule,
-} from "../../fleet/state.ts";
-import { isUrgent, nextTarget, nextTargets } from "../../fleet/targets.ts";
+} from "../placement/state.ts";
+import { isUrgent, nextTarget, nextTargets } from "../placement/targets.ts";
 
 /** Replaces `RETURN_MS_MAX` while a group needs a replica move to get a leader. */
 export const RETURN_LEADERLESS_MS = 2_000;

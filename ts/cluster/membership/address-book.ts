@@ -1,5 +1,5 @@
 /** Peer addresses. */
-import { NON_MEMBER_DIAL_MS } from "../../limits.ts";
+import { NON_MEMBER_DIAL_MS } from "../../base/limits.ts";
 import type { NodeContext } from "../node-context.ts";
 import { schedule } from "../timer.ts";
 

@@ -1,9 +1,9 @@
 /** Registers this node's modules in the fleet, even if it was purged and has to rejoin first. */
-import { RaftKVError } from "../../errors.ts";
-import type { FleetCommand } from "../../fleet/commands.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../limits.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../base/limits.ts";
 import type { NodeContext } from "../node-context.ts";
+import type { FleetCommand } from "../placement/commands.ts";
 
 /** Retries until the node has rejoined, unless it is leaving. @throws `TIMEOUT` */
 export async function announceModules(

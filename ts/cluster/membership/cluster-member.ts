@@ -1,22 +1,23 @@
 /** This node's membership in its cluster. */
-import { withOutcome } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import {
-  isBoundedString,
-  sanitizeJoiningNode,
-  validateJoinRequest,
-} from "../../fleet/admission.ts";
-import type { JoiningNode } from "../../fleet/commands.ts";
-import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../../fleet/state.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../limits.ts";
-import { isDataDirRejected } from "../../native/errors.ts";
-import type { Caller, NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
-import { VERSION } from "../../version.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../base/limits.ts";
+import { VERSION } from "../../base/version.ts";
+import { withOutcome } from "../../calls/call.ts";
+import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { isDataDirRejected } from "../../replica/addon/errors.ts";
 import { encodeGroupDescriptor } from "../groups/descriptor.ts";
 import type { LocalGroups } from "../groups/local-groups.ts";
 import { Waiters } from "../groups/waiters.ts";
 import type { NodeContext } from "../node-context.ts";
+import {
+  isBoundedString,
+  sanitizeJoiningNode,
+  validateJoinRequest,
+} from "../placement/admission.ts";
+import type { JoiningNode } from "../placement/commands.ts";
+import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts";
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError } from "./announce-modules.ts";
 import { PeerDiscovery, STATUS_CALL } from "./discovery.ts";

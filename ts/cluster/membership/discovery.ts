@@ -1,21 +1,21 @@
 /** Discovers nodes of this cluster that the local fleet state does not list. */
 
-import { RaftKVError } from "../../errors.ts";
-import { isBoundedString } from "../../fleet/admission.ts";
-import { gapsOf } from "../../fleet/lost-nodes.ts";
-import { endsInGap, type Gap, type Gaps, type LogEnd } from "../../fleet/recovery-gaps.ts";
-import { FLEET_GROUP } from "../../fleet/state.ts";
-import { Backoff } from "../../flow/backoff.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Backoff } from "../../base/flow/backoff.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
 import {
   ADDRESS_LENGTH_MAX,
   JOIN_RETRY_MS,
   NON_MEMBER_DIAL_MS,
   UNREACHABLE_AFTER_MS,
-} from "../../limits.ts";
-import { DECLARED_LOST } from "../../logging/engine-errors.ts";
-import type { Caller, RpcMessage } from "../../rpc/node-rpc.ts";
+} from "../../base/limits.ts";
+import type { Caller, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { DECLARED_LOST } from "../../config/logging/engine-errors.ts";
 import type { NodeContext } from "../node-context.ts";
+import { isBoundedString } from "../placement/admission.ts";
+import { gapsOf } from "../placement/lost-nodes.ts";
+import { endsInGap, type Gap, type Gaps, type LogEnd } from "../placement/recovery-gaps.ts";
+import { FLEET_GROUP } from "../placement/state.ts";
 import { schedule } from "../timer.ts";
 import type { AddressBook, Addresses } from "./address-book.ts";
 import { forEachSeed, type SeedStatus, seedRpcTimeout } from "./joining.ts";

@@ -1,9 +1,9 @@
 /** Keeps empty nodes at the seed addresses from founding a second cluster. */
 
-import { isBoundedString } from "../../fleet/admission.ts";
-import { FLEET_GROUP } from "../../fleet/state.ts";
-import { ADDRESS_LENGTH_MAX, BOOTSTRAP_MS } from "../../limits.ts";
+import { ADDRESS_LENGTH_MAX, BOOTSTRAP_MS } from "../../base/limits.ts";
 import type { NodeContext } from "../node-context.ts";
+import { isBoundedString } from "../placement/admission.ts";
+import { FLEET_GROUP } from "../placement/state.ts";
 import { schedule } from "../timer.ts";
 import { foundingSeed, invitationInterval, seedRpcTimeout } from "./joining.ts";
 

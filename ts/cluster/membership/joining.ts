@@ -13,9 +13,9 @@
  *   listens for invitations first, and joins that cluster instead.
  * - A node that can neither join nor found waits, and logs the reason.
  */
-import { RaftKVError } from "../../errors.ts";
-import { BOOTSTRAP_MS, JOIN_RETRY_MS } from "../../limits.ts";
-import { isDataDirRejected } from "../../native/errors.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { BOOTSTRAP_MS, JOIN_RETRY_MS } from "../../base/limits.ts";
+import { isDataDirRejected } from "../../replica/addon/errors.ts";
 
 /** Shortest timeout for an RPC to a seed. */
 const SEED_CALL_MS = 1_000;

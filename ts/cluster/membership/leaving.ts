@@ -1,8 +1,11 @@
 /** Graceful departure from the cluster. */
-import { afterEffect } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import { type FleetGroup, isLearner, isNativeGroup } from "../../fleet/group.ts";
-import { lacksDiskFor } from "../../fleet/safety.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { pause } from "../../base/flow/deadline.ts";
+import { afterEffect } from "../../calls/call.ts";
+import type { NodeContext } from "../node-context.ts";
+import { type FleetGroup, isLearner, isNativeGroup } from "../placement/group.ts";
+import { lacksDiskFor } from "../placement/safety.ts";
 import {
   FLEET_GROUP,
   type FleetNode,
@@ -11,9 +14,7 @@ import {
   needsSuccessor,
   nodesBlockingDrain,
   purgeDelay,
-} from "../../fleet/state.ts";
-import { pause } from "../../flow/deadline.ts";
-import type { NodeContext } from "../node-context.ts";
+} from "../placement/state.ts";
 import { announceModules } from "./announce-modules.ts";
 
 /** Interval at which a leaving node logs how many groups it still holds. */

@@ -1,9 +1,10 @@
 /** TLS credentials for peer connections, and warnings about unsafe configurations. */
-import { isLoopback } from "../../admin/http/settings.ts";
-import { LogDeduplicator } from "../../logging/rate-limit.ts";
-import type { TlsFiles } from "../../native/engine-types.ts";
-import { certificateExpiryWarning, findCertificateProblem } from "../../native/pem.ts";
-import type { NodeSettings } from "../../options/node-options.ts";
+
+import { LogDeduplicator } from "../../config/logging/rate-limit.ts";
+import { isLoopback } from "../../config/options/admin-settings.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
+import type { TlsFiles } from "../../replica/addon/engine-types.ts";
+import { certificateExpiryWarning, findCertificateProblem } from "../../replica/addon/pem.ts";
 
 /** Interval between certificate expiry checks. */
 export const CERTIFICATE_CHECK_MS = 600_000;

@@ -1,8 +1,8 @@
 /** Keeps a node out if its release cannot replicate the cluster's shards. */
-import { RaftKVError } from "../../errors.ts";
-import type { JoiningNode } from "../../fleet/commands.ts";
-import { olderReleaseMessage } from "../../fleet/node-commands.ts";
+import { RaftKVError } from "../../base/errors.ts";
 import type { NodeContext } from "../node-context.ts";
+import type { JoiningNode } from "../placement/commands.ts";
+import { olderReleaseMessage } from "../placement/node-commands.ts";
 import { seedRpcTimeout } from "./joining.ts";
 
 /** Returns whether the node stores a shard that releases without the eviction fence cannot read. */

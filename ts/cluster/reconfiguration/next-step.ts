@@ -1,10 +1,10 @@
 /** Plans the membership changes that take a group to the fleet's target. */
 
-import { type FleetGroup, isNativeGroup, isPartOf } from "../../fleet/group.ts";
-import { mustVacate, usesSafePlacement } from "../../fleet/safety.ts";
-import { canLead, FLEET_GROUP, type FleetState, groupsOfNode } from "../../fleet/state.ts";
-import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../../fleet/targets.ts";
-import type { GroupStatus, MemberAddress } from "../../native/engine.ts";
+import type { GroupStatus, MemberAddress } from "../../replica/addon/engine.ts";
+import { type FleetGroup, isNativeGroup, isPartOf } from "../placement/group.ts";
+import { mustVacate, usesSafePlacement } from "../placement/safety.ts";
+import { canLead, FLEET_GROUP, type FleetState, groupsOfNode } from "../placement/state.ts";
+import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../placement/targets.ts";
 
 /** The next action of a group's leader. */
 export type MembershipStep =

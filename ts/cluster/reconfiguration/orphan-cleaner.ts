@@ -1,8 +1,9 @@
 /** Cleans up orphan replicas. */
-import { type FleetGroup, isPartOf } from "../../fleet/group.ts";
-import { type FleetState, groupById } from "../../fleet/state.ts";
-import type { NativeEngine } from "../../native/engine.ts";
-import type { NodeRpc } from "../../rpc/node-rpc.ts";
+
+import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import { type FleetGroup, isPartOf } from "../placement/group.ts";
+import { type FleetState, groupById } from "../placement/state.ts";
 import type { Cancel } from "./reconciler.ts";
 
 /** Interval between scans for orphaned replicas. One found twice is reported to its leader. */

@@ -1,9 +1,10 @@
 /** Executes Raft membership changes for the groups that this node leads. */
-import type { FleetGroup } from "../../fleet/group.ts";
-import type { GroupChange } from "../../fleet/group-index.ts";
-import { type FleetState, groupById, isReachable } from "../../fleet/state.ts";
-import { Backoff } from "../../flow/backoff.ts";
-import type { GroupStatus, NativeEngine } from "../../native/engine.ts";
+
+import { Backoff } from "../../base/flow/backoff.ts";
+import type { GroupStatus, NativeEngine } from "../../replica/addon/engine.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import type { GroupChange } from "../placement/group-index.ts";
+import { type FleetState, groupById, isReachable } from "../placement/state.ts";
 import { betterLeaders, type MembershipStep, nextStep } from "./next-step.ts";
 import { TransferBackoff } from "./transfer-backoff.ts";
 

@@ -1,7 +1,8 @@
 /** A grace period for nodes that are still starting up. */
-import type { GroupChange } from "../../fleet/group-index.ts";
-import { type FleetState, hasModule } from "../../fleet/state.ts";
-import { ARRIVAL_MS_MAX } from "../../limits.ts";
+
+import { ARRIVAL_MS_MAX } from "../../base/limits.ts";
+import type { GroupChange } from "../placement/group-index.ts";
+import { type FleetState, hasModule } from "../placement/state.ts";
 
 /** Time without a new node or module binding after which a new group stops waiting for more. */
 export const ARRIVAL_QUIET_MS = 1_000;

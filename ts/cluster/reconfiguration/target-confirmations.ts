@@ -1,6 +1,7 @@
 /** Reports to the fleet that groups have reached their target membership. */
-import type { ReachedTarget } from "../../fleet/commands.ts";
-import { scheduler } from "../../flow/scheduler.ts";
+
+import { scheduler } from "../../base/flow/scheduler.ts";
+import type { ReachedTarget } from "../placement/commands.ts";
 
 /** Target memberships confirmed per fleet command. */
 export const CONFIRMED_TARGETS_MAX = 256;

@@ -1,31 +1,30 @@
 /** Disaster recovery after a permanent loss of quorum (`RaftFleet.recoverGroups`). */
 import { isDeepStrictEqual } from "node:util";
-import type { RecoveredGroup, RecoveryResult } from "../../admin/types.ts";
-import { isInMemory } from "../../durability.ts";
-import { RaftKVError } from "../../errors.ts";
-import { CATCH_UP } from "../../fleet/commands.ts";
-import { type FleetGroup, isPartOf } from "../../fleet/group.ts";
-import { isLost, SEE_LOST_SHARD } from "../../fleet/lost-nodes.ts";
-import {
-  FLEET_GROUP,
-  FLEET_NAME,
-  type FleetState,
-  groupById,
-  holdersOf,
-} from "../../fleet/state.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { LOST_CALL_MS } from "../../limits.ts";
+import { isInMemory } from "../../base/durability.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { LOST_CALL_MS } from "../../base/limits.ts";
 import {
   checkNames,
   describeInput,
   invalidOption,
   isRecord,
   validateInput,
-} from "../../validation.ts";
+} from "../../base/validation.ts";
 import type { LocalGroups } from "../groups/local-groups.ts";
 import type { ClusterMember } from "../membership/cluster-member.ts";
 import type { RollCall } from "../membership/discovery.ts";
 import type { NodeContext } from "../node-context.ts";
+import { CATCH_UP } from "../placement/commands.ts";
+import { type FleetGroup, isPartOf } from "../placement/group.ts";
+import { isLost, SEE_LOST_SHARD } from "../placement/lost-nodes.ts";
+import {
+  FLEET_GROUP,
+  FLEET_NAME,
+  type FleetState,
+  groupById,
+  holdersOf,
+} from "../placement/state.ts";
 import {
   type GroupFacts,
   mostUpToDate,
@@ -34,6 +33,7 @@ import {
   type ReplicaReport,
   recoveryStep,
 } from "./plan.ts";
+import type { RecoveredGroup, RecoveryResult } from "./result.ts";
 import { type RecoveryRequest, type ReplicaReports, Survivor } from "./survivor.ts";
 
 /** Time that a restarted survivor gets to learn the names of its cluster's nodes. */

@@ -1,8 +1,8 @@
 /** Automatic recovery of in-memory groups. */
-import { isInMemory } from "../../durability.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import { FLEET_GROUP, type FleetState } from "../../fleet/state.ts";
+import { isInMemory } from "../../base/durability.ts";
 import type { NodeContext } from "../node-context.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import { FLEET_GROUP, type FleetState } from "../placement/state.ts";
 import { schedule } from "../timer.ts";
 import type { GroupRecovery } from "./coordinator.ts";
 

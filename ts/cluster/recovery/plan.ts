@@ -1,7 +1,7 @@
 /** Decides how to recover one group after a permanent loss of nodes. */
 
-import type { FleetGroup } from "../../fleet/group.ts";
-import { isNewer, type LogEnd } from "../../fleet/recovery-gaps.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import { isNewer, type LogEnd } from "../placement/recovery-gaps.ts";
 
 /** A survivor's report on its replica of a group. */
 export interface ReplicaReport extends LogEnd {

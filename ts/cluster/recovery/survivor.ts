@@ -1,14 +1,15 @@
 /** The participant side of a recovery. */
-import { isEstablished } from "../../client/read/reads.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { Gap } from "../../fleet/recovery-gaps.ts";
-import { FLEET_GROUP } from "../../fleet/state.ts";
-import { LOST_CALL_MS } from "../../limits.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { LOST_CALL_MS } from "../../base/limits.ts";
+import { isEstablished } from "../../calls/read/reads.ts";
 import type { LocalGroups } from "../groups/local-groups.ts";
 import { addressesOf } from "../groups/remote-groups.ts";
 import type { ClusterMember } from "../membership/cluster-member.ts";
 import { STATUS_CALL } from "../membership/discovery.ts";
 import type { NodeContext } from "../node-context.ts";
+import type { Gap } from "../placement/recovery-gaps.ts";
+import { FLEET_GROUP } from "../placement/state.ts";
 import type { ReplicaReport } from "./plan.ts";
 
 /** The RPC name. */

@@ -1,9 +1,10 @@
 /** Resolves checksum mismatches between the replicas of a native shard. */
-import { majority } from "../../fleet/targets.ts";
-import type { Difference, LeaderChecksum } from "../../host/consistency-checks.ts";
-import { COMPARISON_COMMAND_MS } from "../../limits.ts";
-import type { NativeEngine } from "../../native/engine.ts";
-import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
+
+import { COMPARISON_COMMAND_MS } from "../../base/limits.ts";
+import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Difference, LeaderChecksum } from "../../replica/host/consistency-checks.ts";
+import { majority } from "../placement/targets.ts";
 
 /** RPC names. Older releases support only the first. */
 const CALL = {

@@ -1,6 +1,6 @@
 /** Schedules consistency checks between the replicas of a group. */
-import type { ChecksumResult, HostCommand } from "../../host/consistency-checks.ts";
-import type { Replica } from "../../host/replica.ts";
+import type { ChecksumResult, HostCommand } from "../../replica/host/consistency-checks.ts";
+import type { Replica } from "../../replica/host/replica.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** Poll interval for groups that are due for a replica comparison. */

@@ -1,8 +1,8 @@
 /** Background checks of the data directory. */
 import { statSync } from "node:fs";
 import { stat } from "node:fs/promises";
-import { RaftKVError } from "../../errors.ts";
-import { pause } from "../../flow/deadline.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { pause } from "../../base/flow/deadline.ts";
 import type { NodeContext } from "../node-context.ts";
 
 /** Interval between scrubs, as a multiple of `replicaCheckInterval`. */

@@ -1,12 +1,12 @@
 /** Rebuilds quarantined replicas from a healthy replica's state. */
-import { RaftKVError } from "../../errors.ts";
-import { overloaded } from "../../flow/budget.ts";
-import type { Difference } from "../../host/consistency-checks.ts";
-import type { Replica } from "../../host/replica.ts";
-import type { Rebuildable } from "../../host/unbound.ts";
-import { SNAPSHOT_PIECE_BYTES_MAX } from "../../limits.ts";
-import type { SnapshotWriter, StateCopy } from "../../machine/machine.ts";
-import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { overloaded } from "../../base/flow/budget.ts";
+import { SNAPSHOT_PIECE_BYTES_MAX } from "../../base/limits.ts";
+import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Difference } from "../../replica/host/consistency-checks.ts";
+import type { Replica } from "../../replica/host/replica.ts";
+import type { Rebuildable } from "../../replica/host/unbound.ts";
+import type { SnapshotWriter, StateCopy } from "../../replica/machine/machine.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** States that a node sends concurrently to rebuild replicas. */

@@ -1,17 +1,18 @@
 /** Detects and repairs replica divergence. */
-import { OWN_CALL } from "../../client/call.ts";
-import type { Client } from "../../client/write/client.ts";
-import { FOR_HOSTS, groupRoute } from "../../client/write/requests.ts";
-import { RaftKVError } from "../../errors.ts";
-import { groupById, votersOf } from "../../fleet/state.ts";
-import type { HostCommand } from "../../host/consistency-checks.ts";
-import type { Difference, PeerState } from "../../host/host.ts";
-import type { Replica } from "../../host/replica.ts";
-import type { Rebuildable } from "../../host/unbound.ts";
-import { COMPARISON_COMMAND_MS } from "../../limits.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { COMPARISON_COMMAND_MS } from "../../base/limits.ts";
+import { OWN_CALL } from "../../calls/call.ts";
+import type { Client } from "../../calls/write/client.ts";
+import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
+import type { HostCommand } from "../../replica/host/consistency-checks.ts";
+import type { Difference, PeerState } from "../../replica/host/host.ts";
+import type { Replica } from "../../replica/host/replica.ts";
+import type { Rebuildable } from "../../replica/host/unbound.ts";
 import type { HostedGroup } from "../groups/descriptor.ts";
 import type { LocalGroups } from "../groups/local-groups.ts";
 import type { NodeContext } from "../node-context.ts";
+import { groupById, votersOf } from "../placement/state.ts";
 import { schedule } from "../timer.ts";
 import { ChecksumArbiter } from "./checksum-arbiter.ts";
 import { ConsistencyChecker } from "./consistency-checker.ts";

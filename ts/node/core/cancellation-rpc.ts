@@ -1,9 +1,10 @@
 /** The RPC that cancels commands which their leader has not run yet. */
-import { type ClientContext, DEFAULT_CALL_MS } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { Host } from "../../host/host.ts";
-import type { SessionId } from "../../machine/native-machine.ts";
-import type { NodeRpc, RpcMessage } from "../../rpc/node-rpc.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { type ClientContext, DEFAULT_CALL_MS } from "../../calls/call.ts";
+import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Host } from "../../replica/host/host.ts";
+import type { SessionId } from "../../replica/machine/native-machine.ts";
 
 /** The RPC name. */
 const WITHDRAW_CALL = "withdraw";

@@ -1,5 +1,9 @@
 /** Wires up the node's cluster control loops. */
 
+import { RaftKVError } from "../../base/errors.ts";
+import { pause } from "../../base/flow/deadline.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import { ARRIVAL_MS_MAX, FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import { GroupOptionOverrides } from "../../cluster/groups/option-overrides.ts";
 import { LeaderOffload } from "../../cluster/health/leader-offload.ts";
@@ -7,24 +11,20 @@ import { NodeMonitor } from "../../cluster/health/node-monitor.ts";
 import { PartitionDetector } from "../../cluster/health/partition-detector.ts";
 import type { ClusterMember } from "../../cluster/membership/cluster-member.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
+import type { AddGroup } from "../../cluster/placement/commands.ts";
+import { type FleetGroup, isNativeGroup } from "../../cluster/placement/group.ts";
+import type { GroupChange } from "../../cluster/placement/group-index.ts";
+import { eligibleVoters, isOnProbation, lacksDiskFor } from "../../cluster/placement/safety.ts";
+import { FLEET_GROUP, type FleetState, hasModule } from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
 import { OrphanCleaner } from "../../cluster/reconfiguration/orphan-cleaner.ts";
 import { MembershipReconciler } from "../../cluster/reconfiguration/reconciler.ts";
 import { StartupGrace } from "../../cluster/reconfiguration/startup-grace.ts";
 import { TargetConfirmations } from "../../cluster/reconfiguration/target-confirmations.ts";
 import type { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
 import { schedule } from "../../cluster/timer.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { AddGroup } from "../../fleet/commands.ts";
-import { type FleetGroup, isNativeGroup } from "../../fleet/group.ts";
-import type { GroupChange } from "../../fleet/group-index.ts";
-import { eligibleVoters, isOnProbation, lacksDiskFor } from "../../fleet/safety.ts";
-import { FLEET_GROUP, type FleetState, hasModule } from "../../fleet/state.ts";
-import { majority } from "../../fleet/targets.ts";
-import { pause } from "../../flow/deadline.ts";
-import { scheduler } from "../../flow/scheduler.ts";
-import type { PeerState } from "../../host/host.ts";
-import { ARRIVAL_MS_MAX, FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../limits.ts";
-import type { GroupStatus } from "../../native/engine-types.ts";
+import type { GroupStatus } from "../../replica/addon/engine-types.ts";
+import type { PeerState } from "../../replica/host/host.ts";
 import type { SharedMember } from "./ports.ts";
 
 /** Poll interval while a new group waits for its initial nodes. */

@@ -3,35 +3,41 @@ import { ConflictChecks } from "../../admin/backup/conflicts.ts";
 import { CutParticipant } from "../../admin/backup/cut-participant.ts";
 import { BackupScans } from "../../admin/backup/scans.ts";
 import { ClusterConflict } from "../../admin/diagnostics/deployment.ts";
+import { GroupSurvey } from "../../admin/group-survey.ts";
 import { NodeReports } from "../../admin/reports.ts";
+import { ShardSurvey } from "../../admin/shard-survey.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { isClientNode } from "../../base/limits.ts";
 import {
   afterEffect,
   type CallSettings,
   OWN_CALL,
   STARTING_CALL,
   withOutcome,
-} from "../../client/call.ts";
-import { Reads } from "../../client/read/reads.ts";
-import { Client } from "../../client/write/client.ts";
-import { groupRoute, NO_KEY } from "../../client/write/requests.ts";
+} from "../../calls/call.ts";
+import { Reads } from "../../calls/read/reads.ts";
+import { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import { Spool } from "../../calls/rpc/spool.ts";
+import { Coordinator } from "../../calls/transactions/coordinator.ts";
+import { TransactionRouter } from "../../calls/transactions/router.ts";
+import { Client } from "../../calls/write/client.ts";
+import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
-import { GroupSurvey } from "../../cluster/groups/group-survey.ts";
 import { isApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
 import { GroupLifecycleHooks } from "../../cluster/groups/lifecycle-hooks.ts";
 import { LocalFleet } from "../../cluster/groups/local-fleet.ts";
 import { LocalGroups } from "../../cluster/groups/local-groups.ts";
-import { ShardSurvey } from "../../cluster/groups/shard-survey.ts";
 import { announceModules, isStartupCommand } from "../../cluster/membership/announce-modules.ts";
 import { ClusterMember } from "../../cluster/membership/cluster-member.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
-import { GroupRecovery } from "../../cluster/recovery/coordinator.ts";
-import { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
-import { DiskChecks } from "../../cluster/repair/disk-checks.ts";
-import { ReplicaRepair } from "../../cluster/repair/replica-repair.ts";
-import { encodeValue } from "../../codec/value.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { FleetCommand, FleetError, FleetQuery, FleetReplies } from "../../fleet/commands.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
+import type {
+  FleetCommand,
+  FleetError,
+  FleetQuery,
+  FleetReplies,
+} from "../../cluster/placement/commands.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
 import {
   FLEET_GROUP,
   FLEET_NAME,
@@ -40,19 +46,11 @@ import {
   groupById,
   holdersOf,
   supportsNativeShards,
-} from "../../fleet/state.ts";
-import type { LogFields } from "../../host/engine-log.ts";
-import { RESULTS_CALL } from "../../host/forwarded-results.ts";
-import {
-  type Difference,
-  Host,
-  type HostCall,
-  type HostListener,
-  type PeerState,
-} from "../../host/host.ts";
-import type { StateVersion } from "../../host/known-state.ts";
-import { type Replica, resultValue } from "../../host/replica.ts";
-import { isClientNode } from "../../limits.ts";
+} from "../../cluster/placement/state.ts";
+import { GroupRecovery } from "../../cluster/recovery/coordinator.ts";
+import { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
+import { DiskChecks } from "../../cluster/repair/disk-checks.ts";
+import { ReplicaRepair } from "../../cluster/repair/replica-repair.ts";
 import {
   causeOfRefusal,
   codeOfStorageFailure,
@@ -62,25 +60,32 @@ import {
   toLogLevel,
   toWarning,
   withDataDir,
-} from "../../logging/engine-errors.ts";
+} from "../../config/logging/engine-errors.ts";
 import {
   type EngineNames,
   resolveNamesInFields,
   resolveNamesInText,
-} from "../../logging/engine-names.ts";
-import type { RaftKVEventEmitter } from "../../logging/events.ts";
-import { consoleLogger, NodeLog } from "../../logging/node-log.ts";
-import { redactedMessage } from "../../logging/redaction.ts";
-import { Refusal } from "../../machine/machine.ts";
-import type { EngineOpener, NativeEngine } from "../../native/engine.ts";
-import { STREAM_REFUSAL } from "../../native/frames.ts";
-import { useNativeShards } from "../../native/shard-descriptor.ts";
-import type { LogLevel } from "../../options/logger.ts";
-import type { NodeSettings } from "../../options/node-options.ts";
-import { NodeRpc } from "../../rpc/node-rpc.ts";
-import { Spool } from "../../rpc/spool.ts";
-import { Coordinator } from "../../transactions/coordinator.ts";
-import { TransactionRouter } from "../../transactions/router.ts";
+} from "../../config/logging/engine-names.ts";
+import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
+import { consoleLogger, NodeLog } from "../../config/logging/node-log.ts";
+import { redactedMessage } from "../../config/logging/redaction.ts";
+import type { LogLevel } from "../../config/options/logger.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
+import type { EngineOpener, NativeEngine } from "../../replica/addon/engine.ts";
+import { STREAM_REFUSAL } from "../../replica/addon/frames.ts";
+import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
+import type { LogFields } from "../../replica/host/engine-log.ts";
+import { RESULTS_CALL } from "../../replica/host/forwarded-results.ts";
+import {
+  type Difference,
+  Host,
+  type HostCall,
+  type HostListener,
+  type PeerState,
+} from "../../replica/host/host.ts";
+import type { StateVersion } from "../../replica/host/known-state.ts";
+import { type Replica, resultValue } from "../../replica/host/replica.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
 import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";

@@ -1,7 +1,8 @@
 /** Interfaces through which `Core` calls the layers above it. */
-import type { CallSettings } from "../../client/call.ts";
-import type { RaftKVError } from "../../errors.ts";
-import type { Replica } from "../../host/replica.ts";
+
+import type { RaftKVError } from "../../base/errors.ts";
+import type { CallSettings } from "../../calls/call.ts";
+import type { Replica } from "../../replica/host/replica.ts";
 
 /** The node's keyspaces. Implemented by `LocalKeyspaces`. */
 export interface KeyspacesPort {

@@ -1,14 +1,15 @@
 /** Resolves a request's route to a keyspace or group, for error reporting. */
-import type { CallTarget } from "../../client/call.ts";
+
+import type { RaftKVError } from "../../base/errors.ts";
+import type { CallTarget } from "../../calls/call.ts";
 import {
   type AvailabilityContext,
   groupUnavailableError,
 } from "../../cluster/groups/availability.ts";
 import type { ClusterMember } from "../../cluster/membership/cluster-member.ts";
-import type { RaftKVError } from "../../errors.ts";
-import { FLEET_GROUP } from "../../fleet/state.ts";
-import type { Host } from "../../host/host.ts";
-import { ROUTE_GROUP } from "../../native/frames.ts";
+import { FLEET_GROUP } from "../../cluster/placement/state.ts";
+import { ROUTE_GROUP } from "../../replica/addon/frames.ts";
+import type { Host } from "../../replica/host/host.ts";
 import type { KeyspacesPort } from "./ports.ts";
 
 interface Routes extends AvailabilityContext {

@@ -1,10 +1,11 @@
 /** A node's section of a system dump. */
-import type { Client } from "../../client/write/client.ts";
+
+import { memoryUsage } from "../../base/metrics/process-memory.ts";
+import { VERSION } from "../../base/version.ts";
+import type { Client } from "../../calls/write/client.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
-import type { NodeLog } from "../../logging/node-log.ts";
-import { memoryUsage } from "../../metrics/process-memory.ts";
-import { VERSION } from "../../version.ts";
+import type { NodeLog } from "../../config/logging/node-log.ts";
 
 /** The sources of the dump. */
 export interface DumpSources extends Pick<NodeContext, "settings" | "engine"> {

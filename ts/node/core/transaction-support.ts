@@ -1,9 +1,14 @@
 /** The cluster-wide switch for transactions and ordered keyspaces. */
-import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../client/call.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { isClientNode } from "../../base/limits.ts";
+import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../calls/call.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
-import { RaftKVError } from "../../errors.ts";
-import { FLEET_GROUP, type FleetNode, nodesWithoutTransactions } from "../../fleet/state.ts";
-import { isClientNode } from "../../limits.ts";
+import {
+  FLEET_GROUP,
+  type FleetNode,
+  nodesWithoutTransactions,
+} from "../../cluster/placement/state.ts";
 
 /** Asks a member to enable the feature on behalf of a client. */
 const ENABLE_CALL = "enableTransactions";

@@ -1,8 +1,9 @@
 /** The catalogue of modules that a member can run without the application's help. */
-import type { BuiltInId } from "../../directory/state.ts";
-import type { ValuePerKey } from "../../module/module.ts";
-import { scheduleModule } from "../../schedules/module.ts";
-import { transactionIdsModule } from "../../transactions/ids.ts";
+
+import { scheduleModule } from "../../calls/schedules/module.ts";
+import { transactionIdsModule } from "../../calls/transactions/ids.ts";
+import type { BuiltInId } from "../../cluster/directory/state.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { ModuleIdentity } from "./open-request.ts";
 
 const catalogue: ValuePerKey[] = [

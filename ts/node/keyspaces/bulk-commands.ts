@@ -1,12 +1,13 @@
 /** Bulk commands on all keys of a keyspace or shard. */
-import { asError, type CallSettings, callError, withOutcome } from "../../client/call.ts";
-import { groupRoute, NO_KEY } from "../../client/write/requests.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import type { RaftKVError } from "../../errors.ts";
-import { overloaded } from "../../flow/budget.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { type ShardReply, shardCommand } from "../../shard/requests.ts";
-import type { HashRange } from "../../shard/status.ts";
+
+import type { RaftKVError } from "../../base/errors.ts";
+import { overloaded } from "../../base/flow/budget.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { asError, type CallSettings, callError, withOutcome } from "../../calls/call.ts";
+import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { type ShardReply, shardCommand } from "../../shard/protocol/requests.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
 
 /** Time that a bulk command waits for capacity in the hook backlog. */

@@ -1,14 +1,15 @@
 /** Directory commands with read-your-writes consistency on this node. */
-import { afterEffect, type CallSettings, callError, DEFAULT_CALL } from "../../client/call.ts";
+
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { afterEffect, type CallSettings, callError, DEFAULT_CALL } from "../../calls/call.ts";
 import {
   type DirectoryCommand,
   type DirectoryReply,
   emptyReport,
-} from "../../directory/commands.ts";
-import { DIRECTORY_NAME } from "../../directory/state.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
-import type { Replica } from "../../host/replica.ts";
+} from "../../cluster/directory/commands.ts";
+import { DIRECTORY_NAME } from "../../cluster/directory/state.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import type { Replica } from "../../replica/host/replica.ts";
 import type { Core } from "../core/core.ts";
 
 /**

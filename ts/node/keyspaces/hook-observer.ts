@@ -5,9 +5,9 @@ import {
   type GroupEvent,
   type GroupEventListener,
 } from "../../cluster/groups/lifecycle-hooks.ts";
-import { catchHookRejection, reportHookFailure } from "../../logging/hook-failures.ts";
-import type { LeaderHook } from "../../module/module.ts";
-import type { ShardObserver } from "../../module/observer.ts";
+import { catchHookRejection, reportHookFailure } from "../../config/logging/hook-failures.ts";
+import type { LeaderHook } from "../../shard/module/module.ts";
+import type { ShardObserver } from "../../shard/module/observer.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspace } from "./local-keyspace.ts";
 

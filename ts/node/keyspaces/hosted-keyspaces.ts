@@ -1,7 +1,8 @@
 /** Binds the modules of the built-in keyspaces that clients use. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { schedule } from "../../cluster/timer.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
 import type { Core } from "../core/core.ts";
 import { findBuiltInModule } from "./built-in-modules.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";

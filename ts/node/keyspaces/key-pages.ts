@@ -1,16 +1,17 @@
 /** Paginated key scans. */
-import { type CallSettings, callError, OWN_CALL, queryError } from "../../client/call.ts";
-import { type Miss, missError, ReadAttempts } from "../../client/read/remote-reads.ts";
+
+import { type Key, writeKey } from "../../base/codec/key.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { Writer } from "../../base/codec/writer.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import { KEYS_PAGE } from "../../base/limits.ts";
+import { type CallSettings, callError, OWN_CALL, queryError } from "../../calls/call.ts";
+import { type Miss, missError, ReadAttempts } from "../../calls/read/remote-reads.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
-import { type Key, writeKey } from "../../codec/key.ts";
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import { Writer } from "../../codec/writer.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import { scheduler } from "../../flow/scheduler.ts";
-import { KEYS_PAGE } from "../../limits.ts";
-import { EncodedResult, Refusal } from "../../machine/machine.ts";
-import { type KeysReply, shardRead } from "../../shard/requests.ts";
-import type { HashRange } from "../../shard/status.ts";
+import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
+import { type KeysReply, shardRead } from "../../shard/protocol/requests.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
 
 /** If a page of a key scan takes longer than this, the next page grows in proportion. */

@@ -1,20 +1,20 @@
 /** The operations on whole keyspaces and shards that members and clients share. */
 import type { ShardInformation } from "../../admin/types.ts";
-import type { CallSettings } from "../../client/call.ts";
-import type { Key } from "../../codec/key.ts";
+import type { Key } from "../../base/codec/key.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
+import { SplitMergePolicy } from "../../base/policy.ts";
+import { describeInput } from "../../base/validation.ts";
+import type { CallSettings } from "../../calls/call.ts";
 import {
   type DirectoryState,
   type KeyspaceEntry,
   keyspaceOfShardName,
   type ShardEntry,
   wasShardName,
-} from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { scheduler } from "../../flow/scheduler.ts";
-import { HASH_END, KEYS_PAGE } from "../../limits.ts";
-import type { ListPlan } from "../../options/list-options.ts";
-import { SplitMergePolicy } from "../../policy.ts";
-import { describeInput } from "../../validation.ts";
+} from "../../cluster/directory/state.ts";
+import type { ListPlan } from "../../config/options/list-options.ts";
 import type { Core } from "../core/core.ts";
 import { BulkCommands } from "./bulk-commands.ts";
 import { KeyPages } from "./key-pages.ts";

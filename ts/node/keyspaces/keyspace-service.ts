@@ -1,8 +1,14 @@
 /** The service that `RaftKV.init` starts. */
 import { randomUUID } from "node:crypto";
 import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
+import type { SurveyedShard } from "../../admin/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
 import { checkGroupOptionsSupported, checkOneVersion } from "../../admin/versions.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { pickOverrides } from "../../base/group-overrides.ts";
+import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import {
   afterEffect,
   asError,
@@ -10,33 +16,27 @@ import {
   callError,
   OWN_CALL,
   withOutcome,
-} from "../../client/call.ts";
-import type { SurveyedShard } from "../../cluster/groups/shard-survey.ts";
+} from "../../calls/call.ts";
 import {
   type DirectoryCommand,
   type DirectoryReplies,
   type DirectoryReply,
   emptyReport,
-} from "../../directory/commands.ts";
+} from "../../cluster/directory/commands.ts";
 import {
   type BuiltInId,
   DIRECTORY_NAME,
   type KeyspaceLabels,
   keyspaceOfShardName,
   type ShardEntry,
-} from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { pickOverrides } from "../../group-overrides.ts";
-import { GROUP_WAIT_MS_MAX } from "../../limits.ts";
-import type { GroupOptions, RaftOptions } from "../../options/raft-options.ts";
-import type { SplitMergePolicyFields } from "../../policy.ts";
-import { WorkflowExecutor } from "../../resharding/executor.ts";
-import { TransferPauses } from "../../resharding/pauses.ts";
-import type { TransferEvent, WorkflowEvent } from "../../resharding/ports.ts";
-import { StatisticsReporter } from "../../resharding/reporter.ts";
-import type { HostedShard } from "../../shard/hosted-shard.ts";
+} from "../../cluster/directory/state.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { WorkflowExecutor } from "../../cluster/resharding/executor.ts";
+import { TransferPauses } from "../../cluster/resharding/pauses.ts";
+import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/ports.ts";
+import { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
+import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
+import type { HostedShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";

@@ -1,17 +1,23 @@
 /** The caller's side of an ordered listing. */
-import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../client/call.ts";
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { pollDelayMs } from "../../flow/backoff.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { resultValue } from "../../host/replica.ts";
-import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../limits.ts";
-import { Refusal } from "../../machine/machine.ts";
-import { unpackAnswer } from "../../machine/result.ts";
-import { type ListEntry, type ListPlan, resumedAt } from "../../options/list-options.ts";
-import type { IndexedReply, ListedEntry, ListReply, ShardRead } from "../../shard/requests.ts";
-import type { HashRange } from "../../shard/status.ts";
+
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { pollDelayMs } from "../../base/flow/backoff.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../base/limits.ts";
+import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../calls/call.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { type ListEntry, type ListPlan, resumedAt } from "../../config/options/list-options.ts";
+import { resultValue } from "../../replica/host/replica.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { unpackAnswer } from "../../replica/machine/result.ts";
+import type {
+  IndexedReply,
+  ListedEntry,
+  ListReply,
+  ShardRead,
+} from "../../shard/protocol/requests.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyPages } from "./key-pages.ts";
 

@@ -1,23 +1,23 @@
 /** One keyspace on a node: its bound module, local shards and cached keys. */
 import { createHash } from "node:crypto";
-import { type KeyspaceReplica, Queries } from "../../client/read/queries.ts";
-import { type Key, keyIdentity, writeKey } from "../../codec/key.ts";
-import { Writer } from "../../codec/writer.ts";
-import type { DirectoryState, KeyspaceEntry } from "../../directory/state.ts";
-import { isTransfer } from "../../directory/workflow.ts";
-import type { RaftKVError } from "../../errors.ts";
-import type { DeferredCleanup } from "../../host/cleanup.ts";
-import { CachedKey } from "../../leader/cache/cached-key.ts";
-import { NativeShard } from "../../leader/native-shard.ts";
-import { KeyspaceFollowers } from "../../leader/read/local-reads.ts";
-import type { Expiry } from "../../module/expiry.ts";
-import type { LeaderHook, ValuePerKey } from "../../module/module.ts";
-import type { NativeEngine } from "../../native/engine.ts";
-import type { KeyHash } from "../../native/engine-types.ts";
-import { callChecks } from "../../options/define-value.ts";
-import { fingerprintOf } from "../../options/fingerprint.ts";
-import { findEntry, type KeyIndex } from "../../shard/entry.ts";
-import type { HostedShard } from "../../shard/hosted-shard.ts";
+import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
+import { Writer } from "../../base/codec/writer.ts";
+import type { RaftKVError } from "../../base/errors.ts";
+import { type KeyspaceReplica, Queries } from "../../calls/read/queries.ts";
+import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { isTransfer } from "../../cluster/directory/workflow.ts";
+import { callChecks } from "../../config/options/define-value.ts";
+import { fingerprintOf } from "../../config/options/fingerprint.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { KeyHash } from "../../replica/addon/engine-types.ts";
+import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
+import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { KeyspaceFollowers } from "../../shard/leader/read/local-reads.ts";
+import type { Expiry } from "../../shard/module/expiry.ts";
+import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
+import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
+import type { HostedShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 
 /** The code and options that an application binds to a keyspace. */

@@ -1,32 +1,33 @@
 /** The registry of a node's keyspaces. */
-import { STARTING_CALL } from "../../client/call.ts";
-import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
-import type { DirectoryReplies } from "../../directory/commands.ts";
-import { directoryModule } from "../../directory/directory.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { pause } from "../../base/flow/deadline.ts";
+import type { Histogram } from "../../base/metrics/histogram.ts";
+import { STARTING_CALL } from "../../calls/call.ts";
+import type { DirectoryReplies } from "../../cluster/directory/commands.ts";
+import { directoryModule } from "../../cluster/directory/directory.ts";
 import {
   DIRECTORY_NAME,
   type DirectoryState,
   HASH_SPACE,
   type KeyspaceEntry,
   type ShardEntry,
-} from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { isBoundAnywhere } from "../../fleet/state.ts";
-import { pause } from "../../flow/deadline.ts";
-import { KnownState, type StateVersion } from "../../host/known-state.ts";
-import type { Replica } from "../../host/replica.ts";
-import { NativeShard } from "../../leader/native-shard.ts";
-import type { FollowerReadCounts } from "../../leader/read/local-reads.ts";
-import { LegacyShard } from "../../legacy/index.ts";
-import { DataMachine, type StateImage } from "../../machine/data-machine.ts";
-import type { Sessions } from "../../machine/sessions.ts";
-import type { Histogram } from "../../metrics/histogram.ts";
-import { describeKey } from "../../module/describe.ts";
-import { DeterminismCheck } from "../../module/determinism.ts";
-import { queryContext } from "../../module/query.ts";
-import type { NativeShardSettings } from "../../native/shard-descriptor.ts";
-import { fingerprintOf } from "../../options/fingerprint.ts";
-import { type HostedShard, isShard } from "../../shard/hosted-shard.ts";
+} from "../../cluster/directory/state.ts";
+import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
+import { isBoundAnywhere } from "../../cluster/placement/state.ts";
+import { fingerprintOf } from "../../config/options/fingerprint.ts";
+import type { NativeShardSettings } from "../../replica/addon/shard-descriptor.ts";
+import { KnownState, type StateVersion } from "../../replica/host/known-state.ts";
+import type { Replica } from "../../replica/host/replica.ts";
+import { DataMachine, type StateImage } from "../../replica/machine/data-machine.ts";
+import type { Sessions } from "../../replica/machine/sessions.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { FollowerReadCounts } from "../../shard/leader/read/local-reads.ts";
+import { LegacyShard } from "../../shard/legacy/index.ts";
+import { describeKey } from "../../shard/module/describe.ts";
+import { DeterminismCheck } from "../../shard/module/determinism.ts";
+import { queryContext } from "../../shard/module/query.ts";
+import { type HostedShard, isShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspacesPort } from "../core/ports.ts";
 import { NativeGroup } from "../native-group.ts";

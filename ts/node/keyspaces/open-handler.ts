@@ -1,15 +1,15 @@
 /** The member's side of a client's `openKeyspace` and `registerKeyspace`. */
 
-import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../directory/state.ts";
-import { type ErrorCode, RaftKVError } from "../../errors.ts";
-import { hasModule } from "../../fleet/state.ts";
-import { isClientNode } from "../../limits.ts";
-import { checkKeyspaceName, checkPolicy } from "../../options/checks.ts";
-import { checkRaftOptions } from "../../options/raft-options.ts";
-import type { SplitMergePolicyFields } from "../../policy.ts";
-import type { RpcMessage } from "../../rpc/node-rpc.ts";
-import { scheduleModule } from "../../schedules/module.ts";
-import { describeInput, isRecord } from "../../validation.ts";
+import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { isClientNode } from "../../base/limits.ts";
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { describeInput, isRecord } from "../../base/validation.ts";
+import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { scheduleModule } from "../../calls/schedules/module.ts";
+import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../cluster/directory/state.ts";
+import { hasModule } from "../../cluster/placement/state.ts";
+import { checkKeyspaceName, checkPolicy } from "../../config/options/checks.ts";
+import { checkRaftOptions } from "../../config/options/raft-options.ts";
 import type { Core } from "../core/core.ts";
 import { awaitedModules } from "../readiness.ts";
 import { builtInIdOf, findBuiltInModule } from "./built-in-modules.ts";

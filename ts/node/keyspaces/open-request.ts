@@ -1,10 +1,10 @@
 /** The RPC with which a client opens a keyspace. Field names are wire format. */
 import { randomUUID } from "node:crypto";
-import { pickOverrides } from "../../group-overrides.ts";
-import { GROUP_WAIT_MS_MAX } from "../../limits.ts";
-import type { ValuePerKey } from "../../module/module.ts";
-import type { GroupOptions, RaftOptions } from "../../options/raft-options.ts";
-import type { SplitMergePolicyFields } from "../../policy.ts";
+import { pickOverrides } from "../../base/group-overrides.ts";
+import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 
 /** Longer than a member waits for shards, so that the client receives the member's error. */
 export const OPEN_TIMEOUT_MS = GROUP_WAIT_MS_MAX + 5_000;

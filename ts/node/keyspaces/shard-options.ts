@@ -1,10 +1,10 @@
 /** Propagates keyspace options to the groups of their shards. */
 import { checkOneVersion } from "../../admin/versions.ts";
+import { isInMemory } from "../../base/durability.ts";
+import { pickOverrides } from "../../base/group-overrides.ts";
+import type { DirectoryState } from "../../cluster/directory/state.ts";
+import { groupById } from "../../cluster/placement/state.ts";
 import { schedule } from "../../cluster/timer.ts";
-import type { DirectoryState } from "../../directory/state.ts";
-import { isInMemory } from "../../durability.ts";
-import { groupById } from "../../fleet/state.ts";
-import { pickOverrides } from "../../group-overrides.ts";
 import type { Core } from "../core/core.ts";
 
 /**

@@ -2,18 +2,19 @@
  * Waits for shards after a keyspace is opened or changed. In each function, `current` returns the
  * keyspace's latest entry, or throws if it was removed.
  */
-import { callError, OWN_CALL } from "../../client/call.ts";
-import { ReadAttempts } from "../../client/read/remote-reads.ts";
+
+import { encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { pollDelayMs } from "../../base/flow/backoff.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import { callError, OWN_CALL } from "../../calls/call.ts";
+import { ReadAttempts } from "../../calls/read/remote-reads.ts";
+import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
-import { encodeValue } from "../../codec/value.ts";
-import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import { isLost } from "../../fleet/lost-nodes.ts";
-import { groupById, isDrainedWithoutSuccessor } from "../../fleet/state.ts";
-import { pollDelayMs } from "../../flow/backoff.ts";
-import { Deadline, pause } from "../../flow/deadline.ts";
-import { GROUP_WAIT_MS_MAX } from "../../limits.ts";
-import { shardRead } from "../../shard/requests.ts";
+import { isLost } from "../../cluster/placement/lost-nodes.ts";
+import { groupById, isDrainedWithoutSuccessor } from "../../cluster/placement/state.ts";
+import { shardRead } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { keyspaceModule } from "./local-keyspaces.ts";
 

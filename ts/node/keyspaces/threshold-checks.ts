@@ -1,10 +1,10 @@
 /** Detects shards that cross a policy threshold between statistics reports. */
 
+import type { DirectoryState } from "../../cluster/directory/state.ts";
+import type { Cancel } from "../../cluster/resharding/ports.ts";
+import type { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
 import { schedule } from "../../cluster/timer.ts";
-import type { DirectoryState } from "../../directory/state.ts";
-import type { Cancel } from "../../resharding/ports.ts";
-import type { StatisticsReporter } from "../../resharding/reporter.ts";
-import { type HostedShard, isShard } from "../../shard/hosted-shard.ts";
+import { type HostedShard, isShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 
 /** Delay between a command and the check of its shard. */

@@ -1,35 +1,39 @@
 /** Connects the admin layer to a node. */
 
+import type { KeyspaceDescription } from "../../admin/backup-file/ports.ts";
 import type { ValuePreview } from "../../admin/browse-types.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import type { ShardInformation } from "../../admin/types.ts";
-import type { KeyspaceDescription } from "../../backup/ports.ts";
-import { type CallSettings, OWN_CALL } from "../../client/call.ts";
-import { FOR_HOSTS, groupRoute } from "../../client/write/requests.ts";
+import type { Key } from "../../base/codec/key.ts";
+import { type PreviewOptions, previewOf } from "../../base/codec/preview.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { type CallSettings, OWN_CALL } from "../../calls/call.ts";
+import { timeoutForPayload } from "../../calls/rpc/spool.ts";
+import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
+import type { DirectoryCommand, DirectoryReplies } from "../../cluster/directory/commands.ts";
+import {
+  type BuiltInId,
+  DIRECTORY_NAME,
+  type DirectoryState,
+} from "../../cluster/directory/state.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
-import type { Key } from "../../codec/key.ts";
-import { type PreviewOptions, previewOf } from "../../codec/preview.ts";
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import type { DirectoryCommand, DirectoryReplies } from "../../directory/commands.ts";
-import { type BuiltInId, DIRECTORY_NAME, type DirectoryState } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { FleetCommand } from "../../fleet/commands.ts";
-import type { FleetState } from "../../fleet/state.ts";
-import { checkOverrides, pickOverrides } from "../../group-overrides.ts";
-import { EncodedResult, Refusal } from "../../machine/machine.ts";
-import { resolveCommandOptions } from "../../options/call-options.ts";
-import { checkKeyspaceName, checkPolicy, checkReplicas } from "../../options/checks.ts";
-import { checkListOptions, cursorOf, type ListOptions } from "../../options/list-options.ts";
-import type { RaftOptions } from "../../options/raft-options.ts";
-import type { SplitMergePolicyFields } from "../../policy.ts";
-import { timeoutForPayload } from "../../rpc/spool.ts";
+import type { FleetCommand } from "../../cluster/placement/commands.ts";
+import type { FleetState } from "../../cluster/placement/state.ts";
+import { resolveCommandOptions } from "../../config/options/call-options.ts";
+import { checkKeyspaceName, checkPolicy, checkReplicas } from "../../config/options/checks.ts";
+import { checkListOptions, cursorOf, type ListOptions } from "../../config/options/list-options.ts";
+import type { RaftOptions } from "../../config/options/raft-options.ts";
+import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
 import type {
   ShardCommand,
   ShardRead,
   ShardReadReply,
   ShardReply,
   ValueReply,
-} from "../../shard/requests.ts";
+} from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";

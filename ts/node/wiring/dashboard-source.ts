@@ -1,33 +1,38 @@
 /** Collects the dashboard's data from local state and peer reports. */
+
+import type { DashboardNode, DashboardSource } from "../../admin/dashboard/dashboard.ts";
+import type { EventReport } from "../../admin/dashboard/event-log.ts";
+import { type KeyspaceSample, total } from "../../admin/dashboard/history.ts";
+import { fairQuota } from "../../admin/dashboard/quota.ts";
+import type { Counters, HistogramCounts } from "../../admin/dashboard/rates.ts";
+import type {
+  GroupSummary,
+  KeyspaceSummary,
+  NodeState,
+  NodeSummary,
+} from "../../admin/dashboard/types.ts";
 import { type DeploymentFindings, deploymentFindings } from "../../admin/diagnostics/deployment.ts";
 import { lockProblems, sumTransactions } from "../../admin/diagnostics/transactions.ts";
 import { type Membership, type Memberships, membershipsOf } from "../../admin/members.ts";
 import type { QueueMonitor } from "../../admin/queues/monitor.ts";
 import { schedulesView } from "../../admin/schedules-view.ts";
 import type { SchedulesView, TransactionsView } from "../../admin/types.ts";
+import { DASHBOARD_KEYSPACES_MAX } from "../../base/limits.ts";
+import { COMMAND_BUCKETS, type Histogram, QUERY_BUCKETS } from "../../base/metrics/histogram.ts";
+import { residentBytes } from "../../base/metrics/process-memory.ts";
+import { loadRatio } from "../../base/policy.ts";
+import { VERSION } from "../../base/version.ts";
+import {
+  DIRECTORY_NAME,
+  type DirectoryState,
+  type KeyspaceEntry,
+} from "../../cluster/directory/state.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
-import type { DashboardNode, DashboardSource } from "../../dashboard/dashboard.ts";
-import type { EventReport } from "../../dashboard/event-log.ts";
-import { type KeyspaceSample, total } from "../../dashboard/history.ts";
-import { fairQuota } from "../../dashboard/quota.ts";
-import type { Counters, HistogramCounts } from "../../dashboard/rates.ts";
-import type {
-  GroupSummary,
-  KeyspaceSummary,
-  NodeState,
-  NodeSummary,
-} from "../../dashboard/types.ts";
-import { DIRECTORY_NAME, type DirectoryState, type KeyspaceEntry } from "../../directory/state.ts";
-import { type FleetGroup, isPartOf } from "../../fleet/group.ts";
-import { FLEET_NAME, type FleetNode } from "../../fleet/state.ts";
-import { majority } from "../../fleet/targets.ts";
-import { DASHBOARD_KEYSPACES_MAX } from "../../limits.ts";
-import type { RaftKVEventEmitter, RaftKVEvents } from "../../logging/events.ts";
-import { redactedMessage } from "../../logging/redaction.ts";
-import { COMMAND_BUCKETS, type Histogram, QUERY_BUCKETS } from "../../metrics/histogram.ts";
-import { residentBytes } from "../../metrics/process-memory.ts";
-import { loadRatio } from "../../policy.ts";
-import { VERSION } from "../../version.ts";
+import { type FleetGroup, isPartOf } from "../../cluster/placement/group.ts";
+import { FLEET_NAME, type FleetNode } from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
+import type { RaftKVEventEmitter, RaftKVEvents } from "../../config/logging/events.ts";
+import { redactedMessage } from "../../config/logging/redaction.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { type Readiness, readinessOf } from "../readiness.ts";

@@ -1,24 +1,25 @@
 /** Connects watches to a node's replicas and to remote leaders. */
-import { type CallSettings, callError, OWN_CALL } from "../../client/call.ts";
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { EntryNotification } from "../../feeds/entry-notification.ts";
-import { FeedBatch, type FeedPage, readPage } from "../../feeds/items.ts";
-import { Tails } from "../../feeds/tails.ts";
-import type { FeedPorts } from "../../feeds/watch.ts";
-import { groupById, isGroupDeleted } from "../../fleet/state.ts";
-import { ENDED, pause, within } from "../../flow/deadline.ts";
-import { scheduler } from "../../flow/scheduler.ts";
-import { DISK_WAIT_MS, FEED_WAIT_MS } from "../../limits.ts";
-import { EncodedResult, Refusal } from "../../machine/machine.ts";
-import { NO_EXPIRY_FILTER } from "../../native/engine-types.ts";
+
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, pause, within } from "../../base/flow/deadline.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import { DISK_WAIT_MS, FEED_WAIT_MS } from "../../base/limits.ts";
+import { type CallSettings, callError, OWN_CALL } from "../../calls/call.ts";
+import type { EntryNotification } from "../../calls/watch/entry-notification.ts";
+import { FeedBatch, type FeedPage, readPage } from "../../calls/watch/items.ts";
+import { Tails } from "../../calls/watch/tails.ts";
+import type { FeedPorts } from "../../calls/watch/watch.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { groupById, isGroupDeleted } from "../../cluster/placement/state.ts";
+import { NO_EXPIRY_FILTER } from "../../replica/addon/engine-types.ts";
+import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
 import {
   type FeedReply,
   type FeedSelection,
   type ShardRead,
   shardRead,
-} from "../../shard/requests.ts";
+} from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 

@@ -1,22 +1,23 @@
 /** Connects native shards and groups to their node. */
-import { asError } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import { sendEntryNotification } from "../../feeds/entry-notification.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { FEED_WAIT_MS } from "../../base/limits.ts";
+import { asError } from "../../calls/call.ts";
+import { sendResults } from "../../calls/rpc/large-calls.ts";
+import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import {
   type FleetNode,
   type FleetState,
   nodesWithoutAlarms,
   nodesWithoutFence,
   nodesWithoutTtl,
-} from "../../fleet/state.ts";
-import { CacheEvictor } from "../../leader/cache/key-cache.ts";
-import type { NodeContext } from "../../leader/node-context.ts";
-import { DecodeLimiter } from "../../leader/read/key-lookup.ts";
-import { ProposalLimiter } from "../../leader/write/proposals.ts";
-import { FEED_WAIT_MS } from "../../limits.ts";
-import { reportCallbackFailure } from "../../logging/hook-failures.ts";
-import { sendResults } from "../../rpc/large-calls.ts";
-import { CLIENT_WRITES_UNAVAILABLE } from "../../shard/refusals.ts";
+} from "../../cluster/placement/state.ts";
+import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
+import { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
+import type { NodeContext } from "../../shard/leader/node-context.ts";
+import { DecodeLimiter } from "../../shard/leader/read/key-lookup.ts";
+import { ProposalLimiter } from "../../shard/leader/write/proposals.ts";
+import { CLIENT_WRITES_UNAVAILABLE } from "../../shard/protocol/refusals.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */

@@ -1,7 +1,7 @@
 /** Finds the cluster's job queues for the admin tools. */
 import type { ManagedQueue, QueueSource } from "../../admin/queues/ports.ts";
-import type { KeyspaceEntry } from "../../directory/state.ts";
-import { RaftKVError } from "../../errors.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 

@@ -1,9 +1,10 @@
 /** Connects the statistics reporter to a node. */
-import type { ReportedShard } from "../../directory/commands.ts";
-import type { ShardStatistics } from "../../directory/state.ts";
-import type { SplitMergePolicyFields } from "../../policy.ts";
-import type { Cancel } from "../../resharding/ports.ts";
-import type { ReporterPorts, ShardSample } from "../../resharding/reporter.ts";
+
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import type { ReportedShard } from "../../cluster/directory/commands.ts";
+import type { ShardStatistics } from "../../cluster/directory/state.ts";
+import type { Cancel } from "../../cluster/resharding/ports.ts";
+import type { ReporterPorts, ShardSample } from "../../cluster/resharding/reporter.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import type { NodeWorkflowPorts } from "./workflow-ports.ts";
 

@@ -1,15 +1,15 @@
 /** Reads schedules for the admin API and the dashboard. */
 import type { KeySample, ScheduleReads } from "../../admin/ports.ts";
-import { type CallSettings, callError, OWN_CALL } from "../../client/call.ts";
-import { decodeValue, encodeValue } from "../../codec/value.ts";
-import { EncodedResult } from "../../machine/machine.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { type CallSettings, callError, OWN_CALL } from "../../calls/call.ts";
+import { EncodedResult } from "../../replica/machine/machine.ts";
 import {
   type KeysReply,
   type ShardRead,
   type StatisticsReply,
   shardRead,
   type ValueReply,
-} from "../../shard/requests.ts";
+} from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 

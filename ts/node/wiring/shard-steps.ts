@@ -1,15 +1,16 @@
 /** Delivers the steps of range transfers to shard leaders. */
-import { OWN_CALL } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import { ENDED, within } from "../../flow/deadline.ts";
-import { isStep, type StepCommand } from "../../format/entry.ts";
-import { NativeShard } from "../../leader/native-shard.ts";
-import { TRANSFER_CHUNK_BYTES, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../limits.ts";
-import { Refusal } from "../../machine/machine.ts";
-import { type PackedAnswer, packAnswer, unpackAnswer } from "../../machine/result.ts";
-import { callWithBackpressure } from "../../rpc/large-calls.ts";
-import { timeoutForPayload } from "../../rpc/spool.ts";
-import type { ShardReply } from "../../shard/requests.ts";
+
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { TRANSFER_CHUNK_BYTES, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
+import { OWN_CALL } from "../../calls/call.ts";
+import { callWithBackpressure } from "../../calls/rpc/large-calls.ts";
+import { timeoutForPayload } from "../../calls/rpc/spool.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { type PackedAnswer, packAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import { isStep, type StepCommand } from "../../shard/format/entry.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { ShardReply } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 
 /** Timeout for a shard to perform a transfer step. */

@@ -2,12 +2,12 @@
 import type { Route } from "../../admin/http/route.ts";
 import { fromJson, toJson } from "../../admin/json.ts";
 import type { Json } from "../../admin/types.ts";
-import { asError } from "../../client/call.ts";
-import { RaftKVError } from "../../errors.ts";
-import { Watch } from "../../feeds/watch.ts";
-import { checkKeyspaceName } from "../../options/checks.ts";
-import { checkWatchOptions } from "../../options/watch-options.ts";
-import { checkNames, invalidOption } from "../../validation.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { checkNames, invalidOption } from "../../base/validation.ts";
+import { asError } from "../../calls/call.ts";
+import { Watch } from "../../calls/watch/watch.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
+import { checkWatchOptions } from "../../config/options/watch-options.ts";
 import type { Gateway } from "../cluster-client.ts";
 import { feedPorts } from "./feed-ports.ts";
 

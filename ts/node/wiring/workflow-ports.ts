@@ -1,30 +1,46 @@
 /** Connects the workflow executor to a node. */
-import { type CallSettings, OWN_CALL, refusalOf } from "../../client/call.ts";
+
+import { decodeMessage, encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { pickOverrides } from "../../base/group-overrides.ts";
+import { FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
+import { type CallSettings, OWN_CALL, refusalOf } from "../../calls/call.ts";
+import type {
+  DirectoryCommand,
+  DirectoryQuery,
+  DirectoryReply,
+} from "../../cluster/directory/commands.ts";
+import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
+import type { GroupReference } from "../../cluster/directory/workflow.ts";
+import type { FleetReplies } from "../../cluster/placement/commands.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import {
+  canLead,
+  eligibleNodes,
+  groupById,
+  isReachable,
+  votersOf,
+} from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
+import type { KeyspaceCoverage } from "../../cluster/resharding/admission.ts";
+import type {
+  Cancel,
+  CreateGroup,
+  WorkflowEvent,
+  WorkflowPorts,
+} from "../../cluster/resharding/ports.ts";
+import { FatalStepError } from "../../cluster/resharding/transfer.ts";
 import { schedule } from "../../cluster/timer.ts";
-import { decodeMessage, encodeValue } from "../../codec/value.ts";
-import type { DirectoryCommand, DirectoryQuery, DirectoryReply } from "../../directory/commands.ts";
-import type { DirectoryState, KeyspaceEntry } from "../../directory/state.ts";
-import type { GroupReference } from "../../directory/workflow.ts";
-import { RaftKVError } from "../../errors.ts";
-import type { FleetReplies } from "../../fleet/commands.ts";
-import type { FleetGroup } from "../../fleet/group.ts";
-import { canLead, eligibleNodes, groupById, isReachable, votersOf } from "../../fleet/state.ts";
-import { majority } from "../../fleet/targets.ts";
-import { isStep } from "../../format/entry.ts";
-import { pickOverrides } from "../../group-overrides.ts";
-import { resultValue } from "../../host/replica.ts";
-import { FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../limits.ts";
-import { EncodedResult, Refusal } from "../../machine/machine.ts";
-import type { KeyspaceCoverage } from "../../resharding/admission.ts";
-import type { Cancel, CreateGroup, WorkflowEvent, WorkflowPorts } from "../../resharding/ports.ts";
-import { FatalStepError } from "../../resharding/transfer.ts";
+import { resultValue } from "../../replica/host/replica.ts";
+import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
+import { isStep } from "../../shard/format/entry.ts";
 import type {
   ShardCommand,
   ShardRead,
   ShardReadReply,
   ShardReply,
   SpooledKeys,
-} from "../../shard/requests.ts";
+} from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import {

@@ -1,6 +1,6 @@
 /** A shared cache with TTLs, tags and stampede protection. */
 import { randomUUID } from "node:crypto";
-import { copyValue, RaftKVError } from "../../core-api.ts";
+import { copyValue, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { PendingByKey } from "../pending-by-key.ts";
 import {

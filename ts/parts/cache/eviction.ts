@@ -1,6 +1,6 @@
 /** Approximate LRU eviction for a cache with `maxEntries` or `maxBytes`. */
 import { serialize } from "node:v8";
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { walk } from "../walk.ts";
 import { takeLease, waitForLeaseEnd } from "./leases.ts";
 import type { CacheKey, CacheKeyspace, UsageTimes } from "./module.ts";

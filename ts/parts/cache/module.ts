@@ -1,5 +1,5 @@
 /** The cache's stored records, commands and module. Field names are part of the data format. */
-import type { CommandContext, Keyspace, ValuePerKey } from "../../core-api.ts";
+import type { CommandContext, Keyspace, ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** The key of an entry, or of a tag. */

@@ -1,5 +1,5 @@
 /** Coalesces concurrent cache misses within a process. */
-import { copyValue, RaftKVError } from "../../core-api.ts";
+import { copyValue, RaftKVError } from "../../node/core-api.ts";
 
 /** The right to fetch an entry for all waiters. Only the first call of either method counts. */
 export interface Turn {

@@ -1,5 +1,5 @@
 /** Leaderboards and their module. */
-import type { Keyspace, ValuePerKey } from "../../core-api.ts";
+import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
 import { openPart, type PartOptions } from "../part.ts";
 import { checkArguments, checkString, invalid, unknownRequest } from "../validation.ts";
 import { insert, listRanks, type Place, type Ranking, rankOf, remove, scoreOf } from "./ranking.ts";

@@ -1,5 +1,5 @@
 /** A held lock and the renewal of its lease. */
-import { type DelayCloseOptions, RaftKVError } from "../../core-api.ts";
+import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
 
 /** The dependencies of a `Lock`. */

@@ -1,6 +1,6 @@
 /** Distributed locks: acquisition, queueing and release. */
 import { randomUUID } from "node:crypto";
-import { type Keyspace, RaftKVError } from "../../core-api.ts";
+import { type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
 import { checkArguments, checkLease, checkOptions, checkString, invalid } from "../validation.ts";
 import { isRetryable, Lock } from "./lock.ts";

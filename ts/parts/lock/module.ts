@@ -1,5 +1,5 @@
 /** The lock module and its stored state. Field names are part of the data format. */
-import type { ValuePerKey } from "../../core-api.ts";
+import type { ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** The state of a held or contended lock. Times are Unix milliseconds. */

@@ -1,5 +1,5 @@
 /** A pending lock acquisition. */
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import type { Lock } from "./lock.ts";
 
 /** Options of `Locks.acquire` and `Locks.run`. */

@@ -1,5 +1,5 @@
 /** The module behind the Next.js caches. Field names are part of the data format. */
-import type { CommandContext, ValuePerKey } from "../../core-api.ts";
+import type { CommandContext, ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** The key that stores all marks. A mark records the revalidation of a tag. */

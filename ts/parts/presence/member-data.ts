@@ -1,6 +1,6 @@
 /** Validates and copies member data, so that bad data cannot fail a process's shared heartbeat. */
 import { deserialize, serialize } from "node:v8";
-import { copyValue, RaftKVError } from "../../core-api.ts";
+import { copyValue, RaftKVError } from "../../node/core-api.ts";
 import { invalid, isPlainObject, optionError } from "../validation.ts";
 
 /** The maximum serialized size of a member's id and data. */

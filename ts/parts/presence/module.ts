@@ -1,5 +1,5 @@
 /** The presence module and its stored state. Field names are part of the data format. */
-import type { CommandContext, ValuePerKey } from "../../core-api.ts";
+import type { CommandContext, ValuePerKey } from "../../node/core-api.ts";
 
 /** One version of a visit's data. Each update creates a new record. */
 export interface VisitRecord {

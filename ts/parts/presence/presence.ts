@@ -1,5 +1,5 @@
 /** The public presence API. */
-import type { Keyspace } from "../../core-api.ts";
+import type { Keyspace } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
 import { checkArguments, checkLease, checkOptions, checkString, invalid } from "../validation.ts";
 import { copyMemberData } from "./member-data.ts";

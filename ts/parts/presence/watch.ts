@@ -1,6 +1,6 @@
 /** Streams of changes to a room's members. */
 import { isDeepStrictEqual } from "node:util";
-import { RaftKVError, type Watch } from "../../core-api.ts";
+import { RaftKVError, type Watch } from "../../node/core-api.ts";
 import { type Members, membersOf, type Room } from "./module.ts";
 
 /** A member of a room. */

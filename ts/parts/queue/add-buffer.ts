@@ -1,5 +1,5 @@
 /** Backpressure for the jobs that a process adds to a queue. */
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { bytesOfAll, type NewJob } from "./job.ts";
 
 /** The dependencies of `AddBuffer`. */

@@ -4,7 +4,7 @@ import {
   type ListEntry,
   RaftKVError,
   type RaftKVFunctions,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
 import type { QueueCommand, QueueQuery } from "./module.ts";

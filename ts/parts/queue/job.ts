@@ -1,7 +1,7 @@
 /** Job options, validation and encoding. */
 import { inspect, types } from "node:util";
 import { serialize } from "node:v8";
-import { copyValue } from "../../core-api.ts";
+import { copyValue } from "../../node/core-api.ts";
 import {
   checkDuration,
   checkOptions,

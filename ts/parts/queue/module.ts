@@ -1,5 +1,5 @@
 /** The queue module, with its commands and queries. Field names are part of the wire format. */
-import type { ValuePerKey } from "../../core-api.ts";
+import type { ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 import { leasableBytes, leasedUntil, refreshTotals } from "./active-totals.ts";
 import {

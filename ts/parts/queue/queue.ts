@@ -1,5 +1,10 @@
 /** The public job queue API. */
-import { type DelayCloseOptions, type Keyspace, type Policy, RaftKVError } from "../../core-api.ts";
+import {
+  type DelayCloseOptions,
+  type Keyspace,
+  type Policy,
+  RaftKVError,
+} from "../../node/core-api.ts";
 import { nextTurn, type PartOptions, withKv } from "../part.ts";
 import {
   checkArguments,

@@ -1,5 +1,5 @@
 /** Waiting for a job's result. */
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { optionError } from "../validation.ts";
 import { HEAD_KEY } from "./archive/keys.ts";
 import type { HeadView } from "./head-queries.ts";

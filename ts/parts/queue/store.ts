@@ -1,5 +1,5 @@
 /** A process's access to a queue, whichever layout it has. */
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
 import { Archive, hasArchive } from "./archive/archive.ts";
 import { Inbox } from "./archive/inbox.ts";

@@ -1,5 +1,5 @@
 /** A worker's leases, and the job objects passed to its handler. */
-import { RaftKVError } from "../../core-api.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
 import { type JobRecord, readRecord, toRecord } from "./job.ts";
 import type { LeasedJob } from "./transitions.ts";

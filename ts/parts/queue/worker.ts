@@ -1,6 +1,6 @@
 /** The worker that runs a queue's jobs in this process. */
 import { AsyncResource } from "node:async_hooks";
-import { type DelayCloseOptions, RaftKVError } from "../../core-api.ts";
+import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 import { TERMINAL_CODES } from "./connection.ts";
 import { bytesOf, describeFailure, retryDelay, toRecord, UnrecoverableError } from "./job.ts";
 import type { JobOutcomes, QueueCommand, WorkResult } from "./module.ts";

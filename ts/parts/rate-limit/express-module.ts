@@ -1,5 +1,5 @@
 /** The module behind `raft-kv/express-rate-limit`. Members run it without the adapted package. */
-import type { Keyspace, ValuePerKey } from "../../core-api.ts";
+import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** Matches `ClientRateLimitInfo` of express-rate-limit. */

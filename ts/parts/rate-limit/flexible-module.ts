@@ -1,5 +1,5 @@
 /** The module behind `raft-kv/rate-limiter-flexible`. Members run it without the adapted package. */
-import type { Keyspace, ValuePerKey } from "../../core-api.ts";
+import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../validation.ts";
 
 /** A key's consumed points. */

@@ -1,5 +1,5 @@
 /** The public rate limiter. */
-import type { Keyspace } from "../../core-api.ts";
+import type { Keyspace } from "../../node/core-api.ts";
 import { openPart, type PartOptions } from "../part.ts";
 import {
   checkArguments,

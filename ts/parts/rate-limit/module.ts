@@ -1,5 +1,5 @@
 /** The rate limiting algorithms and module. */
-import type { ValuePerKey } from "../../core-api.ts";
+import type { ValuePerKey } from "../../node/core-api.ts";
 import { type LimitStanding, packStatus, type RawStatus, toStatus } from "./status.ts";
 
 /** A number of points allowed per period. */

@@ -4,7 +4,7 @@ import {
   type Key,
   RaftKVError,
   type TransactionOptions,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { invalid } from "../validation.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
 import { CHECK_FAILED, checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";

@@ -1,5 +1,5 @@
 /** Tracks a store's calls in flight, for closing and for process exit. */
-import { RaftKVError, type RaftKVNode } from "../../core-api.ts";
+import { RaftKVError, type RaftKVNode } from "../../node/core-api.ts";
 import { nextTurn } from "../part.ts";
 
 /**

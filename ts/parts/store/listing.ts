@@ -5,7 +5,7 @@ import {
   type ListOptions,
   type ListPage,
   RaftKVError,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { checkArguments, checkOptions } from "../validation.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
 import type { StoreKeyspace } from "./module.ts";

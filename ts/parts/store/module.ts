@@ -1,6 +1,6 @@
 /** The store's commands and queries. */
 import { isDeepStrictEqual, types } from "node:util";
-import { checkKeySize } from "../../codec/store-key.ts";
+import { checkKeySize } from "../../base/codec/store-key.ts";
 import {
   type CommandContext,
   type CommandOutcome,
@@ -8,7 +8,7 @@ import {
   type Key,
   type Keyspace,
   type ValuePerKey,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { checkDuration, invalid, isPlainObject, unknownRequest } from "../validation.ts";
 
 /** Inclusive limits for the result of an increment. */

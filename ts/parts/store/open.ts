@@ -6,7 +6,7 @@ import {
   RaftKV,
   type RaftKVFunctions,
   type RaftKVNode,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { invalid, isPlainObject } from "../validation.ts";
 import { StoreLifecycle } from "./lifecycle.ts";

@@ -11,7 +11,7 @@ import type {
   Transaction,
   TransactionOptions,
   WatchOptions,
-} from "../../core-api.ts";
+} from "../../node/core-api.ts";
 import { checkArguments, checkOptions, invalid } from "../validation.ts";
 import { StoreAtomicOperation } from "./atomic.ts";
 import { closedError, type StoreLifecycle } from "./lifecycle.ts";

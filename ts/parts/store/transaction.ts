@@ -1,5 +1,5 @@
 /** The store's methods inside an interactive transaction. */
-import type { Key, Transaction } from "../../core-api.ts";
+import type { Key, Transaction } from "../../node/core-api.ts";
 import { invalid, rejectOnThrow } from "../validation.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { deleteCommand, type StoreTtlOptions, withOptions } from "./steps.ts";

@@ -1,5 +1,5 @@
 /** Ties a keyspace's watch to the lifetime of a store. */
-import type { Change, Key, Watch } from "../../core-api.ts";
+import type { Change, Key, Watch } from "../../node/core-api.ts";
 import { rejectClosed, type StoreLifecycle } from "./lifecycle.ts";
 
 /** The change stream returned by `Store.watch`. It ends when the store closes. */

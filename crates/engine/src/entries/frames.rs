@@ -1,5 +1,5 @@
 //! Binary layout of the frames and events exchanged with the host. The constants must match
-//! `ts/native/frames.ts` and docs/internals/boundary.md.
+//! `ts/replica/addon/frames.ts` and docs/internals/boundary.md.
 //!
 //! Integers are little-endian. Records and events are 4-byte aligned.
 

@@ -1,5 +1,5 @@
 //! Clients of native shards. They retry a command under the same request number until it succeeds
-//! or times out. Like `ts/client/`, they preserve call order per key: no command is sent while an
+//! or times out. Like `ts/calls/`, they preserve call order per key: no command is sent while an
 //! earlier one awaits a retry.
 
 use std::collections::BTreeMap;

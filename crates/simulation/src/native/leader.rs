@@ -1,4 +1,4 @@
-//! The leader of a native shard. Like `ts/leader/`, it executes commands against committed values
+//! The leader of a native shard. Like `ts/shard/leader/`, it executes commands against committed values
 //! and proposes the resulting mutations.
 //!
 //! A command appends itself to its key's history and returns its position. While a key has a

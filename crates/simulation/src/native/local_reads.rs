@@ -1,4 +1,4 @@
-//! Reads on followers under a read lease. Like `ts/native/read-lease.ts`, they use only the shared
+//! Reads on followers under a read lease. Like `ts/replica/addon/read-lease.ts`, they use only the shared
 //! memory and the clock, and they cache values with a stamp.
 
 use std::sync::Arc;

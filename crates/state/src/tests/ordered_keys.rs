@@ -21,7 +21,7 @@ pub(super) enum Key {
 }
 
 impl Key {
-    /// Encodes the key as `ts/codec/key.ts` does.
+    /// Encodes the key as `ts/base/codec/key.ts` does.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {

@@ -1,6 +1,6 @@
 import { join } from "node:path";
+import { HASH_END } from "../../../../ts/base/limits.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
-import { HASH_END } from "../../../../ts/limits.ts";
 import { mapModule } from "../../node/support/modules.ts";
 import { scratchDirectory } from "../../node/support/nodes.ts";
 

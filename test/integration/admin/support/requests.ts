@@ -4,9 +4,9 @@ import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import type { TLSSocket } from "node:tls";
-import { Connection } from "../../../../ts/cli/connection.ts";
-import { RemoteCluster } from "../../../../ts/cli/remote.ts";
 import type { AdminOptions, RaftKVNode } from "../../../../ts/index.ts";
+import { Connection } from "../../../../ts/tools/cli/connection.ts";
+import { RemoteCluster } from "../../../../ts/tools/cli/remote.ts";
 import { mapModule } from "../../node/support/modules.ts";
 import { newNode } from "../../node/support/nodes.ts";
 

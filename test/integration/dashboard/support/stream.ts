@@ -1,6 +1,6 @@
 /** Reads a dashboard's stream as its page does. */
-import { SseParser } from "../../../../ts/dashboard/page/sse-parser.ts";
-import type { HistoryMessage, View } from "../../../../ts/dashboard/types.ts";
+import { SseParser } from "../../../../ts/admin/dashboard/page/sse-parser.ts";
+import type { HistoryMessage, View } from "../../../../ts/admin/dashboard/types.ts";
 
 const LIMIT_MS = 20_000;
 

@@ -3,8 +3,8 @@
  * copied.
  */
 import { expect, it } from "vitest";
-import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../../../ts/limits.ts";
-import { THROWN_STACK_CHARACTERS_MAX } from "../../../../ts/machine/thrown.ts";
+import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../../../ts/base/limits.ts";
+import { THROWN_STACK_CHARACTERS_MAX } from "../../../../ts/replica/machine/thrown.ts";
 import { startCluster } from "../support/cluster.ts";
 import { failure } from "../support/errors.ts";
 import { openNode } from "../support/nodes.ts";

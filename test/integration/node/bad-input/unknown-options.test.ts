@@ -11,14 +11,23 @@ import {
   assertValuePerKey,
   checkValuePerKey,
   createTestCluster,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { mapModule, registerModule } from "../support/modules.ts";
 
 /** The source files that declare the public functions. */
 const PUBLIC = [
-  ...["ts/api/node.ts", "ts/api/raft-fleet.ts", "ts/api/raft-kv.ts", "ts/api/keyspace.ts"],
-  ...["ts/admin/admin.ts", "ts/testing/cluster/cluster.ts", "ts/testing/module/check.ts"],
+  ...[
+    "ts/node/api/node.ts",
+    "ts/node/api/raft-fleet.ts",
+    "ts/node/api/raft-kv.ts",
+    "ts/node/api/keyspace.ts",
+  ],
+  ...[
+    "ts/admin/admin.ts",
+    "ts/tools/testing/cluster/cluster.ts",
+    "ts/tools/testing/module/check.ts",
+  ],
 ];
 /** Matches the type names of options and policies. */
 const OPTIONS = /(Options|Config|Policy|Examples)\b/;

@@ -1,17 +1,17 @@
 /** What members allow a client to do, checked below `connect()`, which attempts nothing else. */
 import { inspect } from "node:util";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { OWN_CALL } from "../../../../ts/client/call.ts";
-import { READ_CALL, READ_KIND } from "../../../../ts/client/read/read-rpc.ts";
-import { FOR_HOSTS, groupRoute, setRecordHash } from "../../../../ts/client/write/requests.ts";
+import { Writer, writeKey } from "../../../../ts/base/codec/index.ts";
+import { encodeValue } from "../../../../ts/base/codec/value.ts";
+import { OWN_CALL } from "../../../../ts/calls/call.ts";
+import { READ_CALL, READ_KIND } from "../../../../ts/calls/read/read-rpc.ts";
+import { FOR_HOSTS, groupRoute, setRecordHash } from "../../../../ts/calls/write/requests.ts";
 import { peerTlsConfig } from "../../../../ts/cluster/membership/peer-security.ts";
-import { Writer, writeKey } from "../../../../ts/codec/index.ts";
-import { encodeValue } from "../../../../ts/codec/value.ts";
-import { FLEET_GROUP } from "../../../../ts/fleet/state.ts";
-import { openEngine } from "../../../../ts/native/engine.ts";
+import { FLEET_GROUP } from "../../../../ts/cluster/placement/state.ts";
+import { resolveNodeOptions } from "../../../../ts/config/options/node-options.ts";
 import { Core } from "../../../../ts/node/core/core.ts";
-import { resolveNodeOptions } from "../../../../ts/options/node-options.ts";
-import { shardCommand, shardRead } from "../../../../ts/shard/requests.ts";
+import { openEngine } from "../../../../ts/replica/addon/engine.ts";
+import { shardCommand, shardRead } from "../../../../ts/shard/protocol/requests.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";

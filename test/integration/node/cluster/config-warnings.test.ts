@@ -8,7 +8,7 @@ import {
   peerPortWarnings,
   watchCertificate,
 } from "../../../../ts/cluster/membership/peer-security.ts";
-import { resolveNodeOptions } from "../../../../ts/options/node-options.ts";
+import { resolveNodeOptions } from "../../../../ts/config/options/node-options.ts";
 import { newNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 

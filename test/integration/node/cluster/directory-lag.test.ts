@@ -1,13 +1,13 @@
 /** Calls on a node whose directory replica lags behind keyspace changes made by other nodes. */
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME, type DirectoryState } from "../../../../ts/directory/state.ts";
+import { DIRECTORY_NAME, type DirectoryState } from "../../../../ts/cluster/directory/state.ts";
 import type { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
 import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";

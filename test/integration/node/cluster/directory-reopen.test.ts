@@ -1,7 +1,7 @@
 /** A node keeps tracking shards when it loses and regains its directory replica. */
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME } from "../../../../ts/directory/state.ts";
-import { RaftKVError } from "../../../../ts/errors.ts";
+import { RaftKVError } from "../../../../ts/base/errors.ts";
+import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
 import { startCluster } from "../support/cluster.ts";

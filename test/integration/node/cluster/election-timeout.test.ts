@@ -1,7 +1,7 @@
 /** Overriding `electionTimeout` for a keyspace or group. */
 import { expect, it } from "vitest";
 import type { RaftKVError } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";

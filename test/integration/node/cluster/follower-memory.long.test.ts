@@ -1,7 +1,7 @@
 /** Memory use of a follower for which each small log entry loads a large evicted value. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { MIB } from "../support/bulk-data.ts";
 import { metricOf } from "../support/metrics.ts";
 import { eventually } from "../support/waiting.ts";

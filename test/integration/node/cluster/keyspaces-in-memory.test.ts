@@ -8,7 +8,7 @@ import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule, mapModule, registerModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";

@@ -2,8 +2,8 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
+import { RangeTransfer } from "../../../../ts/cluster/resharding/transfer.ts";
 import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
-import { RangeTransfer } from "../../../../ts/resharding/transfer.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";

@@ -1,11 +1,11 @@
 /** Races between opening a replica and engine events that the JS runtime has not yet processed. */
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME } from "../../../../ts/directory/state.ts";
+import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
 import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { eventFrames } from "../../../simulation/frames.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";

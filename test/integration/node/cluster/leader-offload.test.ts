@@ -3,9 +3,9 @@
  * with the process tests.
  */
 import { expect, it, vi } from "vitest";
-import { scheduler } from "../../../../ts/flow/scheduler.ts";
+import { scheduler } from "../../../../ts/base/flow/scheduler.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 

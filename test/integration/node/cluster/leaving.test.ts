@@ -1,8 +1,13 @@
 /** `deactivate` first moves a node's replicas and leadership away, or reports why it cannot. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME } from "../../../../ts/directory/state.ts";
-import { FLEET_GROUP, groupById, groupsOfNode, isReachable } from "../../../../ts/fleet/state.ts";
+import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
+import {
+  FLEET_GROUP,
+  groupById,
+  groupsOfNode,
+  isReachable,
+} from "../../../../ts/cluster/placement/state.ts";
 import { type NodeOptions, RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
 import type { Core } from "../../../../ts/node/core/core.ts";
 import {

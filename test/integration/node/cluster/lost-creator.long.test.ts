@@ -2,8 +2,8 @@
  * The only node with a new group's code stops, or is marked unreachable, while creating the group.
  */
 import { expect, it, vi } from "vitest";
+import { GROUP_WAIT_MS_MAX } from "../../../../ts/base/limits.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
-import { GROUP_WAIT_MS_MAX } from "../../../../ts/limits.ts";
 import { QUICK_CLUSTER, startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";

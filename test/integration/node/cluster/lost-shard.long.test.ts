@@ -1,12 +1,12 @@
 /** A keyspace in which one shard has lost all its replicas while the other shards serve. */
 import { expect, it, vi } from "vitest";
+import { GROUP_WAIT_MS_MAX } from "../../../../ts/base/limits.ts";
 import type { RaftKVError } from "../../../../ts/index.ts";
-import { GROUP_WAIT_MS_MAX } from "../../../../ts/limits.ts";
 import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { cachedKeysOf, coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { collect, eventually, sleep } from "../support/waiting.ts";

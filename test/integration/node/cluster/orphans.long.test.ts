@@ -5,7 +5,7 @@ import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 

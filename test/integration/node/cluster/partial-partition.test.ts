@@ -1,6 +1,6 @@
 /** Two nodes cannot reach each other, while a third reaches both. */
 import { expect, it } from "vitest";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 

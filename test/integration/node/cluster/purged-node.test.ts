@@ -1,12 +1,12 @@
 /** Calls on a purged node while it rejoins its cluster. */
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
-import { DIRECTORY_NAME } from "../../../../ts/directory/state.ts";
+import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
 import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { scratchDirectory } from "../support/nodes.ts";

@@ -1,7 +1,7 @@
 /** Readiness and health of nodes that lag or whose cluster has lost its majority. */
 import { expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { startCluster, waitForActiveNodes } from "../support/cluster.ts";
 import { sumModule } from "../support/placement.ts";
 import { eventually, sleep } from "../support/waiting.ts";

@@ -3,8 +3,8 @@
  * other.
  */
 import { expect, it, vi } from "vitest";
+import { pause } from "../../../../ts/base/flow/deadline.ts";
 import { PeerDiscovery } from "../../../../ts/cluster/membership/discovery.ts";
-import { pause } from "../../../../ts/flow/deadline.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";

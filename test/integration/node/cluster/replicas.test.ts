@@ -1,7 +1,7 @@
 /** Changing the replication factor of shards and groups while they serve. */
 import { expect, it } from "vitest";
 import type { RaftKVError, RaftKVNode } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { cutOff, groupsOf, leadsFleet, sumModule, waitForPlacement } from "../support/placement.ts";

@@ -3,7 +3,7 @@ import { get } from "node:https";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
-import { Secrets } from "../../../../ts/native/secret.ts";
+import { Secrets } from "../../../../ts/replica/addon/secret.ts";
 import { freeAddresses, QUICK_CLUSTER, waitForActiveNodes } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";

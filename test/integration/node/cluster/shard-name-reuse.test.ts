@@ -1,6 +1,6 @@
 /** Reusing the name of a removed shard while one of its members is unavailable. */
 import { expect, it, vi } from "vitest";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 

@@ -2,8 +2,8 @@
  * While nodes are unavailable, application and admin calls succeed or fail with an accurate error.
  */
 import { afterEach, expect, it, vi } from "vitest";
-import { callError, DEFAULT_CALL_MS } from "../../../../ts/client/call.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { callError, DEFAULT_CALL_MS } from "../../../../ts/calls/call.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { failure } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";

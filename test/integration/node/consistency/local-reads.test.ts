@@ -5,7 +5,7 @@ import {
   createTestCluster,
   type TestCluster,
   type TestNode,
-} from "../../../../ts/testing/index.ts";
+} from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf, lifecycleOf, replicaOf } from "../support/internals.ts";
 import { readUntil, rolesOf } from "../support/local-reads.ts";

@@ -1,7 +1,7 @@
 /** Commands on one key that were not awaited take effect in the order of the calls. */
 import { expect, it, vi } from "vitest";
-import { RetryBatcher } from "../../../../ts/client/write/retries.ts";
-import { RangeTransfer } from "../../../../ts/resharding/transfer.ts";
+import { RetryBatcher } from "../../../../ts/calls/write/retries.ts";
+import { RangeTransfer } from "../../../../ts/cluster/resharding/transfer.ts";
 import { bypassFastPath } from "../support/fast-path.ts";
 import { coreOf } from "../support/internals.ts";
 import { sequenceModule } from "../support/modules.ts";

@@ -3,9 +3,9 @@
  * event loop, or the awaited change could never arrive.
  */
 import { expect, it, onTestFinished, vi } from "vitest";
-import { YIELD_AFTER_MS } from "../../../../ts/flow/scheduler.ts";
+import { YIELD_AFTER_MS } from "../../../../ts/base/flow/scheduler.ts";
+import { KEYS_PAGE } from "../../../../ts/base/limits.ts";
 import { RaftKVError } from "../../../../ts/index.ts";
-import { KEYS_PAGE } from "../../../../ts/limits.ts";
 import { KeyPages } from "../../../../ts/node/keyspaces/key-pages.ts";
 import { openLocks, openPresence } from "../../../../ts/parts/index.ts";
 import { counterModule, registerModule } from "../support/modules.ts";

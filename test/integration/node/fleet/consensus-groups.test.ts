@@ -1,9 +1,9 @@
 /** Adding, calling, removing and rebinding consensus groups. */
 import { expect, it, onTestFinished, vi } from "vitest";
+import { GROUP_NAME_LENGTH_MAX } from "../../../../ts/base/limits.ts";
 import { GROUPS_LEFT_OVER_MAX } from "../../../../ts/cluster/groups/local-groups.ts";
 import type { DataModule, RaftKVError } from "../../../../ts/index.ts";
-import { GROUP_NAME_LENGTH_MAX } from "../../../../ts/limits.ts";
-import { createTestCluster } from "../../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule, registerModule } from "../support/modules.ts";

@@ -3,8 +3,8 @@
  */
 import { fileURLToPath } from "node:url";
 import { expect, it } from "vitest";
-import { DIRECTORY_NAME } from "../../../../ts/directory/state.ts";
-import { FLEET_GROUP } from "../../../../ts/fleet/state.ts";
+import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
+import { FLEET_GROUP } from "../../../../ts/cluster/placement/state.ts";
 import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
 import {
   freeAddresses,

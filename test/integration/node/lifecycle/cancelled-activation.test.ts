@@ -1,6 +1,6 @@
 /** A restarting node keeps waiting for a majority unless it is closed. */
 import { expect, it, onTestFinished, vi } from "vitest";
-import { DEFAULT_CALL_MS } from "../../../../ts/client/call.ts";
+import { DEFAULT_CALL_MS } from "../../../../ts/calls/call.ts";
 import { type Activating, untilCancelled } from "../../../../ts/node/lifecycle-states.ts";
 
 it("an activation step gets one call timeout to finish after it is cancelled", async () => {

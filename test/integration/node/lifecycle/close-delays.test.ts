@@ -1,7 +1,7 @@
 /** `delayClose` and `beforeClose` let pending work finish before the node closes. */
 import { expect, it, vi } from "vitest";
 import { CloseDelays } from "../../../../ts/node/close-delays.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 
 const module = {

@@ -2,10 +2,10 @@
  * After a storage failure a node receives no cluster updates, so calls that await one must fail.
  */
 import { afterEach, expect, it, vi } from "vitest";
+import { WorkflowSteps } from "../../../../ts/cluster/resharding/steps.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
-import { STORAGE_FAILURE } from "../../../../ts/native/frames.ts";
-import { WorkflowSteps } from "../../../../ts/resharding/steps.ts";
-import { createTestCluster } from "../../../../ts/testing/index.ts";
+import { STORAGE_FAILURE } from "../../../../ts/replica/addon/frames.ts";
+import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";

@@ -1,10 +1,10 @@
 /** Background retries stay cheap and quiet, however long a failure lasts. */
 import { afterEach, expect, it, vi } from "vitest";
+import { GROUP_WAIT_MS_MAX } from "../../../../ts/base/limits.ts";
+import type { KeyspaceEntry } from "../../../../ts/cluster/directory/state.ts";
 import { LocalFleet } from "../../../../ts/cluster/groups/local-fleet.ts";
-import type { KeyspaceEntry } from "../../../../ts/directory/state.ts";
-import { emptyFleet, FLEET_NAME } from "../../../../ts/fleet/state.ts";
+import { emptyFleet, FLEET_NAME } from "../../../../ts/cluster/placement/state.ts";
 import { RaftKVError } from "../../../../ts/index.ts";
-import { GROUP_WAIT_MS_MAX } from "../../../../ts/limits.ts";
 import { waitUntilServing } from "../../../../ts/node/keyspaces/shard-waits.ts";
 import { freeAddresses } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";

@@ -2,9 +2,9 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
+import { scheduleModule } from "../../../../ts/calls/schedules/module.ts";
 import { type IndexProgress, RaftKVError } from "../../../../ts/index.ts";
-import { Leadership } from "../../../../ts/leader/leadership.ts";
-import { scheduleModule } from "../../../../ts/schedules/module.ts";
+import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { newClient } from "../../clients/members.ts";
 import { startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";

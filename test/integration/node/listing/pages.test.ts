@@ -1,9 +1,9 @@
 /** What an ordered listing returns, and how it rejects bad input. */
 import { expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
-import { encodeValue } from "../../../../ts/codec/value.ts";
+import { encodeValue } from "../../../../ts/base/codec/value.ts";
 import { defineValue, type Key, type ListPage } from "../../../../ts/index.ts";
-import { ExpiryScanner } from "../../../../ts/leader/expiry/expiry.ts";
 import { KeyPages } from "../../../../ts/node/keyspaces/key-pages.ts";
+import { ExpiryScanner } from "../../../../ts/shard/leader/expiry/expiry.ts";
 import { replicaOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";

@@ -1,11 +1,11 @@
 /** Alarms on real nodes. Each alarm changes its value exactly once, whichever node leads. */
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { MUTATION_BYTES_MAX } from "../../../../ts/base/limits.ts";
 import { defineValue, type LeaderHook, type ValuePerKey } from "../../../../ts/index.ts";
-import { ALARM_KEYS_PER_TURN } from "../../../../ts/leader/expiry/expiry.ts";
-import { MUTATION_BYTES_MAX } from "../../../../ts/limits.ts";
-import type { AlarmTimes } from "../../../../ts/module/alarms.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { ALARM_KEYS_PER_TURN } from "../../../../ts/shard/leader/expiry/expiry.ts";
+import type { AlarmTimes } from "../../../../ts/shard/module/alarms.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 

@@ -1,7 +1,7 @@
 /** A continuous stream of commands on keys that are being handed off to a new shard. */
 import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
-import { RangeTransfer } from "../../../../ts/resharding/transfer.ts";
+import { RangeTransfer } from "../../../../ts/cluster/resharding/transfer.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { waitForShards } from "../support/waiting.ts";

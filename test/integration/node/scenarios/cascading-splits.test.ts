@@ -1,8 +1,8 @@
 /** Splits whose resulting shards are still too large. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { REPORT_PAUSE_MS } from "../../../../ts/resharding/reporter.ts";
-import { RangeTransfer } from "../../../../ts/resharding/transfer.ts";
+import { REPORT_PAUSE_MS } from "../../../../ts/cluster/resharding/reporter.ts";
+import { RangeTransfer } from "../../../../ts/cluster/resharding/transfer.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 

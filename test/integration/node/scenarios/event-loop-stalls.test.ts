@@ -1,6 +1,6 @@
 /** Time in which the application blocks its event loop does not count against call timeouts. */
 import { expect, it, onTestFinished, vi } from "vitest";
-import { WorkflowSteps } from "../../../../ts/resharding/steps.ts";
+import { WorkflowSteps } from "../../../../ts/cluster/resharding/steps.ts";
 import { startCluster } from "../support/cluster.ts";
 import { lifecycleOf } from "../support/internals.ts";
 import { waitForPlacement } from "../support/placement.ts";

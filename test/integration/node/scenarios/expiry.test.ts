@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
 import { defineValue, type LeaderHook, type RaftOptions } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { setLegacyShards } from "../support/legacy-shards.ts";

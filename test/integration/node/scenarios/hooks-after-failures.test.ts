@@ -1,7 +1,7 @@
 /** Hooks are called for every applied command, even if the nodes that executed it die. */
 import { afterEach, expect, it } from "vitest";
 import type { DataHook, LeaderHook } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { setLegacyShards } from "../support/legacy-shards.ts";
 import { counterModule } from "../support/modules.ts";
 import { sumModule } from "../support/placement.ts";

@@ -7,8 +7,8 @@ import {
   type LeaderHook,
   type ValuePerKey,
 } from "../../../../ts/index.ts";
-import { HOOK_DELIVERED_MS_MAX } from "../../../../ts/leader/hooks/pending-events.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { HOOK_DELIVERED_MS_MAX } from "../../../../ts/shard/leader/hooks/pending-events.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";

@@ -1,7 +1,7 @@
 /** A command repeated with the same `id` (idempotency key) is applied once. */
 import { expect, it } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { setLegacyShards } from "../support/legacy-shards.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";

@@ -4,7 +4,7 @@ import { expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";

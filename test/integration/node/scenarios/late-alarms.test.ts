@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../../../ts/index.ts";
-import { HookRetryQueue } from "../../../../ts/leader/hooks/retry-queue.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { HookRetryQueue } from "../../../../ts/shard/leader/hooks/retry-queue.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 

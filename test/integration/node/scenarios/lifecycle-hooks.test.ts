@@ -4,7 +4,7 @@
  */
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { DataHook, LeaderHook, RaftKVError, RaftKVNode } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { QUICK_CLUSTER, startCluster, waitForActiveNodes } from "../support/cluster.ts";
 import { replicaOf } from "../support/internals.ts";
 import { setLegacyShards } from "../support/legacy-shards.ts";

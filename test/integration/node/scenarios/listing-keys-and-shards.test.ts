@@ -3,7 +3,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
-import { KEYS_PAGE } from "../../../../ts/limits.ts";
+import { KEYS_PAGE } from "../../../../ts/base/limits.ts";
 import { KEYS_PAGE_MAX, KEYS_PAGE_MS, KeyPages } from "../../../../ts/node/keyspaces/key-pages.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";

@@ -1,7 +1,7 @@
 /** The cost of an operation on one keyspace does not depend on the shards of other keyspaces. */
 import { expect, it, vi } from "vitest";
-import type { DirectoryState, KeyspaceEntry } from "../../../../ts/directory/state.ts";
-import type { DataMachine } from "../../../../ts/machine/data-machine.ts";
+import type { DirectoryState, KeyspaceEntry } from "../../../../ts/cluster/directory/state.ts";
+import type { DataMachine } from "../../../../ts/replica/machine/data-machine.ts";
 import { replicaOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";

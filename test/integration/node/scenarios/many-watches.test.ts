@@ -4,9 +4,9 @@
  */
 import { promiseHooks } from "node:v8";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { WaitRound } from "../../../../ts/client/read/wait-for.ts";
+import { WaitRound } from "../../../../ts/calls/read/wait-for.ts";
 import type { Keyspace, ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually, sleep } from "../support/waiting.ts";

@@ -2,7 +2,7 @@
 import { expect, it, vi } from "vitest";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually, shardNames } from "../support/waiting.ts";

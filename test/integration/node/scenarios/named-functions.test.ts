@@ -1,9 +1,9 @@
 /** Modules built with `defineValue`, which have one named function per command and query. */
 import { expect, expectTypeOf, it } from "vitest";
-import { DEFAULT_CALL } from "../../../../ts/client/call.ts";
+import { DEFAULT_CALL } from "../../../../ts/calls/call.ts";
 import { defineValue, type Keyspace, RaftKVError, type ValuePerKey } from "../../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
-import { checkValuePerKey } from "../../../../ts/testing/index.ts";
+import { checkValuePerKey } from "../../../../ts/tools/testing/index.ts";
 import { expectCode, failure } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";

@@ -1,7 +1,7 @@
 /** The amount of data sent when keys change during a range copy, including with lost replies. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
-import type { ShardRead } from "../../../../ts/shard/requests.ts";
+import type { ShardRead } from "../../../../ts/shard/protocol/requests.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 

@@ -4,7 +4,7 @@ import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.
 import { LocalKeyspace } from "../../../../ts/node/keyspaces/local-keyspace.ts";
 import { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { bypassFastPath } from "../support/fast-path.ts";
 import { coreOf } from "../support/internals.ts";

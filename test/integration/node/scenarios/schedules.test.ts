@@ -1,7 +1,7 @@
 /** Schedules: recurring jobs that run on one node of a cluster at a time. */
 import { expect, it } from "vitest";
 import type { RaftKVError, ScheduledRun, Schedules } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { openNode } from "../support/nodes.ts";
 import { eventually, sleep } from "../support/waiting.ts";
 

@@ -1,10 +1,10 @@
 /** `waitFor` resolves as soon as its key changes, even if the key has moved meanwhile. */
 import { getEventListeners } from "node:events";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { WaitRound } from "../../../../ts/client/read/wait-for.ts";
+import { WaitRound } from "../../../../ts/calls/read/wait-for.ts";
 import type { Keyspace, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { openCache, openLocks, openQueue } from "../../../../ts/parts/index.ts";
-import { createTestCluster } from "../../../../ts/testing/index.ts";
+import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { setLegacyShards } from "../support/legacy-shards.ts";

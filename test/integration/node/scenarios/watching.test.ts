@@ -1,7 +1,7 @@
 /** A watch delivers every change of a keyspace exactly once and in order. */
 import { expect, it, vi } from "vitest";
 import { createNode, type ValuePerKey } from "../../../../ts/index.ts";
-import { createTestCluster, type TestNode } from "../../../../ts/testing/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";

@@ -1,6 +1,6 @@
 /** Runs the nodes of a cluster in this process, connected by real sockets. */
 import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
-import { freeAddresses } from "../../../../ts/testing/cluster/ports.ts";
+import { freeAddresses } from "../../../../ts/tools/testing/cluster/ports.ts";
 import { newNode } from "./nodes.ts";
 import { eventually } from "./waiting.ts";
 

@@ -1,10 +1,10 @@
 /** Access to a node's internals: its core, its replicas and their checksums. */
 
 import { expect } from "vitest";
-import type { Replica } from "../../../../ts/host/replica.ts";
 import type { RaftKVClient, RaftKVNode } from "../../../../ts/index.ts";
 import type { Core } from "../../../../ts/node/core/core.ts";
 import type { NodeLifecycle } from "../../../../ts/node/lifecycle.ts";
+import type { Replica } from "../../../../ts/replica/host/replica.ts";
 import { eventually } from "./waiting.ts";
 
 export function coreOf(node: RaftKVNode): Core {

@@ -1,6 +1,6 @@
 /** Drives followers until they hold read leases. */
 import type { RaftKVNode } from "../../../../ts/index.ts";
-import type { TestCluster, TestNode } from "../../../../ts/testing/index.ts";
+import type { TestCluster, TestNode } from "../../../../ts/tools/testing/index.ts";
 import { followerReadsOf } from "./metrics.ts";
 import { eventually } from "./waiting.ts";
 

@@ -1,9 +1,9 @@
 /** Helpers to inspect replica placement and to inject faults into groups. */
-import type { FleetGroup } from "../../../../ts/fleet/group.ts";
-import { FLEET_GROUP, type FleetState, groupById } from "../../../../ts/fleet/state.ts";
-import { nextTargets } from "../../../../ts/fleet/targets.ts";
+import type { FleetGroup } from "../../../../ts/cluster/placement/group.ts";
+import { FLEET_GROUP, type FleetState, groupById } from "../../../../ts/cluster/placement/state.ts";
+import { nextTargets } from "../../../../ts/cluster/placement/targets.ts";
 import type { DataModule, RaftKVNode } from "../../../../ts/index.ts";
-import type { TestableEngine } from "../../../../ts/native/engine-types.ts";
+import type { TestableEngine } from "../../../../ts/replica/addon/engine-types.ts";
 import { coreOf } from "./internals.ts";
 import { eventually } from "./waiting.ts";
 

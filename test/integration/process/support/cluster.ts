@@ -1,7 +1,7 @@
 /** Clusters of real processes, each running `programs/cluster-node.mjs`. */
 import { deserialize } from "node:v8";
-import { type FleetState, fleetImage } from "../../../../ts/fleet/state.ts";
-import { nextTargets } from "../../../../ts/fleet/targets.ts";
+import { type FleetState, fleetImage } from "../../../../ts/cluster/placement/state.ts";
+import { nextTargets } from "../../../../ts/cluster/placement/targets.ts";
 import { freeAddresses } from "../../node/support/cluster.ts";
 import { eventually } from "../../node/support/waiting.ts";
 import { type Running, scratchDirectory, start } from "./programs.ts";

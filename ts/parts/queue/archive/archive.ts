@@ -1,5 +1,5 @@
 /** Moves jobs between a queue's head and its archive. */
-import { RaftKVError } from "../../../core-api.ts";
+import { RaftKVError } from "../../../node/core-api.ts";
 import { type QueueConnection, sleep } from "../connection.ts";
 import type { HeadView } from "../head-queries.ts";
 import { heapItem } from "../heap.ts";

@@ -4,7 +4,7 @@
  * head in batches: the producer right after the commit, or a worker if the producer has died.
  */
 import { randomUUID } from "node:crypto";
-import { RaftKVError } from "../../../core-api.ts";
+import { RaftKVError } from "../../../node/core-api.ts";
 import { type QueueConnection, TERMINAL_CODES } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { bytesOf, type JobOptions, newJob, unpackJob } from "../job.ts";

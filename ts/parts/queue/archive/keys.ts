@@ -12,7 +12,7 @@
  * The sizes in the keys let a reader limit a batch before it reads any value.
  * Waiting jobs of priority 0 need no id key for their number: it is part of the segment's key.
  */
-import type { CommandContext } from "../../../core-api.ts";
+import type { CommandContext } from "../../../node/core-api.ts";
 import { unknownRequest } from "../../validation.ts";
 import {
   bytesOfAll,

@@ -3,7 +3,7 @@
 
 use crate::encoding::{Reader, put_bytes, put_varint};
 
-/// Tags of the host's encoding (`ts/codec/tags.ts`).
+/// Tags of the host's encoding (`ts/base/codec/tags.ts`).
 mod host {
     pub(super) const TINY_INTEGER_MAX: u8 = 0x3f;
     pub(super) const FALSE: u8 = 0x42;

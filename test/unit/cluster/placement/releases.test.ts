@@ -1,0 +1,82 @@
+import { expect, test } from "vitest";
+import {
+  nodesWithoutAlarms,
+  nodesWithoutMemoryGroups,
+  nodesWithoutTtl,
+  supportsNativeShards,
+} from "../../../../ts/cluster/placement/state.ts";
+import { Fleet } from "./harness.ts";
+
+const NEW = { keepsShards: true } as const;
+
+test("native shards require support on all nodes, including unreachable ones", () => {
+  const fleet = Fleet.of(1, 2, 3);
+  for (const node of [1, 2]) fleet.join(node, ["m"], 2, "z", NEW);
+  fleet.send({ type: "markUnreachable", node: 3, since: 1 });
+  expect(supportsNativeShards(fleet.state)).toBe(false);
+  fleet.join(3, ["m"], 2, "z", NEW);
+  expect(supportsNativeShards(fleet.state)).toBe(true);
+});
+
+test("an older release may join until a native shard exists, then is asked to upgrade", () => {
+  const fleet = Fleet.of(1);
+  fleet.join(1, ["m"], 2, "z", NEW);
+  expect(fleet.join(2)).toEqual({ ok: true });
+  fleet.join(2, ["m"], 2, "z", NEW);
+  const settings = { kept: { keyspace: "k", start: 0, end: 1 } };
+  fleet.send({ type: "addGroup", name: "k_0", replicas: 1, module: "m", settings, token: "t" });
+  expect(fleet.join(3)).toMatchObject({
+    code: "CLUSTER_MISMATCH",
+    message: expect.stringMatching(/older raft-kv \(0\).*the version that the other nodes have/),
+  });
+  expect(fleet.join(3, ["m"], 1, "z", NEW)).toEqual({ ok: true });
+});
+
+test("TTLs require support on all nodes", () => {
+  const fleet = Fleet.of(1, 2);
+  const older = () => nodesWithoutTtl(fleet.state).map(({ id }) => id);
+  fleet.join(1, ["m"], 2, "z", { ...NEW, endsLives: true });
+  expect(older()).toEqual([2]);
+  fleet.join(2, ["m"], 2, "z", { ...NEW, endsLives: true });
+  expect(older()).toEqual([]);
+});
+
+test("alarms require support on all nodes", () => {
+  const fleet = Fleet.of(1, 2);
+  const older = () => nodesWithoutAlarms(fleet.state).map(({ id }) => id);
+  fleet.join(1, ["m"], 2, "z", { ...NEW, knowsAlarms: true });
+  expect(older()).toEqual([2]);
+  fleet.join(2, ["m"], 2, "z", { ...NEW, knowsAlarms: true });
+  expect(older()).toEqual([]);
+});
+
+test("an older release may join until an in-memory group exists", () => {
+  const fleet = Fleet.of(1);
+  fleet.join(1, ["m"], 2, "z", { ...NEW, keepsInMemory: true });
+  expect(nodesWithoutMemoryGroups(fleet.state)).toEqual([]);
+  fleet.join(2, ["m"], 1, "z", NEW);
+  expect(nodesWithoutMemoryGroups(fleet.state).map(({ id }) => id)).toEqual([2]);
+  fleet.join(2, ["m"], 2, "z", { ...NEW, keepsInMemory: true });
+  const group = { name: "g", replicas: 1, module: "m", settings: {}, token: "t" };
+  fleet.send({ type: "addGroup", ...group, durability: "memory" });
+  expect(fleet.join(3, ["m"], 1, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(3, ["m"], 1, "z", { ...NEW, keepsInMemory: true })).toEqual({ ok: true });
+});
+
+test("transactions are enabled once all nodes support them, and then keep older nodes out", () => {
+  const fleet = Fleet.of(1, 2);
+  const upgraded = { ...NEW, supportsTransactions: true } as const;
+  fleet.join(1, ["m"], 2, "z", upgraded);
+  fleet.send({ type: "markUnreachable", node: 2, since: 1 });
+  const before = fleet.state;
+  const replyOfOlderNodes = fleet.send({ type: "unknown" } as never);
+  expect(fleet.send({ type: "enableTransactions" })).toEqual(replyOfOlderNodes);
+  expect(fleet.state).toBe(before);
+
+  fleet.join(2, ["m"], 2, "z", upgraded);
+  expect(fleet.state.transactionsEnabled).toBeUndefined();
+  expect(fleet.send({ type: "enableTransactions" })).toEqual({ ok: true });
+  expect(fleet.join(3, ["m"], 1, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(2, ["m"], 3, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
+});

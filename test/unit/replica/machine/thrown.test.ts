@@ -1,0 +1,84 @@
+/** Errors thrown by user code reach the caller but are never stored or replicated. */
+import { inspect } from "node:util";
+import { expect, test, vi } from "vitest";
+import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
+import { settleResults } from "../../../../ts/replica/host/forwarded-results.ts";
+import { Refusal, type Result } from "../../../../ts/replica/machine/machine.ts";
+import {
+  packAnswer,
+  packResult,
+  unpackAnswer,
+  unpackResult,
+} from "../../../../ts/replica/machine/result.ts";
+import { Sessions } from "../../../../ts/replica/machine/sessions.ts";
+import { causeOf, lazyCauseOf, thrownText } from "../../../../ts/replica/machine/thrown.ts";
+
+const error = new RangeError("too many lamps");
+const refusal = new Refusal("COMMAND_FAILED", "it failed", undefined, error);
+const roundTrip = <T>(packed: T): T => decodeValue(encodeValue(packed)) as T;
+
+test("a snapshot omits the thrown error", () => {
+  const sessions = new Sessions();
+  const batch = sessions.begin(1, 1, 1, 0, 1);
+  if (batch === null) throw new Error("the batch is late");
+  sessions.retain(batch, 1, 0, refusal);
+  const without = [2, "COMMAND_FAILED", "it failed", undefined];
+  expect(sessions.image()[0]?.results).toEqual([1, 0, without]);
+  expect(packResult(refusal)).toEqual(without);
+});
+
+test("an answer carries the thrown error's type, message and stack", () => {
+  const answer = unpackAnswer(roundTrip(packAnswer(refusal))) as Refusal;
+  expect(answer.thrown).toBeInstanceOf(RangeError);
+  expect(answer.thrown).toMatchObject({ message: "too many lamps", stack: error.stack });
+  expect(unpackAnswer(roundTrip(packAnswer(7)))).toBe(7);
+});
+
+test("copying an error captures no new stack frames", () => {
+  const { prepareStackTrace, stackTraceLimit } = Error;
+  let frames = 0;
+  Error.prepareStackTrace = (_error, sites) => {
+    frames += sites.length;
+  };
+  const cause = causeOf(["Error", "no", "Error: no\n    at there"]) as Error;
+  Error.prepareStackTrace = prepareStackTrace;
+  expect(cause.stack).toBe("Error: no\n    at there");
+  expect([frames, Error.stackTraceLimit]).toEqual([0, stackTraceLimit]);
+});
+
+test.each([error, new Error("x".repeat(10_000)), { message: "no" }, "no", 7, {}, undefined])(
+  "a lazy copy of an error equals an eager one: %#",
+  (thrown) => {
+    const [lazy, usual] = [() => lazyCauseOf(thrown), causeOf(thrownText(thrown))];
+    expect(inspect(lazy())).toBe(inspect(usual));
+    expect(Object(structuredClone(lazy())).stack).toBe(Object(usual).stack);
+  },
+);
+
+test("a lazy copy asks for the stack once, when it is needed", () => {
+  const get = vi.fn(() => "Error: no\n    at there");
+  const thrown = Object.defineProperty({ message: "no" }, "stack", { get });
+  const [read, changed] = [lazyCauseOf(thrown), lazyCauseOf(thrown)] as [Error, Error];
+  changed.stack = "another";
+  expect([changed.stack, get.mock.calls.length]).toEqual(["another", 0]);
+  expect([read.stack, read.stack]).toEqual(Array(2).fill("Error: no\n    at there"));
+  expect(get).toHaveBeenCalledOnce();
+});
+
+test("answers are compatible with older nodes in both directions", () => {
+  // Older nodes decode answers like retained results.
+  const old = unpackResult(roundTrip(packAnswer(refusal)) as never);
+  expect(old).toEqual(new Refusal("COMMAND_FAILED", "it failed"));
+  const results: Result[] = [];
+  const theirs = encodeValue([1, [[5, 1, [3], [packResult(refusal)]]]]);
+  settleResults(theirs, { node: 5, incarnation: 1 }, (_, result) => results.push(result));
+  expect(results).toEqual([new Refusal("COMMAND_FAILED", "it failed")]);
+});
+
+test.each([[7], [[]], [[1]], [["a", "b"]], [["a", "b", 3]], [{ length: 1 }]])(
+  "an answer's malformed error %j is ignored",
+  (given) => {
+    const answer = unpackAnswer([2, "COMMAND_FAILED", "it failed", undefined, given as never]);
+    expect(answer).toEqual(new Refusal("COMMAND_FAILED", "it failed"));
+  },
+);

@@ -1,0 +1,130 @@
+/** Eviction from the leader's key cache. */
+import { createHash } from "node:crypto";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
+import { expect, it } from "vitest";
+import { CachedKey } from "../../../../ts/shard/leader/cache/cached-key.ts";
+import { CacheEvictor, KeyCache } from "../../../../ts/shard/leader/cache/key-cache.ts";
+import type { Shard } from "../../../../ts/shard/protocol/entry.ts";
+
+/** Enough memory to cache about 800 keys. */
+const MEMORY = 4 * 1024 * 1024;
+const KEYS_MAX = 1_000;
+
+const fingerprintOf = (name: string) => createHash("md5").update(name).digest().readInt32LE();
+
+/** Creates a shard's key cache with no-op callbacks. */
+function keysOf(group: number, heap: CacheEvictor) {
+  const shard: Shard = {
+    group,
+    gate: null,
+    owns: () => true,
+    has: () => true,
+    answer: () => undefined,
+  };
+  const index = new Map();
+  const keys = new KeyCache(shard, index, { openFrom: () => 0, evicted: () => undefined }, heap);
+  const add = (name: string) => {
+    const key = new CachedKey(shard, name, name, 0, fingerprintOf(name), 0);
+    keys.add(key);
+    return key;
+  };
+  return { keys, index, add };
+}
+
+it("all shards share one cache limit, and hot keys stay cached", () => {
+  const heap = new CacheEvictor(MEMORY);
+  const shards = Array.from({ length: 20 }, (_, group) => keysOf(group + 1, heap));
+  const [first] = shards;
+  const used = first!.add("used");
+  for (let round = 0; round < 200; round++) {
+    for (const { add } of shards) for (let at = 0; at < 5; at++) add(`${round}-${at}`);
+    used.isInUse = true;
+    heap.trim();
+  }
+  const inUse = shards.reduce((sum, { index }) => sum + index.size, 0);
+  expect(inUse).toBeLessThan(KEYS_MAX);
+  expect(inUse).toBeGreaterThan(KEYS_MAX / 2);
+  expect(first!.keys.find("used")).toBe(used);
+});
+
+it("beyond its initial size, the cache keeps only keys that are used again", () => {
+  const heap = new CacheEvictor(2 ** 40);
+  const { keys, index, add } = keysOf(1, heap);
+  const firstKeys = 32_768;
+  for (let at = 0; at < firstKeys; at++) {
+    add(`first ${at}`);
+    heap.trim();
+  }
+  expect(index.size).toBe(firstKeys);
+  let count = 0;
+  const othersCome = () => {
+    for (let left = 50_000; left > 0; left--) {
+      add(`${count++}`);
+      heap.trim();
+    }
+    expect(index.size - firstKeys).toBeLessThan(10_000);
+  };
+  const soon = add("soon");
+  soon.isInUse = true;
+  add("late");
+  othersCome();
+  expect(keys.find("soon")).toBe(soon);
+  expect(keys.find("late")).toBeUndefined();
+  const late = add("late");
+  othersCome();
+  expect([keys.find("soon"), keys.find("late")]).toEqual([soon, late]);
+});
+
+it("keys that are queried only once are evicted", () => {
+  const heap = new CacheEvictor(2 ** 40);
+  const { index, add } = keysOf(1, heap);
+  for (let at = 0; at < 60_000; at++) {
+    const key = add(`${at}`);
+    heap.asked(key);
+    heap.trim();
+    key.isInUse = true;
+  }
+  expect(index.size).toBeLessThan(35_000);
+});
+
+it("large values are weighted by their size", () => {
+  const heap = new CacheEvictor(MEMORY);
+  const { keys, index, add } = keysOf(1, heap);
+  for (let at = 0; at < 100; at++) {
+    keys.weigh(add(`${at}`), 100_000);
+    heap.trim();
+  }
+  expect(index.size).toBeLessThan(10);
+});
+
+it("one oversized value stays cached without evicting the others", () => {
+  const heap = new CacheEvictor(MEMORY);
+  const { index, keys, add } = keysOf(1, heap);
+  add("light");
+  keys.weigh(add("heavy"), MEMORY);
+  heap.trim();
+  expect([index.size, heap.isOverfull]).toEqual([2, false]);
+  keys.weigh(add("another"), MEMORY);
+  expect(heap.isOverfull).toBe(true);
+  heap.trim();
+  expect(index.has("heavy") && index.has("another")).toBe(false);
+});
+
+it("evicted keys can be garbage-collected", async () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const { keys, add } = keysOf(1, new CacheEvictor(MEMORY));
+  const dropped: WeakRef<CachedKey>[] = [];
+  for (let at = 0; at < 10_000; at++) {
+    const key = add(`${at}`);
+    dropped.push(new WeakRef(key));
+    keys.drop(key);
+  }
+  // A collection in progress retains objects allocated during it, so poll.
+  const left = () => {
+    collect();
+    return dropped.filter((key) => key.deref() !== undefined).length;
+  };
+  await expect.poll(left).toBeLessThan(100);
+});

@@ -1,0 +1,101 @@
+/**
+ * The on-disk backup format: a directory with a manifest, `backup.json`, and one file of frames per
+ * keyspace.
+ *
+ * A frame consists of its kind (u32 LE), its payload length (u32 LE), a checksum and the payload.
+ * The checksum is the first 8 bytes of the SHA-256 of the frame's sequence number, kind, length and
+ * payload.
+ *
+ * A file has a header, then each range (header, entries, trailer with a key count), then a trailer
+ * with the total. The manifest records each file's length and SHA-256 and its own checksum, so
+ * corruption, omissions and truncation are detected.
+ */
+import { createHash } from "node:crypto";
+import { RaftKVError } from "../../base/errors.ts";
+import { ARGUMENT_BYTES_MAX, BACKUP_PIECE_BYTES, WRITER_BYTES_MAX } from "../../base/limits.ts";
+import type { ChunkBatch } from "./ports.ts";
+import type { BackupView } from "./types.ts";
+
+/** The version of the file format. */
+export const FORMAT_VERSION = 1;
+/** The version of the key hash. A restore rehashes keys, so it accepts any version. */
+export const HASH_VERSION = 1;
+/** The manifest's file name. */
+export const MANIFEST_FILE = "backup.json";
+
+/** Frame kinds. */
+export const FRAME = { head: 1, range: 2, entries: 3, rangeEnd: 4, end: 5 } as const;
+/** The size of kind, length and checksum. */
+export const FRAME_HEADER_BYTES = 16;
+/** The maximum payload size. */
+export const FRAME_BYTES_MAX: number = WRITER_BYTES_MAX + 4;
+
+/** Whether a chunk must be streamed in parts. Older releases can neither receive nor read it. */
+export function isLargeChunk(entries: Uint8Array): boolean {
+  return entries.length + 4 > ARGUMENT_BYTES_MAX + BACKUP_PIECE_BYTES;
+}
+
+/** Whether any chunk of a batch is large. */
+export function hasLargeChunk(next: ChunkBatch | null): boolean {
+  return (
+    next !== null && [next, ...(next.further ?? [])].some(({ entries }) => isLargeChunk(entries))
+  );
+}
+
+/** The error for an older release that requests a large chunk. */
+export function tooLargeForCaller(): RaftKVError {
+  const message =
+    "a value takes more than 16 MiB: upgrade the node and the CLI that make the backup";
+  return new RaftKVError("DATA_CLONE", message);
+}
+
+/** Content of a file's first frame. */
+export interface FileHeader {
+  readonly formatVersion: number;
+  readonly keyspace: string;
+}
+
+/** The payload of a range's or file's last frame. */
+export interface Trailer {
+  readonly keys: number;
+}
+
+/** Encodes a frame whose payload is the concatenation of `parts`. */
+export function encodeFrame(number: number, kind: number, parts: readonly Uint8Array[]): Buffer {
+  const frame = Buffer.concat([new Uint8Array(FRAME_HEADER_BYTES), ...parts]);
+  frame.writeUInt32LE(kind, 0);
+  frame.writeUInt32LE(frame.length - FRAME_HEADER_BYTES, 4);
+  frame.set(frameChecksum(number, frame), 8);
+  return frame;
+}
+
+/** Computes a frame's checksum. `number` is its position in the file. */
+export function frameChecksum(number: number, frame: Buffer): Buffer {
+  const place = Buffer.alloc(4);
+  place.writeUInt32LE(number >>> 0, 0);
+  const hash = createHash("sha256").update(place).update(frame.subarray(0, 8));
+  return hash.update(frame.subarray(FRAME_HEADER_BYTES)).digest().subarray(0, 8);
+}
+
+/** Serializes the manifest with its checksum. */
+export function serializeManifest(view: BackupView): string {
+  return `${JSON.stringify({ ...view, sha256: manifestChecksum(view) }, null, 2)}\n`;
+}
+
+/** The checksum covers the manifest's content, not its whitespace or encoding. */
+export function manifestChecksum(view: BackupView): string {
+  return createHash("sha256").update(JSON.stringify(view)).digest("hex");
+}
+
+/** The error for a corrupt backup file. */
+export function backupDamaged(file: string, what: string): RaftKVError {
+  const message = `the backup is damaged: ${file} ${what}. Use another backup`;
+  return new RaftKVError("BACKUP_DAMAGED", message, { outcome: "not applied" });
+}
+
+/** Wraps an I/O error as `BACKUP_FAILED`. */
+export function backupFailed(what: string, cause: unknown): RaftKVError {
+  if (cause instanceof RaftKVError) return cause;
+  const reason = cause instanceof Error ? cause.message : String(cause);
+  return new RaftKVError("BACKUP_FAILED", `${what}: ${reason}`, { cause });
+}

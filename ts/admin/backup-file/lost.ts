@@ -1,0 +1,98 @@
+/**
+ * Backs up a cluster with lost shards. Their keys are copied from an earlier backup or omitted. The
+ * caller must name these shards, and the manifest marks them as lost.
+ */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { parseShardName } from "../../cluster/directory/state.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import { hintFor, selectKeyspaces } from "./common.ts";
+import { HASH_VERSION } from "./format.ts";
+import type { EntryChunk, NamedRange, SourceKeyspace } from "./ports.ts";
+import { filterRange } from "./range-filter.ts";
+import { readChunks, verifyBackup } from "./reader.ts";
+import type { BackupKeyspace, BackupOptions } from "./types.ts";
+import type { KeyspaceWriter } from "./writer.ts";
+
+/** A shard that is not read. */
+export interface LostShard extends NamedRange {
+  readonly keyspace: string;
+  readonly earlier?: { readonly directory: string; readonly saved: BackupKeyspace };
+}
+
+/**
+ * Resolves the `lost` and `lostFrom` options.
+ *
+ * @throws `NO_SUCH_SHARD`, `NO_SUCH_KEYSPACE`, `BACKUP_DAMAGED`, `BACKUP_FAILED`
+ */
+export async function lostShards(
+  keyspaces: readonly SourceKeyspace[],
+  { lost = [], lostFrom: directory, onProgress, signal }: BackupOptions,
+): Promise<LostShard[]> {
+  const shards = lost.map((name) => find(keyspaces, name));
+  if (directory === undefined) return shards;
+  const backup = await verifyBackup(directory, { onProgress, signal });
+  if (backup.hashVersion !== HASH_VERSION)
+    throw incompatible(`${directory} uses a different key hash: use raft-kv ${backup.madeBy}`);
+  return shards.flatMap((shard) =>
+    selectKeyspaces(backup.keyspaces, [shard.keyspace], directory).map((saved) => ({
+      ...shard,
+      earlier: { directory, saved },
+    })),
+  );
+}
+
+/** Writes a lost shard's range, and returns the start of the next range. */
+export async function saveLost(
+  file: KeyspaceWriter,
+  shard: LostShard,
+  signal: AbortSignal | undefined,
+): Promise<number> {
+  const { name, start, end, earlier } = shard;
+  const ranges = earlier?.saved.ranges.filter((range) => overlap(range, shard)) ?? [];
+  const [at = new Date().toISOString()] = ranges.map((range) => range.at).sort();
+  await file.range(
+    { shard: name, start, end, index: 0, at, node: "", lost: true },
+    filterRange(shard, earlierChunks(shard, signal)),
+  );
+  return end;
+}
+
+function find(keyspaces: readonly SourceKeyspace[], name: string): LostShard {
+  const all = keyspaces.flatMap(({ name: keyspace, shards }) => {
+    if (shards === undefined)
+      throw incompatible(
+        "this node's release cannot skip lost shards: connect to an upgraded node",
+      );
+    return shards.map((shard) => ({ ...shard, keyspace }));
+  });
+  // Match by hash: the directory may have missed the split that created the shard, or be the only
+  // group that saw the merge that removed it.
+  const { keyspace, start = 0 } = parseShardName(name) ?? {};
+  const enclosing = all.find(
+    (it) => it.keyspace === keyspace && it.start <= start && start < it.end,
+  );
+  if (enclosing !== undefined) return { ...enclosing, name, start };
+  const message = `the selected keyspaces have no shard ${name}.${hintFor(name, all)}`;
+  throw new RaftKVError("NO_SUCH_SHARD", message, { shard: name, outcome: "not applied" });
+}
+
+async function* earlierChunks(
+  shard: LostShard,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<EntryChunk, void, undefined> {
+  if (shard.earlier === undefined) return;
+  for await (const chunk of readChunks(shard.earlier.directory, shard.earlier.saved)) {
+    signal?.throwIfAborted();
+    if (chunk.range.start >= shard.end) return;
+    if (overlap(chunk.range, shard)) yield chunk;
+  }
+}
+
+function overlap(one: HashRange, other: HashRange): boolean {
+  return one.start < other.end && other.start < one.end;
+}
+
+function incompatible(message: string): RaftKVError {
+  return new RaftKVError("BACKUP_FAILED", message, { action: "fix" });
+}

@@ -1,0 +1,181 @@
+/**
+ * The cluster interfaces of backup and restore, implemented in process and over HTTP. Field names
+ * are wire format.
+ */
+import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import type { BackupKeyspace } from "./types.ts";
+
+/** The settings needed to recreate a keyspace. */
+export type KeyspaceDescription = GroupOverrides &
+  Pick<BackupKeyspace, "name" | "policy" | "replicas" | "builtIn" | "isHosted" | "ordered">;
+
+/** Copies only the fields of a `KeyspaceDescription`. */
+export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescription {
+  const { name, policy, replicas, builtIn, isHosted, ordered } = keyspace;
+  const part = { ...(builtIn && { builtIn }), ...(isHosted && { isHosted }) };
+  return {
+    name,
+    policy,
+    replicas,
+    ...pickOverrides(keyspace),
+    ...part,
+    ...(ordered && { ordered }),
+  };
+}
+
+/**
+ * One registration of a keyspace. Once it is removed, operations fail with `NO_SUCH_KEYSPACE` even
+ * if the name has been reused.
+ */
+export interface Registration {
+  readonly name: string;
+  /** Older releases omit this and match by name only. */
+  readonly number?: number | undefined;
+}
+
+/** A shard, and the hashes that it owns. */
+export interface NamedRange extends HashRange {
+  readonly name: string;
+}
+
+/** A keyspace that may be saved. */
+export interface SourceKeyspace extends KeyspaceDescription, Registration {
+  /** Older releases omit this. */
+  readonly shards?: readonly NamedRange[];
+}
+
+/** The cluster that is being backed up. */
+export interface ClusterDescription {
+  readonly clusterName: string;
+  readonly clusterId: string | null;
+  readonly keyspaces: readonly SourceKeyspace[];
+  /** Whether transactions are enabled, so ranges must come from a cut. Older releases omit this. */
+  readonly needsCut?: boolean;
+}
+
+/** An open scan of a range, as of one index of its shard's log. */
+export interface OpenedRange {
+  /** The scan ID. */
+  readonly reading: string;
+  readonly shard: string;
+  readonly start: number;
+  readonly end: number;
+  readonly index: number;
+  readonly at: string;
+  readonly node: string;
+  /** Upper bound on the number of keys, or 0 if unknown. */
+  readonly keys: number;
+  /**
+   * Whether the directory assigns part of the range to other shards. A shard recovered from before
+   * its split has stale copies of their keys.
+   */
+  readonly overlaps?: boolean;
+  /** Whether entries come in hash order. Not set by legacy shards and older releases. */
+  readonly isSorted?: boolean;
+}
+
+/** Encoded entries in the shard transfer format. */
+export interface EntryChunk {
+  readonly count: number;
+  readonly entries: Uint8Array;
+}
+
+/** A scan's next chunk, followed by `further` ones if requested. Older releases return only one. */
+export interface ChunkBatch extends EntryChunk {
+  readonly further?: readonly EntryChunk[] | undefined;
+  /** Whether this batch ends the scan. */
+  readonly isLast?: boolean | undefined;
+}
+
+/** A keyspace to include in a cut. */
+export interface CutKeyspace extends Registration {
+  /** The ranges of lost shards, which are skipped. */
+  readonly lost: readonly HashRange[];
+}
+
+/** Identifies a cut, and the nodes that hold its scans. */
+export interface CutHandle {
+  readonly id: string;
+  readonly nodes: readonly number[];
+}
+
+/** Open scans that cover the selected keyspaces and hold no partial transaction. */
+export interface Cut extends CutHandle {
+  readonly ranges: readonly (OpenedRange & { readonly keyspace: string })[];
+}
+
+/** Takes cuts. Their scans are read through `BackupSource.next`. */
+export interface CutSource {
+  /** Briefly pauses cross-shard transactions. @throws `NO_LEADER`, `NO_SUCH_KEYSPACE` */
+  take(keyspaces: readonly CutKeyspace[]): Promise<Cut>;
+  /** Restarts the idle timeout of all remaining scans. */
+  renew(cut: CutHandle): Promise<void>;
+  /** Closes all remaining scans. */
+  release(cut: CutHandle): Promise<void>;
+}
+
+/** A cluster to back up. */
+export interface BackupSource {
+  /** Absent if the source's ranges are consistent with each other already. */
+  readonly cuts?: CutSource;
+  describe(): Promise<ClusterDescription>;
+  /**
+   * Opens a scan from hash `from` to the end of the shard that owns it.
+   *
+   * @param allowsPartial - Whether the caller accepts ranges that hold parts of transactions.
+   * @throws `UPGRADE_REQUIRED` if the range must come from a cut
+   */
+  open(keyspace: Registration, from: number, allowsPartial?: boolean): Promise<OpenedRange>;
+  /**
+   * Returns up to `pieces` chunks (default 1), or `null` at the end.
+   *
+   * @throws `NO_LEADER` if the scan is no longer open
+   */
+  next(reading: string, pieces?: number): Promise<ChunkBatch | null>;
+  /** Closes a scan early. */
+  close(reading: string): Promise<void>;
+}
+
+/** The result of restoring a chunk. */
+export interface PlacedEntries {
+  readonly placed: number;
+  readonly equal: number;
+  /** Keys with a different value. Without `overwrite`, some entries were then not written. */
+  readonly differing: number;
+  /** With `keepExisting`: keys with a different value, which are then not in `differing`. */
+  readonly kept?: number;
+  /** The first such key, formatted for messages. */
+  readonly example: string;
+}
+
+/** A keyspace that is ready to be restored into. */
+export interface TargetKeyspace extends Registration {
+  /** It may have keys, and so conflicts. Older releases have no `check` and never set this. */
+  readonly needsCheck?: boolean;
+  /** Its keys depend on each other, so its module must know when they are being written. */
+  readonly needsMarks?: boolean;
+}
+
+/** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
+export type RestoreStep = "start" | "replace" | "finish";
+
+/** A cluster to restore into. */
+export interface RestoreTarget {
+  /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
+  begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
+  /** Announces a step of the restore to a keyspace that has `needsMarks`. */
+  mark(keyspace: Registration, step: RestoreStep): Promise<void>;
+  /** A dry run of `place` without `overwrite`. */
+  check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries>;
+  /**
+   * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
+   * value is skipped instead of being a conflict. Legacy shards and older releases ignore that.
+   */
+  place(
+    keyspace: Registration,
+    entries: Uint8Array,
+    overwrite: boolean,
+    keepExisting?: boolean,
+  ): Promise<PlacedEntries>;
+}

@@ -1,0 +1,82 @@
+/** Restores a backup. */
+import { RaftKVError } from "../../base/errors.ts";
+import { selectKeyspaces, toBackupError } from "./common.ts";
+import { describeKeyspace, type EntryChunk, type RestoreTarget } from "./ports.ts";
+import { readChunks, verifyBackup } from "./reader.ts";
+import { sendChunks } from "./send-chunks.ts";
+import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
+
+/**
+ * Restores in three passes: verifies the files, looks for conflicts, and writes the entries.
+ * Equal values count as restored, so an interrupted restore can be repeated.
+ */
+export async function restoreBackup(
+  directory: string,
+  target: RestoreTarget,
+  { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions = {},
+): Promise<RestoreView> {
+  let isBegun = false;
+  try {
+    const backup = await verifyBackup(directory, { onProgress, signal });
+    const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
+    const registered = await target.begin(wanted.map(describeKeyspace));
+    const into = ({ name }: BackupKeyspace) =>
+      registered.find((it) => it.name === name) ?? { name };
+    const run = async (step: "check" | "place", list: readonly BackupKeyspace[]) => {
+      const total = list.reduce((sum, { keys }) => sum + keys, 0);
+      const results: RestoredKeyspace[] = [];
+      let before = 0;
+      for (const keyspace of list) {
+        const { name } = keyspace;
+        const report = (keys: number) =>
+          onProgress?.({
+            step,
+            keyspace: name,
+            keys: before + keys,
+            done: (before + keys) / total,
+          });
+        const result = { name, keys: keyspace.keys, placed: 0, equal: 0, overwritten: 0 };
+        let done = 0;
+        const send = async ({ count, entries }: EntryChunk) => {
+          const reply = await (step === "check"
+            ? target.check(into(keyspace), entries)
+            : target.place(into(keyspace), entries, overwrite));
+          if (reply.differing > 0 && !overwrite) throw conflict(name, reply.example, isBegun);
+          result.placed += reply.placed;
+          result.equal += reply.equal;
+          result.overwritten += reply.differing;
+          done += count;
+          report(done);
+        };
+        const isMarked = step === "place" && into(keyspace).needsMarks;
+        if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
+        await sendChunks(readChunks(directory, keyspace), send, { signal });
+        if (isMarked) await target.mark(into(keyspace), "finish");
+        results.push(result);
+        before += keyspace.keys;
+      }
+      return { directory, keys: total, keyspaces: results };
+    };
+    const mayConflict = wanted.filter((keyspace) => !overwrite && into(keyspace).needsCheck);
+    await run("check", mayConflict);
+    isBegun = true;
+    return await run("place", wanted);
+  } catch (thrown) {
+    const error = toBackupError(signal, thrown);
+    if (!isBegun || error.outcome === "unknown") throw error;
+    // Even if this chunk was not applied, others may have been.
+    const { code, message, keyspace } = error;
+    throw new RaftKVError(code, message, { cause: error, keyspace, outcome: "unknown" });
+  }
+}
+
+function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
+  const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";
+  const message =
+    `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ` +
+    `${state}; restore into an empty keyspace, or overwrite such keys`;
+  return new RaftKVError("RESTORE_CONFLICT", message, {
+    keyspace,
+    outcome: hasWritten ? "unknown" : "not applied",
+  });
+}

@@ -1,0 +1,143 @@
+/** Creates a backup. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { RaftKVError } from "../../base/errors.ts";
+import { BACKUP_OWNER_POLL_MS, HASH_END } from "../../base/limits.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import { BatchSizer } from "./batch-sizer.ts";
+import { selectKeyspaces, toBackupError } from "./common.ts";
+import { withCut } from "./cut.ts";
+import { type LostShard, lostShards, saveLost } from "./lost.ts";
+import type {
+  BackupSource,
+  EntryChunk,
+  OpenedRange,
+  Registration,
+  SourceKeyspace,
+} from "./ports.ts";
+import { filterRange } from "./range-filter.ts";
+import type { BackupOptions, BackupView } from "./types.ts";
+import { BackupWriter, type KeyspaceWriter } from "./writer.ts";
+
+/** Attempts to back up a range whose stream is interrupted. */
+export const BACKUP_ATTEMPTS = 10;
+
+/** Writes a backup that holds no partial transaction. */
+export async function saveBackup(
+  source: BackupSource,
+  directory: string,
+  options: BackupOptions = {},
+): Promise<BackupView> {
+  const { signal } = options;
+  const cluster = await source.describe();
+  const keyspaces = selectKeyspaces(cluster.keyspaces, options.keyspaces, "the cluster");
+  const lost = await lostShards(keyspaces, options);
+  const writer = await BackupWriter.create(directory);
+  try {
+    await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
+      await writer.reset();
+      await saveKeyspaces(pinned, writer, keyspaces, lost, options);
+    });
+    return await writer.finish(cluster);
+  } catch (error) {
+    await writer.discard();
+    throw toBackupError(signal, error);
+  }
+}
+
+/**
+ * Saves each keyspace range by range. Each range runs from the next unsaved hash to the end of the
+ * shard that owns it, so the ranges cover the hash space despite concurrent splits and merges.
+ */
+async function saveKeyspaces(
+  source: BackupSource,
+  writer: BackupWriter,
+  wanted: readonly SourceKeyspace[],
+  lost: readonly LostShard[],
+  { onProgress, signal }: BackupOptions,
+): Promise<void> {
+  let keys = 0;
+  for (const [at, keyspace] of wanted.entries()) {
+    const file = await writer.begin(keyspace);
+    const reportProgress = (hash: number) => {
+      const done = (at + hash / HASH_END) / wanted.length;
+      onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
+    };
+    const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
+    const read = keyspace.shards?.filter(({ start }) =>
+      holes.every((hole) => hole.start !== start),
+    );
+    for (let from = 0; from < HASH_END; ) {
+      const hole = holes.find(({ start, end }) => start <= from && from < end);
+      const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
+      const bounds = { start: from, end };
+      if (hole === undefined)
+        from = await saveRange(source, file, keyspace, bounds, reportProgress, signal);
+      else from = await saveLost(file, { ...hole, start: from }, signal);
+      reportProgress(from);
+    }
+    keys += file.count;
+    await writer.end();
+  }
+}
+
+/**
+ * Writes one range, and returns the start of the next. A shard that overlaps others is clipped to
+ * `end`. An interrupted scan is restarted.
+ */
+async function saveRange(
+  source: BackupSource,
+  file: KeyspaceWriter,
+  keyspace: Registration,
+  { start: from, end }: HashRange,
+  reportProgress: (hash: number) => void,
+  signal: AbortSignal | undefined,
+): Promise<number> {
+  for (let attempt = 1; ; attempt++) {
+    signal?.throwIfAborted();
+    const opened = await source.open(keyspace, from);
+    const range = opened.overlaps ? { ...opened, end: Math.min(opened.end, end) } : opened;
+    try {
+      const before = file.count;
+      const onChunk = () => {
+        const part = Math.min(1, (file.count - before) / Math.max(1, range.keys));
+        reportProgress(from + (range.end - from) * part);
+      };
+      const chunks = fetchChunks(source, range, onChunk, signal);
+      await file.range(range, range.end < opened.end ? filterRange(range, chunks) : chunks);
+      return range.end;
+    } catch (error) {
+      await source.close(range.reading).catch(() => undefined);
+      if (attempt >= BACKUP_ATTEMPTS || !isRetryable(error)) throw error;
+    }
+    await sleep(BACKUP_OWNER_POLL_MS);
+  }
+}
+
+/** Reads an open scan to its end. */
+export async function* fetchChunks(
+  source: BackupSource,
+  { reading }: OpenedRange,
+  reportProgress: () => void,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<EntryChunk, void, undefined> {
+  const sizer = new BatchSizer();
+  signal?.throwIfAborted();
+  for (;;) {
+    const begun = performance.now();
+    const next = await source.next(reading, sizer.size);
+    if (next === null) return;
+    const chunks = [next, ...(next.further ?? [])];
+    sizer.record(chunks.length, Math.max(1, performance.now() - begun));
+    for (const chunk of chunks) {
+      yield chunk;
+      reportProgress();
+      signal?.throwIfAborted();
+    }
+    if (next.isLast) return;
+  }
+}
+
+/** Local disk errors would recur, so they are not retried. */
+export function isRetryable(error: unknown): boolean {
+  return error instanceof RaftKVError && error.action === "retry" && error.code !== "BACKUP_FAILED";
+}

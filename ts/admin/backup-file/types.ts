@@ -1,0 +1,126 @@
+/** Public options and results of backup and restore. */
+import type { GroupOverrides } from "../../base/group-overrides.ts";
+
+/** A hash range, captured at one index of its shard's log. */
+export interface BackupRange {
+  /** The shard that owned the range. */
+  readonly shard: string;
+  /** First hash value. */
+  readonly start: number;
+  /** The end of the range, exclusive. */
+  readonly end: number;
+  /** The last log index included. */
+  readonly index: number;
+  /** The capture time by the shard leader's clock, in ISO 8601. */
+  readonly at: string;
+  /** The leader's name. */
+  readonly node: string;
+  readonly keys: number;
+  /**
+   * Set if the shard was lost. Any keys come from an earlier backup taken at `at`; `index` is 0 and
+   * `node` is empty.
+   */
+  readonly lost?: true;
+}
+
+/** A saved keyspace with its option overrides, which older releases do not save. */
+export interface BackupKeyspace extends GroupOverrides {
+  readonly name: string;
+  /** Its `SplitMergePolicy`. */
+  readonly policy: { readonly [field: string]: number };
+  /** Replicas of each shard. */
+  readonly replicas: number;
+  /** The built-in part that the keyspace belongs to, if any. Older releases do not save this. */
+  readonly builtIn?: { readonly kind: string; readonly version: number };
+  /** Set if the members hosted that part for clients. */
+  readonly isHosted?: true;
+  /** Set if the keyspace has an ordered index. A restore builds it again. */
+  readonly ordered?: true;
+  readonly keys: number;
+  /** Name of the file with its entries, in the directory of the backup. */
+  readonly file: string;
+  readonly bytes: number;
+  /** SHA-256 of the file, in hexadecimal digits. */
+  readonly sha256: string;
+  /** In hash order. The ranges cover the hash space without overlap. */
+  readonly ranges: readonly BackupRange[];
+}
+
+/** A backup's manifest. */
+export interface BackupView {
+  readonly format: "raft-kv backup";
+  /** The version of the file format. */
+  readonly formatVersion: number;
+  /** The version of the key hash. */
+  readonly hashVersion: number;
+  /** The version of raft-kv that made it. */
+  readonly madeBy: string;
+  readonly clusterName: string;
+  readonly clusterId: string | null;
+  /** In ISO 8601. */
+  readonly startedAt: string;
+  readonly finishedAt: string;
+  /** Keys of all its keyspaces. */
+  readonly keys: number;
+  /** The total size of the entry files. */
+  readonly bytes: number;
+  readonly keyspaces: readonly BackupKeyspace[];
+}
+
+/** The progress of a backup, verification or restore. */
+export interface BackupProgress {
+  /** Reading the cluster; checking the files, and then for conflicts; writing into the cluster. */
+  readonly step: "save" | "check" | "place";
+  readonly keyspace: string;
+  /** Keys processed in this step, across all keyspaces. */
+  readonly keys: number;
+  /** The completed fraction of this step, from 0 to 1. */
+  readonly done: number;
+}
+
+/** Receives periodic progress updates. */
+export type OnProgress = (progress: BackupProgress) => void;
+
+/** The result of restoring one keyspace. */
+export interface RestoredKeyspace {
+  readonly name: string;
+  /** Keys of the backup. */
+  readonly keys: number;
+  /** Keys that did not exist, or were overwritten. */
+  readonly placed: number;
+  /** Keys that already had the same value, or whose module kept the current value. */
+  readonly equal: number;
+  /** The `placed` keys that had a different value. */
+  readonly overwritten: number;
+}
+
+/** The result of `admin.restore`. */
+export interface RestoreView {
+  readonly directory: string;
+  readonly keys: number;
+  readonly keyspaces: readonly RestoredKeyspace[];
+}
+
+/** Options of `admin.backup`. */
+export interface BackupOptions {
+  /** Names of the keyspaces; all of them by default. */
+  readonly keyspaces?: readonly string[] | undefined;
+  /** Shards to skip because no replica is left. */
+  readonly lost?: readonly string[] | undefined;
+  /** An earlier backup from which to copy the lost shards' keys. By default they are omitted. */
+  readonly lostFrom?: string | undefined;
+  readonly onProgress?: OnProgress | undefined;
+  /** Cancels the backup and removes its partial files. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of `admin.restore`. */
+export interface RestoreOptions {
+  /** Names of keyspaces of the backup; all of them by default. */
+  readonly keyspaces?: readonly string[] | undefined;
+  /** Overwrite existing keys whose value differs. Default false. */
+  readonly overwrite?: boolean | undefined;
+  readonly onProgress?: OnProgress | undefined;
+  /** Cancels the restore, which can be run again. */
+  readonly signal?: AbortSignal | undefined;
+}

@@ -1,0 +1,96 @@
+/** The queue view's table of jobs, and the dialog for one job. */
+import type { JobState } from "../../queues/types.ts";
+import type { ListedJob } from "../types.ts";
+import { showDetail } from "./detail.ts";
+import { createElement, setAttribute } from "./dom.ts";
+import { count, moment, previewText } from "./format.ts";
+import { type Column, fillButton, Table } from "./table.ts";
+
+/** A change to one job. */
+export type JobAction = "retry" | "remove";
+
+const ACTIONS: Readonly<Record<JobState, readonly JobAction[]>> = {
+  dead: ["retry", "remove"],
+  waiting: ["remove"],
+  delayed: ["remove"],
+  active: [],
+  completed: ["remove"],
+};
+const ACTION_NAMES = { retry: "Retry", remove: "Remove" } as const;
+const TIME_NAMES = { addedAt: "Added", runAt: "Due", finishedAt: "Finished" } as const;
+const TIME_OF_STATE = {
+  dead: "finishedAt",
+  completed: "finishedAt",
+  delayed: "runAt",
+  waiting: "addedAt",
+  active: "addedAt",
+} as const;
+
+/** A table with the columns that matter in one state. */
+export function jobTable(
+  state: JobState,
+  act: (action: JobAction, id: string) => void,
+): Table<ListedJob> {
+  const time = TIME_OF_STATE[state];
+  const columns: Column<ListedJob>[] = [
+    {
+      title: "Job",
+      kind: "key",
+      fill: (cell, job) => fillButton(cell, job.id, () => showJob(job)),
+    },
+  ];
+  if (state === "dead") {
+    columns.push({ title: "Error", kind: "value", text: ({ error = "" }) => firstLine(error) });
+  }
+  columns.push(
+    { title: "Data", kind: "value", text: ({ summary }) => previewText(summary) },
+    { title: "Failed attempts", kind: "number", text: ({ attempts }) => count(attempts) },
+    { title: TIME_NAMES[time], kind: "secondary", text: (job) => timeText(job[time]) },
+  );
+  if (ACTIONS[state].length > 0) {
+    const fill = (cell: HTMLElement, { id }: ListedJob) => {
+      // A row belongs to one id for as long as it exists.
+      if (cell.childElementCount > 0) return;
+      cell.append(...ACTIONS[state].map((action) => actionButton(action, id, act)));
+    };
+    columns.push({ title: "Actions", kind: "actions", fill });
+  }
+  return new Table("Jobs", columns);
+}
+
+function actionButton(
+  action: JobAction,
+  id: string,
+  act: (action: JobAction, id: string) => void,
+): HTMLElement {
+  const text = ACTION_NAMES[action];
+  const button = createElement("button", { text, class: action, attributes: { type: "button" } });
+  setAttribute(button, "aria-label", `${text} job ${id}`);
+  button.addEventListener("click", () => act(action, id));
+  return button;
+}
+
+function showJob(job: ListedJob): void {
+  const facts: [string, string][] = [["Failed attempts", count(job.attempts)]];
+  if (job.priority !== undefined) facts.push(["Priority", String(job.priority)]);
+  for (const time of ["addedAt", "runAt", "finishedAt"] as const) {
+    if (job[time] !== undefined) facts.push([TIME_NAMES[time], timeText(job[time])]);
+  }
+  const values = Object.entries({ Data: job.data, Progress: job.progress, Result: job.result });
+  const blocks = values.flatMap(([name, value]): [string, string][] =>
+    value === undefined ? [] : [[name, previewText(value)]],
+  );
+  if (job.error !== undefined) blocks.unshift(["Error", job.error]);
+  const isTruncated = values.some(([, value]) => value?.isTruncated);
+  const note = "A value is truncated. `npx raft-kv queue show QUEUE ID` prints all of it.";
+  showDetail({ title: `Job ${job.id}`, facts, blocks, note: isTruncated ? note : undefined });
+}
+
+function timeText(time: string | undefined): string {
+  return time ? moment(Date.parse(time), Date.now()) : "–";
+}
+
+function firstLine(text: string): string {
+  const end = text.indexOf("\n");
+  return end < 0 ? text : `${text.slice(0, end)} …`;
+}

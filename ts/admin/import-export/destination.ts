@@ -1,0 +1,59 @@
+/** Selects the keyspace of an import. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { hintFor } from "../backup-file/common.ts";
+import {
+  type ClusterDescription,
+  describeKeyspace,
+  type KeyspaceDescription,
+} from "../backup-file/ports.ts";
+
+/** The keyspace of `openStore()` without a name. */
+export const STORE_NAME = "store";
+
+/** The settings that `openStore()` gives a new store. */
+const NEW_STORE = {
+  policy: { maxShards: 64, maxKeysPerShard: 100_000 },
+  replicas: 3,
+  builtIn: { kind: "store", version: 1 },
+  isHosted: true,
+} as const;
+
+/** The keyspace that an import writes to. It may not exist yet. */
+export interface Destination {
+  readonly keyspace: KeyspaceDescription;
+  /** Whether the store's limit on key size applies. */
+  readonly limitsKeys: boolean;
+}
+
+/** What an import requires of its keyspace. */
+export interface DestinationOptions {
+  /** Allows creating a store with another name than the default. */
+  readonly create: boolean;
+  readonly mustBeStore: boolean;
+}
+
+/** @throws `NO_SUCH_KEYSPACE`, `INVALID_MODULE` */
+export function findDestination(
+  { keyspaces }: ClusterDescription,
+  name: string,
+  { create, mustBeStore }: DestinationOptions,
+): Destination {
+  const existing = keyspaces.find((keyspace) => keyspace.name === name);
+  if (existing === undefined) {
+    if (create || name === STORE_NAME)
+      return { keyspace: { name, ...NEW_STORE }, limitsKeys: true };
+    const message =
+      `there is no keyspace ${name}: start the application that opens it, or pass --create to ` +
+      `create it as a store.${hintFor(name, keyspaces)}`;
+    throw new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace: name });
+  }
+  const kind = existing.builtIn?.kind;
+  const isStore = kind === NEW_STORE.builtIn.kind;
+  // Older releases did not record the kind.
+  if (mustBeStore && !isStore && (kind !== undefined || name !== STORE_NAME)) {
+    const message = `keyspace ${name} is not a store: choose another --keyspace`;
+    throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
+  }
+  return { keyspace: describeKeyspace(existing), limitsKeys: isStore };
+}

@@ -1,0 +1,283 @@
+/** The settings and errors that commands and queries share. */
+import { type BudgetName, RaftKVError, withoutStack } from "../base/errors.ts";
+import { overloaded, TurnBudget } from "../base/flow/budget.ts";
+import { scheduler } from "../base/flow/scheduler.ts";
+import { Refusal } from "../replica/machine/machine.ts";
+import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
+import { isUnreadable, isWithdrawn } from "../shard/protocol/refusals.ts";
+
+/** Errors of unserved calls that capture a stack trace, per second. */
+export const STACKS_PER_SECOND_MAX = 1_000;
+
+/** The options of one call, with defaults applied. Times are in milliseconds. */
+export interface CallSettings {
+  /** The timeout of one attempt. */
+  readonly timeout: number;
+  /** The number of retries after an attempt finds no leader or gets no answer. */
+  readonly retry: number;
+  /** How long to wait before such a retry. */
+  readonly retryInterval: number;
+  /** The number of retries while the key moves between shards. */
+  readonly shardLockRetry: number;
+  /** How long to wait before such a retry. */
+  readonly shardLockRetryInterval: number;
+  /** Ends the call early. */
+  readonly signal?: AbortSignal | undefined;
+  /** The command's idempotency key. */
+  readonly id?: string | undefined;
+  /** Whether a lagging replica may answer a query. */
+  readonly consistency: "linearizable" | "stale";
+  /** Counts attempts if the call is traced. */
+  readonly trace?: { attempts: number } | undefined;
+  /** Internal: makes a keyless command follow a hash from shard to shard. */
+  readonly place?: HashRoute;
+  /** Marks internal work, such as a split or a scan, which is exempt from load shedding. */
+  readonly isOwn?: true;
+  /** Marks a query that waited in `SlowQueries`. Later queues admit it and pause its timeout. */
+  readonly hasWaited?: true;
+}
+
+/** Routes a keyless command to the shard that owns a hash. */
+export interface HashRoute {
+  /** The number of the keyspace. */
+  readonly keyspace: number;
+  /** The result that is retained for retries moves with this hash. */
+  readonly hash: number;
+  /** The route to the group that owns the hash now, if it is known. */
+  route(): number | undefined;
+}
+
+/** The keyspace or group to name in a call's errors. */
+export interface CallTarget {
+  readonly keyspace?: string;
+  readonly group?: string;
+}
+
+/** The client's dependencies on the rest of the node. */
+export interface ClientContext {
+  /** Describes a route for error messages. */
+  target(route: number): CallTarget;
+  /** The error that storage failed with, if it did. */
+  storageError(): RaftKVError | undefined;
+  /** Reports a rejected command, a sign that this node's routing data may be stale. */
+  missed(): void;
+  /** The known reason why a route cannot be served, such as `MODULE_NOT_BOUND`. */
+  absence(route: number): RaftKVError | undefined;
+  /** Is this node's replica of a group the only one, and unreadable? */
+  isRuined?(group: number): boolean;
+  /** The groups whose preferred leader is this node, but which it does not lead. */
+  ledInPlace?(): readonly number[];
+  /** Asks a leader to cancel requests. A reply, if any, carries the leader's applied index. */
+  withdraw(group: number, requests: readonly number[], heard: (applied: number) => void): void;
+}
+
+/** The default settings, as in RaftKV. */
+export const DEFAULT_CALL: CallSettings = {
+  timeout: 500,
+  retry: 3,
+  retryInterval: 1000,
+  shardLockRetry: 3,
+  shardLockRetryInterval: 200,
+  consistency: "linearizable",
+};
+
+/** The settings of internal calls. */
+export const OWN_CALL: CallSettings = { ...DEFAULT_CALL, isOwn: true };
+
+/** The settings of startup calls: about 30 seconds, to allow for elections on slow disks. */
+export const STARTING_CALL: CallSettings = { ...OWN_CALL, retry: 20 };
+
+/** A call's total timeout over all attempts, in milliseconds. */
+export function totalTimeoutMs({ timeout, retry, retryInterval }: CallSettings): number {
+  return timeout + retry * (retryInterval + timeout);
+}
+
+/** The total timeout with the default settings. */
+export const DEFAULT_CALL_MS: number = totalTimeoutMs(DEFAULT_CALL);
+
+/** Whether a failed command may have taken effect. */
+export type Outcome = "unknown" | "not applied";
+
+const ADVICE = {
+  NO_LEADER:
+    "no leader answered; a majority of the group's nodes, or all nodes that have its module, may be down. Try again later",
+  TIMEOUT: "the call timed out. The node may be overloaded or its disk slow",
+  SHARD_TRANSITION_TIMEOUT:
+    "the key's shard is being split or merged, or a transaction has locked the key. Try again",
+  SESSION_EXPIRED:
+    "the shard can no longer tell whether an earlier attempt took effect, so it refused the retry. Check the key before repeating the command, or give commands an id",
+  STORAGE_FAILED: "the node's storage failed; close the node and open it again",
+  STORAGE_FULL: "the node's disk is full; free some space and the node resumes automatically",
+  DATA_CORRUPTED: "the node's data is damaged; see its log or `npx raft-kv status` for details",
+  CLOSED: "the node is closed",
+  ABORTED: "the call was aborted by its signal",
+  NO_SUCH_SHARD: "the shard no longer exists on this node",
+  MODULE_NOT_BOUND: "the module is not bound on this node; call openKeyspace first",
+} as const;
+
+/** The number of failed calls in the current second. */
+const failed = { second: 0, calls: 0 };
+
+/** Counts a failure. Returns whether capturing stacks at this rate would starve other calls. */
+export function shouldSkipStack(): boolean {
+  const second = Math.floor(performance.now() / 1000);
+  if (second !== failed.second) Object.assign(failed, { second, calls: 0 });
+  return ++failed.calls > STACKS_PER_SECOND_MAX;
+}
+
+/** The error of a call that ended for the reason `code`. */
+export function callError(
+  code: keyof typeof ADVICE,
+  outcome: Outcome,
+  target: CallTarget,
+  cause?: unknown,
+): RaftKVError {
+  const make = () =>
+    new RaftKVError(code, ADVICE[code] + suffixOf(target, outcome), { outcome, cause, ...target });
+  return shouldSkipStack() ? withoutStack(make) : make();
+}
+
+/** The error of a query whose key stayed locked. */
+export function lockTimeout(target: CallTarget): RaftKVError {
+  const message = `a transaction has locked the key, and another of its shards is unavailable. Check \`npx raft-kv status\` and try again${suffixOf(target, "not applied")}`;
+  return new RaftKVError("TIMEOUT", message, { outcome: "not applied", ...target });
+}
+
+/** The error of a call that was rejected because `budget` is exhausted. */
+export function overloadError(
+  budget: BudgetName,
+  target: CallTarget,
+  outcome: Outcome = "not applied",
+  cause?: unknown,
+): RaftKVError {
+  const advice = `make fewer calls at once, or retry later${suffixOf(target, outcome)}`;
+  const make = () => overloaded(budget, advice, { outcome, cause, ...target });
+  return shouldSkipStack() ? withoutStack(make) : make();
+}
+
+function suffixOf({ keyspace, group }: CallTarget, outcome: Outcome): string {
+  const where = keyspace ?? group;
+  const place = where === undefined ? "" : ` (${where})`;
+  return outcome === "unknown" ? `${place}; the command may have been applied` : place;
+}
+
+/** The error for a final refusal of a command. `id` is its idempotency key, if any. */
+export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
+  const details = { outcome: "not applied", ...target } as const;
+  if (isWithdrawn(refusal)) return overloadError("command_queue_delay", target);
+  if (id !== undefined && isUnreadable(refusal)) return idempotencyUnavailable(target);
+  if (id !== undefined && refusal.code === "REJECTED") {
+    const advice =
+      "Retry a command with its original argument, and use a new id for a different command";
+    return new RaftKVError("INVALID_ID", `${refusal.message}. ${advice}`, details);
+  }
+  if (refusal.code === "COMMAND_FAILED") return thrownError("COMMAND_FAILED", refusal, target);
+  return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
+}
+
+/** The error for an idempotency key on a shard or group that cannot store one. */
+export function idempotencyUnavailable(target: CallTarget): RaftKVError {
+  const message =
+    'the "id" option (idempotency key) is unavailable: this shard or group was created by an older ' +
+    'raft-kv, or its leader runs one. Upgrade all nodes to this version, or omit "id"';
+  return new RaftKVError("INVALID_ID", message, { outcome: "not applied", ...target });
+}
+
+/** The refusal that caused an internal command's error, if any. */
+export function refusalOf(error: unknown): Refusal | undefined {
+  if (!(error instanceof RaftKVError)) return undefined;
+  return error.cause instanceof Refusal ? error.cause : undefined;
+}
+
+/** The error of a query that failed. */
+export function queryError(refusal: Refusal, target: CallTarget): RaftKVError {
+  return thrownError("QUERY_FAILED", refusal, target);
+}
+
+/** The error's cause is a copy of the thrown value, whether the code ran locally or remotely. */
+function thrownError(
+  code: "COMMAND_FAILED" | "QUERY_FAILED",
+  { message, thrown }: Refusal,
+  target: CallTarget,
+): RaftKVError {
+  const make = (cause: unknown) =>
+    new RaftKVError(code, message, { outcome: "not applied", cause, ...target });
+  if (!shouldSkipStack()) return make(causeOf(thrownText(thrown)));
+  return withoutStack(() => make(lazyCauseOf(thrown)));
+}
+
+/** A rejected promise with which to resolve a caller's promise. */
+export function rejected(error: RaftKVError): Promise<never> {
+  const promise = Promise.reject(error);
+  // Avoid an unhandled rejection: the caller's promise adopts this one in a later microtask.
+  promise.catch(() => {});
+  return promise;
+}
+
+/** Copies an error with the given outcome. */
+export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
+  const { code, message, keyspace, group, node } = error;
+  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group, node });
+}
+
+/** Rethrows an error that occurred after the call's command had taken effect. */
+export function afterEffect(error: unknown): never {
+  throw withOutcome(asError(error), "unknown");
+}
+
+/** The error of a command that has taken effect, and whose result this node cannot decode. */
+export function unreadableResult(cause: unknown): RaftKVError {
+  const message =
+    "The command was applied, but its result cannot be read on this node: it is damaged. Do not repeat the command.";
+  return new RaftKVError("DATA_CORRUPTED", message, { outcome: "unknown", cause });
+}
+
+/** The error of a request whose node's storage failed. */
+export function storageFailure(
+  context: ClientContext,
+  route: number,
+  outcome: "unknown" | "not applied",
+): RaftKVError {
+  const cause = context.storageError();
+  if (cause !== undefined) return withOutcome(cause, outcome);
+  return callError("STORAGE_FAILED", outcome, context.target(route));
+}
+
+/** Converts any thrown value to a `RaftKVError`. */
+export function asError(error: unknown): RaftKVError {
+  if (error instanceof RaftKVError) return error;
+  return new RaftKVError("INTERNAL", String(error), { cause: error });
+}
+
+/** Settles like `answer`, but not before `turn` resolves. */
+export async function afterTurn<T>(answer: Promise<T>, turn: Promise<void>): Promise<T> {
+  try {
+    return await answer;
+  } finally {
+    await turn;
+  }
+}
+
+/** Runs a call, then yields if due, so that a polling caller cannot block the event loop. */
+export async function inTurn<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return await call();
+  } finally {
+    await scheduler.yieldIfDue();
+  }
+}
+
+const throws = new TurnBudget(1_000);
+
+/** Limits synchronous throws per turn: a tight retry loop would never see a state change. */
+export function mayThrow(): boolean {
+  if (throws.isExhausted) return false;
+  throws.spend();
+  return true;
+}
+
+/** Rejects a call after yielding if due, so that a tight retry loop lets events through. */
+export async function refuse(error: unknown): Promise<never> {
+  await scheduler.yieldIfDue();
+  throw error;
+}

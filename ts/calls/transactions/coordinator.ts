@@ -1,0 +1,321 @@
+/** The calling node's side of the commit protocol (docs/internals/transactions.md). */
+
+import { RaftKVError } from "../../base/errors.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Refusal } from "../../replica/machine/machine.ts";
+import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import type {
+  DecideRequest,
+  Home,
+  Operation,
+  Participant,
+  TransactionReply,
+} from "../../shard/protocol/transaction-messages.ts";
+import { type CallTarget, callError, commandError, queryError, withOutcome } from "../call.ts";
+import type { Client } from "../write/client.ts";
+import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
+import { inLockOrder, type PlannedKey } from "./plan.ts";
+import type { TransactionRouter } from "./router.ts";
+import type { TimeLimit } from "./time-limit.ts";
+
+/** The coordinator's dependencies on its node. */
+export interface CoordinatorContext {
+  readonly engine: NativeEngine;
+  readonly client: Client;
+  readonly router: TransactionRouter;
+  /** The known reason why a keyspace cannot be served. */
+  absence(keyspace: number): RaftKVError | undefined;
+  /** Reports that this node's routes may be stale. */
+  missed(): void;
+  /** @throws `CLOSED` once the node is being closed */
+  checkOpen(): void;
+}
+
+/** The keys of an attempt that one shard owns, in lock order. */
+interface ShardKeys {
+  readonly group: number;
+  readonly keys: PlannedKey[];
+}
+
+/** What an attempt commits. */
+export interface Commit {
+  readonly keys: readonly PlannedKey[];
+  /** Runs once the results of all shards but the home are known. */
+  beforeDecision?(): void;
+}
+
+type Done = Extract<TransactionReply, { type: "done" }>;
+
+/** Runs attempts. It keeps no state between them, so its death leaves only intents to recover. */
+export class Coordinator {
+  readonly engine: NativeEngine;
+  readonly client: Client;
+  private readonly context: CoordinatorContext;
+  private readonly router: TransactionRouter;
+
+  constructor(context: CoordinatorContext) {
+    this.context = context;
+    this.engine = context.engine;
+    this.client = context.client;
+    this.router = context.router;
+  }
+
+  get metrics(): TransactionMetrics {
+    return this.router.metrics;
+  }
+
+  /** Waits for this node's earlier commands on the keys, to keep the call order. */
+  afterCommands(keys: readonly PlannedKey[], limit: TimeLimit): Promise<unknown> | undefined {
+    return this.client.hasCommands ? limit.wait(this.client.afterCommands(keys)) : undefined;
+  }
+
+  /** Runs an operation without any effect and updates the key's draft. `null`: it is outdated. */
+  async dryRun(
+    key: PlannedKey,
+    operation: Operation,
+    limit: TimeLimit,
+  ): Promise<PackedAnswer | null> {
+    const target = targetOf([key]);
+    for (;;) {
+      const [shard] = this.shardsOf([key]) ?? [];
+      const request = { type: "dryRun", keys: [key.toPlan([operation])] } as const;
+      const sent = shard && this.router.send(shard.group, request, key.bytes + operation[1].length);
+      const reply = sent && (await limit.wait(sent, "not applied", target));
+      if (reply?.type === "done" || reply?.type === "failed")
+        key.read = reply.drafts?.[0] ?? key.read;
+      if (reply?.type === "done") return reply.results?.[0] as PackedAnswer;
+      const failure = reply === undefined ? "unavailable" : this.failureOf(reply, [key]);
+      if (failure === "outdated") return null;
+      await this.backOff(failure, limit);
+    }
+  }
+
+  /**
+   * Checks that keys still have the versions that were read, and no lock. All existed when read, so
+   * each had its version from its read until now, and they had them together in between.
+   */
+  async validate(keys: readonly PlannedKey[], limit: TimeLimit): Promise<AttemptFailure | null> {
+    const shards = this.shardsOf(inLockOrder(keys));
+    if (shards === null) return "unavailable";
+    const checks = shards.map(async ({ group, keys: own }) => {
+      const request = { type: "dryRun", keys: own.map((key) => key.toPlan()) } as const;
+      const reply = await this.router.send(group, request, bytesOf(own));
+      return reply.type === "done" ? null : this.failureOf(reply, own);
+    });
+    return (await limit.wait(Promise.all(checks))).find((failure) => failure !== null) ?? null;
+  }
+
+  /**
+   * Makes one attempt. Returns `null` if it has committed, or else why it had no effect.
+   * @throws The error of a failed operation, or of an attempt whose outcome is unknown.
+   */
+  async attempt(commit: Commit, limit: TimeLimit): Promise<AttemptFailure | null> {
+    limit.check();
+    const participants = this.shardsOf(inLockOrder(commit.keys));
+    const homeShard = participants?.pop();
+    if (participants === null || homeShard === undefined) return "unavailable";
+    const homeKey = homeShard.keys.at(-1) as PlannedKey;
+    const attempt = new Attempt(this.client, [
+      homeKey.route,
+      homeKey.hash,
+      this.client.stamps.now(),
+    ]);
+    try {
+      const failure = await this.prepareAll(attempt, participants, limit);
+      if (failure !== null) return failure;
+      commit.beforeDecision?.();
+      return await this.decide(attempt, homeShard.keys, limit);
+    } finally {
+      this.client.release(attempt.request);
+      if (!attempt.mayCommit) this.abort(attempt);
+    }
+  }
+
+  /** Counts a failed attempt and waits before the next. @throws If the time is over. */
+  backOff(failure: AttemptFailure, limit: TimeLimit): Promise<void> {
+    this.metrics.retries[failure]++;
+    return limit.backOff(failure);
+  }
+
+  /** Groups keys that are in lock order. Returns `null` if a route is missing. */
+  private shardsOf(keys: readonly PlannedKey[]): ShardKeys[] | null {
+    this.context.checkOpen();
+    const shards: ShardKeys[] = [];
+    for (const key of keys) {
+      const group = this.router.ownerOf(key.route, key.hash);
+      if (group === null) {
+        this.checkCallable([key]);
+        return null;
+      }
+      const last = shards.at(-1);
+      if (last?.group === group) last.keys.push(key);
+      else shards.push({ group, keys: [key] });
+    }
+    return shards;
+  }
+
+  /** A first attempt prepares in parallel and never waits. Otherwise locks are taken in order. */
+  private async prepareAll(
+    attempt: Attempt,
+    shards: readonly ShardKeys[],
+    limit: TimeLimit,
+  ): Promise<AttemptFailure | null> {
+    const isOrdered = shards.length <= 1 || limit.retries > 0;
+    for (const wave of isOrdered ? shards.map((shard) => [shard]) : [shards]) {
+      const votes = wave.map((shard) => this.prepare(attempt, shard, isOrdered));
+      const replies = await limit.wait(Promise.all(votes));
+      const failures = replies.flatMap((reply, at) =>
+        reply.type === "done" ? [] : [this.failureOf(reply, (wave[at] as ShardKeys).keys)],
+      );
+      if (failures[0] !== undefined) return failures[0];
+    }
+    return null;
+  }
+
+  private async prepare(
+    attempt: Attempt,
+    { group, keys }: ShardKeys,
+    waits: boolean,
+  ): Promise<TransactionReply> {
+    const { request, home } = attempt;
+    const { route, hash } = keys[0] as PlannedKey;
+    const message = { type: "prepare", request, home, keys: plansOf(keys), waits } as const;
+    const vote = this.router.send(group, message, bytesOf(keys));
+    attempt.votes.push({ route, hash, vote });
+    const reply = await vote;
+    if (reply.type !== "done") return reply;
+    attempt.participants.push([route, hash, reply.position as number]);
+    distribute(reply, keys);
+    return reply;
+  }
+
+  /** Repeats the decision until its outcome is known. The home shard answers all copies alike. */
+  private async decide(
+    attempt: Attempt,
+    keys: readonly PlannedKey[],
+    limit: TimeLimit,
+  ): Promise<AttemptFailure | null> {
+    const { request, home, participants } = attempt;
+    const acknowledged = this.client.local.acknowledged();
+    const plans = plansOf(keys);
+    const message: DecideRequest = {
+      type: "decide",
+      request,
+      acknowledged,
+      home,
+      keys: plans,
+      participants,
+    };
+    const target = targetOf(keys);
+    limit.check();
+    for (let isInDoubt = false; ; ) {
+      const group = this.router.ownerOf(home[0], home[1]);
+      if (group === null && !isInDoubt) return "unavailable";
+      attempt.mayCommit = true;
+      const sent = group === null ? undefined : this.router.send(group, message, bytesOf(keys));
+      const reply = sent && (await limit.wait(sent, "unknown", target));
+      if (reply?.type === "done") {
+        distribute(reply, keys);
+        return null;
+      }
+      isInDoubt ||= reply?.type === "unknown";
+      const isFinal = reply?.type === "retry" || reply?.type === "failed";
+      if (reply !== undefined && (isFinal || !isInDoubt)) {
+        attempt.mayCommit = false;
+        return this.failureOf(reply, keys);
+      }
+      if (reply?.type === "badStamp") throw callError("SESSION_EXPIRED", "unknown", target);
+      this.checkInDoubt(keys);
+      await limit.backOff("unavailable", "unknown");
+    }
+  }
+
+  private checkInDoubt(keys: readonly PlannedKey[]): void {
+    try {
+      this.context.checkOpen();
+      this.checkCallable(keys);
+    } catch (error) {
+      throw withOutcome(error as RaftKVError, "unknown");
+    }
+  }
+
+  /** Releases the attempt's locks early. Recovery removes any that this misses. */
+  private abort({ request, votes }: Attempt): void {
+    const { node, incarnation } = this.router.self;
+    const attempt = [node, incarnation, request] as const;
+    for (const { route, hash, vote } of votes) {
+      const message = { type: "resolve", attempt, hash, position: 0, isCommitted: false } as const;
+      void vote.then(({ type }) => {
+        if (type === "done" || type === "unknown")
+          void this.router.sendToOwner(route, hash, message);
+      });
+    }
+  }
+
+  /** Classifies the reply to a request that had no effect. @throws If a retry cannot help. */
+  private failureOf(reply: TransactionReply, keys: readonly PlannedKey[]): AttemptFailure {
+    switch (reply.type) {
+      case "failed": {
+        const refusal = unpackAnswer(reply.answer) as Refusal;
+        const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
+        throw toError(refusal, targetOf(keys));
+      }
+      case "rejected":
+        throw new RaftKVError(reply.code, reply.message, {
+          outcome: "not applied",
+          ...targetOf(keys),
+        });
+      case "retry":
+        if (reply.reason === "moved") this.context.missed();
+        return reply.reason;
+      case "badStamp":
+        this.client.stamps.adopt(reply.current);
+        return "unavailable";
+      default:
+        this.checkCallable(keys);
+        return "unavailable";
+    }
+  }
+
+  private checkCallable([key]: readonly PlannedKey[]): void {
+    const absence = key && this.context.absence(key.route);
+    if (absence !== undefined) throw absence;
+  }
+}
+
+/** The progress of one attempt. */
+class Attempt {
+  readonly request: number;
+  readonly home: Home;
+  /** The prepares that were sent. */
+  readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
+  readonly participants: Participant[] = [];
+  /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
+  mayCommit = false;
+
+  constructor(client: Client, home: Home) {
+    this.request = client.reserve();
+    this.home = home;
+  }
+}
+
+function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[] {
+  return keys.map((key) => key.toPlan());
+}
+
+function bytesOf(keys: readonly PlannedKey[]): number {
+  return keys.reduce((sum, key) => sum + key.bytes, 0);
+}
+
+function targetOf([key]: readonly PlannedKey[]): CallTarget {
+  return key === undefined ? {} : { keyspace: key.keyspace.name };
+}
+
+/** Hands a shard's results to its keys. */
+function distribute({ results = [] }: Done, keys: readonly PlannedKey[]): void {
+  let at = 0;
+  for (const key of keys) {
+    key.results = results.slice(at, at + key.operations.length);
+    at += key.operations.length;
+  }
+}

@@ -1,0 +1,37 @@
+/** Idempotency keys of transactions: each is one more key in its transaction, holding the result. */
+import type { ValuePerKey } from "../../shard/module/module.ts";
+
+/** The keyspace is created by the first transaction with an `id`. */
+export const TRANSACTION_IDS_KEYSPACE = "raft-kv.transaction-ids";
+
+/** How long an id is remembered. */
+export const TRANSACTION_ID_TTL_MS: number = 24 * 60 * 60_000;
+
+/** Splits as ids accumulate. */
+export const TRANSACTION_IDS_POLICY = { maxShards: 16, maxKeysPerShard: 1_000_000 } as const;
+
+/** A committed transaction. */
+export interface TransactionRecord {
+  /** Identifies an atomic operation's calls. Empty for an interactive transaction. */
+  readonly checksum: string;
+  readonly result: unknown;
+}
+
+/** Stores a record unless the id is taken, which fails the whole transaction. */
+export const transactionIdsModule: ValuePerKey<
+  TransactionRecord,
+  string,
+  TransactionRecord,
+  undefined,
+  null,
+  TransactionRecord
+> = {
+  kind: "transaction-ids",
+  builtInVersion: 1,
+  command: (previous, _size, _id, record, context) => {
+    if (previous !== undefined) throw new Error("the transaction id is taken");
+    context.endsAt = context.now + TRANSACTION_ID_TTL_MS;
+    return [undefined, 1, record, 1];
+  },
+  query: (record) => [record, 1],
+};

@@ -1,0 +1,31 @@
+/** A node's transaction counters. */
+import type { ErrorCode } from "../../base/errors.ts";
+import type { RetryReason } from "../../shard/protocol/transaction-messages.ts";
+
+/** Why an attempt was repeated. `unavailable`: a shard had no leader or did not answer. */
+export type AttemptFailure = RetryReason | "unavailable";
+
+/** Counts the transactions that this node coordinates, and the intents that it recovers. */
+export class TransactionMetrics {
+  commits = 0;
+  recoveries = 0;
+  readonly retries: Record<AttemptFailure, number> = {
+    outdated: 0,
+    locked: 0,
+    moved: 0,
+    overloaded: 0,
+    unavailable: 0,
+  };
+  readonly failures: Map<ErrorCode, number> = new Map();
+
+  /** Conflicts are the attempts that lost to another transaction or command. */
+  totals(): Record<"commits" | "conflicts" | "retries" | "recoveries", number> {
+    const { commits, recoveries, retries: byReason } = this;
+    const retries = Object.values(byReason).reduce((sum, count) => sum + count);
+    return { commits, conflicts: byReason.outdated + byReason.locked, retries, recoveries };
+  }
+
+  failed(code: ErrorCode): void {
+    this.failures.set(code, (this.failures.get(code) ?? 0) + 1);
+  }
+}

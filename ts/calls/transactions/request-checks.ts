@@ -1,0 +1,89 @@
+/** Validates the transaction requests of other nodes, including untrusted clients. */
+import { isUint8Array } from "node:util/types";
+import { copyKey, type Key } from "../../base/codec/key.ts";
+import { HASH_END, isClientNode, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
+import type { TransactionRequest } from "../../shard/protocol/transaction-messages.ts";
+import type { Caller } from "../rpc/node-rpc.ts";
+
+const WORD_END: number = 2 ** 32;
+const NUMBER_END: number = 2 ** 53;
+
+/** Whether a request is well formed, and its caller may send it. */
+export function isAllowed(given: unknown, caller: Caller): given is TransactionRequest {
+  const it = Object(given) as Readonly<Record<string, unknown>>;
+  const isMember = !isClientNode(caller.node);
+  switch (it.type) {
+    case "dryRun":
+      return areKeys(it.keys);
+    case "prepare":
+      return isBelow(it.request, NUMBER_END) && isHome(it.home) && areKeys(it.keys);
+    case "decide":
+      return (
+        isBelow(it.request, NUMBER_END) &&
+        isBelow(it.acknowledged, it.request + 1) &&
+        isHome(it.home) &&
+        areKeys(it.keys) &&
+        isList(it.participants, isParticipant)
+      );
+    case "resolve": {
+      if (!isAttempt(it.attempt) || typeof it.isCommitted !== "boolean") return false;
+      const isOwnAbort = !it.isCommitted && it.attempt[0] === caller.node;
+      return isTuple([it.hash, it.position], [HASH_END, NUMBER_END]) && (isMember || isOwnAbort);
+    }
+    case "recover":
+      return isMember && isAttempt(it.attempt) && isHome(it.home);
+    default:
+      return false;
+  }
+}
+
+function isBelow(value: unknown, end: number): value is number {
+  return Number.isInteger(value) && (value as number) >= 0 && (value as number) < end;
+}
+
+function isTuple(value: unknown, ends: readonly number[]): value is number[] {
+  const isSized = Array.isArray(value) && value.length === ends.length;
+  return isSized && ends.every((end, at) => isBelow(value[at], end));
+}
+
+function isAttempt(value: unknown): value is number[] {
+  return isTuple(value, [NUMBER_END, WORD_END, NUMBER_END]);
+}
+
+function isHome(value: unknown): boolean {
+  return isTuple(value, [WORD_END, HASH_END, WORD_END]);
+}
+
+/** Position 0 would stand for any intent. */
+function isParticipant(value: unknown): boolean {
+  return isTuple(value, [WORD_END, HASH_END, NUMBER_END]) && value[2] !== 0;
+}
+
+/** `every` would skip the holes of a sparse array. */
+function isList(value: unknown, isItem: (item: unknown) => boolean): value is unknown[] {
+  if (!Array.isArray(value) || value.length > TRANSACTION_KEYS_MAX + 1) return false;
+  return [...value].every(isItem);
+}
+
+function areKeys(value: unknown): boolean {
+  return isList(value, isPlan) && value.length > 0;
+}
+
+function isPlan(value: unknown): boolean {
+  if (!Array.isArray(value)) return false;
+  const [key, operations, draft] = value as unknown[];
+  if (!Array.isArray(operations) || (draft !== undefined && !isUint8Array(draft))) return false;
+  // An argument is both decoded and copied into hook events, which must see the same bytes.
+  for (const operation of operations)
+    if (!Array.isArray(operation) || !isUint8Array(operation[1])) return false;
+  return isKey(key);
+}
+
+function isKey(value: unknown): boolean {
+  try {
+    copyKey(value as Key);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,141 @@
+/** Delivers transaction requests to shard leaders, and serves those for the shards led here. */
+
+import type { RaftKVError } from "../../base/errors.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { Host } from "../../replica/host/host.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { TransactionPeers } from "../../shard/leader/node-context.ts";
+import {
+  DONE,
+  ELSEWHERE,
+  type RecoverRequest,
+  type ResolveRequest,
+  type TransactionReply,
+  type TransactionRequest,
+} from "../../shard/protocol/transaction-messages.ts";
+import { OWN_CALL } from "../call.ts";
+import type { Reads } from "../read/reads.ts";
+import type { Caller, NodeRpc } from "../rpc/node-rpc.ts";
+import { TransactionChannel } from "./channel.ts";
+import { TransactionMetrics } from "./metrics.ts";
+import { isAllowed } from "./request-checks.ts";
+
+/** The router's dependencies on its node. */
+export interface RouterContext {
+  readonly engine: NativeEngine;
+  readonly host: Host;
+  readonly calls: NodeRpc;
+  readonly reads: Reads;
+  readonly support: { readonly isEnabled: boolean; require(): Promise<void> };
+  /** The known reason why a keyspace cannot be served. */
+  absence(keyspace: number): RaftKVError | undefined;
+}
+
+const MALFORMED: TransactionReply = {
+  type: "rejected",
+  code: "INVALID_ARGUMENT",
+  message: "malformed transaction request",
+};
+
+const LEGACY: TransactionReply = {
+  type: "rejected",
+  code: "UPGRADE_REQUIRED",
+  message:
+    "a keyspace of the transaction still has the format of an older raft-kv. It migrates automatically once all nodes run this release; try again then",
+};
+
+/** One attempt per call: finding another leader or owner is up to the caller. */
+export class TransactionRouter implements TransactionPeers {
+  readonly metrics: TransactionMetrics = new TransactionMetrics();
+  /** This node's identity. */
+  readonly self: Caller;
+  private readonly context: RouterContext;
+  private readonly channel: TransactionChannel;
+
+  constructor(context: RouterContext) {
+    const { node, incarnation } = context.engine.identity();
+    this.self = { node, incarnation, isMember: true };
+    this.context = context;
+    this.channel = new TransactionChannel(
+      context.calls,
+      (group, request, caller) => this.receive(group, request, caller),
+      (peer, group) => context.reads.hints.markUnresponsive(group, peer),
+    );
+  }
+
+  /** The group that owns a hash according to the local routes, or `null`. */
+  ownerOf(keyspace: number, hash: number): number | null {
+    const { engine } = this.context;
+    return engine.isEnding ? null : engine.findGroup(keyspace, hash);
+  }
+
+  sendToOwner(
+    keyspace: number,
+    hash: number,
+    request: ResolveRequest | RecoverRequest,
+  ): Promise<TransactionReply> {
+    const group = this.ownerOf(keyspace, hash);
+    if (group !== null) return this.send(group, request, 0);
+    const isRemoved = this.context.absence(keyspace)?.code === "NO_SUCH_KEYSPACE";
+    return Promise.resolve(isRemoved ? DONE : ELSEWHERE);
+  }
+
+  /** Sends a request of about `bytes` to a group's leader. Never rejects. */
+  async send(group: number, request: TransactionRequest, bytes: number): Promise<TransactionReply> {
+    const { host, reads } = this.context;
+    const { hints } = reads;
+    const node = host.replica(group)?.leading
+      ? this.self.node
+      : reads.remoteLeader(group) || (await reads.leader(group, OWN_CALL));
+    let reply = ELSEWHERE;
+    if (node === this.self.node) reply = await this.serve(group, request, this.self);
+    else if (node !== 0) reply = await this.channel.send(node, group, request, bytes);
+    if (reply.type === "elsewhere" || reply.type === "unknown") {
+      hints.forget(group, node);
+      if (reply.type === "elsewhere" && reply.leader !== 0) hints.remember(group, reply.leader);
+      reads.missed();
+    } else if (node !== this.self.node) {
+      hints.markResponsive(node);
+      hints.remember(group, node);
+    }
+    return reply;
+  }
+
+  private receive(group: number, request: unknown, caller: Caller): Promise<TransactionReply> {
+    if (!isAllowed(request, caller)) return Promise.resolve(MALFORMED);
+    return this.serve(group, request, caller);
+  }
+
+  private async serve(
+    group: number,
+    request: TransactionRequest,
+    caller: Caller,
+  ): Promise<TransactionReply> {
+    const { host, support } = this.context;
+    const replica = host.replica(group);
+    if (replica === undefined) return ELSEWHERE;
+    if (!replica.leading) {
+      return { type: "elsewhere", leader: replica.leader === this.self.node ? 0 : replica.leader };
+    }
+    const shard = replica.machine;
+    if (!(shard instanceof NativeShard)) return LEGACY;
+    try {
+      if (!support.isEnabled) await support.require();
+      // A failure or a dry run is answered from the keys' values, without the log.
+      if ("keys" in request && !replica.canRead()) await replica.readable();
+      if (host.replica(group) !== replica || !replica.whole) return ELSEWHERE;
+      if (!this.knowsOtherShards(request)) return ELSEWHERE;
+    } catch {
+      return ELSEWHERE;
+    }
+    return shard.transactions.handle(request, caller);
+  }
+
+  /** An intent or a record that names an unknown keyspace could never be resolved. */
+  private knowsOtherShards(request: TransactionRequest): boolean {
+    const isKnown = ([keyspace, hash]: readonly [number, number, number]) =>
+      this.ownerOf(keyspace, hash) !== null;
+    if (request.type === "prepare") return isKnown(request.home);
+    return request.type !== "decide" || request.participants.every(isKnown);
+  }
+}

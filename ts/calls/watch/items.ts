@@ -1,0 +1,251 @@
+/** Decodes a shard's change feed. The layout is defined in `crates/engine/src/shards/feed`. */
+import { readKey } from "../../base/codec/key.ts";
+import { Reader } from "../../base/codec/reader.ts";
+
+/** A change of a key, with its values as bytes. */
+export interface ChangedKey {
+  readonly kind: "changed";
+  /** Index of the log entry. */
+  readonly index: number;
+  readonly hash: number;
+  readonly key: unknown;
+  /** `null` if the key did not exist. Likewise, `after` is `null` if it was deleted. */
+  readonly before: Uint8Array | null;
+  readonly after: Uint8Array | null;
+}
+
+/** The shard handed a range off to another shard ("gave"), or received one ("took"). */
+export interface MovedKeys {
+  readonly kind: "gave" | "took";
+  readonly index: number;
+  readonly transfer: number;
+  readonly peer: number;
+}
+
+export type FeedItem = ChangedKey | MovedKeys;
+
+/**
+ * A shard's changes after a log index, in order. Items are decoded lazily, because a watch on a few
+ * keys needs almost none of a busy shard's changes.
+ */
+export class FeedBatch {
+  /** Some of the requested changes are no longer retained. */
+  readonly isGone: boolean;
+  /** The batch holds only part of the entry after `next`. */
+  readonly isTruncated: boolean;
+  /** The log index after which to resume. */
+  readonly next: number;
+  /** The shard's hash range. Empty if `start` equals `end`. */
+  readonly start: number;
+  readonly end: number;
+  private readonly bytes: Uint8Array;
+  private readonly view: DataView;
+  /** Byte offset of each item. */
+  private readonly starts: number[] = [];
+  private readonly decoded: (FeedItem | undefined)[] = [];
+  /** Positions of the range moves. */
+  private readonly moves: number[] = [];
+  private index: HashIndex | undefined;
+
+  /** `bytes` is the result of the engine's `changes`. */
+  constructor(bytes: Uint8Array) {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    this.bytes = bytes;
+    this.view = view;
+    this.isGone = view.getUint8(0) === 1;
+    this.isTruncated = view.getUint8(0) === 2;
+    this.next = view.getFloat64(1, true);
+    this.start = view.getUint32(9, true);
+    this.end = view.getUint32(13, true);
+    for (let at = 17; at < bytes.length; at = endOfItem(view, at)) {
+      if (bytes[at] !== CHANGED) this.moves.push(this.starts.length);
+      this.starts.push(at);
+    }
+  }
+
+  /** The number of items. */
+  get length(): number {
+    return this.starts.length;
+  }
+
+  get byteLength(): number {
+    return this.bytes.length;
+  }
+
+  /** Whether the batch contains a range move in either direction. */
+  get hasMoves(): boolean {
+    return this.moves.length > 0;
+  }
+
+  /** Whether the shard handed off a range in this batch. */
+  get hasHandoff(): boolean {
+    return this.moves.some((position) => this.item(position).kind === "gave");
+  }
+
+  /** The log index of an item. */
+  indexAt(position: number): number {
+    return this.view.getFloat64((this.starts[position] as number) + 1, true);
+  }
+
+  /** The key hash of a change. */
+  hashAt(position: number): number {
+    return this.view.getUint32((this.starts[position] as number) + HEAD_BYTES, true);
+  }
+
+  /** The size of an item's values, or 0 if it has none or they were omitted. */
+  valueBytesAt(position: number): number {
+    const start = this.starts[position] as number;
+    if (this.bytes[start] !== CHANGED) return 0;
+    const key = start + HEAD_BYTES + 4;
+    const values = key + 4 + this.view.getUint32(key, true);
+    // Each of the two values has a presence byte.
+    return (this.starts[position + 1] ?? this.bytes.length) - values - 2;
+  }
+
+  /** The sequence number of the last change, for resuming a truncated batch. */
+  get lastChange(): number {
+    return this.view.getFloat64((this.starts.at(-1) as number) + 9, true);
+  }
+
+  /** Decodes and caches an item. */
+  item(position: number): FeedItem {
+    this.decoded[position] ??= readItem(this.bytes, this.view, this.starts[position] as number);
+    return this.decoded[position];
+  }
+
+  /** The position of the first item after a log index. */
+  firstAfter(after: number): number {
+    let low = 0;
+    for (let high = this.length; low < high; ) {
+      const middle = (low + high) >> 1;
+      if (this.indexAt(middle) > after) high = middle;
+      else low = middle + 1;
+    }
+    return low;
+  }
+
+  /** The positions of all moves, and of changes with these hashes (`null` matches all). */
+  positionsOf(hashes: ReadonlySet<number> | null): Iterable<number> {
+    return hashes === null ? this.starts.keys() : this.matching(hashes).sort((a, b) => a - b);
+  }
+
+  /** Whether any matching item is at or after position `first`. */
+  hasFrom(first: number, hashes: ReadonlySet<number> | null): boolean {
+    if (hashes === null) return first < this.length;
+    return this.matching(hashes).some((position) => position >= first);
+  }
+
+  /** Iterates over the hashes or the items, whichever are fewer. */
+  private matching(hashes: ReadonlySet<number>): number[] {
+    const wanted = [...this.moves];
+    if (hashes.size >= this.length) {
+      for (const [position, at] of this.starts.entries()) {
+        if (this.bytes[at] === CHANGED && hashes.has(this.hashAt(position))) wanted.push(position);
+      }
+      return wanted;
+    }
+    this.index ??= this.indexed();
+    for (const hash of hashes) this.index.find(hash, wanted);
+    return wanted;
+  }
+
+  private indexed(): HashIndex {
+    const index = new HashIndex(this.length);
+    for (const [position, at] of this.starts.entries()) {
+      if (this.bytes[at] === CHANGED) index.add(position, this.hashAt(position));
+    }
+    return index;
+  }
+}
+
+/** A chained hash table from key hash to item positions, built cheaply from typed arrays. */
+class HashIndex {
+  private readonly hashes: Uint32Array;
+  private readonly chain: Int32Array;
+  private readonly buckets: Int32Array;
+
+  constructor(capacity: number) {
+    this.hashes = new Uint32Array(capacity);
+    this.chain = new Int32Array(capacity);
+    this.buckets = new Int32Array(2 ** Math.ceil(Math.log2(capacity + 1))).fill(-1);
+  }
+
+  add(position: number, hash: number): void {
+    const bucket = hash & (this.buckets.length - 1);
+    this.hashes[position] = hash;
+    this.chain[position] = this.buckets[bucket] as number;
+    this.buckets[bucket] = position;
+  }
+
+  /** Appends the positions with this hash to `found`. */
+  find(hash: number, found: number[]): void {
+    let position = this.buckets[hash & (this.buckets.length - 1)] as number;
+    for (; position >= 0; position = this.chain[position] as number) {
+      if (this.hashes[position] === hash) found.push(position);
+    }
+  }
+}
+
+/** A page of keys and values as of a log index. */
+export interface FeedPage {
+  readonly index: number;
+  /** The hash at which the next page starts. */
+  readonly next: number;
+  readonly items: readonly FeedItem[];
+}
+
+/** Decodes the result of the engine's `currentRecords`. */
+export function readPage(bytes: Uint8Array): FeedPage {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  const [index, next] = [view.getFloat64(0, true), view.getUint32(8, true)];
+  return { index, next, items: [...itemsIn(bytes, view, 12)] };
+}
+
+const KINDS = ["changed", "gave", "took"] as const;
+const CHANGED = 0;
+/** Kind, log index, and the change's sequence number or the transfer id. */
+const HEAD_BYTES = 17;
+/** Size and length before a value. */
+const VALUE_HEAD_BYTES = 12;
+
+function* itemsIn(bytes: Uint8Array, view: DataView, from: number): Generator<FeedItem, void> {
+  for (let at = from; at < bytes.length; at = endOfItem(view, at)) yield readItem(bytes, view, at);
+}
+
+function endOfItem(view: DataView, start: number): number {
+  let at = start + HEAD_BYTES + 4;
+  if (view.getUint8(start) !== CHANGED) return at;
+  at += 4 + view.getUint32(at, true);
+  return endOfValue(view, endOfValue(view, at));
+}
+
+/** A value starts with a presence byte. */
+function endOfValue(view: DataView, start: number): number {
+  const at = start + 1 + VALUE_HEAD_BYTES;
+  return view.getUint8(start) === 1 ? at + view.getUint32(at - 4, true) : start + 1;
+}
+
+function readItem(bytes: Uint8Array, view: DataView, start: number): FeedItem {
+  const kind = KINDS[view.getUint8(start)] ?? "changed";
+  const index = view.getFloat64(start + 1, true);
+  let at = start + HEAD_BYTES;
+  if (kind !== "changed") {
+    return {
+      kind,
+      index,
+      transfer: view.getFloat64(start + 9, true),
+      peer: view.getUint32(at, true),
+    };
+  }
+  const hash = view.getUint32(at, true);
+  const key = readKey(new Reader(bytes, at + 8));
+  at += 8 + view.getUint32(at + 4, true);
+  const afterStart = endOfValue(view, at);
+  const valueIn = (start: number, end: number) =>
+    end === start + 1 ? null : bytes.subarray(start + 1 + VALUE_HEAD_BYTES, end);
+  const [before, after] = [
+    valueIn(at, afterStart),
+    valueIn(afterStart, endOfValue(view, afterStart)),
+  ];
+  return { kind, index, hash, key, before, after };
+}

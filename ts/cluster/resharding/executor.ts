@@ -1,0 +1,345 @@
+/** Executes the directory's workflows while this node leads the directory. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { Backoff } from "../../base/flow/backoff.ts";
+import { GROUP_WAIT_MS_MAX, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
+import { nextPresplit, nextStartAt } from "../directory/plan.ts";
+import type { ShardEntry } from "../directory/state.ts";
+import { isTransfer, type Workflow } from "../directory/workflow.ts";
+import { admitTransfers } from "./admission.ts";
+import { TransferCapacity } from "./capacity.ts";
+import { TransferPauses } from "./pauses.ts";
+import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
+import { WorkflowSteps } from "./steps.ts";
+import { FatalStepError } from "./transfer.ts";
+
+/** Once all other transfers have run this long, the last slot is reserved for other keyspaces. */
+const LAST_TRANSFER_AFTER_MS = 5_000;
+/** Failed attempts after which a split or merge is aborted, if no key has moved yet. */
+const COPY_ATTEMPTS = 10;
+/** Interval between planning passes for splits and merges. */
+const PLAN_PAUSE_MS = 50;
+/** Planning interval while all due transfers wait for their module or for the last slot. */
+const PLAN_AGAIN_MS = 500;
+/** Initial backoff after a failed workflow step. It doubles with each failure. */
+const STEP_RETRY_MS_MIN = 10;
+/** Longest backoff after a failed workflow step. */
+const STEP_RETRY_MS_MAX = 1_000;
+/** Longest backoff after a failed step while the range is unavailable. */
+const HANDOFF_RETRY_MS_MAX = 50;
+
+/** Durations in milliseconds. */
+export interface ExecutorOptions {
+  readonly workflowExecutionInterval: number;
+  readonly workflowLockPeriod: number;
+  readonly shardIneligiblePeriodAfterSplitOrMerge: number;
+}
+
+/** The local execution state of one workflow. */
+interface Task {
+  readonly steps: WorkflowSteps;
+  /** When it was begun here. */
+  readonly since: number;
+  attempts: number;
+  /** Whether watchers were given time to read a merged shard's last changes. */
+  hadWatchGrace: boolean;
+  cancelTimer: Cancel;
+}
+
+/** How long a merged shard's group is kept for its watchers. */
+const WATCH_GRACE_MS = 2_000;
+
+const NOTHING_TO_CANCEL: Cancel = () => undefined;
+
+/**
+ * Runs workflows concurrently for one leadership term, committing each completed step and retrying
+ * failed steps with backoff.
+ *
+ * Planning is driven by directory changes (`wake`) and cooldown timers; the execution interval is
+ * only a fallback. All durable state is in the directory, so another node can resume after a crash.
+ */
+export class WorkflowExecutor {
+  /** The handoff pauses measured on this node. */
+  readonly pauses: TransferPauses;
+  private readonly ports: WorkflowPorts;
+  private readonly options: ExecutorOptions;
+  private readonly capacity = new TransferCapacity(() => this.ports.elapsed());
+  private readonly tasks = new Map<number, Task>();
+  private running = false;
+  private planning = false;
+  private lastPlanAt = Number.NEGATIVE_INFINITY;
+  private cancelPlan: Cancel = NOTHING_TO_CANCEL;
+  private cancelTick: Cancel = NOTHING_TO_CANCEL;
+
+  constructor(ports: WorkflowPorts, options: ExecutorOptions, pauses = new TransferPauses()) {
+    this.ports = ports;
+    this.options = options;
+    this.pauses = pauses;
+  }
+
+  /** Call once this node leads the directory and has applied all entries of earlier terms. */
+  start(): void {
+    if (this.running) return;
+    this.running = true;
+    this.tick();
+  }
+
+  /** To be called whenever the directory's state has changed. */
+  wake(): void {
+    if (!this.running) return;
+    for (const workflow of this.ports.directory().workflows.values()) {
+      if (this.tasks.has(workflow.id)) continue;
+      this.begin(workflow.id);
+    }
+    this.planWhenDue();
+  }
+
+  /** Cancels all timers. Calls in flight trigger no further work. */
+  stop(): void {
+    this.running = false;
+    this.cancelPlan();
+    this.cancelTick();
+    for (const task of this.tasks.values()) task.cancelTimer();
+    this.tasks.clear();
+  }
+
+  private tick(): void {
+    this.wake();
+    const known = [...this.ports.directory().keyspaces.values()].flatMap((k) => k.shards);
+    this.pauses.retain(new Set(known.map((shard) => shard.name)));
+    const { workflowExecutionInterval } = this.options;
+    this.cancelTick = this.ports.schedule(workflowExecutionInterval, () => this.tick());
+  }
+
+  // Planning
+
+  private planWhenDue(): void {
+    if (this.planning) return;
+    this.cancelPlan();
+    this.cancelPlan = NOTHING_TO_CANCEL;
+    const { ports, ineligiblePeriod } = this;
+    const startAt =
+      this.presplitCandidate() !== null
+        ? 0
+        : nextStartAt(ports.directory(), ineligiblePeriod, ports.keepsShards());
+    if (startAt === null) return;
+    // A pause between plans, so that a plan that starts nothing can't turn into a busy loop.
+    const pause = this.lastPlanAt + PLAN_PAUSE_MS - ports.elapsed();
+    const delay = Math.max(Math.min(startAt - ports.now(), ineligiblePeriod + 1), pause);
+    if (delay <= 0) void this.plan();
+    else this.cancelPlan = ports.schedule(Math.ceil(delay), () => this.planWhenDue());
+  }
+
+  private async plan(): Promise<void> {
+    const { ports, ineligiblePeriod } = this;
+    const keepsShards = ports.keepsShards();
+    const plan = { type: "plan", ineligiblePeriod, keepsShards, ...this.lease() } as const;
+    const starts = admitTransfers(ports.directory(), plan, {
+      coverage: (keyspace) => ports.coverage(keyspace),
+      isDown: (group) => ports.isDown(group),
+      isStalled: this.isStalled(),
+    });
+    if (starts.length === 0) {
+      this.cancelPlan = ports.schedule(PLAN_AGAIN_MS, () => this.planWhenDue());
+      return;
+    }
+    this.planning = true;
+    this.lastPlanAt = ports.elapsed();
+    // Without a leader or a majority nothing can be planned; the next tick tries again.
+    const [reply] = await Promise.all(
+      starts.map((start) => ports.command(start).catch(() => null)),
+    );
+    // Pre-split without a pause, because registration waits for those shards.
+    if (starts[0] !== plan && reply?.ok) this.lastPlanAt = Number.NEGATIVE_INFINITY;
+    this.planning = false;
+    this.wake();
+  }
+
+  /** Whether long-running transfers occupy all slots but the last. */
+  private isStalled(): boolean {
+    const before = this.ports.elapsed() - LAST_TRANSFER_AFTER_MS;
+    const transfers = [...this.ports.directory().workflows.values()].filter(isTransfer);
+    const old = transfers.filter(
+      ({ id }) => (this.tasks.get(id)?.since ?? Number.POSITIVE_INFINITY) <= before,
+    );
+    return old.length >= TRANSFERS_AT_ONCE - 1;
+  }
+
+  private get ineligiblePeriod(): number {
+    return this.options.shardIneligiblePeriodAfterSplitOrMerge;
+  }
+
+  /** The shard to split for its keyspace's `minShards`. */
+  private presplitCandidate(): ShardEntry | null {
+    return nextPresplit(this.ports.directory(), this.ports.now(), this.ineligiblePeriod);
+  }
+
+  private lease() {
+    const { node } = this.ports;
+    return { node, now: this.ports.now(), lockPeriod: this.options.workflowLockPeriod };
+  }
+
+  // One workflow
+
+  private begin(id: number): void {
+    const isActive = () => this.isCurrent(id, task) && this.ports.directory().workflows.has(id);
+    const steps = new WorkflowSteps(stoppable(this.ports, isActive), this.capacity);
+    const task: Task = {
+      steps,
+      since: this.ports.elapsed(),
+      attempts: 0,
+      hadWatchGrace: false,
+      cancelTimer: NOTHING_TO_CANCEL,
+    };
+    this.tasks.set(id, task);
+    void this.proceed(id);
+  }
+
+  /** Runs a workflow until it finishes or has to wait. */
+  private async proceed(id: number): Promise<void> {
+    const task = this.tasks.get(id);
+    if (!task) return;
+    let failed: Workflow | null = null;
+    try {
+      let workflow = await this.acquire(id, task);
+      while (workflow !== null && this.isCurrent(id, task)) {
+        failed = workflow;
+        workflow = await this.step(workflow, task);
+        task.attempts = 0;
+      }
+      if (workflow === null && this.isCurrent(id, task)) this.forget(id);
+    } catch (error) {
+      this.retryLater(id, task, failed, error);
+    }
+  }
+
+  private isCurrent(id: number, task: Task): boolean {
+    return this.running && this.tasks.get(id) === task;
+  }
+
+  private forget(id: number): void {
+    // If the workflow is still in the directory, the next `wake` restarts it.
+    this.tasks.delete(id);
+    this.planWhenDue();
+  }
+
+  /** Acquires or renews a workflow's lease. Returns `null` if the workflow has finished. */
+  private async acquire(id: number, task: Task): Promise<Workflow | null> {
+    const workflow = this.ports.directory().workflows.get(id) ?? null;
+    if (workflow === null) return null;
+    const { ports } = this;
+    const remaining = workflow.leaseUntil - ports.now();
+    if (workflow.owner === ports.node && remaining > this.options.workflowLockPeriod / 2) {
+      return workflow;
+    }
+    const leadership = { leads: true, term: ports.term() };
+    const reply = await ports.command({
+      type: "claim",
+      workflow: id,
+      ...leadership,
+      ...this.lease(),
+    });
+    if (!("mine" in reply)) throw new Error("unexpected reply to a workflow claim");
+    if (reply.workflow === null || reply.mine) return reply.workflow;
+    // A newer leader holds the lease, so this node is about to step down.
+    if (this.isCurrent(id, task)) this.resumeAfter(id, task, STEP_RETRY_MS_MAX);
+    throw new WorkflowSuspended();
+  }
+
+  /** Executes and commits the current step. Returns the updated workflow, or `null` at the end. */
+  private async step(workflow: Workflow, task: Task): Promise<Workflow | null> {
+    const { id, step } = workflow;
+    if (workflow.kind === "merge" && step === "removeGroup" && !task.hadWatchGrace) {
+      task.hadWatchGrace = true;
+      this.resumeAfter(id, task, WATCH_GRACE_MS);
+      throw new WorkflowSuspended();
+    }
+    let command: Parameters<WorkflowPorts["command"]>[0];
+    let cause: unknown;
+    try {
+      const result = await task.steps.execute(workflow);
+      command = { type: "advance", workflow: id, step, ...result, ...this.lease() };
+    } catch (error) {
+      const reason = abortReason(workflow, task, this.ports.elapsed(), error);
+      if (reason === null) throw error;
+      cause = error;
+      command = { type: "fail", workflow: id, step, ...reason, ...this.lease() };
+    }
+    if (!this.isCurrent(id, task)) return null;
+    const reply = await this.ports.command(command);
+    if (!("workflow" in reply) || typeof reply.workflow === "number") {
+      throw new Error("unexpected reply to a completed workflow step");
+    }
+    const next = reply.workflow;
+    if (command.type !== "fail") this.emitTransfer(workflow, task);
+    else if (isAborted(workflow, next))
+      this.warn(workflow, `was aborted in step ${step}: ${command.reason}`, cause);
+    if (next?.step === step) throw new Error(`the directory stays at the step ${step}`);
+    return next;
+  }
+
+  private warn({ kind, id, keyspace }: Workflow, what: string, error: unknown): void {
+    const cause =
+      error instanceof FatalStepError ? new RaftKVError("TIMEOUT", error.message) : error;
+    this.ports.emit({ type: "warning", keyspace, message: `${kind} ${id} ${what}`, cause });
+  }
+
+  private emitTransfer(workflow: Workflow, task: Task): void {
+    const { keyspace, step } = workflow;
+    if (!isTransfer(workflow) || step !== "publish") return;
+    const { start, end } = workflow;
+    const [sender, receiver] = [workflow.sender.name, workflow.receiver.name];
+    const { pauseMs } = task.steps;
+    if (pauseMs !== null) this.pauses.add(receiver, pauseMs);
+    this.ports.emit({ type: workflow.kind, keyspace, sender, receiver, start, end, pauseMs });
+  }
+
+  private retryLater(id: number, task: Task, workflow: Workflow | null, error: unknown): void {
+    if (error instanceof WorkflowSuspended || !this.isCurrent(id, task)) return;
+    task.attempts++;
+    const keysWait = workflow?.step === "handOver";
+    const most = keysWait ? HANDOFF_RETRY_MS_MAX : STEP_RETRY_MS_MAX;
+    const delay = new Backoff(STEP_RETRY_MS_MIN, most).delayMs(task.attempts - 1);
+    if (workflow !== null && task.attempts === COPY_ATTEMPTS) {
+      this.warn(workflow, `is stuck in step ${workflow.step}: ${messageOf(error)}`, error);
+    }
+    this.resumeAfter(id, task, delay);
+  }
+
+  private resumeAfter(id: number, task: Task, delay: number): void {
+    task.cancelTimer = this.ports.schedule(delay, () => void this.proceed(id));
+  }
+}
+
+/** Suspends a workflow whose resume timer is already set. */
+class WorkflowSuspended extends Error {}
+
+/** The reason to abort the workflow, or `null` to retry the step. The reason is replicated. */
+function abortReason(
+  workflow: Workflow,
+  task: Task,
+  now: number,
+  error: unknown,
+): { reason: string; senderAborted?: boolean } | null {
+  if (error instanceof FatalStepError) {
+    if (error.senderAborted) return { reason: error.message, senderAborted: true };
+    return workflow.step === "handOver" ? null : { reason: error.message };
+  }
+  if (workflow.kind !== "register" && workflow.step === "createGroup") {
+    // The group may never elect a leader if one of its members is permanently gone.
+    if (now - task.since < GROUP_WAIT_MS_MAX) return null;
+    return { reason: `the new shard's group was not there in time: ${messageOf(error)}` };
+  }
+  const copies = workflow.step === "begin" || workflow.step === "copy";
+  if (!copies || task.attempts + 1 < COPY_ATTEMPTS) return null;
+  return { reason: `${COPY_ATTEMPTS} attempts failed, the last one: ${messageOf(error)}` };
+}
+
+/** Whether the directory accepted a failure. A former leader may report an outdated step. */
+function isAborted({ kind }: Workflow, next: Workflow | null): boolean {
+  return kind === "register" ? next === null : next?.step === "abort";
+}
+
+function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,0 +1,108 @@
+/** Resolves and validates the options of `connect`. */
+import { type Environment, readVariable } from "../../base/environment.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
+import { checkOptions, invalidOption, validateInput } from "../../base/validation.ts";
+import {
+  clientSecretsFromEnvironment,
+  parseSecrets,
+  secretsFromEnvironment,
+} from "../../replica/addon/secret.ts";
+import {
+  type NodeOptions,
+  type NodeSettings,
+  parseSeeds,
+  resolveNodeOptions,
+} from "./node-options.ts";
+import { resolveTls } from "./tls.ts";
+
+/** Options of a client. Omitted ones fall back to the named environment variable, then the default. */
+export interface ClientOptions
+  extends Pick<
+    NodeOptions,
+    "seeds" | "tls" | "clusterName" | "logger" | "logLevel" | "traceArguments"
+  > {
+  /** The members' `clientSecret`, which grants access to data only. `RAFT_KV_CLIENT_SECRET` */
+  readonly clientSecret?: string | readonly string[] | undefined;
+  /** The members' `secret`, instead of `clientSecret`. `RAFT_KV_SECRET` */
+  readonly secret?: string | readonly string[] | undefined;
+  /** Milliseconds for which `connect` retries unreachable seeds. Default 5000. */
+  readonly connectTimeout?: number | undefined;
+}
+
+/** Validated client options. `secret` holds whichever of the two secrets was given. */
+export interface ClientSettings extends NodeSettings {
+  readonly role: "client";
+  readonly connectTimeout: number;
+}
+
+const CONNECT_TIMEOUT_MS = 5_000;
+const CREDENTIALS = ["clientSecret", "secret", "tls"] as const;
+const OPTION_NAMES: readonly (keyof ClientOptions)[] = [
+  "seeds",
+  ...CREDENTIALS,
+  "clusterName",
+  "connectTimeout",
+  "logger",
+  "logLevel",
+  "traceArguments",
+];
+
+/**
+ * Resolves a client's settings. Variables that configure only members are ignored, so that a script
+ * can run in a member's environment. @throws `INVALID_OPTION`
+ */
+export function resolveClientOptions(
+  options: ClientOptions,
+  environment: Environment = process.env,
+): ClientSettings {
+  checkOptions("client option", options, OPTION_NAMES);
+  return validateInput("INVALID_OPTION", "The options of connect", () => {
+    const { clusterName, logger, logLevel, traceArguments } = options;
+    const { RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL } = environment;
+    const common = resolveNodeOptions(
+      { dataDir: ":memory:", clusterName, logger, logLevel, traceArguments },
+      { RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL },
+    );
+    return Object.freeze({
+      ...common,
+      ...resolveCredentials(options, environment),
+      role: "client",
+      seeds: resolveSeeds(options, environment),
+      connectTimeout: resolveTimeout(options),
+    });
+  });
+}
+
+function resolveSeeds({ seeds }: ClientOptions, environment: Environment): readonly string[] {
+  const addresses =
+    seeds === undefined
+      ? parseSeeds(readVariable(environment, "RAFT_KV_SEEDS") ?? "", "RAFT_KV_SEEDS")
+      : parseSeeds(seeds, "seeds");
+  if (addresses.length > 0) return addresses;
+  const message =
+    'connect needs the address of at least one member: pass seeds, such as ["10.0.0.1:4400"], ' +
+    "or set RAFT_KV_SEEDS.";
+  throw new RaftKVError("INVALID_OPTION", message);
+}
+
+function resolveTimeout({ connectTimeout: time = CONNECT_TIMEOUT_MS }: ClientOptions): number {
+  if (Number.isInteger(time) && time >= 1 && time <= OPTION_TIME_MAX_MS) return time;
+  throw invalidOption("connectTimeout", time, `whole milliseconds from 1 to ${OPTION_TIME_MAX_MS}`);
+}
+
+/** An option overrides all variables. Among the variables, the least privileged one wins. */
+function resolveCredentials(
+  options: ClientOptions,
+  environment: Environment,
+): Partial<Pick<NodeSettings, "secret" | "tls">> {
+  const [given, second] = CREDENTIALS.filter((name) => options[name] !== undefined);
+  if (second !== undefined) {
+    const message = `${given} and ${second} both authenticate the client: pass only one of them.`;
+    throw new RaftKVError("INVALID_OPTION", message);
+  }
+  if (given === "tls") return { tls: resolveTls(options.tls, environment) };
+  if (given !== undefined) return { secret: parseSecrets(options[given], given) };
+  const secret = clientSecretsFromEnvironment(environment) ?? secretsFromEnvironment(environment);
+  return secret === undefined ? { tls: resolveTls(undefined, environment) } : { secret };
+}

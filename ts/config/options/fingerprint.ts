@@ -1,0 +1,16 @@
+/** Identifies the code of a module, so that nodes can compare theirs. */
+import { createHash } from "node:crypto";
+import type { ValuePerKey } from "../../shard/module/module.ts";
+import { functionsOf } from "./define-value.ts";
+
+/**
+ * A short hash of a module's kind and the source text of its functions, ignoring whitespace and
+ * their order. It cannot see captured variables, or other functions that they call.
+ */
+export function fingerprintOf(module: ValuePerKey): string {
+  const sources = [...functionsOf(module), ["alarm", module.alarm]].flatMap(([name, run]) =>
+    typeof run === "function" ? [`${name}:${Function.prototype.toString.call(run)}`] : [],
+  );
+  const text = [module.kind, ...sources.sort()].join("\0").replace(/\s+/g, "");
+  return createHash("sha256").update(text).digest("hex").slice(0, 8);
+}

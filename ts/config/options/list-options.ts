@@ -1,0 +1,149 @@
+/** Options and results of an ordered listing, and its cursors. */
+import { createHash } from "node:crypto";
+import { isUint8Array } from "node:util/types";
+import type { Key } from "../../base/codec/key.ts";
+import { copyValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { LIST_ENTRIES_MAX, ORDERED_KEY_BYTES_MAX } from "../../base/limits.ts";
+import { checkOptions, invalidOption, validateInput } from "../../base/validation.ts";
+import type { CallSettings } from "../../calls/call.ts";
+import { orderedKey } from "../../replica/addon/ordered-key.ts";
+import type { KeyBounds } from "../../shard/protocol/requests.ts";
+import { CALL_OPTION_NAMES, type CallOptions, resolveCallOptions } from "./call-options.ts";
+
+/** Selects the keys of an ordered listing. All given conditions apply. */
+export interface ListOptions extends CallOptions {
+  /**
+   * An array selects the longer array keys that start with its elements. A string or `Uint8Array`
+   * selects the keys of that type that start with it.
+   */
+  readonly prefix?: string | Uint8Array | readonly Key[] | undefined;
+  /** The lowest key, inclusive. */
+  readonly start?: Key | undefined;
+  /** The upper bound, exclusive. */
+  readonly end?: Key | undefined;
+  /** Lists from the highest key to the lowest. Default false. */
+  readonly reverse?: boolean | undefined;
+  /** For `list`, the page size: 1 to 1,000, default 100. For `entries`, the total: default all. */
+  readonly limit?: number | undefined;
+  /** Continues after an earlier page with the same `prefix` and `reverse`. */
+  readonly cursor?: string | undefined;
+}
+
+/** A listed key with the answer of the query. */
+export interface ListEntry<K, Value> {
+  readonly key: K;
+  readonly value: Value;
+}
+
+/** One page of an ordered listing. */
+export interface ListPage<K, Value> {
+  readonly entries: ListEntry<K, Value>[];
+  /** Pass it as `cursor` to get the next page. Absent after the last page. */
+  readonly cursor?: string;
+}
+
+/** Validated `ListOptions`. */
+export interface ListPlan extends KeyBounds {
+  readonly reverse: boolean;
+  readonly limit: number;
+  readonly query: unknown;
+  readonly call: CallSettings;
+  /** Identifies the listing that a cursor belongs to. */
+  readonly scope: string;
+}
+
+/** @internal The page size if no limit is given. */
+export const LIST_ENTRIES_DEFAULT = 100;
+
+const NAMES = [
+  ...["prefix", "start", "end", "reverse", "limit", "cursor", "query"],
+  ...CALL_OPTION_NAMES,
+];
+const ALL_KEYS: KeyBounds = { lower: "", upper: "\xff" };
+const CURSOR_CHECKSUM_BYTES = 6;
+
+/**
+ * @internal Validates the options of one page, or of an iteration over several.
+ * @throws `INVALID_OPTION`, `INVALID_KEY`, `INVALID_CURSOR` or `DATA_CLONE`
+ */
+export function checkListOptions(
+  keyspace: string,
+  options: ListOptions & { readonly query?: unknown },
+  extent: "page" | "iteration",
+): ListPlan {
+  checkOptions("list option", options, NAMES);
+  return validateInput("INVALID_OPTION", "The list options", () => {
+    const { prefix, start, end, reverse = false, limit, cursor, query, ...call } = options;
+    if (typeof reverse !== "boolean") throw invalidOption("reverse", reverse, "true or false");
+    const within = prefix === undefined ? ALL_KEYS : boundsOfPrefix(prefix);
+    const plan = {
+      ...within,
+      reverse,
+      limit: checkLimit(limit, extent),
+      query: copyValue(query),
+      call: resolveCallOptions(call),
+      scope: JSON.stringify([keyspace, reverse, within.lower]),
+    };
+    if (start !== undefined) plan.lower = higher(plan.lower, orderedKey(start));
+    if (end !== undefined) plan.upper = lower(plan.upper, orderedKey(end));
+    return cursor === undefined ? plan : resumedAt(plan, readCursor(plan, cursor));
+  });
+}
+
+/** @internal Narrows a listing to what follows a boundary in its direction. */
+export function resumedAt<Plan extends ListPlan>(plan: Plan, boundary: string): Plan {
+  return plan.reverse
+    ? { ...plan, upper: lower(plan.upper, boundary) }
+    : { ...plan, lower: higher(plan.lower, boundary) };
+}
+
+/** @internal Encodes a boundary between ordered keys. Applications store cursors: keep the format. */
+export function cursorOf({ scope }: ListPlan, boundary: string): string {
+  const bytes = Buffer.from(boundary, "latin1");
+  const checksum = createHash("sha256").update(scope).update(bytes).digest();
+  return Buffer.concat([checksum.subarray(0, CURSOR_CHECKSUM_BYTES), bytes]).toString("base64url");
+}
+
+function readCursor(plan: ListPlan, cursor: unknown): string {
+  if (typeof cursor === "string") {
+    const boundary = Buffer.from(cursor, "base64url").toString("latin1", CURSOR_CHECKSUM_BYTES);
+    if (boundary.length <= ORDERED_KEY_BYTES_MAX && cursorOf(plan, boundary) === cursor)
+      return boundary;
+  }
+  const message =
+    "the cursor is damaged, or belongs to a listing with another keyspace, prefix or direction. " +
+    "Pass the cursor of the previous page unchanged, or omit it to start over";
+  throw new RaftKVError("INVALID_CURSOR", message);
+}
+
+function checkLimit(limit: unknown, extent: "page" | "iteration"): number {
+  const isPage = extent === "page";
+  if (limit === undefined) return isPage ? LIST_ENTRIES_DEFAULT : Number.POSITIVE_INFINITY;
+  const isCount = typeof limit === "number" && Number.isInteger(limit) && limit >= 1;
+  if (isCount && (!isPage || limit <= LIST_ENTRIES_MAX)) return limit;
+  const allowed = isPage
+    ? `a whole number from 1 to ${LIST_ENTRIES_MAX}; continue with the cursor for more`
+    : "a whole number, 1 or more";
+  throw invalidOption("limit", limit, allowed);
+}
+
+function boundsOfPrefix(prefix: unknown): KeyBounds {
+  if (typeof prefix !== "string" && !Array.isArray(prefix) && !isUint8Array(prefix))
+    throw invalidOption("prefix", prefix, "an array, a string or a Uint8Array");
+  const unterminated = orderedKey(prefix).slice(0, -1);
+  // An element's first byte is neither the terminator 0 nor the escape 0xff.
+  if (Array.isArray(prefix)) return { lower: `${unterminated}\x01`, upper: `${unterminated}\xff` };
+  let last = unterminated.length - 1;
+  while (unterminated[last] === "\xff") last--;
+  const next = String.fromCharCode(unterminated.charCodeAt(last) + 1);
+  return { lower: unterminated, upper: unterminated.slice(0, last) + next };
+}
+
+function lower(a: string, b: string): string {
+  return a < b ? a : b;
+}
+
+function higher(a: string, b: string): string {
+  return a < b ? b : a;
+}

@@ -1,0 +1,136 @@
+/** Options of keyspaces and consensus groups. */
+
+import { isInMemory } from "../../base/durability.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import {
+  checkOverrides,
+  type GroupOverrides,
+  OVERRIDE_NAMES,
+  pickOverrides,
+} from "../../base/group-overrides.ts";
+import {
+  checkNames,
+  checkOptions,
+  invalidOption,
+  isRecord,
+  validateInput,
+} from "../../base/validation.ts";
+import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
+import type { Expiry } from "../../shard/module/expiry.ts";
+import { checkReplicas } from "./checks.ts";
+
+/** Replication, TTL and read options of a keyspace. */
+export interface RaftOptions extends GroupOverrides {
+  /** Replicas per shard, capped by the number of nodes. Default 3. */
+  readonly replicas?: number;
+  /**
+   * Runs each command a second time on the leader, on copies, and emits a `NOT_DETERMINISTIC`
+   * warning if the outcomes differ. The first outcome is used. Applies only to legacy keyspaces,
+   * since others need not be deterministic. Not stored with the keyspace. Default false.
+   */
+  readonly checkDeterminism?: boolean;
+  /**
+   * The TTL of values whose commands do not set `context.endsAt`, such as `{ after: 60_000 }`. Like
+   * the module, it is not stored with the keyspace, so pass the same on every node. By default,
+   * values do not expire.
+   */
+  readonly expiry?: Expiry;
+  /**
+   * Lets followers answer linearizable queries from their own replica, under a read lease. Writes
+   * then wait for every lease holder, and a holder that fails delays them once, by about 300 ms.
+   * Like the module, it is not stored with the keyspace, so pass the same on every member. Default:
+   * true for the store, caches and sessions, and false for other modules.
+   */
+  readonly localReads?: boolean | undefined;
+  /**
+   * Keeps an index of the keys in key order, for `Keyspace.list`. For an existing keyspace, opening
+   * builds the index and emits `indexProgress` events meanwhile. The setting is stored with the
+   * keyspace and cannot be turned off. Default false.
+   */
+  readonly ordered?: boolean | undefined;
+}
+
+/** The configuration of a consensus group. */
+export interface GroupConfig<State, Arg, Ret, QArg, QRet> extends GroupOverrides {
+  /** The group's `init`, `command` and `query` functions. */
+  readonly module: DataModule<State, Arg, Ret, QArg, QRet>;
+  /** Callbacks that run on the group's leader. */
+  readonly hook?: DataHook<State, Arg, Ret, QArg, QRet>;
+}
+
+/** Settings of a keyspace or consensus group that can be changed online. */
+export interface GroupOptions extends GroupOverrides {
+  /** Replicas per group, capped by the number of nodes. */
+  readonly replicas?: number;
+}
+
+/**
+ * Validates and returns the changes. Pass `group` for a consensus group. @throws `INVALID_OPTION`
+ */
+export function checkGroupOptions(
+  options: GroupOptions,
+  group?: GroupOverrides & { readonly name: string },
+): GroupOptions {
+  const names = ["replicas", ...OVERRIDE_NAMES];
+  checkOptions("option of running groups", options, names);
+  const { replicas } = options;
+  if (replicas !== undefined) checkReplicas(replicas, "INVALID_OPTION");
+  checkOverrides(options);
+  const changed = { ...(replicas !== undefined && { replicas }), ...pickOverrides(options) };
+  if (Object.keys(changed).length === 0) {
+    throw invalidOption(
+      "The option of running groups",
+      options,
+      `one or more of ${names.join(", ")}`,
+    );
+  }
+  if (group !== undefined && isInMemory({ ...group, ...changed }) !== isInMemory(group)) {
+    const message = `group ${group.name} cannot move between memory and disk: add a new group instead`;
+    throw new RaftKVError("INVALID_OPTION", message, { group: group.name });
+  }
+  return changed;
+}
+
+/** Validates a keyspace's `RaftOptions`. @throws `INVALID_OPTION` */
+export function checkRaftOptions(options: unknown): void {
+  if (options === undefined) return;
+  validateInput("INVALID_OPTION", "The options of a keyspace's groups", () => {
+    if (!isRecord(options)) throw invalidOption("raftOptions", options, "an object");
+    checkNames("option of a keyspace's groups", options, [
+      "replicas",
+      ...OVERRIDE_NAMES,
+      "checkDeterminism",
+      "expiry",
+      "localReads",
+      "ordered",
+    ]);
+    for (const name of ["checkDeterminism", "localReads", "ordered"]) {
+      const flag = options[name];
+      if (flag !== undefined && typeof flag !== "boolean") {
+        throw invalidOption(name, flag, "true or false");
+      }
+    }
+    if (options.replicas !== undefined) checkReplicas(options.replicas, "INVALID_OPTION");
+    checkOverrides(options);
+    if (options.expiry !== undefined) checkExpiry(options.expiry);
+  });
+}
+
+const SINCE: readonly unknown[] = ["creation", "command", "use"];
+/** A hundred years. */
+const AFTER_MS_MAX = 3_155_760_000_000;
+
+function checkExpiry(expiry: unknown): void {
+  if (!isRecord(expiry)) {
+    throw invalidOption("expiry", expiry, "an object such as { after: 60_000 }");
+  }
+  checkNames("option of expiry", expiry, ["after", "since"]);
+  const { after, since } = expiry;
+  if (!Number.isInteger(after) || (after as number) < 1 || (after as number) > AFTER_MS_MAX) {
+    const allowed = "a whole number of milliseconds, 1 or more and a hundred years at most";
+    throw invalidOption("expiry.after", after, allowed);
+  }
+  if (since !== undefined && !SINCE.includes(since)) {
+    throw invalidOption("expiry.since", since, '"creation", "command" or "use"');
+  }
+}

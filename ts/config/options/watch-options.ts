@@ -1,0 +1,47 @@
+/** Validates the options of `watch`. */
+import { type Key, type KeyIdentity, keyIdentity, writeKey } from "../../base/codec/key.ts";
+import { Writer } from "../../base/codec/writer.ts";
+import { checkOptions, invalidOption, validateInput } from "../../base/validation.ts";
+import { decodeToken } from "../../calls/watch/token.ts";
+import type { WatchPlan } from "../../calls/watch/watch.ts";
+
+/** Options of `Keyspace.watch`. */
+export interface WatchOptions<K = unknown> {
+  /** Watches only these keys. Default: all keys. */
+  readonly keys?: readonly K[] | undefined;
+  /** Yields each existing value as a change first. Default false. */
+  readonly present?: boolean | undefined;
+  /** The `token` of an earlier watch. Resumes after the last change that it delivered. */
+  readonly from?: string | undefined;
+  /** Aborts the watch. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Validates the options and encodes the keys. @throws `INVALID_OPTION`, `INVALID_KEY` */
+export function checkWatchOptions(options: unknown, keyspace: string): WatchPlan {
+  return validateInput("INVALID_OPTION", "The options of a watch", () => planOf(options, keyspace));
+}
+
+function planOf(options: unknown, keyspace: string): WatchPlan {
+  checkOptions("option of a watch", options, ["keys", "present", "from", "signal"]);
+  const { keys, present = false, from, signal } = options as WatchOptions;
+  if (keys !== undefined && !Array.isArray(keys)) throw invalidOption("keys", keys, "an array");
+  if (typeof present !== "boolean") throw invalidOption("present", present, "true or false");
+  if (signal !== undefined && !(signal instanceof AbortSignal)) {
+    throw invalidOption("signal", signal, "an AbortSignal");
+  }
+  const place = from === undefined || from === "" ? null : decodeToken(from, keyspace);
+  return { keys: keys === undefined ? null : encodedKeys(keys), present, from: place, signal };
+}
+
+function encodedKeys(keys: readonly unknown[]): ReadonlyMap<KeyIdentity, Uint8Array> {
+  const writer = new Writer(256);
+  return new Map(
+    // `map` would skip holes.
+    Array.from(keys, (key) => {
+      writer.reset();
+      writeKey(writer, key);
+      return [keyIdentity(key as Key), writer.copy()];
+    }),
+  );
+}

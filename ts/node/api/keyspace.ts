@@ -1,0 +1,391 @@
+/** The typed handle to a keyspace. */
+
+import type { ShardInformation } from "../../admin/types.ts";
+import { copyKey, type Key } from "../../base/codec/key.ts";
+import { copyValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
+import { checkArguments } from "../../base/validation.ts";
+import { type CallSettings, DEFAULT_CALL, mayThrow, refuse } from "../../calls/call.ts";
+import { type WaitRound, waitFor } from "../../calls/read/wait-for.ts";
+import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
+import { Watch } from "../../calls/watch/watch.ts";
+import {
+  type CallOptions,
+  type CommandOptions,
+  resolveCallOptions,
+  resolveCommandOptions,
+} from "../../config/options/call-options.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
+import {
+  checkListOptions,
+  cursorOf,
+  LIST_ENTRIES_DEFAULT,
+  type ListEntry,
+  type ListOptions,
+  type ListPage,
+  type ListPlan,
+  resumedAt,
+} from "../../config/options/list-options.ts";
+import { checkWait, type WaitOptions } from "../../config/options/wait-options.ts";
+import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
+import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
+import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
+import type { MergedPage } from "../keyspaces/listing.ts";
+import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
+import type { NodeLifecycle } from "../lifecycle.ts";
+import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
+import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
+
+const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
+
+/** A handle to a keyspace, typed by its module. Obtain one from `RaftKV.openKeyspace`. */
+export class Keyspace<K, Command, Ret, Query, QueryRet> {
+  /** The keyspace's name. */
+  readonly name: string;
+  private readonly lifecycle: NodeLifecycle;
+  private local: LocalKeyspace | undefined;
+  private owner: object | undefined;
+
+  /** @internal Created by `openKeyspace`, `registerKeyspace` and `bindKeyspace`. */
+  constructor(name: string, lifecycle: NodeLifecycle) {
+    this.name = name;
+    this.lifecycle = lifecycle;
+  }
+
+  /**
+   * Atomically updates one key. The command is linearizable and applied exactly once.
+   *
+   * @param key - The key to update.
+   * @param arg - The argument for the module's `command`.
+   * @param options - Timeout, retries, abort signal and idempotency key.
+   * @returns The module's result, once the change is committed.
+   * @throws The same errors as `RaftKV.command`.
+   * @example
+   * ```ts
+   * const total = await counters.command("sales", { add: 1 }, { id: "order-17" });
+   * ```
+   */
+  command(key: K, arg: Command, options?: CommandOptions): Promise<Ret> {
+    try {
+      const call = options === undefined ? DEFAULT_CALL : resolveCommandOptions(options);
+      if (!COMMAND_TRACES.hasSubscribers) return this.send(key, arg, call);
+      return COMMAND_TRACES.run(this.trace(key, arg), call, (it) => this.send(key, arg, it));
+    } catch (error) {
+      return this.lifecycle.refuseCommand(error);
+    }
+  }
+
+  /**
+   * Reads one key. Linearizable unless `consistency` is `"stale"`.
+   *
+   * @param key - The key to read.
+   * @param arg - The argument for the module's `query`.
+   * @param options - Timeout, retries, abort signal and consistency.
+   * @returns The module's result, or `undefined` if the key does not exist.
+   * @throws The same errors as `RaftKV.query`.
+   */
+  query(key: K, arg: Query, options?: CallOptions): Promise<QueryRet | undefined> {
+    try {
+      const call: CallSettings = options === undefined ? DEFAULT_CALL : resolveCallOptions(options);
+      if (!QUERY_TRACES.hasSubscribers) return this.sendQuery(key, arg, call);
+      return QUERY_TRACES.run(this.trace(key, arg), call, (it) => this.sendQuery(key, arg, it));
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Repeats a query until its result satisfies `condition`. The query runs again as soon as any
+   * node changes the key. Short-lived states may be missed.
+   *
+   * @param key - The key to read.
+   * @param arg - The argument for the module's `query`.
+   * @param condition - A synchronous predicate. It receives `undefined` for a missing key.
+   * @param options - Abort signal and poll interval.
+   * @returns The first result that satisfies `condition`.
+   * @throws `INVALID_OPTION`, `INVALID_ARGUMENT`, `ABORTED`, or any error of `condition` or
+   *   `query`.
+   * @example
+   * ```ts
+   * const signal = AbortSignal.timeout(30_000);
+   * await counters.waitFor("sales", "total", (total = 0) => total >= 100, { signal });
+   * ```
+   */
+  waitFor(
+    key: K,
+    arg: Query,
+    condition: (answer: QueryRet | undefined) => unknown,
+    options: WaitOptions<QueryRet | undefined> = {},
+  ): Promise<QueryRet | undefined> {
+    try {
+      const plan = checkWait(condition, options);
+      this.find().checks?.queries.check(arg);
+      const [ownKey, argument] = [copyKey(key), copyValue(arg)];
+      return waitFor((round) => this.queryForWait(round, ownKey, argument, plan.call), plan);
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  private queryForWait(
+    round: WaitRound,
+    key: Key,
+    arg: unknown,
+    call: CallSettings,
+  ): Promise<QueryRet | undefined> {
+    const ask = (it: CallSettings) =>
+      this.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
+    return QUERY_TRACES.hasSubscribers
+      ? QUERY_TRACES.run(this.trace(key, arg), call, ask)
+      : ask(call);
+  }
+
+  private send(key: K, arg: Command, call: CallSettings): Promise<Ret> {
+    try {
+      const local = this.find();
+      const { number, checks } = local;
+      checks?.commands.check(arg);
+      const { client } = this.lifecycle.gateway().core;
+      const known = local.cachedKey(key) ?? local.useKey(key);
+      const made =
+        known instanceof CachedKey ? client.local.command(number, known, arg, call) : null;
+      return (made ?? client.command(number, key, arg, call, known)) as Promise<Ret>;
+    } catch (error) {
+      return this.lifecycle.refuseCommand(error);
+    }
+  }
+
+  private sendQuery(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
+    const { queries, checks } = this.find();
+    checks?.queries.check(arg);
+    return queries.query(key, arg, call) as Promise<QueryRet | undefined>;
+  }
+
+  private trace(key: unknown, argument: unknown): CallTrace {
+    return this.lifecycle.trace({ keyspace: this.name }, key, argument);
+  }
+
+  /**
+   * Iterates over all keys, with the guarantees of `RaftKV.keys`.
+   *
+   * @returns The keys in hash order.
+   * @throws `NO_SUCH_KEYSPACE` or `NO_LEADER` during iteration.
+   */
+  async *keys(): AsyncGenerator<K & Key, void, undefined> {
+    checkArguments(arguments, {
+      usage: "keyspace.keys()",
+      count: 0,
+      remedy: "Keys are in hash order: filter them, or leave the loop early.",
+    });
+    const service = await this.lifecycle.access();
+    this.find();
+    yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
+  }
+
+  /**
+   * Reads one page of a keyspace that was opened with `ordered: true`, in key order: byte arrays,
+   * strings, bigints, numbers, booleans, then arrays element by element.
+   *
+   * A page reflects every write that was acknowledged before the call. A key that exists throughout
+   * appears on exactly one page, even during splits and merges. A listing is not a snapshot.
+   *
+   * @param options - The key range, direction, page size and cursor. `query` is the argument for
+   *   the module's `query`, whose answer becomes each entry's `value`; omit it to list only keys.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `NOT_ORDERED`, `INVALID_CURSOR`, `INVALID_OPTION` or `INVALID_KEY`.
+   * @throws `SHARD_BUSY` while the index is being built; otherwise as `query`.
+   * @example
+   * ```ts
+   * const { entries, cursor } = await counters.list({ prefix: "sales:", query: "total" });
+   * ```
+   */
+  list(options?: ListOptions & { readonly query?: undefined }): Promise<ListPage<K, undefined>>;
+  list(options: ListOptions & { readonly query: Query }): Promise<ListPage<K, QueryRet>>;
+  async list(options: ListOptions = {}): Promise<ListPage<unknown, unknown>> {
+    try {
+      const plan = checkListOptions(this.name, options, "page");
+      const { entries, resume } = await this.readPage(plan);
+      return resume === null ? { entries } : { entries, cursor: cursorOf(plan, resume) };
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Iterates over what `list` returns page by page, with the same guarantees.
+   *
+   * @param options - As for `list`, except that `limit` is the total number of entries.
+   * @returns The entries in key order.
+   * @throws As `list`, during iteration.
+   * @example
+   * ```ts
+   * for await (const { key, value } of counters.entries({ query: "total" })) {
+   *   console.log(key, value);
+   * }
+   * ```
+   */
+  entries(
+    options?: ListOptions & { readonly query?: undefined },
+  ): AsyncGenerator<ListEntry<K, undefined>, void, undefined>;
+  entries(
+    options: ListOptions & { readonly query: Query },
+  ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
+  async *entries(
+    options: ListOptions = {},
+  ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+    let plan = checkListOptions(this.name, options, "iteration");
+    // Pages start small, in case the caller leaves the loop early.
+    for (let [left, size] = [plan.limit, LIST_ENTRIES_DEFAULT]; left > 0; size *= 2) {
+      const limit = Math.min(left, size, LIST_ENTRIES_MAX);
+      const { entries, resume } = await this.readPage({ ...plan, limit });
+      yield* entries;
+      if (resume === null) return;
+      left -= entries.length;
+      plan = resumedAt(plan, resume);
+    }
+  }
+
+  private async readPage(plan: ListPlan): Promise<MergedPage> {
+    const service = await this.lifecycle.access();
+    const { checks } = this.find();
+    if (plan.query !== undefined) checks?.queries.check(plan.query);
+    return service.list(this.name, plan);
+  }
+
+  /**
+   * Streams committed changes, on any node. Each key's changes arrive in order, without gaps or
+   * duplicates. Commands on a key that were committed together appear as one change.
+   *
+   * A slow consumer never blocks writers. Its iteration fails with `HISTORY_GONE` if the next
+   * change is no longer retained.
+   *
+   * @param options - Key filter, initial values, resume token and abort signal.
+   * @returns An async iterable that can be consumed once.
+   * @throws `INVALID_OPTION`, `INVALID_KEY`, `NOT_ACTIVE` or `NO_SUCH_KEYSPACE`.
+   * @example
+   * ```ts
+   * for await (const { key, before, after } of counters.watch({ keys: ["sales"] })) {
+   *   console.log(key, before, after);
+   * }
+   * ```
+   */
+  watch<Value = unknown>(options: WatchOptions<K> = {}): Watch<K, Value> {
+    const plan = checkWatchOptions(options, this.name);
+    try {
+      this.find();
+    } catch (error) {
+      if (mayThrow()) throw error;
+      // Fail asynchronously: a retry loop that only awaits the watch would starve the event loop.
+      return new Watch(failingPorts(this.name, error), plan);
+    }
+    const { core, keyspaces } = this.lifecycle.gateway();
+    return new Watch(feedPorts(core, keyspaces, this.name), plan);
+  }
+
+  /**
+   * Describes the keyspace's shards.
+   *
+   * @returns Each shard's range, leader, members and statistics, in range order.
+   * @throws `NO_SUCH_KEYSPACE`.
+   */
+  async shards(): Promise<ShardInformation[]> {
+    const service = await this.lifecycle.access();
+    this.find();
+    return service.shards(this.name);
+  }
+
+  /**
+   * Runs a command on every key, in batches of hundreds, and discards the results. A key that
+   * exists throughout is visited exactly once, even during splits and merges. If the command
+   * throws, that key is unchanged and its leader emits a `warning` event.
+   *
+   * Await this call before sending commands that must follow it. A closing node gives it one second
+   * to finish.
+   *
+   * @param arg - The argument for the module's `command`.
+   * @param options - Timeout, retries and abort signal.
+   * @throws As `RaftKV.command`. If `outcome` is `"unknown"`, some keys may have been updated.
+   */
+  commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
+    return this.beforeClose(this.sendToAll(arg, options));
+  }
+
+  private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<void> {
+    const argument = copyValue(arg);
+    const service = await this.lifecycle.access();
+    this.find().checks?.commands.check(argument);
+    const call = resolveCallOptions(options);
+    await service.commandOnKeyspace(this.name, argument, call);
+  }
+
+  /**
+   * Delays the node's `close()` by up to one second so that cleanup, such as releasing a lease, can
+   * finish. Commands and queries are accepted during the delay. A crash is not delayed.
+   *
+   * @param options - Callbacks that announce the shutdown.
+   * @returns A function to call when the cleanup is done.
+   * @throws `INVALID_OPTION` if `options` is invalid.
+   * @throws `CLOSED` if `close()` is already waiting. Do not start the work in that case.
+   */
+  delayClose(options: DelayCloseOptions = {}): () => void {
+    return this.lifecycle.delays.add(options);
+  }
+
+  /**
+   * Makes `close()` wait for a multi-step operation, within the same second as `delayClose`. It may
+   * be called while `close()` is waiting; the operation is then awaited only if work from before
+   * `close()` is still running.
+   *
+   * @param call - The operation in progress.
+   * @returns A promise that settles like `call`.
+   * @throws `INVALID_ARGUMENT` if `call` is not a promise.
+   */
+  beforeClose<T>(call: PromiseLike<T>): Promise<T> {
+    try {
+      return this.lifecycle.delays.follow(checkCall(call));
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /** @internal Validates a call in a transaction of `lifecycle`, and describes the keyspace. */
+  planCall(lifecycle: NodeLifecycle, isCommand: boolean, arg: unknown): PlannedKeyspace {
+    const { name } = this;
+    if (lifecycle !== this.lifecycle) {
+      const message = `keyspace ${name} was opened on another node or client. Start the transaction there, or open the keyspace here`;
+      throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
+    }
+    const { number, checks, module } = this.find();
+    checks?.[isCommand ? "commands" : "queries"].check(arg);
+    const settings = lifecycle.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
+    const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
+    return { name, number, rank, generatesCalls: module?.generatesCalls };
+  }
+
+  /** Resolves the keyspace on the active node, or throws if it cannot be called. */
+  private find(): LocalKeyspace {
+    const { keyspaces } = this.lifecycle.gateway();
+    if (this.local !== undefined && this.owner === keyspaces && this.local.number >= 0) {
+      return this.local;
+    }
+    checkKeyspaceName(this.name);
+    if (!keyspaces.isJoined) {
+      throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
+    }
+    this.lifecycle.remote()?.checkCallable(this.name);
+    const local = keyspaces.get(this.name);
+    if (local.number < 0) {
+      throw (
+        local.absence() ??
+        new RaftKVError("NO_SUCH_KEYSPACE", `there is no keyspace ${this.name}`, {
+          keyspace: this.name,
+          outcome: "not applied",
+        })
+      );
+    }
+    this.local = local;
+    this.owner = keyspaces;
+    return local;
+  }
+}

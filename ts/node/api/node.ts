@@ -1,0 +1,105 @@
+/** The default node, and the factory for additional nodes in the same process. */
+
+import type { NodeOptions, NodeSettings } from "../../config/options/node-options.ts";
+import { NodeLifecycle } from "../lifecycle.ts";
+import type { MetricsOptions } from "../node-metrics.ts";
+import { RaftFleetFunctions } from "./raft-fleet.ts";
+import { RaftKVFunctions } from "./raft-kv.ts";
+
+/** An independent node, with its own equivalents of `RaftFleet` and `RaftKV`. */
+export interface RaftKVNode extends AsyncDisposable {
+  /** Node lifecycle, cluster membership and consensus groups. */
+  readonly fleet: RaftFleetFunctions;
+  /** Keyspaces, commands and queries. */
+  readonly kv: RaftKVFunctions;
+  /** The effective options, resolved from arguments, environment variables and defaults. */
+  readonly options: NodeSettings;
+  /**
+   * Collects the node's metrics, like `RaftFleet.metrics`.
+   *
+   * @param options - Whether to include per-shard series.
+   * @returns The metrics in the Prometheus text format.
+   * @throws `NOT_ACTIVE` or `INVALID_OPTION`.
+   */
+  metrics(options?: MetricsOptions): Promise<string>;
+  /** Closes the node, like `RaftFleet.close`, and flushes acknowledged writes. Idempotent. */
+  close(): Promise<void>;
+  /** Makes the open node keep the process alive. This is the default. */
+  ref(): void;
+  /** Lets the process exit while the node is open. Calls in flight then never settle. */
+  unref(): void;
+}
+
+/** Implements `RaftKVNode` on top of a `NodeLifecycle`. */
+export class Node implements RaftKVNode {
+  readonly fleet: RaftFleetFunctions;
+  readonly kv: RaftKVFunctions;
+  private readonly lifecycle: NodeLifecycle;
+
+  constructor(lifecycle: NodeLifecycle) {
+    this.lifecycle = lifecycle;
+    this.fleet = new RaftFleetFunctions(lifecycle);
+    this.kv = new RaftKVFunctions(lifecycle);
+  }
+
+  get options(): NodeSettings {
+    return this.lifecycle.current;
+  }
+
+  metrics(options?: MetricsOptions): Promise<string> {
+    return this.fleet.metrics(options);
+  }
+
+  close(): Promise<void> {
+    return this.fleet.close();
+  }
+
+  ref(): void {
+    this.lifecycle.ref();
+  }
+
+  unref(): void {
+    this.lifecycle.unref();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+}
+
+/**
+ * Creates a node that is independent of the default one.
+ *
+ * @param options - Validated by `fleet.activate`, which rejects with `INVALID_OPTION`.
+ * @returns An inactive node.
+ * @example
+ * ```ts
+ * const node = createNode({ dataDir: ":memory:" });
+ * await node.fleet.activate("zone-a");
+ * await node.kv.init();
+ * await node.close();
+ * ```
+ */
+export function createNode(options: NodeOptions = {}): RaftKVNode {
+  return new Node(new NodeLifecycle(options));
+}
+
+const defaultLifecycle = new NodeLifecycle({});
+
+const defaultNode = new Node(defaultLifecycle);
+
+/** Lifecycle, cluster membership and consensus groups of the process's default node. */
+export const RaftFleet: RaftFleetFunctions = defaultNode.fleet;
+
+/** Keyspaces of the process's default node. */
+export const RaftKV: RaftKVFunctions = defaultNode.kv;
+
+/**
+ * Sets the default node's options. Call it before `RaftFleet.activate`.
+ *
+ * @param options - Merged with the options of earlier calls.
+ * @throws `INVALID_OPTION`, or `NOT_INACTIVE` if the node is already active.
+ */
+export async function configure(options: NodeOptions): Promise<void> {
+  defaultLifecycle.configure(options);
+}

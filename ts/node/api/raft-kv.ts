@@ -1,0 +1,619 @@
+/** The `RaftKV` API. */
+
+import { markSchedules } from "../../admin/schedules.ts";
+import type { ShardInformation } from "../../admin/types.ts";
+import type { Key, KeyRefusal } from "../../base/codec/key.ts";
+import { copyValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
+import { checkArguments } from "../../base/validation.ts";
+import { inTurn, refuse } from "../../calls/call.ts";
+import { scheduleModule } from "../../calls/schedules/module.ts";
+import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
+import { Schedules } from "../../calls/schedules/schedules.ts";
+import {
+  TRANSACTION_IDS_KEYSPACE,
+  TRANSACTION_IDS_POLICY,
+  transactionIdsModule,
+} from "../../calls/transactions/ids.ts";
+import { InteractiveRun } from "../../calls/transactions/run.ts";
+import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
+import { reportHookFailure } from "../../config/logging/hook-failures.ts";
+import {
+  type CallOptions,
+  type CommandOptions,
+  resolveCallOptions,
+  resolveTransactionOptions,
+  type TransactionOptions,
+} from "../../config/options/call-options.ts";
+import {
+  checkKeyspaceName,
+  checkModule,
+  checkModuleVersion,
+  checkPolicy,
+} from "../../config/options/checks.ts";
+import type { CalledAs } from "../../config/options/define-value.ts";
+import type { ListOptions, ListPage } from "../../config/options/list-options.ts";
+import {
+  checkGroupOptions,
+  checkRaftOptions,
+  type GroupOptions,
+  type RaftOptions,
+} from "../../config/options/raft-options.ts";
+import type { LeaderHook, PlainModule, ValuePerKey } from "../../shard/module/module.ts";
+import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
+import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
+import type { NodeLifecycle } from "../lifecycle.ts";
+import { checkClientBinding } from "../remote/client/client-keyspaces.ts";
+import { Keyspace } from "./keyspace.ts";
+import { NodeTransactionHost } from "./transaction-host.ts";
+import { AtomicOperation, Transaction } from "./transactions.ts";
+
+/** Schedules are few, and small. */
+const ONE_SHARD = { maxShards: 1 };
+
+/** A sharding policy, as an instance or a plain object. */
+export type Policy = SplitMergePolicy | SplitMergePolicyInput;
+
+/** A module argument with keys of type `K`. Unsupported key types fail to compile. */
+export type GivenModule<Module, K, Calls, Plain> = (
+  | (Module & CalledAs<Calls>)
+  | PlainModule<Plain>
+) &
+  KeyRefusal<K>;
+
+/**
+ * Manages keyspaces, and runs commands and queries on their keys.
+ *
+ * Methods reject with a `RaftKVError`. Call `RaftFleet.activate` and `init` first, or they reject
+ * with `NOT_ACTIVE`. On a client from `connect`, the methods that change or remove a keyspace reject
+ * with `ACCESS_DENIED`.
+ */
+export class RaftKVFunctions {
+  private readonly lifecycle: NodeLifecycle;
+  private readonly transactions: NodeTransactionHost;
+  private readonly opened = new Map<string, Keyspace<Key, unknown, unknown, unknown, unknown>>();
+
+  constructor(lifecycle: NodeLifecycle) {
+    this.lifecycle = lifecycle;
+    this.transactions = new NodeTransactionHost(lifecycle, {
+      keyspace: (name) => this.keyspace(name),
+      openIds: () =>
+        this.openKeyspace(
+          TRANSACTION_IDS_KEYSPACE,
+          transactionIdsModule,
+          null,
+          TRANSACTION_IDS_POLICY,
+        ),
+    });
+  }
+
+  /** The node's events, such as `warning`, `split` and `leaderChange`. */
+  get events(): RaftKVEventEmitter {
+    return this.lifecycle.events;
+  }
+
+  /**
+   * Connects this node to the keyspace directory. Idempotent, and unnecessary on a client.
+   *
+   * @throws `NOT_ACTIVE` before `RaftFleet.activate`.
+   */
+  async init(): Promise<void> {
+    await scheduler.yieldIfDue();
+    if (this.lifecycle.remote() === undefined) await this.lifecycle.init();
+  }
+
+  /**
+   * Creates a keyspace. Use `openKeyspace` if it may already exist.
+   *
+   * @param name - Letters, digits, `_`, `.` and `-`.
+   * @param module - The commands and queries on one key's value.
+   * @param hook - Callbacks that run on a shard's leader, or `null`.
+   * @param policy - When shards split and merge.
+   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
+   * @returns A typed handle, once the keyspace can serve.
+   * @throws `ALREADY_REGISTERED` if the name is taken.
+   * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
+   */
+  async registerKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+    name: string,
+    module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
+    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null,
+    policy: Policy,
+    raftOptions?: RaftOptions,
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
+    if (this.lifecycle.isClient) {
+      await this.openOnClient("register", name, module, hook, policy, raftOptions);
+      return new Keyspace(name, this.lifecycle) as Calls &
+        Keyspace<K, Command, Ret, Query, QueryRet>;
+    }
+    const { service, fields } = await this.validateRegistration(
+      name,
+      module,
+      hook,
+      policy,
+      raftOptions,
+    );
+    // Registering an existing keyspace fails, and must not replace its running module.
+    await this.bind(name, module, hook, raftOptions, "stays");
+    await service.register(name, fields, raftOptions);
+    await this.bind(name, module, hook, raftOptions);
+    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+  }
+
+  /**
+   * Binds a module to a keyspace, and creates the keyspace if it does not exist. Call it on every
+   * node at startup. `policy`, `replicas`, `durability` and `electionTimeout` apply only at
+   * creation; change them with `setKeyspacePolicy` and `setKeyspaceOptions`.
+   *
+   * Resolves when all shards can serve, which after a restart includes log replay. If some shards
+   * have no quorum, it resolves after 30 s and emits a `warning`.
+   *
+   * Rebinding takes effect on this node from the next command. Binding the same module with a
+   * `null` hook changes nothing.
+   *
+   * On a client, `module` supplies only types: the members must have bound it, or the call rejects
+   * with `MODULE_NOT_BOUND`. A client cannot pass a hook, `expiry` or `localReads: false`.
+   *
+   * @param name - Letters, digits, `_`, `.` and `-`.
+   * @param module - The commands and queries on one key's value.
+   * @param hook - Callbacks that run on a shard's leader, or `null`.
+   * @param policy - When shards split and merge.
+   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
+   * @returns A typed handle to the keyspace.
+   * @throws `NO_LEADER` if no shard can serve.
+   * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
+   * @example
+   * ```ts
+   * // See `defineValue` for `Counter`.
+   * const policy = { maxShards: 16, maxKeysPerShard: 100_000 };
+   * const counters = await RaftKV.openKeyspace("counters", Counter, null, policy);
+   * await counters.command("sales", { add: 1 });
+   * ```
+   */
+  async openKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+    name: string,
+    module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
+    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null,
+    policy: Policy,
+    raftOptions?: RaftOptions,
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
+    if (this.lifecycle.isClient) {
+      await this.openOnClient("open", name, module, hook, policy, raftOptions);
+      return new Keyspace(name, this.lifecycle) as Calls &
+        Keyspace<K, Command, Ret, Query, QueryRet>;
+    }
+    const { service, fields } = await this.validateRegistration(
+      name,
+      module,
+      hook,
+      policy,
+      raftOptions,
+    );
+    await this.bind(name, module, hook, raftOptions);
+    await service.registerIfMissing(name, fields, raftOptions);
+    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+  }
+
+  /**
+   * Binds a module to a keyspace without creating it. Rebinding works as in `openKeyspace`.
+   *
+   * @param name - The keyspace, which need not exist yet.
+   * @param module - The commands and queries on one key's value.
+   * @param hook - Callbacks that run on a shard's leader, or `null`.
+   * @param options - Only `checkDeterminism`, `expiry` and `localReads` apply.
+   * @returns A typed handle to the keyspace.
+   * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
+   */
+  async bindKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+    name: string,
+    module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
+    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null = null,
+    options?: RaftOptions,
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
+    checkKeyspaceName(name);
+    checkModule(module, hook);
+    checkRaftOptions(options);
+    await inTurn(async () => {
+      const remote = this.lifecycle.remote();
+      if (remote !== undefined) {
+        checkClientBinding(name, hook, options);
+        return remote.bind(name, module as ValuePerKey);
+      }
+      // Before `init` there is no directory to ask.
+      if (this.hasOtherKind(name, module) && this.lifecycle.keyspaces().isJoined)
+        await (await this.lifecycle.service()).syncIfRemoved(name);
+      await this.bind(name, module, hook, options);
+    });
+    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+  }
+
+  /**
+   * Opens a set of schedules: recurring tasks that run on one process of the cluster at a time.
+   *
+   * @param name - The keyspace that stores the schedules. Use it for nothing else.
+   * @param options - The lease duration of a run.
+   * @returns The handle for managing the schedules.
+   * @throws `INVALID_OPTION`, or as `openKeyspace`.
+   */
+  async openSchedules(name: string, options: SchedulesOptions = {}): Promise<Schedules> {
+    const { lease } = checkSchedulesOptions(options);
+    const keyspace = await this.openKeyspace(name, scheduleModule, null, ONE_SHARD);
+    const { lifecycle } = this;
+    // For a client, the member that opened the keyspace has marked it.
+    if (!lifecycle.isClient) await markSchedules(lifecycle.adminPorts(), name);
+    const { nodeName, lines } = lifecycle.isClient ? lifecycle.gateway().core : lifecycle.core();
+    return new Schedules({
+      node: nodeName,
+      lease,
+      command: (schedule, command) => keyspace.command(schedule, command),
+      query: (schedule) => keyspace.query(schedule, null),
+      delayClose: (delay) => keyspace.delayClose(delay),
+      names: () => keyspace.keys(),
+      failed: (schedule, error) =>
+        reportHookFailure(
+          { events: lifecycle.events, lines },
+          `the work of schedule ${JSON.stringify(schedule)}`,
+          error,
+          { keyspace: name },
+          "the work of a schedule",
+        ),
+    });
+  }
+
+  /**
+   * Removes a keyspace and its data. Partitioned nodes that hold a shard's quorum keep serving it
+   * to their own callers until they learn of the removal. The keyspace's transactions finish first.
+   *
+   * @param name - The keyspace's name.
+   * @throws `SHARD_BUSY` if one of them is waiting for an unavailable shard.
+   * @throws `NO_SUCH_KEYSPACE`.
+   */
+  async deregisterKeyspace(name: string): Promise<void> {
+    checkArguments(arguments, {
+      usage: "RaftKV.deregisterKeyspace(name)",
+      count: 1,
+      remedy: "It removes one keyspace with all of its data.",
+      isHandler: true,
+    });
+    const service = await this.serviceToChange();
+    checkKeyspaceName(name);
+    await service.deregister(name);
+  }
+
+  /**
+   * Lists all keyspaces.
+   *
+   * @returns Their names, sorted.
+   */
+  async listKeyspaces(): Promise<string[]> {
+    return (await this.currentAccess()).names();
+  }
+
+  /**
+   * Reads a keyspace's sharding policy.
+   *
+   * @param name - The keyspace's name.
+   * @returns The policy, or `null` if the keyspace does not exist.
+   * @throws `INVALID_KEYSPACE_NAME`.
+   */
+  async getKeyspacePolicy(name: string): Promise<SplitMergePolicy | null> {
+    const service = await this.currentAccess();
+    checkKeyspaceName(name);
+    return service.policy(name);
+  }
+
+  /**
+   * Replaces a keyspace's sharding policy.
+   *
+   * @param name - The keyspace's name.
+   * @param policy - The new policy. Omitted fields take their defaults.
+   * @throws `INVALID_POLICY` or `NO_SUCH_KEYSPACE`.
+   */
+  async setKeyspacePolicy(name: string, policy: Policy): Promise<void> {
+    const service = await this.serviceToChange();
+    checkKeyspaceName(name);
+    await service.setPolicy(name, checkPolicy(policy));
+  }
+
+  /**
+   * Changes a keyspace's replica count, durability or election timeout online. Replicas are added
+   * or removed in the background, one at a time. A move from memory to disk is awaited; if no shard
+   * moves for 30 s, the call resolves and emits a `warning`.
+   *
+   * @param name - The keyspace's name.
+   * @param options - The settings to change.
+   * @throws `INVALID_OPTION` or `NO_SUCH_KEYSPACE`; `INVALID_ARGUMENT` during a rolling upgrade of
+   *   raft-kv.
+   */
+  async setKeyspaceOptions(name: string, options: GroupOptions): Promise<void> {
+    const service = await this.serviceToChange();
+    checkKeyspaceName(name);
+    await service.setOptions(name, checkGroupOptions(options));
+  }
+
+  /**
+   * Atomically updates one key. The command is linearizable, durable and applied exactly once.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param key - The key to update.
+   * @param arg - The argument for the module's `command`.
+   * @param options - Timeout, retries, abort signal and idempotency key.
+   * @returns The module's result, once the change is committed.
+   * @throws `COMMAND_FAILED` if the module throws.
+   * @throws `INVALID_KEY` or `DATA_CLONE` if the key or argument cannot be encoded.
+   * @throws `NO_LEADER`, `TIMEOUT`, `SHARD_TRANSITION_TIMEOUT`, `OVERLOADED` or `ABORTED`. The
+   *   error's `outcome` says whether the command may have been applied.
+   * @example
+   * ```ts
+   * await RaftKV.command("counters", "sales", { add: 1 });
+   * ```
+   */
+  command(keyspace: string, key: Key, arg: unknown, options?: CommandOptions): Promise<unknown> {
+    return this.keyspace(keyspace).command(key, arg, options);
+  }
+
+  /**
+   * Reads one key. Linearizable unless `consistency` is `"stale"`.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param key - The key to read.
+   * @param arg - The argument for the module's `query`.
+   * @param options - Timeout, retries, abort signal and consistency.
+   * @returns The module's result, or `undefined` if the key does not exist.
+   * @throws `QUERY_FAILED` if the module throws; otherwise as `command`.
+   * @example
+   * ```ts
+   * await RaftKV.query("counters", "sales", "total", { consistency: "stale" });
+   * ```
+   */
+  query(keyspace: string, key: Key, arg: unknown, options?: CallOptions): Promise<unknown> {
+    return this.keyspace(keyspace).query(key, arg, options);
+  }
+
+  /**
+   * Starts a one-shot transaction: commands and queries on any keys of any keyspaces, which take
+   * effect together or not at all. Prefer it to `transaction` if no call depends on another's result.
+   *
+   * @returns An operation to add calls to. Nothing happens until its `commit`.
+   * @example
+   * ```ts
+   * const [left] = await RaftKV.atomic()
+   *   .command(counters, "stock", { add: -1 })
+   *   .command(counters, "sales", { add: 1 })
+   *   .commit({ id: "order-17" });
+   * ```
+   */
+  atomic(): AtomicOperation {
+    checkArguments(arguments, {
+      usage: "RaftKV.atomic()",
+      count: 0,
+      remedy: "Pass options to its commit(), or a callback to transaction().",
+    });
+    return new AtomicOperation(this.transactions);
+  }
+
+  /**
+   * Runs an interactive transaction: strictly serializable, and applied exactly once. The callback
+   * runs again if a key that it used has changed, so it must have no other effects.
+   *
+   * @param callback - Makes its calls through `tx`. If it throws, nothing is applied.
+   * @param options - Total timeout, abort signal and idempotency key.
+   * @returns The callback's result, once its changes are committed.
+   * @throws `CONFLICT` if other writes keep interfering until the timeout.
+   * @throws The callback's exception, or as `AtomicOperation.commit`.
+   * @example
+   * ```ts
+   * await RaftKV.transaction(async (tx) => {
+   *   const stock = await tx.query(counters, "stock", "total");
+   *   if (stock) await tx.command(counters, "stock", { add: -1 });
+   * });
+   * ```
+   */
+  transaction<Result>(
+    callback: (tx: Transaction) => Result | PromiseLike<Result>,
+    options?: TransactionOptions,
+  ): Promise<Result> {
+    try {
+      if (typeof callback !== "function") {
+        const message = "transaction takes a function such as async (tx) => { ... }";
+        throw new RaftKVError("INVALID_ARGUMENT", message);
+      }
+      const { transactions: host, lifecycle } = this;
+      const run = new InteractiveRun(host, resolveTransactionOptions(options), (calls) =>
+        callback(new Transaction(host, calls)),
+      );
+      return lifecycle.delays.follow(run.run()) as Promise<Result>;
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Folds over a keyspace's shard names, in range order.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param initial - The initial accumulator.
+   * @param reducer - Receives a shard name and the accumulator, and returns the next accumulator.
+   * @returns The final accumulator.
+   * @throws `NO_SUCH_KEYSPACE`, or `INVALID_ARGUMENT` if `reducer` throws or is not a function.
+   */
+  async reduceKeyspaceShardNames<Accumulator>(
+    keyspace: string,
+    initial: Accumulator,
+    reducer: (name: string, accumulated: Accumulator) => Accumulator,
+  ): Promise<Accumulator> {
+    const service = await this.currentAccess();
+    checkKeyspaceName(keyspace);
+    if (typeof reducer !== "function") {
+      throw new RaftKVError("INVALID_ARGUMENT", "the third argument must be a function");
+    }
+    let accumulated = initial;
+    for (const name of service.shardNames(keyspace)) {
+      try {
+        accumulated = reducer(name, accumulated);
+      } catch (cause) {
+        throw new RaftKVError("INVALID_ARGUMENT", `the reducer threw at shard ${name}`, { cause });
+      }
+    }
+    return accumulated;
+  }
+
+  /**
+   * Lists the keys of one shard. Use `keys` to avoid missing keys during a merge.
+   *
+   * @param shard - The shard's name.
+   * @returns Its keys, or none if it was merged into its left neighbour.
+   * @throws `NO_SUCH_SHARD` if no registered keyspace has or had this shard.
+   */
+  async listKeysInShard(shard: string): Promise<Key[]> {
+    checkArguments(arguments, {
+      usage: "RaftKV.listKeysInShard(shard)",
+      count: 1,
+      remedy: "Filter the results in your own code.",
+    });
+    return (await this.currentAccess()).keysInShard(shard);
+  }
+
+  /**
+   * Runs a command on every key of one shard, in batches of hundreds, and discards the results. A
+   * shard that was merged away has no keys; use `Keyspace.commandOnAllKeys` to miss none.
+   *
+   * @param shard - The shard's name.
+   * @param arg - The argument for the module's `command`.
+   * @param options - Timeout, retries and abort signal.
+   * @throws `NO_SUCH_SHARD`, or as `command`.
+   */
+  commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+    return this.lifecycle.delays.follow(this.sendToShard(shard, arg, options));
+  }
+
+  private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+    const argument = copyValue(arg);
+    const service = await this.lifecycle.access();
+    const call = resolveCallOptions(options);
+    if (this.lifecycle.isClient) await this.lifecycle.remote()?.catchUp(call);
+    await service.commandOnAllKeys(shard, argument, call);
+  }
+
+  /**
+   * Iterates over a keyspace's keys. A key that exists throughout is yielded exactly once, even
+   * during splits and merges.
+   *
+   * @param keyspace - The keyspace's name.
+   * @returns The keys in hash order.
+   * @throws `NO_SUCH_KEYSPACE` or `NO_LEADER` during iteration.
+   */
+  keys(keyspace: string): AsyncIterable<Key> {
+    checkArguments(arguments, {
+      usage: "RaftKV.keys(keyspace)",
+      count: 1,
+      remedy: "Keys are in hash order: filter them, or leave the loop early.",
+    });
+    return this.keyspace(keyspace).keys();
+  }
+
+  /**
+   * Reads one page of an ordered keyspace in key order, like `Keyspace.list`.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param options - The key range, direction, page size, cursor and query.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `NO_SUCH_KEYSPACE`, or as `Keyspace.list`.
+   */
+  list(
+    keyspace: string,
+    options: ListOptions & { readonly query?: unknown } = {},
+  ): Promise<ListPage<Key, unknown>> {
+    return this.keyspace(keyspace).list(options as ListOptions & { readonly query: unknown });
+  }
+
+  /**
+   * Describes a keyspace's shards.
+   *
+   * @param keyspace - The keyspace's name.
+   * @returns Each shard's range, leader, members and statistics, in range order.
+   * @throws `NO_SUCH_KEYSPACE`.
+   */
+  shards(keyspace: string): Promise<ShardInformation[]> {
+    return this.keyspace(keyspace).shards();
+  }
+
+  private keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown> {
+    const known = this.opened.get(name);
+    if (known !== undefined) return known;
+    const keyspace = new Keyspace<Key, unknown, unknown, unknown, unknown>(name, this.lifecycle);
+    // Caching unknown names would let callers grow the map without bound.
+    if (this.lifecycle.isRegistered(name)) this.opened.set(name, keyspace);
+    return keyspace;
+  }
+
+  /** For answers that come from the directory, a client first refreshes its copy. */
+  private async currentAccess(): Promise<KeyspaceAccess> {
+    const access = await this.lifecycle.access();
+    await this.lifecycle.remote()?.catchUp();
+    return access;
+  }
+
+  private async openOnClient(
+    mode: OpenRequest["mode"],
+    name: string,
+    module: unknown,
+    hook: unknown,
+    policy: Policy,
+    raftOptions: RaftOptions | undefined,
+  ): Promise<void> {
+    await scheduler.yieldIfDue();
+    checkKeyspaceName(name);
+    checkModule(module, hook);
+    const fields = checkPolicy(policy);
+    checkRaftOptions(raftOptions);
+    checkClientBinding(name, hook, raftOptions);
+    const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);
+    await this.lifecycle.remote()?.open(request, module as ValuePerKey);
+  }
+
+  /** Throws while `close` is waiting, which would interrupt a keyspace change halfway. */
+  private async serviceToChange() {
+    const service = await this.lifecycle.service();
+    this.lifecycle.core();
+    return service;
+  }
+
+  private async validateRegistration(
+    name: string,
+    module: unknown,
+    hook: unknown,
+    policy: Policy,
+    raftOptions: RaftOptions | undefined,
+  ) {
+    const service = await this.lifecycle.service();
+    checkKeyspaceName(name);
+    checkModule(module, hook);
+    const fields = checkPolicy(policy);
+    checkRaftOptions(raftOptions);
+    if (this.hasOtherKind(name, module)) await service.syncIfRemoved(name);
+    return { service, fields };
+  }
+
+  /** A module of a different kind is rejected, unless the keyspace has been removed. */
+  private hasOtherKind(name: string, module: unknown): boolean {
+    const bound = this.lifecycle.keyspaces().get(name).module;
+    return bound !== undefined && bound.kind !== (module as ValuePerKey).kind;
+  }
+
+  private async bind(
+    name: string,
+    module: unknown,
+    hook: unknown,
+    options: RaftOptions | undefined,
+    former: "replaced" | "stays" = "replaced",
+  ): Promise<void> {
+    const keyspaces = this.lifecycle.keyspaces();
+    const { checkDeterminism: isChecked = false, expiry = null, localReads } = options ?? {};
+    if (localReads === true) checkModuleVersion(module as ValuePerKey);
+    const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };
+    await keyspaces.bind(name, { ...code, isChecked, expiry, localReads }, former);
+  }
+}

@@ -1,0 +1,85 @@
+/** Connects transactions to a node or client. */
+import type { Key } from "../../base/codec/key.ts";
+import type { Coordinator } from "../../calls/transactions/coordinator.ts";
+import {
+  TRANSACTION_IDS_KEYSPACE,
+  type TransactionRecord,
+  transactionIdsModule,
+} from "../../calls/transactions/ids.ts";
+import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
+import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
+import { hostedLabels } from "../keyspaces/open-handler.ts";
+import type { NodeLifecycle } from "../lifecycle.ts";
+import type { Keyspace } from "./keyspace.ts";
+import type { TransactionHost } from "./transactions.ts";
+
+/** The rank of the idempotency keys, above that of every other keyspace. */
+const IDS_RANK = 3;
+
+/** The parts of `RaftKV` that transactions use. */
+export interface KeyspaceOpener {
+  keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown>;
+  openIds(): Promise<unknown>;
+}
+
+/** Follows the node's lifecycle, and opens the keyspace of idempotency keys on demand. */
+export class NodeTransactionHost implements TransactionHost {
+  readonly lifecycle: NodeLifecycle;
+  private readonly opener: KeyspaceOpener;
+  /** Valid for one activation of the node. */
+  private ids: { readonly core: object; readonly opened: Promise<void> } | undefined;
+
+  constructor(lifecycle: NodeLifecycle, opener: KeyspaceOpener) {
+    this.lifecycle = lifecycle;
+    this.opener = opener;
+  }
+
+  keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown> {
+    return this.opener.keyspace(name);
+  }
+
+  coordinator(): Coordinator {
+    return this.lifecycle.gateway().core.coordinator;
+  }
+
+  enable(): Promise<void> | undefined {
+    const { transactionSupport } = this.lifecycle.gateway().core;
+    return transactionSupport.isEnabled ? undefined : transactionSupport.require();
+  }
+
+  async openIds(): Promise<PlannedKeyspace> {
+    const { core } = this.lifecycle.gateway();
+    if (this.ids?.core === core) {
+      await this.ids.opened;
+      // An operator may have removed the keyspace.
+      if (!this.lifecycle.isRegistered(TRANSACTION_IDS_KEYSPACE)) this.ids = undefined;
+    }
+    if (this.ids?.core !== core) this.ids = { core, opened: this.open() };
+    await this.ids.opened;
+    const planned = this.keyspace(TRANSACTION_IDS_KEYSPACE).planCall(this.lifecycle, false, null);
+    return { ...planned, rank: IDS_RANK };
+  }
+
+  findId(id: string, signal: AbortSignal | undefined): Promise<TransactionRecord | undefined> {
+    const record = this.keyspace(TRANSACTION_IDS_KEYSPACE).query(id, null, { signal });
+    return record as Promise<TransactionRecord | undefined>;
+  }
+
+  /** Every member must host the module, or a coordinator's death could block its own recovery. */
+  private async open(): Promise<void> {
+    const { lifecycle } = this;
+    const isHosted = () =>
+      lifecycle.gateway().keyspaces.directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE)?.settings
+        .isHosted === true;
+    try {
+      if (isHosted() && !lifecycle.isClient) return;
+      await this.opener.openIds();
+      const builtIn = builtInIdOf(transactionIdsModule);
+      if (lifecycle.isClient || builtIn === undefined) return;
+      await (await lifecycle.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
+    } catch (error) {
+      this.ids = undefined;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,206 @@
+/** The API of transactions across keys. */
+
+import { copyKey, type Key } from "../../base/codec/key.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { describeInput } from "../../base/validation.ts";
+import { refuse } from "../../calls/call.ts";
+import {
+  AtomicRun,
+  type CallbackRun,
+  type TransactionCall,
+  type TransactionPorts,
+} from "../../calls/transactions/run.ts";
+import {
+  resolveTransactionOptions,
+  type TransactionOptions,
+} from "../../config/options/call-options.ts";
+import type { RetOf } from "../../config/options/define-value.ts";
+import type { NodeLifecycle } from "../lifecycle.ts";
+import { Keyspace } from "./keyspace.ts";
+
+/** A keyspace in a transaction: its handle, or its name for untyped calls. */
+export type TransactionKeyspace =
+  | string
+  | Pick<Keyspace<Key, unknown, unknown, unknown, unknown>, "name" | "shards">;
+
+/** The key, argument and result types of a keyspace's calls. */
+export type CallTypes<Space> =
+  Space extends Keyspace<infer K, infer Command, infer Ret, infer Query, infer QueryRet>
+    ? { key: K; command: Command; commandResult: Ret; query: Query; queryResult: QueryRet }
+    : { key: Key; command: unknown; commandResult: unknown; query: unknown; queryResult: unknown };
+
+/** The result of a call. For a module from `defineValue`, it is that of the named function. */
+export type CallResult<Space, Kind extends "command" | "query", Arg> = Space extends {
+  readonly "~functions"?: infer Functions;
+}
+  ? Functions extends { readonly [It in Kind]: infer Named }
+    ? RetOf<Named[(Arg extends string ? Arg : keyof Arg) & keyof Named]>
+    : CallTypes<Space>[`${Kind}Result`]
+  : CallTypes<Space>[`${Kind}Result`];
+
+/** @internal A node's transactions, as the API sees them. */
+export interface TransactionHost extends TransactionPorts {
+  readonly lifecycle: NodeLifecycle;
+  /** The handle of a keyspace that is given by name. */
+  keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown>;
+}
+
+/**
+ * Commands and queries that take effect together or not at all. Create one with `RaftKV.atomic()`.
+ * `command` and `query` add to this operation and return it.
+ */
+export class AtomicOperation<Results extends unknown[] = []> {
+  private readonly host: TransactionHost;
+  private readonly calls: TransactionCall[] = [];
+  /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
+  private invalid: { readonly error: unknown } | undefined;
+
+  /** @internal Created by `atomic`. */
+  constructor(host: TransactionHost) {
+    this.host = host;
+  }
+
+  /**
+   * Adds a command. If it throws, the whole operation fails.
+   *
+   * @param keyspace - The keyspace's handle or name.
+   * @param key - The key to update.
+   * @param arg - The argument for the module's `command`. It is copied now.
+   * @returns This operation.
+   */
+  command<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["command"]>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+    arg: Arg,
+  ): AtomicOperation<[...Results, CallResult<Space, "command", Arg>]> {
+    return this.add(keyspace, key, true, arg);
+  }
+
+  /**
+   * Adds a query, which sees the earlier commands of this operation.
+   *
+   * @param keyspace - The keyspace's handle or name.
+   * @param key - The key to read. The result is `undefined` if it does not exist.
+   * @param arg - The argument for the module's `query`. It is copied now.
+   * @returns This operation.
+   */
+  query<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["query"]>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+    arg: Arg,
+  ): AtomicOperation<[...Results, CallResult<Space, "query", Arg> | undefined]> {
+    return this.add(keyspace, key, false, arg);
+  }
+
+  /**
+   * Runs the calls as one strictly serializable transaction, exactly once. It queues for contended
+   * keys. Committing again runs the calls again.
+   *
+   * @param options - Total timeout, abort signal and idempotency key.
+   * @returns The calls' results, in the order in which they were added.
+   * @throws `COMMAND_FAILED` or `QUERY_FAILED` if a module throws. Nothing is applied.
+   * @throws `TRANSACTION_TOO_LARGE`, `UPGRADE_REQUIRED`, `INVALID_ID`, or as `RaftKV.command`.
+   */
+  commit(options?: TransactionOptions): Promise<Results> {
+    try {
+      const settings = resolveTransactionOptions(options);
+      if (this.invalid !== undefined) throw this.invalid.error;
+      const run = new AtomicRun(this.host, settings, [...this.calls]);
+      return this.host.lifecycle.delays.follow(run.run()) as Promise<Results>;
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /** @internal Records an invalid call, so that the operation cannot commit without it. */
+  invalidate(error: unknown): void {
+    this.invalid ??= { error };
+  }
+
+  private add(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): never {
+    try {
+      this.calls.push(captureCall(this.host, keyspace, key, isCommand, arg));
+    } catch (error) {
+      this.invalidate(error);
+    }
+    return this as never;
+  }
+}
+
+/**
+ * The calls of one run of an interactive transaction. They see the transaction's own changes, which
+ * nobody else sees before the commit.
+ */
+export class Transaction {
+  private readonly host: TransactionHost;
+  private readonly run: CallbackRun;
+
+  /** @internal Created by `transaction`. */
+  constructor(host: TransactionHost, run: CallbackRun) {
+    this.host = host;
+    this.run = run;
+  }
+
+  /**
+   * Runs a command whose change takes effect when the transaction commits.
+   *
+   * @param keyspace - The keyspace's handle or name.
+   * @param key - The key to update.
+   * @param arg - The argument for the module's `command`.
+   * @returns The module's result.
+   * @throws `COMMAND_FAILED` if the module throws. If caught, the transaction continues without it.
+   */
+  command<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["command"]>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+    arg: Arg,
+  ): Promise<CallResult<Space, "command", Arg>> {
+    return this.call(keyspace, key, true, arg);
+  }
+
+  /**
+   * Reads a key. The transaction commits only if the key stays unchanged.
+   *
+   * @param keyspace - The keyspace's handle or name.
+   * @param key - The key to read.
+   * @param arg - The argument for the module's `query`.
+   * @returns The module's result, or `undefined` if the key does not exist.
+   * @throws `QUERY_FAILED` if the module throws.
+   */
+  query<Space extends TransactionKeyspace, const Arg extends CallTypes<Space>["query"]>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+    arg: Arg,
+  ): Promise<CallResult<Space, "query", Arg> | undefined> {
+    return this.call(keyspace, key, false, arg);
+  }
+
+  private call(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): Promise<never> {
+    try {
+      return this.run.call(captureCall(this.host, keyspace, key, isCommand, arg)) as Promise<never>;
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+}
+
+/** Validates a call and copies its key and argument. */
+function captureCall(
+  host: TransactionHost,
+  keyspace: unknown,
+  key: unknown,
+  isCommand: boolean,
+  arg: unknown,
+): TransactionCall {
+  const handle = typeof keyspace === "string" ? host.keyspace(keyspace) : keyspace;
+  if (!(handle instanceof Keyspace)) {
+    const message = `a transaction's call starts with a keyspace from openKeyspace or its name, not ${describeInput(keyspace)}`;
+    throw new RaftKVError("INVALID_ARGUMENT", message);
+  }
+  return {
+    keyspace: handle.planCall(host.lifecycle, isCommand, arg),
+    key: copyKey(key as Key),
+    operation: [isCommand, encodeValue(arg)],
+  };
+}

@@ -1,0 +1,99 @@
+/** The public API that parts are built on. `index.ts` exports it together with the store. */
+export type { AdminFunctions } from "../admin/admin.ts";
+export type * from "../admin/backup-file/types.ts";
+export type { KeysOptions } from "../admin/data.ts";
+export type { GroupWithoutLeader, MemberState } from "../admin/group-survey.ts";
+export type { DrainOptions } from "../admin/maintenance.ts";
+export type * from "../admin/types.ts";
+export type { Key, KeyRefusal } from "../base/codec/key.ts";
+export { copyValue } from "../base/codec/value.ts";
+export type { Durability, GroupDurability } from "../base/durability.ts";
+export {
+  type BudgetName,
+  type ErrorAction,
+  type ErrorCode,
+  type ErrorDetails,
+  type Outcome,
+  RaftKVError,
+} from "../base/errors.ts";
+export {
+  SplitMergePolicy,
+  type SplitMergePolicyFields,
+  type SplitMergePolicyInput,
+} from "../base/policy.ts";
+export type { SchedulesOptions } from "../calls/schedules/options.ts";
+export type { ScheduledRun, ScheduledWork } from "../calls/schedules/runner.ts";
+export type { Schedules } from "../calls/schedules/schedules.ts";
+export type {
+  EndedRunStanding,
+  RunStanding,
+  ScheduleStanding,
+} from "../calls/schedules/status.ts";
+export type { CronTiming, EveryTiming, Timing } from "../calls/schedules/timing.ts";
+export type { Change, Watch } from "../calls/watch/watch.ts";
+export type { RecoveredGroup, RecoveryResult } from "../cluster/recovery/result.ts";
+export type {
+  IndexProgress,
+  RaftKVEventEmitter,
+  RaftKVEvents,
+  ReplicaDivergence,
+  ShardMove,
+} from "../config/logging/events.ts";
+export type { AdminOptions, DashboardOptions } from "../config/options/admin-options.ts";
+export type { AdminSettings } from "../config/options/admin-settings.ts";
+export type {
+  CallOptions,
+  CommandOptions,
+  TransactionOptions,
+} from "../config/options/call-options.ts";
+export type { ClientOptions } from "../config/options/client-options.ts";
+export {
+  type ArgumentOf,
+  type CalledAs,
+  type CommandFunction,
+  defineValue,
+  type ExactCall,
+  type ExactEntries,
+  type ExactList,
+  type NamedCall,
+  type QueryFunction,
+  type RetOf,
+} from "../config/options/define-value.ts";
+export type { ListEntry, ListOptions, ListPage } from "../config/options/list-options.ts";
+export type { Logger, LogLevel } from "../config/options/logger.ts";
+export type { NodeOptions, NodeSettings } from "../config/options/node-options.ts";
+export type { GroupConfig, GroupOptions, RaftOptions } from "../config/options/raft-options.ts";
+export type { TlsOptions, TlsSettings } from "../config/options/tls.ts";
+export type { WaitOptions } from "../config/options/wait-options.ts";
+export type { WatchOptions } from "../config/options/watch-options.ts";
+export type { Secrets } from "../replica/addon/secret.ts";
+export type { DataHook, DataModule } from "../replica/machine/data-module.ts";
+export type { Expiry } from "../shard/module/expiry.ts";
+export type {
+  CommandContext,
+  CommandOutcome,
+  LeaderHook,
+  PlainModule,
+  QueryOutcome,
+  ValuePerKey,
+} from "../shard/module/module.ts";
+export { connect, type RaftKVClient } from "./api/client.ts";
+export type { Keyspace } from "./api/keyspace.ts";
+export { configure, createNode, RaftFleet, RaftKV, type RaftKVNode } from "./api/node.ts";
+export type {
+  RaftFleetFunctions,
+  RunningAdminServer,
+  RunningDashboard,
+} from "./api/raft-fleet.ts";
+export type { GivenModule, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
+export type {
+  AtomicOperation,
+  CallResult,
+  CallTypes,
+  Transaction,
+  TransactionKeyspace,
+} from "./api/transactions.ts";
+export type { DelayCloseOptions } from "./close-delays.ts";
+export type { MetricsOptions } from "./node-metrics.ts";
+export type { Readiness } from "./readiness.ts";
+export type { CallTrace } from "./traces.ts";

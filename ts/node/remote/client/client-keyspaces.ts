@@ -1,0 +1,153 @@
+/** A client's counterpart of `KeyspaceService`. */
+import type { ShardInformation } from "../../../admin/types.ts";
+import { RaftKVError } from "../../../base/errors.ts";
+import { ENDED, within } from "../../../base/flow/deadline.ts";
+import {
+  type CallSettings,
+  callError,
+  DEFAULT_CALL,
+  DEFAULT_CALL_MS,
+  totalTimeoutMs,
+} from "../../../calls/call.ts";
+import type { RpcMessage } from "../../../calls/rpc/node-rpc.ts";
+import {
+  type FleetState,
+  isBoundAnywhere,
+  nodesWithoutFence,
+} from "../../../cluster/placement/state.ts";
+import type { RaftOptions } from "../../../config/options/raft-options.ts";
+import type { ValuePerKey } from "../../../shard/module/module.ts";
+import type { Core } from "../../core/core.ts";
+import { KeyspaceAccess } from "../../keyspaces/keyspace-access.ts";
+import { keyspaceModule, type LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
+import { OPEN_TIMEOUT_MS, type OpenRequest } from "../../keyspaces/open-request.ts";
+import type { Readiness } from "../../readiness.ts";
+import type { RouteClient } from "./route-client.ts";
+import { DESCRIBE_SHARDS_CALL } from "./route-server.ts";
+
+/** Opens and describes keyspaces by asking a member. A client never runs a module's code. */
+export class ClientKeyspaces extends KeyspaceAccess {
+  private readonly routes: RouteClient;
+  /** The latest fleet state that passed `checkMembers`. */
+  private checkedFleet: FleetState | undefined;
+
+  constructor(core: Core, keyspaces: LocalKeyspaces, routes: RouteClient) {
+    super(core, keyspaces);
+    this.routes = routes;
+  }
+
+  /** Has a member open or register a keyspace, and fetches its routes. */
+  async open(request: OpenRequest, module: ValuePerKey): Promise<void> {
+    const { ordered } = request.options;
+    // An older member would reject the option as unknown.
+    if (ordered) await this.core.transactionSupport.require();
+    await this.askMember(request, OPEN_TIMEOUT_MS);
+    this.checkMembers(request.name);
+    this.checkNative(request.name);
+    this.useValidators(request.name, module);
+    if (ordered) await this.waitUntilIndexed(request.name);
+  }
+
+  /** Prepares calls on a keyspace, which need not exist yet. */
+  async bind(name: string, module: ValuePerKey): Promise<void> {
+    await this.catchUp();
+    this.checkCallable(name);
+    this.useValidators(name, module);
+  }
+
+  async shards(keyspace: string): Promise<ShardInformation[]> {
+    const request = { type: DESCRIBE_SHARDS_CALL, keyspace };
+    return (await this.askMember(request, DEFAULT_CALL_MS)) as ShardInformation[];
+  }
+
+  async catchUp(call: CallSettings = DEFAULT_CALL): Promise<void> {
+    const { routes } = this;
+    const fetching = routes.retry(() => routes.fetch(), totalTimeoutMs(call));
+    if ((await within(fetching, undefined, call.signal)) === ENDED)
+      throw callError("ABORTED", "not applied", {});
+  }
+
+  /**
+   * Rejects a keyspace whose calls could only time out. Once the client has opened a keyspace, a
+   * missing module means that members are restarting, so calls wait for them.
+   */
+  checkCallable(keyspace: string): void {
+    const { core } = this;
+    if (this.entry(keyspace) === undefined) {
+      core.reads.missed();
+      return;
+    }
+    this.checkMembers(keyspace);
+    this.checkNative(keyspace);
+    const wasOpened = this.keyspaces.get(keyspace).module !== undefined;
+    if (wasOpened || isBoundAnywhere(core.fleet, keyspaceModule(keyspace))) return;
+    core.reads.missed();
+    const message = `no member runs the module of keyspace ${keyspace}: call openKeyspace on the members`;
+    throw new RaftKVError("MODULE_NOT_BOUND", message, { keyspace });
+  }
+
+  /** A client is ready while it is connected to a member. */
+  readiness(): Readiness {
+    const { fleet, controller } = this.core;
+    const ready = [...fleet.nodes.keys()].some((member) => controller.isReachable(member));
+    return { ready, reasons: ready ? [] : ["no member of the cluster is reachable"] };
+  }
+
+  /** Lets a module from `defineValue` reject unknown calls before they are sent. */
+  private useValidators(name: string, module: ValuePerKey): void {
+    this.keyspaces.get(name).take({ module, hook: null, isChecked: false, expiry: null });
+  }
+
+  /** An older member rejects clients, so the shards that it leads would appear to have no leader. */
+  private checkMembers(keyspace: string): void {
+    const { fleet, reads } = this.core;
+    if (fleet === this.checkedFleet) return;
+    const [older] = nodesWithoutFence(fleet);
+    if (older === undefined) {
+      this.checkedFleet = fleet;
+      return;
+    }
+    reads.missed();
+    const message = `clients cannot be used yet: node ${JSON.stringify(older.name)} runs an earlier release of raft-kv. Upgrade all nodes first`;
+    throw new RaftKVError("CLUSTER_MISMATCH", message, { keyspace, outcome: "not applied" });
+  }
+
+  /** Legacy shards cannot guarantee exactly-once commands for clients. */
+  private checkNative(keyspace: string): void {
+    const { settings, shards } = this.requireEntry(keyspace);
+    if (settings.isKept === true && !shards.some(({ isToConvert }) => isToConvert)) return;
+    this.core.reads.missed();
+    const message =
+      `keyspace ${keyspace} uses the legacy format, which clients cannot use. It migrates ` +
+      "automatically once all members run this release";
+    throw new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
+  }
+
+  /** Sends an idempotent request, and updates the routes to include its effect. */
+  private askMember(request: RpcMessage, timeoutMs: number): Promise<unknown> {
+    const { core, routes } = this;
+    return routes.retry(async () => {
+      // The short call skips a frozen member, which would use up the request's long timeout.
+      const member = await routes.fetch();
+      const reply = await core.calls.call(member, request, timeoutMs);
+      await routes.fetchFrom(member);
+      return reply;
+    }, DEFAULT_CALL_MS);
+  }
+}
+
+/** Rejects arguments that take effect only on a shard's leader, rather than ignoring them. */
+export function checkClientBinding(keyspace: string, hook: unknown, options?: RaftOptions): void {
+  if (hook !== null && hook !== undefined) {
+    const message = `hooks run on members: pass null on a client, and the hook where the members open keyspace ${keyspace}`;
+    throw new RaftKVError("INVALID_MODULE", message, { keyspace });
+  }
+  if (options?.expiry !== undefined) {
+    const message = `members apply the default TTL: omit expiry on a client, and pass it where the members open keyspace ${keyspace}`;
+    throw new RaftKVError("INVALID_OPTION", message, { keyspace });
+  }
+  if (options?.localReads === false) {
+    const message = `members decide on local reads: omit localReads on a client, and pass it where the members open keyspace ${keyspace}`;
+    throw new RaftKVError("INVALID_OPTION", message, { keyspace });
+  }
+}

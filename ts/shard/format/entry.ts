@@ -1,0 +1,670 @@
+/**
+ * The byte layout of a native shard's log entries and of their apply results. The counterpart is
+ * `crates/state`; docs/internals/formats.md describes the format.
+ */
+import { type KeyIdentity, writeIdentity } from "../../base/codec/key.ts";
+import { writeNumber } from "../../base/codec/number.ts";
+import { Reader, readLength, readVarint } from "../../base/codec/reader.ts";
+import { SHORT_TEXT, SHORT_TEXT_MAX, TAG, TINY_INTEGER_MAX } from "../../base/codec/tags.ts";
+import { NATIVE_FROM, putLatin1 } from "../../base/codec/text.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { Writer, writeByte, writeBytes, writeVarint } from "../../base/codec/writer.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENTRY_BYTES_MAX, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
+import type { SessionId } from "../../replica/machine/native-machine.ts";
+import { movedRefusal } from "../protocol/ownership.ts";
+import { badStampRefusal } from "../protocol/refusals.ts";
+import type { ShardCommand, ShardReply } from "../protocol/requests.ts";
+import {
+  beginSized,
+  endSized,
+  readLong,
+  writeAmount,
+  writeLong,
+  writeOutcome,
+  writeSized,
+  writeSizedValue,
+} from "./fields.ts";
+import { writeNativeCertificate } from "./migration.ts";
+import { readVerdict, type Verdict } from "./transactions.ts";
+
+/** The entry buffer's initial capacity, and the largest capacity kept for reuse. */
+const BUFFER_BYTES = 16 * 1024;
+const BUFFER_BYTES_MAX = 2 * ENTRY_BYTES_MAX;
+
+const FORMAT = 2;
+/** Section kinds of mutations. `part` patches chunks; `renew` changes only the expiry time. */
+const MUTATION = { keep: 1, set: 3, delete: 5, expire: 7, part: 9, renew: 9 } as const;
+const CHECK = 2;
+const HOOK = 31;
+const HOOK_DELIVERED = 33;
+const CALL = 15;
+const FRAGMENT = 37;
+const STAMPS = 39;
+const INDEX_KEYS = 61;
+
+const FRAGMENT_BYTES = 1024 * 1024;
+
+/** The base version of a chained mutation: whichever version the preceding mutation produces. */
+export const CHAINED_BASE: number = 2 ** 53;
+
+/** A session as listed in an entry's header. */
+export interface EntrySession extends SessionId {
+  /** The sender has acknowledged all requests below this number. */
+  acknowledged: number;
+  /** The session's index in the header of the entry being written. */
+  position: number;
+}
+
+/** The lowest and highest stamp among a session's commands in one entry. */
+export interface StampRange {
+  lowestStamp: number;
+  highestStamp: number;
+}
+
+/** The effect of a mutation on its key. */
+export type Change = keyof typeof MUTATION;
+
+/** A chunk's number and content. `null` marks a deleted chunk. */
+export type ValueChunk = readonly [number: number, content: Uint8Array | null];
+
+/** The changed chunks of a value. With `replacesAll`, the value has no other chunks. */
+export interface ChunkPatch {
+  readonly replacesAll: boolean;
+  readonly chunks: readonly ValueChunk[];
+}
+
+/** A mutation's payload: an encoded value, a chunk patch, or `null` to encode the key's value. */
+export type Content = Uint8Array | ChunkPatch | null;
+
+const EMPTY_PATCH: ChunkPatch = { replacesAll: false, chunks: [] };
+const NOTHING = new Uint8Array(0);
+
+/** Shared by all shards, each of which would otherwise retain its largest buffer. */
+let idle: EntryWriter | null = null;
+
+/** Encodes log entries, one at a time. */
+export class EntryWriter {
+  private readonly entry = new Writer(BUFFER_BYTES);
+
+  /** Borrows a writer until its entry is proposed. */
+  static take(): EntryWriter {
+    const writer = idle ?? new EntryWriter();
+    idle = null;
+    return writer;
+  }
+
+  /** How many bytes were written since `begin`. */
+  get length(): number {
+    return this.entry.length;
+  }
+
+  /** Truncates the entry. */
+  set length(length: number) {
+    this.entry.length = length;
+  }
+
+  /** Starts an entry. `senders` must list each of its sessions exactly once. */
+  begin(leader: number, now: number, senders: EntrySession[]): void {
+    const { entry } = this;
+    entry.reset();
+    writeByte(entry, FORMAT);
+    writeLong(entry, leader);
+    writeLong(entry, now);
+    senders.sort((a, b) => a.node - b.node || a.incarnation - b.incarnation);
+    writeVarint(entry, senders.length);
+    for (const [position, sender] of senders.entries()) {
+      sender.position = position;
+      writeLong(entry, sender.node);
+      writeVarint(entry, sender.incarnation);
+      writeLong(entry, sender.acknowledged);
+    }
+  }
+
+  /** Adds the stamps of all sessions, in header order. This must be the first section. */
+  addStamps(ranges: readonly StampRange[]): void {
+    const section = this.beginSection(STAMPS);
+    for (const { lowestStamp, highestStamp } of ranges) {
+      writeLong(this.entry, lowestStamp);
+      writeLong(this.entry, highestStamp);
+    }
+    endSized(this.entry, section);
+  }
+
+  /** Proposes the entry under the given proposal number. */
+  propose(engine: Pick<NativeEngine, "propose">, group: number, number: number): void {
+    const { bytes, length } = this.entry;
+    engine.propose(group, number, bytes, length);
+    if (bytes.length <= BUFFER_BYTES_MAX) idle = this;
+  }
+
+  /**
+   * If the entry is too large to replicate whole, proposes all its fragments but the last, each
+   * under a number from `register`. The last one replaces the entry and gets its results.
+   */
+  proposeLeadingFragments(
+    engine: Pick<NativeEngine, "propose">,
+    group: number,
+    register: () => number,
+  ): void {
+    const { entry } = this;
+    if (entry.length <= UNFRAGMENTED_ENTRY_BYTES_MAX) return;
+    const whole = entry.copy();
+    for (let offset = 0; offset < whole.length; offset += FRAGMENT_BYTES) {
+      if (offset > 0) engine.propose(group, register(), entry.bytes, entry.length);
+      this.begin(0, 0, []);
+      const section = this.beginSection(FRAGMENT);
+      writeLong(entry, offset);
+      writeLong(entry, whole.length);
+      writeBytes(entry, whole.subarray(offset, offset + FRAGMENT_BYTES));
+      endSized(entry, section);
+    }
+  }
+
+  /** Tries the fast path for a mutation with one command. Returns whether it applied. */
+  addShortMutation(
+    key: ChangedKey,
+    change: Exclude<Change, "part">,
+    outcome: Outcome,
+    content: Uint8Array | null,
+  ): boolean {
+    const { entry } = this;
+    if (change === "set")
+      return writeShortMutation(entry, MUTATION.set, "value", key, outcome, content);
+    const payload = change === "renew" ? "end" : "nothing";
+    return writeShortMutation(entry, MUTATION[change], payload, key, outcome, null);
+  }
+
+  /** Adds a mutation. */
+  addMutation(
+    key: ChangedKey,
+    change: Change,
+    outcomes: readonly Outcome[],
+    content: Content = null,
+  ): void {
+    const { entry } = this;
+    const kind = MUTATION[change];
+    const section = this.beginSection(kind);
+    const start = beginSized(entry);
+    writeIdentity(entry, key.identity);
+    endSized(entry, start);
+    writeLong(entry, key.version);
+    writeAmount(entry, Math.min(key.load, Number.MAX_VALUE));
+    if (kind === MUTATION.set || kind === MUTATION.part) {
+      writeAmount(entry, key.size);
+      writeLong(entry, key.endsAfter);
+      if (change === "renew") writeChunks(entry, EMPTY_PATCH);
+      else if (content === null) writeSizedValue(entry, key.value);
+      else if (content instanceof Uint8Array) writeSized(entry, content);
+      else writeChunks(entry, content);
+    }
+    for (const outcome of outcomes) writeCommand(entry, outcome);
+    endSized(entry, section);
+  }
+
+  /** Adds a command that has not run, since the shard does not own its key. */
+  addCall(sender: EntrySession, request: number, key: Uint8Array, argument: Uint8Array): void {
+    const { entry } = this;
+    const section = this.beginSection(CALL);
+    writeVarint(entry, sender.position);
+    writeLong(entry, request);
+    writeSized(entry, key);
+    writeSized(entry, argument);
+    endSized(entry, section);
+  }
+
+  /** Adds a step of a transfer. */
+  addStep(step: StepCommand): void {
+    const section = this.beginSection(kindOfStep(step));
+    writeStep(this.entry, step);
+    endSized(this.entry, section);
+  }
+
+  /** Adds a section whose content `write` supplies. It may add nested sections through `writer`. */
+  addSection(kind: number, write: (content: Writer, writer: EntryWriter) => void): void {
+    const section = this.beginSection(kind);
+    write(this.entry, this);
+    endSized(this.entry, section);
+  }
+
+  /** Adds a hook event for the preceding mutation, with its command's argument. */
+  addHook(argument: Uint8Array): void {
+    writeByte(this.entry, HOOK);
+    writeSized(this.entry, argument);
+  }
+
+  /** Adds a hook event for the preceding mutation, which this alarm caused. */
+  addAlarmHook(name: string): void {
+    this.addHook(Uint8Array.of(TAG.alarms, ...encodeValue(name)));
+  }
+
+  /** Adds a hook event for the preceding expiry. */
+  addExpiryHook(): void {
+    this.addHook(NOTHING);
+  }
+
+  /** Adds sections that are already encoded. */
+  addSections(sections: Uint8Array): void {
+    writeBytes(this.entry, sections);
+  }
+
+  /** Marks the hook events up to this log index as delivered. */
+  addHookDelivered(index: number): void {
+    const section = this.beginSection(HOOK_DELIVERED);
+    writeLong(this.entry, index);
+    endSized(this.entry, section);
+  }
+
+  /** Makes every replica compute its state checksum after this entry. */
+  addCheck(): void {
+    endSized(this.entry, this.beginSection(CHECK));
+  }
+
+  /** Creates the ordered index if necessary, and adds the next batch of existing keys to it. */
+  addIndexKeys(): void {
+    endSized(this.entry, this.beginSection(INDEX_KEYS));
+  }
+
+  private beginSection(kind: number): number {
+    writeByte(this.entry, kind);
+    return beginSized(this.entry);
+  }
+}
+
+function writeChunks(w: Writer, { replacesAll, chunks }: ChunkPatch): void {
+  writeByte(w, replacesAll ? 1 : 0);
+  const start = beginSized(w);
+  for (const [number, content] of chunks) {
+    writeLong(w, number * 2 + (content === null ? 0 : 1));
+    if (content !== null) writeSized(w, content);
+  }
+  endSized(w, start);
+}
+
+/** A command's identity and result. */
+export interface Outcome {
+  readonly sender: EntrySession;
+  readonly request: number;
+  readonly result: Result;
+}
+
+/** A key's state after a batch. */
+export interface ChangedKey {
+  readonly identity: KeyIdentity;
+  /** The base version, or 0 if the key did not exist. */
+  readonly version: number;
+  /** The load reported by the batch's commands. */
+  readonly load: number;
+  readonly value: unknown;
+  readonly size: number;
+  /** The expiry time in Unix milliseconds, or 0 for none. */
+  readonly endsAfter: number;
+}
+
+/** Whether a mutation carries a value, only an expiry time, or neither. */
+export type Payload = "value" | "end" | "nothing";
+
+/** An upper bound on the size of a short key or value with its surrounding numbers. */
+const RESERVE_BYTES = 256;
+
+/** The `writeAmount` encodings of the integers below 256. */
+const AMOUNTS: readonly number[] = Array.from({ length: 256 }, (_, amount) => {
+  const float = new DataView(new ArrayBuffer(8));
+  float.setFloat64(0, amount);
+  return float.getUint32(0, true);
+});
+
+/** Numbers below this fit in a four-byte varint. */
+const FOUR_BYTES: number = 2 ** 28;
+
+/**
+ * The fast path for one command on a short string key. It produces the same bytes as the general
+ * path, for roughly 5% more throughput on small sets. Returns `false`, writing nothing, if it does
+ * not apply. `content` is the value if it is already encoded.
+ */
+export function writeShortMutation(
+  w: Writer,
+  kind: number,
+  payload: Payload,
+  key: ChangedKey,
+  outcome: Outcome,
+  content: Uint8Array | null,
+): boolean {
+  const { identity } = key;
+  const load = AMOUNTS[key.load];
+  const size = AMOUNTS[key.size];
+  if (load === undefined || size === undefined || typeof identity !== "string") return false;
+  w.reserve(2 * RESERVE_BYTES);
+  const { view, length: start } = w;
+  let at = putText(view, start + 2, identity, SHORT_TEXT_MAX - 1);
+  // An identity that starts with a zero byte is not a string key.
+  if (at < 0 || (at > start + 4 && view.getUint8(start + 4) === 0)) return false;
+  view.setUint8(start, kind);
+  at = putSmall(view, putNumber(view, at, key.version), load);
+  if (payload !== "nothing") at = putNumber(view, putSmall(view, at, size), key.endsAfter);
+  if (payload === "value") at = putValue(w, at, key.value, content);
+  else if (payload === "end") {
+    view.setUint16(at, 0);
+    at += 2;
+  }
+  w.length = at;
+  writeCommand(w, outcome);
+  endSized(w, start + 2);
+  return true;
+}
+
+function putValue(w: Writer, start: number, value: unknown, content: Uint8Array | null): number {
+  const end = content === null ? putShort(w.view, start, value) : -1;
+  if (end >= 0) return end;
+  w.length = start;
+  if (content === null) writeSizedValue(w, value);
+  else writeSized(w, content);
+  return w.length;
+}
+
+/** Writes a command's sender, request number and result. */
+function writeCommand(w: Writer, { sender, request, result }: Outcome): void {
+  w.reserve(RESERVE_BYTES);
+  const { view } = w;
+  const at = putNumber(view, putSmall(view, w.length, sender.position), request);
+  view.setUint8(at, 0);
+  if (typeof result === "number") {
+    w.length = at + 2;
+    writeNumber(w, result);
+    view.setUint8(at + 1, w.length - at - 2);
+    return;
+  }
+  const end = putShort(view, at + 1, result);
+  w.length = end < 0 ? at : end;
+  if (end < 0) writeOutcome(w, result);
+}
+
+/** Writes a length-prefixed value. Returns the end offset, or -1 if the value is not short. */
+function putShort(view: DataView, at: number, value: unknown): number {
+  if (typeof value === "string") return putText(view, at, value, NATIVE_FROM - 1);
+  const tag = tagOf(value);
+  if (tag < 0) return -1;
+  view.setUint16(at, 1 | (tag << 8), true);
+  return at + 2;
+}
+
+/** A value's single-byte encoding, or -1 if it has none. */
+function tagOf(value: unknown): number {
+  if (value === undefined) return TAG.undefined;
+  if (value === null) return TAG.null;
+  if (typeof value === "boolean") return value ? TAG.true : TAG.false;
+  const isTiny = typeof value === "number" && value > 0 && value <= TINY_INTEGER_MAX;
+  return isTiny && value % 1 === 0 ? value : -1;
+}
+
+/** Like `putShort`, for a string of at most `lengthMax` characters. */
+function putText(view: DataView, start: number, text: string, lengthMax: number): number {
+  const { length } = text;
+  if (length > lengthMax) return -1;
+  view.setUint16(start, (length + 1) | ((SHORT_TEXT | length) << 8), true);
+  return putLatin1(view, start + 2, text) ? start + 2 + length : -1;
+}
+
+/** Writes an integer below 2^53 like `writeLong`, and returns the end offset. */
+function putNumber(view: DataView, at: number, value: number): number {
+  return value < FOUR_BYTES ? putSmall(view, at, value | 0) : putLong(view, at, value);
+}
+
+/** Writes a varint below 2^28. May overwrite four bytes regardless of its length. */
+function putSmall(view: DataView, at: number, value: number): number {
+  if (value < 128) {
+    view.setUint8(at, value);
+    return at + 1;
+  }
+  const more = value < 1 << 14 ? 1 : value < 1 << 21 ? 2 : 3;
+  view.setInt32(at, spread(value) | (0x80_8080 >> (24 - 8 * more)), true);
+  return at + 1 + more;
+}
+
+/** Writes a larger varint, such as a timestamp. */
+function putLong(view: DataView, at: number, value: number): number {
+  const high = (value / FOUR_BYTES) | 0;
+  view.setInt32(at, spread((value - high * FOUR_BYTES) | 0) | 0x8080_8080, true);
+  return putSmall(view, at + 4, high);
+}
+
+/** Spreads 28 bits over four bytes, seven bits each. */
+function spread(bits: number): number {
+  const low = (bits & 0x7f) | ((bits << 1) & 0x7f00);
+  return low | ((bits << 2) & 0x7f_0000) | ((bits << 3) & 0x7f00_0000);
+}
+
+/** A command that is one step of a transfer. */
+export type StepCommand = Exclude<
+  ShardCommand,
+  { readonly type: "all" | "allWithin" | "place" | "placeSpooled" }
+>;
+
+const KINDS: Readonly<Record<StepCommand["type"], number>> = {
+  expect: 17,
+  begin: 19,
+  install: 21,
+  handOver: 23,
+  open: 25,
+  finish: 27,
+  abort: 29,
+};
+
+/** The section kind that opens a range handed off by a legacy shard. */
+const ADOPT = 35;
+
+/** Whether a command is a transfer step. */
+export function isStep(command: ShardCommand): command is StepCommand {
+  return Object.hasOwn(KINDS, command.type);
+}
+
+/** A step's section kind. */
+function kindOfStep(step: StepCommand): number {
+  const isAdopted = step.type === "open" && !("encoded" in step.certificate);
+  return isAdopted ? ADOPT : KINDS[step.type];
+}
+
+/** Writes the content of a step. */
+function writeStep(w: Writer, step: StepCommand): void {
+  writeLong(w, step.transfer);
+  switch (step.type) {
+    case "expect":
+    case "begin":
+      writeVarint(w, step.start);
+      writeVarint(w, step.end);
+      writeVarint(w, step.type === "expect" ? step.from : step.to);
+      break;
+    case "install":
+      writeVarint(w, step.entries.length);
+      writeBytes(w, step.entries);
+      break;
+    case "open":
+      if ("encoded" in step.certificate) writeBytes(w, step.certificate.encoded);
+      else writeNativeCertificate(w, step.certificate);
+      break;
+  }
+}
+
+/** The error for a transfer step whose outcome is unknown because leadership was lost. */
+export function noLeader(): RaftKVError {
+  return new RaftKVError("NO_LEADER", "the node does not lead the shard", { outcome: "unknown" });
+}
+
+/** The command must run again on the key's current value. */
+export const RUN_AGAIN: unique symbol = Symbol("run again");
+/** The command is parked until its key arrives by transfer. */
+export const PARKED: unique symbol = Symbol("parked");
+
+/** The state machine's answer to a command that it did not accept. */
+export type Answer = Result | typeof RUN_AGAIN | typeof PARKED;
+
+/**
+ * The outcome of a section other than plain acceptance: an answer for each command, a reply, or the
+ * log index of a checksum request.
+ */
+export type Effect = readonly Answer[] | ShardReply | Verdict | Refusal | number;
+
+/** A command that is no longer parked. */
+export interface Released {
+  readonly node: number;
+  readonly incarnation: number;
+  readonly request: number;
+  readonly answer: Answer;
+}
+
+/** The engine's report on an applied entry. */
+export interface ApplyResult {
+  /** Keyed by section index. */
+  readonly effects: ReadonlyMap<number, Effect>;
+  readonly released: readonly Released[];
+  /** The session table is filling up, and the eviction fence is still off. */
+  readonly needsFence: boolean;
+}
+
+/** The key in `effects` of the eviction fence's refusal, if it refused any of the entry's sessions. */
+export const FENCE_EFFECT = -1;
+
+const ITEM = {
+  refused: 1,
+  replied: 2,
+  released: 3,
+  discarded: 4,
+  needsFence: 5,
+  fenced: 6,
+} as const;
+const TRANSFER_OUTCOMES = ["unknown", "completed", "aborted"] as const;
+const ALL_ACCEPTED: ApplyResult = { effects: new Map(), released: [], needsFence: false };
+
+/** Whether the entry was a fragment of a larger one that the shard could not reassemble. */
+export function isDiscarded(bytes: Uint8Array): boolean {
+  return bytes.length > 0 && bytes[0] === ITEM.discarded;
+}
+
+/** Decodes an apply result. */
+export function readApplyResult(bytes: Uint8Array): ApplyResult {
+  if (bytes.length === 0) return ALL_ACCEPTED;
+  const effects = new Map<number, Effect>();
+  const released: Released[] = [];
+  let needsFence = false;
+  const r = new Reader(bytes);
+  while (r.at < bytes.length) {
+    const item = readVarint(r);
+    if (item === ITEM.needsFence) {
+      needsFence = true;
+      continue;
+    }
+    if (item === ITEM.fenced) {
+      effects.set(FENCE_EFFECT, badStampRefusal(readLong(r)));
+      continue;
+    }
+    if (item === ITEM.released) {
+      const [node, incarnation, request] = [readLong(r), readVarint(r), readLong(r)];
+      released.push({ node, incarnation, request, answer: readAnswer(r) });
+      continue;
+    }
+    const place = readVarint(r);
+    if (item === ITEM.replied) {
+      effects.set(place, readReply(r));
+      continue;
+    }
+    const answers: Answer[] = [];
+    for (let left = readVarint(r); left > 0; left--) answers.push(readAnswer(r));
+    effects.set(place, answers);
+  }
+  return { effects, released, needsFence };
+}
+
+/** Collects the answers for a refused batch that spans sections `from` to `to`, exclusive. */
+export function answersIn(
+  effects: ReadonlyMap<number, Effect>,
+  from: number,
+  to: number,
+): Answer[] {
+  const answers: Answer[] = [];
+  for (let place = from; place < to; place++) {
+    answers.push(...((effects.get(place) ?? []) as readonly Answer[]));
+  }
+  return answers;
+}
+
+/** The refusal that asks for a later retry. */
+export function notYet(): Refusal {
+  return new Refusal("NOT_YET", "the shard cannot take the command yet; ask again later");
+}
+
+/** The refusal for a command that is already acknowledged or arrived out of order. */
+export function stale(): Refusal {
+  return new Refusal("STALE", "the command was settled already, or came late");
+}
+
+/** Decodes an `Answer`. */
+export function readAnswer(r: Reader): Answer {
+  const kind = readVarint(r);
+  switch (kind) {
+    case 0:
+      return readOutcome(r);
+    case 1:
+      return movedRefusal(readVarint(r));
+    case 2:
+      return stale();
+    case 3:
+      return new Refusal("BELOW_RANGE", "the key's hash is below the shard's range");
+    case 4:
+      return new Refusal("ABOVE_RANGE", "the key's hash is above the shard's range");
+    case 5:
+      return notYet();
+    case 6:
+      return PARKED;
+    case 8:
+      return badStampRefusal(readLong(r));
+    default:
+      return RUN_AGAIN;
+  }
+}
+
+/** Decodes the stored result of an already applied command. */
+function readOutcome(r: Reader): Result {
+  const kind = readVarint(r);
+  return outcomeOf(kind, readPart(r));
+}
+
+/** Decodes the result of an idempotency lookup: a kind byte followed by the payload. */
+export function readStoredResult(kept: Uint8Array): Result {
+  return outcomeOf(kept[0] as number, kept.slice(1));
+}
+
+function outcomeOf(kind: number, bytes: Uint8Array): Result {
+  if (kind === 0) return new EncodedResult(bytes);
+  return new Refusal(kind === 1 ? "COMMAND_FAILED" : "REJECTED", Buffer.from(bytes).toString());
+}
+
+function readReply(r: Reader): ShardReply | Verdict | Refusal | number {
+  switch (readVarint(r)) {
+    case 0:
+      return { type: "done" };
+    case 1:
+      return { type: "over", outcome: TRANSFER_OUTCOMES[readVarint(r)] ?? "unknown" };
+    case 2:
+      return { type: "begun", watermark: readLong(r) };
+    case 3:
+      return { type: "installed", count: readLong(r) };
+    case 4:
+      return { type: "handedOver", certificate: { encoded: readPart(r) } };
+    case 6:
+      return readLong(r);
+    case 7:
+      return readVerdict(r);
+    default:
+      return new Refusal("REJECTED", Buffer.from(readPart(r)).toString());
+  }
+}
+
+/** Reads and copies length-prefixed bytes. */
+function readPart(r: Reader): Uint8Array {
+  const length = readLength(r, 1);
+  const bytes = r.bytes.slice(r.at, r.at + length);
+  r.at += length;
+  return bytes;
+}

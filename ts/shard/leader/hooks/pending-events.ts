@@ -1,0 +1,209 @@
+/** Reads pending hook events from the engine and tracks their delivery. */
+import {
+  decodeValue,
+  type Key,
+  type KeyIdentity,
+  keyIdentity,
+  Reader,
+  readKey,
+} from "../../../base/codec/index.ts";
+import { readLength, readVarint } from "../../../base/codec/reader.ts";
+import { TAG } from "../../../base/codec/tags.ts";
+import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import type { EntryWriter, ValueChunk } from "../../format/entry.ts";
+import { readAmount, readLong } from "../../format/fields.ts";
+import { decodeStoredValue } from "../../module/alarms.ts";
+import type { HookCall, ShardObserver } from "../../module/observer.ts";
+import { ChunkedValue } from "../cache/chunked-value.ts";
+
+/** Longest delay before the delivery of a hook event is recorded in the log. */
+export const HOOK_DELIVERED_MS_MAX = 500;
+
+const HEAD_BYTES = 32;
+const NOTHING = Buffer.alloc(HEAD_BYTES);
+/** Replaces the before image's marker when the change is a chunk patch. */
+const CHUNK_PATCH = 2;
+/** The page size for reading events. */
+const READ_BYTES: number = 1024 * 1024;
+
+/** A committed hook event. */
+export interface HookEvent extends HookCall {
+  /** The log index of its entry. */
+  readonly index: number;
+}
+
+/** The log index up to which hook events have been delivered. */
+export interface DeliveryProgress {
+  readonly deliveredUpTo: number;
+  markDelivered(index: number): void;
+}
+
+/** Delivers pending events up to log index `upTo`, without retries. */
+export function deliverPending(
+  engine: Pick<NativeEngine, "pendingHookEvents">,
+  group: number,
+  mark: DeliveryProgress,
+  observer: ShardObserver,
+  upTo: number,
+): void {
+  const after = mark.deliveredUpTo;
+  for (let from = 0; ; ) {
+    const page = new HookEventPage(engine.pendingHookEvents(group, after, from, READ_BYTES, true));
+    if (page.length === 0) return;
+    for (const it of page.calls()) {
+      from++;
+      const { before, sizeBefore, key, argument, ret, left, sizeAfter, index } = it;
+      if (index > upTo) return;
+      try {
+        if (it.hasEnded) observer.expired?.(before, sizeBefore, key);
+        else if (it.alarm !== null)
+          observer.alarmFired?.(before, sizeBefore, key, it.alarm, left, sizeAfter);
+        else observer.committed(before, sizeBefore, key, argument, ret, left, sizeAfter);
+      } catch (thrown) {
+        observer.hookFailed(thrown);
+      }
+      mark.markDelivered(index);
+    }
+  }
+}
+
+/** A page of pending events from the engine. */
+export class HookEventPage {
+  /** The total number of pending events, and their approximate memory use in the engine. */
+  readonly count: number;
+  readonly retainedBytes: number;
+  /** How many hashes the shard owns. */
+  readonly hashes: number;
+  /** The log index of the oldest pending event, or 0 if there is none. */
+  readonly first: number;
+  /** The size of this page's events in bytes. */
+  readonly length: number;
+  private readonly reader: Reader;
+  private readonly views = new Map<KeyIdentity, ChunkedValue>();
+
+  /** `null`: there is no such shard. */
+  constructor(given: Buffer | null) {
+    const bytes = given ?? NOTHING;
+    this.count = bytes.readDoubleLE(0);
+    this.retainedBytes = bytes.readDoubleLE(8);
+    this.hashes = bytes.readDoubleLE(16);
+    this.first = bytes.readDoubleLE(24);
+    this.length = bytes.length - HEAD_BYTES;
+    this.reader = new Reader(bytes, HEAD_BYTES);
+  }
+
+  /**
+   * Decodes the events, skipping the values of unwanted keys. The view of a chunked value is
+   * patched in place by the key's next event.
+   */
+  *calls(isWanted?: (key: Key) => boolean): Generator<HookEvent, void> {
+    const { reader: r } = this;
+    while (r.at < r.bytes.length) {
+      const index = readLong(r);
+      const key = readKey(new Reader(part(r)));
+      const skips = isWanted?.(key) === false;
+      const encoded = part(r);
+      const hasEnded = encoded.length === 0;
+      const isAlarm = encoded[0] === TAG.alarms;
+      const argument =
+        hasEnded || skips ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
+      const alarm = isAlarm ? String(argument) : null;
+      let ret: unknown;
+      if (readVarint(r) === 1) {
+        // Skip the outcome kind: failed commands have no events.
+        readVarint(r);
+        const result = part(r);
+        if (!skips) ret = decodeValue(result);
+      }
+      const [before, sizeBefore, left, sizeAfter] =
+        r.bytes[r.at] === CHUNK_PATCH
+          ? this.follow(key)
+          : [...readSized(r, skips), ...readSized(r, skips)];
+      yield { index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
+    }
+  }
+
+  private follow(key: unknown): [unknown, number, unknown, number] {
+    const { reader: r, views } = this;
+    const identity = keyIdentity(key as Key);
+    r.at++;
+    if (readVarint(r) === 1) {
+      const size = readAmount(r);
+      views.set(identity, new ChunkedValue(readChunks(part(r)), size, () => []));
+    }
+    const view = views.get(identity) as ChunkedValue;
+    const sizeBefore = view.size;
+    view.follow(readChunks(part(r)));
+    view.size = readAmount(r);
+    return [view.root, sizeBefore, view.root, view.size];
+  }
+}
+
+function readChunks(bytes: Uint8Array): ValueChunk[] {
+  const r = new Reader(bytes);
+  const chunks: ValueChunk[] = [];
+  while (r.at < bytes.length) {
+    const twice = readLong(r);
+    chunks.push([Math.floor(twice / 2), twice % 2 === 0 ? null : part(r)]);
+  }
+  return chunks;
+}
+
+function readSized(r: Reader, skips: boolean): [value: unknown, size: number] {
+  if (readVarint(r) === 0) return [undefined, 0];
+  const size = readAmount(r);
+  const value = part(r);
+  return [skips ? undefined : decodeStoredValue(value), size];
+}
+
+function part(r: Reader): Uint8Array {
+  const length = readLength(r, 1);
+  r.at += length;
+  return r.bytes.subarray(r.at - length, r.at);
+}
+
+/** Tracks the log index up to which hook events are delivered, and replicates it promptly. */
+export class DeliveryMark implements DeliveryProgress {
+  deliveredUpTo = 0;
+  private isWritten = true;
+  private timer: NodeJS.Timeout | undefined;
+  private readonly write: () => void;
+
+  /** `write` proposes an entry that contains only the mark. */
+  constructor(write: () => void) {
+    this.write = write;
+  }
+
+  /** Marks the events up to this log index as delivered. */
+  markDelivered(index: number): void {
+    if (index <= this.deliveredUpTo) return;
+    this.deliveredUpTo = index;
+    this.isWritten = false;
+    // Usually the next entry carries the mark before the timer fires.
+    this.timer ??= setTimeout(() => this.flush(), HOOK_DELIVERED_MS_MAX).unref();
+  }
+
+  /** Proposes the mark now. Returns `false` if it has been proposed already. */
+  flush(): boolean {
+    clearTimeout(this.timer);
+    this.timer = undefined;
+    if (this.isWritten) return false;
+    this.write();
+    return true;
+  }
+
+  /** Adds the mark to an entry if it has advanced. Returns the number of sections added. */
+  addTo(writer: EntryWriter): number {
+    if (this.isWritten) return 0;
+    this.isWritten = true;
+    writer.addHookDelivered(this.deliveredUpTo);
+    return 1;
+  }
+
+  /** Cancels the pending write. */
+  clear(): void {
+    clearTimeout(this.timer);
+    this.timer = undefined;
+    this.isWritten = true;
+  }
+}

@@ -1,0 +1,641 @@
+/** The JavaScript side of a shard whose state lives in the engine. */
+import { Reader, Writer, writeKey } from "../../base/codec/index.ts";
+import { captureValue, shareCaptured } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { pause } from "../../base/flow/deadline.ts";
+import { atTickEnd } from "../../base/flow/scheduler.ts";
+import type {
+  KeyHash,
+  NativeEngine,
+  NativeShardInfo,
+  NativeShardSummary,
+} from "../../replica/addon/engine-types.ts";
+import { readBytes, readLong } from "../../replica/addon/event-buffer.ts";
+import { EVENT_TYPE } from "../../replica/addon/frames.ts";
+import { ReplicaContext } from "../../replica/machine/context.ts";
+import {
+  type Fetched,
+  Refusal,
+  type Result,
+  type StateCopy,
+} from "../../replica/machine/machine.ts";
+import {
+  type EventBytes,
+  NativeMachine,
+  type SessionId,
+} from "../../replica/machine/native-machine.ts";
+import { noLeader, type StepCommand } from "../format/entry.ts";
+import { alarmModule, type CommandCheck, CommandRunner } from "../module/command.ts";
+import type { Expiry } from "../module/expiry.ts";
+import type { ValuePerKey } from "../module/module.ts";
+import type { ShardObserver } from "../module/observer.ts";
+import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
+import type { KeyIndex, ShardEntry } from "../protocol/entry.ts";
+import type { EntryImage } from "../protocol/entry-codec.ts";
+import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
+import { movedTo, outsideRefusal } from "../protocol/ownership.ts";
+import { keyLocked } from "../protocol/refusals.ts";
+import type { PlacedReply, ShardReply, StatisticsReply } from "../protocol/requests.ts";
+import { planRestore } from "../protocol/restore.ts";
+import type { HashRange } from "../protocol/status.ts";
+import { CachedKey } from "./cache/cached-key.ts";
+import { type CommittedKey, readCommitted } from "./cache/committed.ts";
+import { type CacheEvictor, KeyCache } from "./cache/key-cache.ts";
+import { IndexBuilder } from "./index-builder.ts";
+import type { Call, Callers } from "./intake/calls.ts";
+import { Leadership } from "./leadership.ts";
+import type { NodeContext } from "./node-context.ts";
+import { KeyLookup } from "./read/key-lookup.ts";
+import { ABSENT } from "./read/listing.ts";
+import { KeyspaceFollowers, LocalReads } from "./read/local-reads.ts";
+import {
+  answerRead,
+  beingMoved,
+  expiryPending,
+  restoreOnFailure,
+  runTracked,
+} from "./read/reads.ts";
+import { Subscriptions } from "./read/subscriptions.ts";
+import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
+import type { ShardTransactions } from "./transactions/shard-transactions.ts";
+import { BackupReader } from "./transfer/backup-reader.ts";
+import { RangeCopy } from "./transfer/range-copy.ts";
+
+/** How often a receiver checks whether its clock has caught up with the sender's. */
+const CLOCK_POLL_MS = 20;
+
+/** The constructor options of `NativeShard`. */
+export interface NativeShardOptions {
+  readonly keyspace: string;
+  readonly group: number;
+  readonly module: ValuePerKey;
+  /** The key index of the keyspace on this node. */
+  readonly index: KeyIndex;
+  /** Shared by the keyspace's shards on this node. A consensus group has no local reads. */
+  readonly followers?: KeyspaceFollowers;
+  readonly place: NodeContext;
+  /** Set for a consensus group, whose commands all use one implicit key. */
+  readonly hasOneKey?: boolean;
+  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
+  readonly hashOf?: (encoded: Uint8Array) => KeyHash | null;
+}
+
+/**
+ * A replica of a native shard. On the leader, commands run here against committed state and their
+ * results are replicated. `KeyQueues` documents the write path.
+ *
+ * Guarantees:
+ * - No result is reported before it is committed.
+ * - A failed command has no effect, even if it mutated the value in place.
+ * - Commands in an entry that was not accepted run again, or return to their sender for a retry.
+ *
+ * Per-shard objects must share a V8 shape. A literal that starts with a spread does not, which
+ * costs 10% of throughput.
+ */
+export class NativeShard extends NativeMachine implements HostedShard {
+  readonly keyspace: string;
+  readonly group: number;
+  isListed = true;
+  readonly rangeCopy: RangeCopy;
+  readonly indexBuilder: IndexBuilder;
+  readonly hasOthers: () => boolean;
+  readonly lookup: KeyLookup;
+  readonly localReads: LocalReads;
+  readonly subscriptions: Subscriptions;
+  readonly notifyOfEntry: (node: number, after: number) => void;
+  /** Set only for a module with `copies: false`. */
+  sharedArguments: SharedArguments | null = null;
+  /** The load counted on this node since it was last taken. */
+  load = 0;
+  loadPerQueryToMissingKey = 0;
+  private readonly context = queryContext(() => this.now);
+  expiry: Expiry | null = null;
+  private currentObserver: ShardObserver | null = null;
+  /** Unused: commands on native shards need not be deterministic. */
+  check: CommandCheck | null = null;
+  module: ValuePerKey;
+  private readonly engine: NativeEngine;
+  private readonly runner: CommandRunner;
+  private readonly alarmRunner: CommandRunner;
+  readonly heap: CacheEvictor;
+  private readonly keys: KeyCache;
+  private readonly hashOf: NativeShardOptions["hashOf"];
+  private readonly leadership: Leadership;
+  /** The shard's cached status. Set only while this node leads. */
+  private leaderInfo: NativeShardInfo | null = null;
+  /** The hash range in that status. */
+  private ownedFrom = 0;
+  private ownedTo = 0;
+  private readonly onlyKey: CachedKey | null;
+  private readonly callers: Callers;
+  /** Local commands deferred to the end of the turn. */
+  private readonly deferredCalls: Call[] = [];
+  /** Whether `endTurn` is scheduled. */
+  private isTurnWatched = false;
+  /** Whether this node won the election, even if it is still applying earlier entries. */
+  private isElected = false;
+  /** Work that arrived while it was applying them. */
+  private early: (() => void)[] = [];
+
+  constructor(options: NativeShardOptions) {
+    super();
+    const { keyspace, group, module, index, place, hasOneKey = false } = options;
+    const { engine, node, incarnation, callers, heap, limiter } = place;
+    this.heap = heap;
+    this.callers = callers;
+    this.hashOf = options.hashOf;
+    this.keyspace = keyspace;
+    this.group = group;
+    this.module = module;
+    this.engine = engine;
+    this.runner = new CommandRunner(keyspace, module);
+    this.alarmRunner = new CommandRunner(keyspace, alarmModule(module));
+    for (const runner of [this.runner, this.alarmRunner]) {
+      runner.ttlUnsupportedReason = place.ttlUnsupportedReason;
+      runner.alarmsUnsupportedReason = place.alarmsUnsupportedReason;
+    }
+    this.replaceModule(module);
+    this.keys = new KeyCache(this, index, callers, heap);
+    const { followers = new KeyspaceFollowers() } = options;
+    this.lookup = new KeyLookup(this, this.keys, followers.index, place);
+    this.localReads = new LocalReads(this, engine, followers.counts);
+    this.subscriptions = new Subscriptions((to, hashes) =>
+      place.notifyChanged(to, keyspace, hashes),
+    );
+    this.notifyOfEntry = (to, after) => place.notifyOfEntry(to, group, after);
+    this.hasOthers = place.hasOthers;
+    this.rangeCopy = new RangeCopy(engine, group, place.spool, () => this.leadership.bytesLogged);
+    this.indexBuilder = new IndexBuilder({
+      isLeading: () => this.leaderInfo !== null,
+      indexedBelow: () => this.indexedBelow,
+      step: () => this.leadership.indexKeys(),
+      failed: place.failed,
+    });
+    this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
+    this.leadership = new Leadership({
+      onlyKey: this.onlyKey,
+      subscriptions: this.subscriptions,
+      engine,
+      group,
+      node,
+      incarnation,
+      callers,
+      heap,
+      limiter,
+      hasOthers: place.hasOthers,
+      shard: this,
+      keys: this.keys,
+      runner: this.runner,
+      alarmRunner: this.alarmRunner,
+      time: new ReplicaContext(() => undefined),
+      expiry: () => this.expiry,
+      outside: (hash) => this.outside(hash),
+      moved: () => this.moved(),
+      gaveUp: () => this.returnCalls(),
+      missed: () => this.deliverHookEvents(),
+      spool: place.spool,
+      transactionPeers: place.transactionPeers,
+      hashOf: options.hashOf ?? (() => null),
+      failed: place.failed,
+      whyUnfenced: place.whyUnfenced,
+      mayGrantLeases: () => this.localReads.isAllowed && place.hasOthers(),
+      sendResults: place.sendResults,
+    });
+  }
+
+  /** The shard's part in transactions, which it serves only while this node leads. */
+  get transactions(): ShardTransactions {
+    return this.leadership.transactions;
+  }
+
+  get observer(): ShardObserver | null {
+    return this.currentObserver;
+  }
+
+  set observer(observer: ShardObserver | null) {
+    this.currentObserver = observer;
+    this.scheduleHookEvents();
+  }
+
+  /** The local replica's status. */
+  get info(): NativeShardInfo {
+    return this.leaderInfo ?? this.engine.shardInfo(this.group) ?? UNINITIALIZED_INFO;
+  }
+
+  private get reach(): NativeShardSummary {
+    return this.engine.shardSummary(this.group) ?? UNINITIALIZED_INFO;
+  }
+
+  get range(): HashRange {
+    return this.info;
+  }
+
+  get isClosed(): boolean {
+    return this.engine.shardSummary(this.group) === null;
+  }
+
+  get statusName(): string {
+    return statusOf(this.info);
+  }
+
+  /** The number of pending `untilDone` hook events known to this leader. */
+  get hookCallsWaiting(): number {
+    return this.leadership.hookCallsWaiting;
+  }
+
+  get changes(): number {
+    return this.engine.shardInfo(this.group)?.changes ?? 0;
+  }
+
+  get indexedBelow(): number {
+    return this.engine.shardInfo(this.group)?.indexedBelow ?? 0;
+  }
+
+  get applied(): number {
+    return this.reach.applied;
+  }
+
+  checksumAt(index: number): Promise<string | null> {
+    return this.engine.shardChecksum(this.group, index);
+  }
+
+  copy(): StateCopy {
+    const state = this.engine.shardState(this.group);
+    if (state === null) throw new RaftKVError("NO_LEADER", "the group is being closed");
+    return { index: state.index, next: () => state.next(), close: () => undefined };
+  }
+
+  replaceModule(module: ValuePerKey): void {
+    this.module = module;
+    this.runner.module = module;
+    this.alarmRunner.module = alarmModule(module);
+    this.runner.copies = module.copies !== false;
+    this.sharedArguments = this.runner.copies ? null : new SharedArguments();
+  }
+
+  override allowReadLeases(mayServe: boolean): void {
+    // Grants outlive a withdrawal, so the clock must know of them first.
+    this.leadership.clock.noticeLeases();
+    this.localReads.allow(mayServe);
+  }
+
+  owns(hash: number): boolean {
+    if (this.leaderInfo !== null) return hash >= this.ownedFrom && hash < this.ownedTo;
+    const { start, end } = this.reach;
+    return hash >= start && hash < end;
+  }
+
+  has({ hash, epoch }: ShardEntry): boolean {
+    return epoch === this.keys.epoch && this.isListed && this.owns(hash);
+  }
+
+  movedTo(hash: number): number | null {
+    return movedTo(ownershipOf(this.info), hash);
+  }
+
+  takeLoad(): number {
+    const { load } = this;
+    this.load = 0;
+    return load;
+  }
+
+  statistics(): StatisticsReply {
+    const { keys, size } = this.reach;
+    return { type: "statistics", keys, size, load: this.load };
+  }
+
+  /** `isElected` without `isLeading`: this node is going to lead, and commands wait for it. */
+  lead(isLeading: boolean, isElected: boolean): void {
+    this.isElected = isElected;
+    if (isLeading !== (this.leaderInfo !== null)) {
+      if (isLeading) {
+        this.lookup.followerCache.clear();
+        this.refreshInfo();
+        this.leadership.begin();
+        this.indexBuilder.resume();
+        this.deliverHookEvents();
+      } else {
+        this.leaderInfo = null;
+        this.leadership.stepDown();
+      }
+    }
+    if (isLeading || !isElected) for (const take of this.early.splice(0)) take();
+    this.flush();
+    if (!isLeading) this.endTurn();
+  }
+
+  /** Accepts a local command. Its result is proposed at the end of the turn. */
+  callLocal(call: Call): void {
+    this.watchTurn();
+    const { deferredCalls, leadership, leaderInfo } = this;
+    if (leaderInfo === null || deferredCalls.length > 0 || !leadership.isFree)
+      deferredCalls.push(call);
+    else this.runLocal(call);
+  }
+
+  /** Replicates a transfer step. @throws `NO_LEADER`, even if the step may have been applied */
+  async step(step: StepCommand): Promise<ShardReply | Refusal> {
+    if (this.leaderInfo === null && this.isElected)
+      await new Promise<void>((go) => this.early.push(go));
+    if (this.leaderInfo === null) throw noLeader();
+    const { engine, group } = this;
+    if (step.type === "open" && "encoded" in step.certificate) {
+      const { time = 0 } = step.certificate;
+      engine.resumeTimeFrom(group, time);
+      // Read leases can hold the clock back, and the arriving keys must not see it go backwards.
+      while (this.leadership.clock.noticeLeases() && engine.groupTime(group) < Math.floor(time)) {
+        await pause(CLOCK_POLL_MS);
+        if (this.leaderInfo === null) throw noLeader();
+        engine.resumeTimeFrom(group, time);
+      }
+    }
+    this.watchTurn();
+    const reply = await this.leadership.step(step);
+    if (reply instanceof Refusal || reply.type !== "handedOver") return reply;
+    return { ...reply, certificate: { ...reply.certificate, time: engine.groupTime(group) } };
+  }
+
+  private watchTurn(): void {
+    if (this.isTurnWatched) return;
+    this.isTurnWatched = true;
+    // Two microtasks, so that callers chained by promises share one entry. This gives 1.4x the
+    // throughput with 8 callers of which half await a query first.
+    atTickEnd(() => atTickEnd(this.endTurn));
+  }
+
+  private readonly endTurn = (): void => {
+    const { deferredCalls, leadership } = this;
+    this.isTurnWatched = false;
+    if (this.leaderInfo !== null && leadership.isBlocking) {
+      leadership.onceFree(this.endTurn);
+      return;
+    }
+    if (this.leaderInfo === null) this.returnCalls();
+    for (const call of deferredCalls.splice(0)) this.runLocal(call);
+    this.runLocal(null);
+  };
+
+  private returnCalls(): void {
+    for (const { request } of this.deferredCalls.splice(0))
+      this.callers.returnToCaller(request, false);
+  }
+
+  /** Runs a local command, or flushes if `call` is `null`. */
+  private runLocal(call: Call | null): void {
+    const { leadership } = this;
+    try {
+      if (call === null) leadership.flush();
+      else leadership.runLocal(call);
+    } catch (error) {
+      this.giveUp(error);
+      // The call may not have reached its key's queue.
+      if (call !== null) this.callers.returnToCaller(call.request, call.isProposed);
+    }
+  }
+
+  handle(type: number, from: EventBytes, at: number): void {
+    const { leadership } = this;
+    if (type === EVENT_TYPE.run) {
+      const run = () => leadership.intake.take(from, at, this.leaderInfo !== null);
+      if (this.leaderInfo === null && this.isElected) this.early.push(run);
+      else run();
+    } else if (type === EVENT_TYPE.entryApplied) {
+      const long = (word: number) => readLong(from.words, at + word);
+      leadership.applied(long(0), long(2), long(4), readBytes(from, at + 6), from.receivedAt);
+    } else {
+      leadership.proposalFailed();
+    }
+  }
+
+  withdraw(sender: SessionId, requests: readonly number[]): void {
+    this.leadership.senders.withdraw(sender, requests);
+  }
+
+  flush(): void {
+    this.runLocal(null);
+    this.heap.trim();
+  }
+
+  tidy(): boolean {
+    // Skip during a handoff: the moving keys are blocked for several turns, which must stay short.
+    return this.leaderInfo?.status !== "handed over" && this.keys.tidy();
+  }
+
+  giveUp(error: unknown): void {
+    this.leadership.fail(error);
+  }
+
+  finish(): Promise<void> {
+    return this.leadership.finish();
+  }
+
+  end(): void {
+    this.lookup.followerCache.clear();
+    this.subscriptions.notifyAll();
+    this.indexBuilder.close();
+    this.leadership.close();
+  }
+
+  query(request: Uint8Array): Result {
+    return answerRead(this, this.engine, request, true) as Result;
+  }
+
+  queryFromMemory(request: Uint8Array): Result | Promise<Fetched> {
+    return answerRead(this, this.engine, request, false);
+  }
+
+  lookUp(sought: LookupKey, waits: boolean): ShardEntry | undefined | null {
+    const { lookup, leaderInfo } = this;
+    return leaderInfo === null ? lookup.asFollower(sought, waits) : lookup.asLeader(sought, waits);
+  }
+
+  hasValidHash({ identity, encoded, hash, fingerprint }: LookupKey): boolean {
+    // A cached key keeps its hash, so a wrong one affects only its sender.
+    if (this.keys.find(identity) !== undefined) return true;
+    const actual = this.hashOf?.(encoded);
+    return !actual || (actual.hash === hash && (actual.fingerprint | 0) === (fingerprint | 0));
+  }
+
+  /** Caches a key if this node leads and the shard owns it. */
+  use(encoded: Uint8Array, { hash, fingerprint }: KeyHash): CachedKey | undefined {
+    if (this.leaderInfo === null || !this.owns(hash)) return undefined;
+    return this.keys.read(new Reader(encoded), hash, fingerprint | 0);
+  }
+
+  answer(entry: ShardEntry, argument: unknown): unknown {
+    const key = entry as CachedKey;
+    key.isInUse = true;
+    if (!key.isFresh && key.state === "locked") return keyLocked();
+    const found = this.committed(key);
+    if (found.value === undefined) return this.answerMissing();
+    if (typeof found.value !== "object") return this.answerFrom(key, found, argument);
+    if ((key.former ?? key).chunked !== null) return this.answerTracked(key, found, argument);
+    return restoreOnFailure(this.engine, key, this.answerFrom(key, found, argument));
+  }
+
+  /** Kept separate so that other queries do not allocate its closure context. */
+  private answerTracked(key: CachedKey, found: CommittedKey, argument: unknown): unknown {
+    return runTracked(this.engine, key, () => this.answerFrom(key, found, argument));
+  }
+
+  private answerFrom(key: CachedKey, found: CommittedKey, argument: unknown): unknown {
+    const { keyspace, module, observer, context, expiry } = this;
+    if (found.ends !== 0 || expiry !== null || isInExpiringQuery()) {
+      return this.answerWithTtl(key, argument);
+    }
+    return runQuery(keyspace, module, this, found, argument, observer, context);
+  }
+
+  /** Answers a query with TTL handling, which most keyspaces need not pay for. */
+  private answerWithTtl(key: CachedKey, argument: unknown): unknown {
+    const found = this.unexpired(key);
+    if (found === undefined) return this.answerMissing();
+    if (found instanceof Refusal) return found;
+    const { keyspace, module, observer, context, expiry } = this;
+    const answer = runQueryWithExpiry(keyspace, module, this, found, argument, observer, context);
+    if (expiry?.since === "use" && this.leaderInfo !== null) {
+      if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.watchTurn();
+    }
+    return answer;
+  }
+
+  answerListed(found: CommittedKey, argument: unknown): unknown {
+    const { keyspace, module, context } = this;
+    return runQueryWithExpiry(keyspace, module, this, found, argument, null, context);
+  }
+
+  answerListedFromCache(sought: LookupKey, argument: unknown): unknown {
+    if (!this.owns(sought.hash)) return beingMoved();
+    const key = this.lookUp(sought, true) as CachedKey | undefined;
+    const found = key && this.unexpired(key);
+    if (key === undefined || found === undefined) return this.isClosed ? beingMoved() : ABSENT;
+    if (found instanceof Refusal) return found;
+    if (argument === undefined) return undefined;
+    return runTracked(this.engine, key, () => this.answerListed(found, argument));
+  }
+
+  /** The shard's monotonic time, as known locally. */
+  get now(): number {
+    if (this.leaderInfo !== null) return this.leadership.clock.queryTime;
+    return Math.max(this.engine.timeOfDay(), this.reach.time);
+  }
+
+  unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined {
+    const key = entry as CachedKey;
+    if (key.state === "locked") return keyLocked();
+    const found = this.committed(key);
+    if (found.value === undefined) return undefined;
+    if (found.ends === 0 || found.ends > this.now) return found;
+    // A due alarm fires first and may extend the TTL, which only the leader can know.
+    if (this.leaderInfo === null) return key.dueAlarm(this.now) ? expiryPending() : undefined;
+    const isOver = this.leadership.queryExpiry.expire(key);
+    this.watchTurn();
+    return isOver ? undefined : expiryPending();
+  }
+
+  ownedEntries(from: number): BackupReader | Refusal {
+    const refusal = this.outside(from);
+    if (refusal !== null) return refusal;
+    const reading = this.engine.readShard(this.group, from, this.now);
+    return reading === null ? beingMoved() : new BackupReader(reading, from);
+  }
+
+  previewPlace(entries: Uint8Array): PlacedReply | undefined {
+    const { engine, group, range, now, module } = this;
+    const writer = new Writer();
+    const find = ({ key }: EntryImage) => {
+      writer.reset();
+      writeKey(writer, key);
+      const found = readCommitted(engine, group, writer.bytes.subarray(0, writer.length));
+      return found.ends !== 0 && found.ends <= now ? undefined : found;
+    };
+    return planRestore({ entries, overwrite: false }, range, now, find, module)?.reply;
+  }
+
+  /** A consensus group's key and committed value. */
+  findOnlyKey(): { readonly key: CachedKey; readonly value: unknown } | undefined {
+    const sought = this.onlyKey as CachedKey;
+    const key = this.leaderInfo ? this.keys.known(sought) : this.lookup.asFollower(sought, true);
+    return key ? { key, value: this.committed(key).value } : undefined;
+  }
+
+  answerMissing(): undefined {
+    this.load += this.loadPerQueryToMissingKey;
+  }
+
+  close(): void {
+    this.lead(false, false);
+  }
+
+  /** The refusal for a hash that the shard does not own, or `null`. */
+  outside(hash: number): Refusal | null {
+    return this.owns(hash) ? null : outsideRefusal(ownershipOf(this.info), hash);
+  }
+
+  private committed(entry: ShardEntry): CommittedKey {
+    return this.leadership.committed(entry as CachedKey);
+  }
+
+  private refreshInfo(): void {
+    const leaderInfo = this.engine.shardInfo(this.group) ?? UNINITIALIZED_INFO;
+    if (leaderInfo.end > this.ownedTo) this.keys.dropMoved();
+    else if (leaderInfo.status !== this.leaderInfo?.status || leaderInfo.end < this.ownedTo)
+      this.keys.moved();
+    if (leaderInfo.end < this.ownedTo) {
+      // Commands on the keys' new shard must not overtake those tracked here.
+      this.callers.evicted();
+      this.subscriptions.notifyAll();
+    }
+    [this.leaderInfo, this.ownedFrom, this.ownedTo] = [
+      leaderInfo,
+      leaderInfo.start,
+      leaderInfo.end,
+    ];
+  }
+
+  /** Refreshes the shard's range after a transfer step. */
+  private moved(): void {
+    if (this.leaderInfo === null) return;
+    const hashes = this.ownedTo - this.ownedFrom;
+    this.refreshInfo();
+    this.leadership.scheduleExpiryScan();
+    if (this.ownedTo - this.ownedFrom !== hashes) this.scheduleHookEvents();
+  }
+
+  /** Delivers pending hook events ahead of new ones. */
+  private deliverHookEvents(): void {
+    const { observer } = this;
+    if (observer === null || this.leaderInfo === null) return;
+    const { observesCommands, expired, alarmFired } = observer;
+    if (observesCommands === false && expired === undefined && alarmFired === undefined) return;
+    this.leadership.deliverHookEvents(observer);
+  }
+
+  private scheduleHookEvents(): void {
+    if (this.observer !== null && this.leaderInfo !== null)
+      queueMicrotask(() => this.deliverHookEvents());
+  }
+}
+
+/** A consensus group's implicit key. Module functions see it as `undefined`. */
+function onlyKeyOf(shard: NativeShard): CachedKey {
+  return new CachedKey(shard, undefined, 0, 0, 0, 0);
+}
+
+/** Captures arguments for a module with `copies: false`, whose values may retain parts of them. */
+class SharedArguments {
+  /** The last immutable argument, as passed and as captured. */
+  private constant: unknown = undefined;
+  private heldConstant: unknown = undefined;
+
+  /** Like `captureValue`, but reuses the capture of a repeated immutable argument. */
+  hold(argument: unknown, bytesMax: number, partsMax: number): unknown {
+    if (argument === this.constant) return this.heldConstant;
+    const held = captureValue(argument, bytesMax, partsMax, true);
+    if (shareCaptured(argument, held)) {
+      this.constant = argument;
+      this.heldConstant = held;
+    }
+    return held;
+  }
+}

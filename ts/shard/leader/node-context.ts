@@ -1,0 +1,58 @@
+/** The node-wide services that native shards use. */
+
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import type { AlarmSupportCheck, TtlSupportCheck } from "../module/command.ts";
+import type { SpooledKeys } from "../protocol/requests.ts";
+import type {
+  RecoverRequest,
+  ResolveRequest,
+  TransactionReply,
+} from "../protocol/transaction-messages.ts";
+import type { CacheEvictor } from "./cache/key-cache.ts";
+import type { Callers, SendResults } from "./intake/calls.ts";
+import type { DecodeLimiter } from "./read/key-lookup.ts";
+import type { ProposalLimiter } from "./write/proposals.ts";
+
+/** The node's holding area for payloads that are too large for one message. */
+export interface LocalSpool {
+  hold(bytes: Uint8Array): SpooledKeys["handle"];
+  find(id: string): Uint8Array | undefined;
+}
+
+/** A leader's connection to the other shards of a transaction. */
+export interface TransactionPeers {
+  /** Sends a request to the owner of a hash. A removed keyspace answers "done". Never rejects. */
+  sendToOwner(
+    keyspace: number,
+    hash: number,
+    request: ResolveRequest | RecoverRequest,
+  ): Promise<TransactionReply>;
+  readonly metrics: { recoveries: number };
+}
+
+/** A native shard's dependencies on its node. */
+export interface NodeContext {
+  /** Whether the group has replicas on other nodes. */
+  hasOthers(): boolean;
+  readonly engine: NativeEngine;
+  /** This node's id. */
+  readonly node: number;
+  readonly incarnation: number;
+  readonly callers: Callers;
+  readonly sendResults: SendResults;
+  /** Notifies a subscribed node that keys with these hashes may have changed. */
+  readonly notifyChanged: (node: number, keyspace: string, hashes: readonly number[]) => void;
+  /** Notifies a waiting node when the group applies an entry after index `after`. */
+  readonly notifyOfEntry: (node: number, group: number, after: number) => void;
+  readonly heap: CacheEvictor;
+  readonly limiter: ProposalLimiter;
+  readonly spool: LocalSpool;
+  readonly transactionPeers: TransactionPeers;
+  readonly decodeLimiter: DecodeLimiter;
+  /** Reports an unexpected error. */
+  readonly failed: (error: unknown) => void;
+  readonly ttlUnsupportedReason: TtlSupportCheck;
+  readonly alarmsUnsupportedReason: AlarmSupportCheck;
+  /** The reason why the eviction fence cannot be used yet, or `null` if all members support it. */
+  readonly whyUnfenced: () => string | null;
+}

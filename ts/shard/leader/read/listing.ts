@@ -1,0 +1,161 @@
+/** A shard's part of a page of an ordered listing. */
+import {
+  encodeValue,
+  isPrimitive,
+  keyIdentity,
+  Reader,
+  readKey,
+} from "../../../base/codec/index.ts";
+import {
+  HASH_END,
+  LIST_BYTES_MAX,
+  LIST_ENTRIES_MAX,
+  ORDERED_KEY_BYTES_MAX,
+} from "../../../base/limits.ts";
+import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import { orderedKey } from "../../../replica/addon/ordered-key.ts";
+import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
+import {
+  EncodedResult,
+  estimateResultBytes,
+  Refusal,
+  type Result,
+} from "../../../replica/machine/machine.ts";
+import { packAnswer } from "../../../replica/machine/result.ts";
+import { notYet } from "../../format/entry.ts";
+import { ALARM } from "../../module/expiry.ts";
+import type { ShardEntry } from "../../protocol/entry.ts";
+import type { LookupKey } from "../../protocol/hosted-shard.ts";
+import type { IndexedReply, ListedEntry, ListRead, ListReply } from "../../protocol/requests.ts";
+import type { HashRange } from "../../protocol/status.ts";
+import { type CommittedKey, committedOf } from "../cache/committed.ts";
+
+/** The shard that is listed. */
+export interface ListedShard {
+  readonly group: number;
+  readonly range: HashRange;
+  readonly now: number;
+  /** The hash below which all keys are in the ordered index. */
+  readonly indexedBelow: number;
+  /** Runs the module's query without calling the hook or renewing a TTL. */
+  answerListed(found: CommittedKey, argument: unknown): unknown;
+  /**
+   * Like `answerListed`, through the key cache. Returns `ABSENT` for a key that does not exist, and
+   * runs no query for the argument `undefined`.
+   */
+  answerListedFromCache(sought: LookupKey, argument: unknown): unknown;
+}
+
+/** A listed key has been deleted or has expired. */
+export const ABSENT: unique symbol = Symbol("absent");
+
+type Engine = Pick<NativeEngine, "listShard" | "findChunks">;
+
+/** The offset of the expiry field in a record. */
+const RECORD_DUE_AT = 16;
+
+/** The refusal for a read that exceeds the limits, or `null`. It may come from a client. */
+export function checkListRead({ lower, upper, limit, bytes }: ListRead): Refusal | null {
+  const isBound = (it: unknown) => typeof it === "string" && it.length <= ORDERED_KEY_BYTES_MAX;
+  const isCount = (it: number, max: number) => Number.isInteger(it) && it >= 1 && it <= max;
+  const isWithinLimits = isCount(limit, LIST_ENTRIES_MAX) && isCount(bytes, LIST_BYTES_MAX);
+  if (isBound(lower) && isBound(upper) && isWithinLimits) return null;
+  return new Refusal("REJECTED", "the request for a page is malformed");
+}
+
+/** Whether a key, which need not exist, lies within the bounds of a read. */
+export function isListed({ key, hash }: Pick<ShardEntry, "key" | "hash">, read: ListRead): boolean {
+  if (hash < read.start || hash >= read.end) return false;
+  const ordered = orderedKey(key);
+  return read.lower <= ordered && ordered < read.upper;
+}
+
+/** The progress of the shard's ordered index. */
+export function readIndexed({ indexedBelow, range }: ListedShard): IndexedReply {
+  return { type: "indexed", below: indexedBelow, end: range.end };
+}
+
+/**
+ * Reads one page from the engine, which has everything that this leader has acknowledged. The
+ * caller discards some of the entries, so listing them must have no effect, even on the key cache.
+ */
+export function readList(
+  shard: ListedShard,
+  engine: Engine,
+  read: ListRead,
+  waits: boolean,
+): MaybePromise<ListReply | IndexedReply | Refusal> {
+  const { start, end, reverse, limit } = read;
+  const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
+  const { group, now } = shard;
+  const reading = engine.listShard(group, start, end, lower, upper, reverse, limit, now, waits);
+  return andThen(reading, (page) => {
+    if (page !== null) return replyOf(shard, engine, page, read);
+    return shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
+  });
+}
+
+function replyOf(
+  shard: ListedShard,
+  engine: Engine,
+  page: Buffer,
+  read: ListRead,
+): ListReply | Refusal {
+  let at = 4;
+  const nextItem = () => {
+    const start = at + 4;
+    at = start + page.readUInt32LE(at);
+    return start;
+  };
+  const end = page.readUInt32LE(0);
+  const resume = page.toString("latin1", nextItem(), at) || null;
+  const entries: ListedEntry[] = [];
+  const { now } = shard;
+  let bytes = 0;
+  while (at < page.length) {
+    const [hash, fingerprint] = [page.readUInt32LE(at), page.readInt32LE(at + 4)];
+    at += 8;
+    const ordered = page.toString("latin1", nextItem(), at);
+    const encoded = page.subarray(nextItem(), at);
+    const record = page.subarray(nextItem(), at);
+    const key = readKey(new Reader(encoded));
+    const found = { key, hash, fingerprint, encoded, record };
+    const answer = answerOf(shard, engine, found, read.query, now);
+    if (answer === ABSENT) continue;
+    if (answer instanceof Refusal && answer.code !== "QUERY_FAILED") return answer;
+    const isPlain = answer instanceof Refusal || isPrimitive(answer);
+    const result = isPlain ? (answer as Result) : new EncodedResult(encodeValue(answer));
+    bytes += ordered.length + encoded.length + estimateResultBytes(result);
+    if (bytes > read.bytes) {
+      const before = read.reverse ? `${ordered}\0` : ordered;
+      const isNeeded = read.needsFirst && before === (read.reverse ? read.upper : read.lower);
+      if (!isNeeded) return { type: "list", end, entries, resume: before, isFull: true };
+    }
+    entries.push([ordered, key, packAnswer(result)]);
+  }
+  return { type: "list", end, entries, resume, isFull: false };
+}
+
+/** A key of the engine's page. The record is empty if the value is chunked. */
+interface FoundKey extends Omit<LookupKey, "identity"> {
+  readonly record: Buffer;
+}
+
+function answerOf(
+  shard: ListedShard,
+  engine: Engine,
+  found: FoundKey,
+  query: unknown,
+  now: number,
+): unknown {
+  const { key, record } = found;
+  const isChunked = record.length === 0;
+  const due = isChunked ? 0 : record.readDoubleLE(RECORD_DUE_AT);
+  // The engine knows only the time of an alarm, which may hide an expiry or go on to postpone it.
+  const hasDueAlarm = due >= ALARM && due - ALARM <= now;
+  if (query === undefined && !hasDueAlarm) return undefined;
+  if (isChunked || hasDueAlarm)
+    return shard.answerListedFromCache({ ...found, identity: keyIdentity(key) }, query);
+  const { value, size, ends } = committedOf(engine, shard.group, found, record);
+  return shard.answerListed({ key, value, size, ends }, query);
+}

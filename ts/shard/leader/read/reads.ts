@@ -1,0 +1,349 @@
+/** Answers read requests on a native shard, without going through the log. */
+
+import {
+  decodeValue,
+  encodePooled,
+  encodeValue,
+  isPrimitive,
+  type Key,
+  keyIdentity,
+  Reader,
+  readKey,
+  Writer,
+  writeKey,
+} from "../../../base/codec/index.ts";
+import { previewOf } from "../../../base/codec/preview.ts";
+import { FEED_BATCH_BYTES } from "../../../base/limits.ts";
+import {
+  type NativeEngine,
+  type NativeShardInfo,
+  NO_EXPIRY_FILTER,
+} from "../../../replica/addon/engine-types.ts";
+import { isUnreadable } from "../../../replica/addon/errors.ts";
+import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
+import {
+  EncodedResult,
+  type Fetched,
+  Refusal,
+  type Result,
+} from "../../../replica/machine/machine.ts";
+import { describeThrown } from "../../module/describe.ts";
+import type { ShardEntry } from "../../protocol/entry.ts";
+import type { HostedShard, LookupKey } from "../../protocol/hosted-shard.ts";
+import { keyLocked } from "../../protocol/refusals.ts";
+import type {
+  AnswerRead,
+  FeedRead,
+  FeedReply,
+  KeysReply,
+  ShardRead,
+  StatusReply,
+  ValueRead,
+  ValueReply,
+} from "../../protocol/requests.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import { type CommittedKey, readCommitted } from "../cache/committed.ts";
+import type { CacheEvictor } from "../cache/key-cache.ts";
+import { QueryAccess } from "../cache/watched-map.ts";
+import { statusImageOf } from "../shard-status.ts";
+import type { RangeCopy } from "../transfer/range-copy.ts";
+import type { KeyLookup } from "./key-lookup.ts";
+import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
+import type { Subscriptions } from "./subscriptions.ts";
+
+const writer = new Writer(256);
+/** The offset of the resume index in the engine's change feed reply. */
+const NEXT_ENTRY_AT = 1;
+
+/** The keys that transactions may be changing; see `KeyLocks`. */
+export interface LockedKeys {
+  lockedKeys(isRelevant: (key: CachedKey) => boolean): CachedKey[];
+  afterRelease(
+    keys: readonly CachedKey[],
+    resume: (outcome: "unlocked" | "locked" | "lost") => void,
+  ): void;
+}
+
+/** The shard that is read. */
+export interface ReadShard extends HostedShard, ListedShard {
+  readonly info: NativeShardInfo;
+  readonly rangeCopy: RangeCopy;
+  readonly lookup: KeyLookup;
+  readonly heap: Pick<CacheEvictor, "calls">;
+  readonly subscriptions: Subscriptions;
+  readonly transactions: { readonly locks: LockedKeys };
+  /** Whether the engine has closed the group. Lookups then miss, even before the runtime knows. */
+  readonly isClosed: boolean;
+  /** The shard's time as far as it is known here, in milliseconds since 1970. */
+  readonly now: number;
+  /** Whether other nodes have replicas, one of which takes over if this one is corrupt. */
+  hasOthers(): boolean;
+  /** Notifies a waiting node of the next entry after index `after`. */
+  notifyOfEntry(node: number, after: number): void;
+  /** Checks a sender's hash, under which the key would be cached and which decides its owner. */
+  hasValidHash(sought: LookupKey): boolean;
+  /** The refusal for a hash that the shard does not own, or `null`. */
+  outside(hash: number): Refusal | null;
+  /**
+   * A key's committed state, `undefined` if it does not exist, or a refusal while its expiry is
+   * uncommitted.
+   */
+  unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined;
+}
+
+type Engine = Pick<
+  NativeEngine,
+  "shardKeys" | "changes" | "currentRecords" | "fetchRecord" | "listShard" | "findChunks"
+>;
+
+/** Answers a read. Unless `waits` allows blocking, disk reads and queued keys return a promise. */
+export function answerRead(
+  shard: ReadShard,
+  engine: Engine,
+  request: Uint8Array,
+  waits: boolean,
+): Result | Promise<Fetched> {
+  try {
+    const read = decodeValue(request) as ShardRead;
+    const reply = replyTo(shard, engine, read, waits);
+    if (!(reply instanceof Promise)) return resultOf(shard, read, reply);
+    const isOfKey = read.type === "answer" || read.type === "value";
+    const pending = isOfKey ? reply : reply.then((it) => ({ result: resultOf(shard, read, it) }));
+    return pending.catch((thrown: unknown) => {
+      if (isUnreadable(thrown) && shard.hasOthers()) return "stuck";
+      if (isOfKey) throw thrown;
+      return { result: refusalOf(shard, thrown) };
+    });
+  } catch (thrown) {
+    return refusalOf(shard, thrown);
+  }
+}
+
+function refusalOf(shard: ReadShard, thrown: unknown): Refusal {
+  const code = isUnreadable(thrown) && shard.hasOthers() ? "NOT_YET" : "REJECTED";
+  return new Refusal(code, `the request cannot be read: ${describeThrown(thrown)}`);
+}
+
+function resultOf({ heap }: ReadShard, { type }: ShardRead, reply: unknown): Result {
+  if (reply instanceof Refusal) return reply;
+  if (type === "answer") heap.calls++;
+  if (isPrimitive(reply)) return reply as Result;
+  return new EncodedResult(type === "answer" ? encodePooled(reply) : encodeValue(reply));
+}
+
+/** A refusal, a reply, or the result of a query on one key. */
+function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boolean): unknown {
+  switch (read.type) {
+    case "status":
+      return readStatus(shard);
+    case "statistics":
+      return shard.statistics();
+    case "keys":
+      return (
+        shard.outside(read.from) ??
+        afterLocks(
+          shard,
+          ({ hash }) => hash >= read.from,
+          waits,
+          () => readKeys(shard, engine, read.from, read.limit, waits),
+        )
+      );
+    case "list":
+      return (
+        checkListRead(read) ??
+        shard.outside(read.start) ??
+        afterLocks(
+          shard,
+          (key) => isListed(key, read),
+          waits,
+          () => readList(shard, engine, read, waits),
+        )
+      );
+    case "indexed":
+      return shard.outside(read.from) ?? readIndexed(shard);
+    case "answer":
+    case "value":
+      return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);
+    case "feed":
+      return readFeed(shard, engine, read);
+    case "present":
+      return andThen(
+        engine.currentRecords(shard.group, read.from, NO_EXPIRY_FILTER, read.maxBytes, waits),
+        feed,
+      );
+    case "chunk":
+      return shard.rangeCopy.chunk(read, waits);
+    case "changes":
+      return shard.rangeCopy.changes(read, waits);
+  }
+}
+
+/**
+ * Runs a scan once the relevant keys that are locked now have been released. Later locks belong to
+ * transactions that had not committed when the scan arrived.
+ */
+export function afterLocks<T>(
+  { transactions: { locks } }: Pick<ReadShard, "transactions">,
+  isRelevant: (key: CachedKey) => boolean,
+  waits: boolean,
+  scan: () => MaybePromise<T>,
+): MaybePromise<T | Refusal> {
+  const keys = locks.lockedKeys(isRelevant);
+  if (keys.length === 0) return scan();
+  if (waits) return keyLocked();
+  const outcome = new Promise((resolve) => locks.afterRelease(keys, resolve));
+  return outcome.then<T | Refusal>((it) => (it === "unlocked" ? scan() : keyLocked()));
+}
+
+function readFeed(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "changes">,
+  read: FeedRead,
+): FeedReply {
+  // Older releases do not accept partial entries.
+  const { after, known = -1, bytes: most = FEED_BATCH_BYTES, unwanted, waiting } = read;
+  const bytes = engine.changes(shard.group, after, known, most, unwanted);
+  // A reader that gets a full page asks again without a notification.
+  if (waiting === undefined || bytes === null || bytes.length >= most) return feed(bytes);
+  shard.notifyOfEntry(waiting, bytes.readDoubleLE(NEXT_ENTRY_AT));
+  return { type: "feed", bytes, tells: true };
+}
+
+function feed(bytes: Uint8Array | null): FeedReply {
+  return { type: "feed", bytes };
+}
+
+/** The refusal for a hash that the engine has handed off before the runtime was notified. */
+export function beingMoved(): Refusal {
+  return new Refusal("NOT_YET", "the shard's range is being changed");
+}
+
+/** The refusal for a key whose expiry is not committed yet. */
+export function expiryPending(): Refusal {
+  return new Refusal("NOT_YET", "the value has just expired");
+}
+
+function readOne(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "fetchRecord">,
+  read: AnswerRead | ValueRead,
+  waits: boolean,
+): unknown {
+  const { key, hash, fingerprint } = read;
+  writer.reset();
+  writeKey(writer, key);
+  const identity = keyIdentity(key as Key);
+  const encoded = writer.bytes.subarray(0, writer.length);
+  const sought = { key: key as Key, identity, hash, fingerprint, encoded };
+  if (!shard.hasValidHash(sought))
+    return new Refusal("REJECTED", "the hash does not match the key");
+  const entry = shard.lookUp(sought, waits);
+  if (entry === null) {
+    return shard.lookup.turns.get(identity) ?? engine.fetchRecord(shard.group, writer.copy());
+  }
+  if (!waits && (entry as CachedKey | undefined)?.state === "locked")
+    return readUnlocked(shard, engine, read, entry as CachedKey);
+  // On a follower, the key may have moved since the range check.
+  if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
+  if (read.type === "value") return readValue(entry && shard.unexpired(entry), read);
+  if (read.waiting !== undefined) shard.subscriptions.note(hash, read.waiting);
+  return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
+}
+
+/** Answers at the moment of the key's release, before the next transaction can lock it. */
+function readUnlocked(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "fetchRecord">,
+  read: AnswerRead | ValueRead,
+  key: CachedKey,
+): Promise<Fetched> {
+  return new Promise((resolve) => {
+    shard.transactions.locks.afterRelease([key], (outcome) => {
+      if (outcome === "lost") return resolve(undefined);
+      try {
+        resolve({ result: resultOf(shard, read, readOne(shard, engine, read, true)) });
+      } catch (thrown) {
+        resolve({ result: refusalOf(shard, thrown) });
+      }
+    });
+  });
+}
+
+function readStatus(shard: ReadShard): StatusReply {
+  const { start, end } = shard.info;
+  const { keys, size } = shard.statistics();
+  const status = statusImageOf(shard.info);
+  return { type: "status", status, start, end, keys, size, parked: 0 };
+}
+
+function readValue(
+  found: CommittedKey | Refusal | undefined,
+  { preview }: ValueRead,
+): ValueReply | Refusal {
+  if (found instanceof Refusal) return found;
+  const { value, size, ends } = found ?? { value: undefined, size: 0, ends: 0 };
+  const reply = { type: "value", found: value !== undefined, value, size, endsAt: ends } as const;
+  if (preview === undefined) return reply;
+  return { ...reply, value: undefined, preview: previewOf(value, preview) };
+}
+
+function readKeys(
+  shard: ReadShard,
+  engine: Pick<NativeEngine, "shardKeys">,
+  from: number,
+  limit: number,
+  waits: boolean,
+): MaybePromise<KeysReply | Refusal> {
+  const read = engine.shardKeys(shard.group, from, Math.max(1, limit), shard.now, waits);
+  return andThen(read, (page) => (page === null ? beingMoved() : keysOf(page, shard.range.end)));
+}
+
+function keysOf(page: Buffer, end: number): KeysReply {
+  const keys: unknown[] = [];
+  const reader = new Reader(page, 8);
+  for (let left = page.readUInt32LE(4); left > 0; left--) {
+    // Skip the hash and fingerprint.
+    reader.at += 8;
+    keys.push(readKey(reader));
+  }
+  return { type: "keys", keys, next: page.readUInt32LE(0), end };
+}
+
+/** Runs a query on a chunked value and tracks the entries that it accesses. */
+export function runTracked(engine: NativeEngine, key: CachedKey, query: () => unknown): unknown {
+  const access = new QueryAccess();
+  return restoreOnFailure(engine, key, access.during(query), access);
+}
+
+/**
+ * Passes a query's answer through, restoring the value if the query failed. Queries receive the
+ * cached value itself, so a failed one may have mutated it. With access tracking, only the accessed
+ * chunks need checking.
+ */
+export function restoreOnFailure(
+  engine: NativeEngine,
+  key: CachedKey,
+  answer: unknown,
+  access?: QueryAccess,
+): unknown {
+  if (answer instanceof Refusal && answer.code === "QUERY_FAILED")
+    restoreValue(engine, key, access?.entries ?? null);
+  return answer;
+}
+
+function restoreValue(engine: NativeEngine, key: CachedKey, lent: QueryAccess["entries"]): void {
+  const { former, chunked } = key;
+  if (key.first !== null) {
+    key.former = former?.chunked?.repair(lent) ? { ...former, value: former.chunked.root } : null;
+  } else if (chunked?.repair(lent)) {
+    key.value = chunked.root;
+  } else if (key.isIdle) {
+    key.unload();
+  } else {
+    // Keep the expiry time: a TTL extension may be in flight.
+    const committed = readCommitted(engine, key.shard.group, key.encoded);
+    key.value = committed.value;
+    key.chunked = committed.chunked;
+    key.savepoint = null;
+  }
+}

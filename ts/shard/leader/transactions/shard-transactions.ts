@@ -1,0 +1,587 @@
+/** A shard leader's part in transactions. docs/internals/transactions.md has the protocol. */
+import { type Key, writeKey } from "../../../base/codec/key.ts";
+import { Reader } from "../../../base/codec/reader.ts";
+import { Writer, writeByte } from "../../../base/codec/writer.ts";
+import { RaftKVError } from "../../../base/errors.ts";
+import { Batcher } from "../../../base/flow/batcher.ts";
+import { isClientNode } from "../../../base/limits.ts";
+import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
+import type { SessionId } from "../../../replica/machine/native-machine.ts";
+import type { PackedAnswer } from "../../../replica/machine/result.ts";
+import type { EntryWriter } from "../../format/entry.ts";
+import { writeSizedValue } from "../../format/fields.ts";
+import {
+  readStoredTransactions,
+  type StoredTransactions,
+  TRANSACTION_STEP,
+  type Verdict,
+  writeStepHead,
+} from "../../format/transactions.ts";
+import {
+  type AttemptId,
+  type DecideRequest,
+  DONE,
+  ELSEWHERE,
+  type KeyedRequest,
+  type Participant,
+  type PrepareRequest,
+  type RecoverRequest,
+  type ResolveRequest,
+  retryFor,
+  type TransactionReply,
+  type TransactionRequest,
+  UNKNOWN,
+} from "../../protocol/transaction-messages.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import type { KeyCache } from "../cache/key-cache.ts";
+import type { TransactionPeers } from "../node-context.ts";
+import type { BulkOperations } from "../write/bulk-operations.ts";
+import { CommitRecords } from "./commit-records.ts";
+import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.ts";
+import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
+import { KeyHold, KeyLocks } from "./key-locks.ts";
+import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
+import type { StagedKey } from "./staged-key.ts";
+
+/** How often a shard with unfinished transactions checks their deadlines. */
+const CHECK_INTERVAL_MS = 100;
+/** The longest that a request queues for its keys. */
+const LOCK_WAIT_MS = 1_000;
+/** The age at which an intent or record is stuck: the other shard is probably unavailable. */
+const STUCK_MS = 2_500;
+/** The longest that a handoff waits for unfinished transactions, and then for its own entry. */
+const HANDOFF_PAUSE_MS = 2_000;
+/** Bytes of requests in flight, intents and commit records above which a shard takes no more. */
+const UNFINISHED_BYTES_MAX: number = 8 * 1024 * 1024;
+/** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
+const STAMP_LEAD_SECONDS_MAX = 60;
+
+const keyWriter = new Writer(256);
+
+/** The dependencies of `ShardTransactions`. */
+export interface ShardTransactionsContext extends EvaluatorContext {
+  readonly engine: Pick<NativeEngine, "describeTransactions">;
+  readonly keys: KeyCache;
+  readonly bulk: BulkOperations;
+  readonly peers: TransactionPeers;
+  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
+  hashOf(encoded: Uint8Array): KeyHash | null;
+  /** Runs work outside an engine event and proposes its entries. Never throws. */
+  run(work: () => void): void;
+  /** Reports a key that may have changed. */
+  changed(key: CachedKey): void;
+  /** Reports a committed expiry or alarm time. 0 means that anything may be due. */
+  scheduleDue(due: number, isAlarm: boolean): void;
+  /** Delivers the hook events of the entry at this log index. */
+  deliverHookEvents(index: number): void;
+  /** Returns a key's forwarded commands to their senders, to be retried. */
+  returnWaitingCommands(key: CachedKey): void;
+}
+
+/** A request from its arrival to its reply. */
+class PendingRequest {
+  readonly request: TransactionRequest;
+  readonly caller: SessionId;
+  readonly since = performance.now();
+  readonly reply: (reply: TransactionReply) => void;
+  hold: KeyHold | null = null;
+  /** Whether its section may be in the log. */
+  isProposed = false;
+  /** Its share of `proposedBytes`. */
+  bytes = 0;
+
+  constructor(request: TransactionRequest, caller: SessionId, reply: PendingRequest["reply"]) {
+    this.request = request;
+    this.caller = caller;
+    this.reply = reply;
+  }
+}
+
+/**
+ * Serves the requests of coordinators and other leaders. A keyed request claims its keys, is
+ * evaluated once it holds them all, and is answered when its step has been applied. Apply repeats
+ * every check that atomicity depends on, so all state here can be dropped and reloaded at any time.
+ */
+export class ShardTransactions {
+  readonly locks: KeyLocks;
+  private readonly context: ShardTransactionsContext;
+  private readonly evaluator: Evaluator;
+  private readonly intents: Intents;
+  private readonly records: CommitRecords;
+  private readonly pauses = new Pauses();
+  private readonly pending = new Set<PendingRequest>();
+  /** The steps in flight. */
+  private steps = 0;
+  /** The size of the evaluated requests in flight. */
+  private proposedBytes = 0;
+  /** Work for the end of the tick, when no command or batch is half done. */
+  private work: (() => void)[] = [];
+  private readonly batcher = new Batcher(() => this.runWork());
+  private timer: NodeJS.Timeout | undefined;
+  private isLeading = false;
+
+  constructor(context: ShardTransactionsContext) {
+    const { peers, queues } = context;
+    this.context = context;
+    this.locks = new KeyLocks(queues);
+    this.evaluator = new Evaluator(context);
+    this.intents = new Intents({
+      peers,
+      resolve: (intent, isCommitted) => this.later(() => this.resolveOwn(intent, isCommitted)),
+    });
+    this.records = new CommitRecords({
+      peers,
+      onResolved: () => this.pauses.has("handoff") && this.later(() => this.forgetResolved()),
+    });
+  }
+
+  /** The number of keys that intents have locked, and the age of the oldest intent. */
+  get statistics(): { readonly lockedKeys: number; readonly oldestLockMs: number } {
+    const now = performance.now();
+    let lockedKeys = 0;
+    for (const { hold } of this.intents.all()) lockedKeys += hold.keys.length;
+    return { lockedKeys, oldestLockMs: now - (this.intents.oldest ?? now) };
+  }
+
+  /** Serves a valid request. For a keyed one, the caller must have confirmed leadership. */
+  handle(request: TransactionRequest, caller: SessionId): Promise<TransactionReply> {
+    if (!this.isLeading) return Promise.resolve(ELSEWHERE);
+    return new Promise((resolve) => {
+      const pending = new PendingRequest(request, caller, resolve);
+      this.pending.add(pending);
+      this.watch();
+      this.later(() => this.start(pending));
+    });
+  }
+
+  /** Refuses prepares and delays handoffs for a while, so that a backup can take a cut. */
+  pause(milliseconds: number): Pause {
+    return this.beginPause("backup", milliseconds);
+  }
+
+  /**
+   * Pauses before a handoff, which apply rejects while the shard has intents or records. Returns
+   * `null` if there is nothing to wait for, or if waiting is futile.
+   */
+  pauseForHandoff(): Pause | null {
+    const oldest = Math.min(this.intents.oldest ?? Infinity, this.records.oldest ?? Infinity);
+    if (this.isDrained("handoff") || performance.now() - oldest > STUCK_MS) return null;
+    this.later(() => this.forgetResolved());
+    return this.beginPause("handoff", HANDOFF_PAUSE_MS);
+  }
+
+  /** Stops all new requests and also waits for commit records, before the shard is removed. */
+  pauseForRemoval(milliseconds: number): Pause {
+    this.later(() => this.forgetResolved());
+    return this.beginPause("handoff", milliseconds);
+  }
+
+  /** Starts leading, with the intents and records of earlier leaders. */
+  begin(): void {
+    this.isLeading = true;
+    this.load();
+  }
+
+  /** Stops leading. `reset` must follow. */
+  stop(): void {
+    this.isLeading = false;
+  }
+
+  /** Drops all state after leadership or a proposal may have been lost. The cache must be empty. */
+  reset(): void {
+    for (const { isProposed, reply } of this.pending) reply(isProposed ? UNKNOWN : ELSEWHERE);
+    this.pending.clear();
+    this.work = [];
+    this.steps = this.proposedBytes = 0;
+    this.locks.clear();
+    this.intents.clear();
+    this.records.clear();
+    this.pauses.clear();
+    clearInterval(this.timer);
+    this.timer = undefined;
+    if (this.isLeading) this.load();
+  }
+
+  /** Catches up with an entry that was applied although it had been abandoned. */
+  abandonedEntryApplied(index: number): void {
+    if (!this.isLeading) return;
+    const { held, values } = this.context.queues;
+    for (const key of held) {
+      key.invalidate();
+      if (key.state === "held") values.refresh(key);
+    }
+    const { intents, records } = this.stored();
+    for (const record of records) this.records.add(record);
+    for (const { attempt, position, keys } of intents) {
+      // Its coordinator never got the vote, so it cannot commit. No bulk operation may run first.
+      if (position !== index) continue;
+      const hash = keys[0]?.hash ?? 0;
+      this.resolve({ type: "resolve", attempt, hash, position, isCommitted: false });
+    }
+    if (records.length > 0) this.watch();
+  }
+
+  private stored(): StoredTransactions {
+    const { engine, shard } = this.context;
+    try {
+      return readStoredTransactions(engine.describeTransactions(shard.group));
+    } catch (error) {
+      // Proposals also fail when the engine closes.
+      if (error instanceof RaftKVError && error.code === "CLOSED")
+        return { intents: [], records: [] };
+      throw error;
+    }
+  }
+
+  private load(): void {
+    const { intents, records } = this.stored();
+    const since = performance.now();
+    for (const { keys, ...intent } of intents) {
+      const cached = keys.map(({ encoded, hash, fingerprint }) =>
+        this.context.keys.read(new Reader(encoded), hash, fingerprint),
+      );
+      const hold = this.locks.seize(cached);
+      for (const [at, key] of cached.entries()) if (keys[at]?.isWrite) this.locks.lock(key);
+      const recoverAt = since + INHERITED_RECOVERY_DELAY_MS;
+      this.intents.add({ ...intent, hold, staged: null, since, recoverAt });
+    }
+    for (const record of records) this.records.add(record);
+    if (intents.length + records.length > 0) this.watch();
+  }
+
+  private later(work: () => void): void {
+    this.work.push(work);
+    this.batcher.add();
+  }
+
+  private runWork(): void {
+    if (this.work.length === 0) return;
+    this.context.run(() => {
+      while (this.work.length > 0) for (const work of this.work.splice(0)) work();
+    });
+    this.checkPauses();
+  }
+
+  private start(pending: PendingRequest): void {
+    const { request } = pending;
+    if (request.type === "resolve") this.resolve(request, pending);
+    else if (request.type === "recover") this.recover(request, pending);
+    else if (this.context.bulk.isBlocking) this.context.bulk.hold(() => this.claim(pending));
+    else this.claim(pending);
+  }
+
+  private claim(pending: PendingRequest): void {
+    if (!this.pending.has(pending) || pending.isProposed) return;
+    const request = pending.request as KeyedRequest;
+    const keys = this.admit(request);
+    if (!Array.isArray(keys)) {
+      this.refuse(pending, keys);
+      return;
+    }
+    pending.hold = new KeyHold(keys, () => this.later(() => this.evaluate(pending)));
+    this.locks.claim(pending.hold);
+    // Before the next request loads its values, so that a burst meets the limit in time.
+    this.evaluate(pending);
+  }
+
+  /** Returns the request's keys, or the reason why it cannot claim them. */
+  private admit(request: KeyedRequest): CachedKey[] | TransactionReply {
+    const isPrepare = request.type === "prepare";
+    if (isPrepare ? this.pauses.isAny : this.pauses.has("handoff")) return retryFor("moved");
+    if (this.isOverloadedFor(request)) return retryFor("overloaded");
+    const current = Math.floor(this.context.time.now / 1000);
+    if (isPrepare && request.home[2] >= current + STAMP_LEAD_SECONDS_MAX)
+      return { type: "badStamp", current };
+    const keys: CachedKey[] = [];
+    for (const [key] of request.keys) {
+      const cached = this.cachedKey(key);
+      if (cached === null) return retryFor("moved");
+      keys.push(cached);
+    }
+    return isPrepare && !request.waits && this.locks.areContended(keys) ? retryFor("locked") : keys;
+  }
+
+  /** Stuck intents and records must not block the transactions that stay within this shard. */
+  private isOverloadedFor(request: KeyedRequest): boolean {
+    if (request.type === "dryRun") return false;
+    const isLocal = request.type === "decide" && request.participants.length === 0;
+    const storedBytes = isLocal ? 0 : this.intents.bytes + this.records.bytes;
+    return this.proposedBytes + storedBytes > UNFINISHED_BYTES_MAX;
+  }
+
+  /** Returns `null` if the shard does not own the key. */
+  private cachedKey(key: Key): CachedKey | null {
+    const { shard, keys, hashOf } = this.context;
+    keyWriter.reset();
+    writeKey(keyWriter, key);
+    const encoded = keyWriter.bytes.subarray(0, keyWriter.length);
+    const place = hashOf(encoded);
+    if (place === null || !shard.owns(place.hash)) return null;
+    return keys.read(new Reader(encoded), place.hash, place.fingerprint | 0);
+  }
+
+  private evaluate(pending: PendingRequest): void {
+    const { hold, caller } = pending;
+    if (!hold?.isComplete || pending.isProposed || !this.pending.has(pending)) return;
+    const { queues, time, shard } = this.context;
+    const request = pending.request as KeyedRequest;
+    const isOwned = hold.keys.every(({ hash }) => shard.owns(hash));
+    if (!isOwned || this.isOverloadedFor(request)) {
+      this.refuse(pending, retryFor(isOwned ? "overloaded" : "moved"));
+      return;
+    }
+    // An expiry or alarm may have become due while other keys were awaited. It goes first.
+    if (hold.keys.some((key) => key.isDue(time.now))) {
+      this.releaseKeys(pending);
+      this.start(pending);
+      return;
+    }
+    const evaluation = queues.runExclusively(() =>
+      this.evaluator.evaluate(request, hold.keys, isClientNode(caller.node)),
+    );
+    const { failure, results, drafts, keys, bytes } = evaluation;
+    if (failure !== null) this.refuse(pending, failure);
+    else if (request.type === "dryRun")
+      this.finish(pending, { type: "done", results, drafts, bytes });
+    else {
+      pending.bytes = bytes;
+      this.proposedBytes += bytes;
+      for (const key of keys) if (key.changes > 0) this.locks.lock(key.cached);
+      if (request.type === "prepare") this.prepare(pending, request, evaluation);
+      else this.decide(pending, request, evaluation);
+    }
+  }
+
+  /** A decision's refusal is logged, because another copy of the request may be in flight. */
+  private refuse(pending: PendingRequest, failure: TransactionReply): void {
+    this.releaseKeys(pending);
+    if (pending.request.type === "decide") this.decide(pending, pending.request, null, failure);
+    else this.finish(pending, failure);
+  }
+
+  private releaseKeys(pending: PendingRequest): void {
+    const { hold } = pending;
+    pending.hold = null;
+    if (hold !== null) this.locks.release(hold);
+  }
+
+  private finish(pending: PendingRequest, reply: TransactionReply): void {
+    this.pending.delete(pending);
+    this.proposedBytes -= pending.bytes;
+    this.releaseKeys(pending);
+    pending.reply(reply);
+  }
+
+  private prepare(pending: PendingRequest, request: PrepareRequest, evaluation: Evaluation): void {
+    const { keys: staged, results, bytes } = evaluation;
+    const { home } = request;
+    const attempt = attemptOf(pending.caller, request.request);
+    const write = (w: Writer, writer: EntryWriter) => {
+      writeStepHead(w, attempt);
+      writeSizedValue(w, home);
+      for (const key of staged) key.write(writer);
+    };
+    this.propose(pending, TRANSACTION_STEP.prepare, write, false, ({ verdict }, position) => {
+      if (verdict !== "applied") return this.finish(pending, retryFor("outdated"));
+      const [hold, since] = [pending.hold as KeyHold, performance.now()];
+      // A slow log must not get every attempt aborted.
+      const recoverAt = since + RECOVERY_DELAY_MS + 4 * this.context.queues.inFlight.commitMs;
+      this.intents.add({ attempt, position, home, hold, staged, bytes, since, recoverAt });
+      pending.hold = null;
+      this.finish(pending, { type: "done", results, position, bytes });
+    });
+  }
+
+  /** Logs the attempt's commit, or without an evaluation its refusal. */
+  private decide(
+    pending: PendingRequest,
+    request: DecideRequest,
+    evaluation: Evaluation | null,
+    failure: TransactionReply = retryFor("outdated"),
+  ): void {
+    const { participants, acknowledged, home } = request;
+    const { keys: staged = [], results = [], bytes = 0 } = evaluation ?? {};
+    const attempt = attemptOf(pending.caller, request.request);
+    const write = (w: Writer, writer: EntryWriter) => {
+      writeStepHead(w, attempt, home[1], home[2], acknowledged);
+      writeSizedValue(w, results);
+      if (participants.length === 0) writeByte(w, 0);
+      else writeSizedValue(w, participants);
+      for (const key of staged) key.write(writer);
+    };
+    this.propose(pending, TRANSACTION_STEP.decide, write, staged.length > 0, (verdict, index) => {
+      if (verdict.verdict !== "applied") return this.finish(pending, replyTo(verdict, failure));
+      if (participants.length > 0) this.records.add({ attempt, participants });
+      const hold = pending.hold as KeyHold;
+      pending.hold = null;
+      this.installed(hold, staged, verdict.since, index);
+      this.finish(pending, { type: "done", results, bytes });
+    });
+  }
+
+  private resolveOwn({ attempt, hold, position }: Intent, isCommitted: boolean): void {
+    const { hash } = hold.keys[0] as CachedKey;
+    this.resolve({ type: "resolve", attempt, hash, position, isCommitted });
+  }
+
+  private resolve(request: ResolveRequest, pending?: PendingRequest): void {
+    const { attempt, hash, position, isCommitted } = request;
+    const write = (w: Writer) => writeStepHead(w, attempt, hash, position, Number(isCommitted));
+    this.propose(pending, TRANSACTION_STEP.resolve, write, isCommitted, (verdict, index) => {
+      const isOwner = verdict.verdict !== "notOwner";
+      const intent = isOwner ? this.intents.take(attempt, position) : undefined;
+      if (intent !== undefined && verdict.verdict === "applied" && isCommitted)
+        this.installed(intent.hold, intent.staged, verdict.since, index);
+      // Otherwise an abandoned entry may have installed it.
+      else if (intent !== undefined) this.installed(intent.hold, null, 0, 0);
+      if (pending !== undefined) this.finish(pending, isOwner ? DONE : ELSEWHERE);
+    });
+  }
+
+  private recover({ attempt, home }: RecoverRequest, pending: PendingRequest): void {
+    const write = (w: Writer) => writeStepHead(w, attempt, home[1], home[2]);
+    this.propose(pending, TRANSACTION_STEP.recover, write, false, (verdict) => {
+      if (verdict.verdict === "committed")
+        this.finish(pending, { type: "done", participants: verdict.content as Participant[] });
+      else this.finish(pending, verdict.verdict === "refused" ? DONE : ELSEWHERE);
+    });
+  }
+
+  private forgetResolved(): void {
+    for (const attempt of this.records.takeResolved()) {
+      const write = (w: Writer) => writeStepHead(w, attempt);
+      this.propose(undefined, TRANSACTION_STEP.forget, write, false, () => undefined);
+    }
+  }
+
+  /**
+   * Frees keys whose changes were applied at log index `index`, after the shard's change count
+   * `since`. Without `staged`, the changes are unknown. An index of 0 delivers no hook events.
+   */
+  private installed(
+    hold: KeyHold,
+    staged: readonly StagedKey[] | null,
+    since: number,
+    index: number,
+  ): void {
+    const { shard, scheduleDue, changed, deliverHookEvents } = this.context;
+    let version = since;
+    for (const key of staged ?? []) {
+      shard.load += key.load;
+      if (key.changes === 0) continue;
+      version += key.changes;
+      key.keepChunks(version);
+      if (key.due !== 0) scheduleDue(key.due, key.hasAlarms);
+    }
+    if (staged === null) scheduleDue(0, false);
+    if (index !== 0 && this.evaluator.isObserved) deliverHookEvents(index);
+    this.locks.release(hold, changed);
+  }
+
+  /** Logs a step. With `mayInstall`, it can produce hook events. */
+  private propose(
+    pending: PendingRequest | undefined,
+    kind: number,
+    write: (w: Writer, writer: EntryWriter) => void,
+    mayInstall: boolean,
+    onVerdict: (verdict: Verdict, index: number) => void,
+  ): void {
+    const { queues } = this.context;
+    if (pending !== undefined) pending.isProposed = true;
+    this.steps++;
+    const section = {
+      call: null,
+      write: (writer: EntryWriter) => writer.addSection(kind, write),
+      onResult: (effect: unknown, index: number) => {
+        this.steps--;
+        onVerdict(effect as Verdict, index);
+        this.checkPauses();
+      },
+    };
+    // Hook events are read back by log index, so they cannot share an entry with those of commands.
+    if (mayInstall && this.evaluator.isObserved) queues.sendAlone(section);
+    else queues.batch(section);
+  }
+
+  private beginPause(kind: PauseKind, milliseconds: number): Pause {
+    const pause = this.pauses.begin(kind, milliseconds);
+    if (!this.isLeading) pause.release();
+    this.checkPauses();
+    this.watch();
+    return pause;
+  }
+
+  private checkPauses(): void {
+    if (this.pauses.isAny) this.pauses.check((kind) => this.isDrained(kind));
+  }
+
+  private isDrained(kind: PauseKind): boolean {
+    const requests = [...this.pending].map(({ request }) => request.type);
+    if (!this.intents.isEmpty || requests.includes("prepare")) return false;
+    if (kind === "backup") return true;
+    // Refusals are logged all the while, but leave nothing behind.
+    const holdsKeys = [...this.pending].some(({ hold }) => hold !== null);
+    return this.records.isEmpty && !holdsKeys && !this.pauses.has("backup");
+  }
+
+  private watch(): void {
+    this.timer ??= setInterval(() => this.check(), CHECK_INTERVAL_MS).unref();
+  }
+
+  private check(): void {
+    const { intents, records, pending } = this;
+    if (
+      pending.size + this.steps === 0 &&
+      intents.isEmpty &&
+      records.isEmpty &&
+      !this.pauses.isAny
+    ) {
+      clearInterval(this.timer);
+      this.timer = undefined;
+      return;
+    }
+    const now = performance.now();
+    this.locks.expireReads(now);
+    intents.recover(now);
+    records.retry();
+    this.later(() => {
+      this.forgetResolved();
+      this.endLongWaits(now);
+    });
+  }
+
+  /** Keeps an unavailable home shard from blocking more than the keys of its own attempts. */
+  private endLongWaits(now: number): void {
+    const { bulk, returnWaitingCommands } = this.context;
+    for (const pending of this.pending) {
+      const isWaiting = !pending.isProposed && "keys" in pending.request;
+      if (isWaiting && !pending.hold?.isComplete && now - pending.since > LOCK_WAIT_MS)
+        this.refuse(pending, retryFor("locked"));
+    }
+    for (const { since, hold } of this.intents.all()) {
+      if (now - since <= STUCK_MS) break;
+      bulk.refuseWaiting();
+      for (const key of hold.keys) returnWaitingCommands(key);
+    }
+  }
+}
+
+function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {
+  return [node, incarnation, request];
+}
+
+/** The reply to a decision that did not commit with this entry. */
+function replyTo(verdict: Verdict, failure: TransactionReply): TransactionReply {
+  switch (verdict.verdict) {
+    case "committed":
+      return { type: "done", results: verdict.content as PackedAnswer[] };
+    case "refused":
+      return failure;
+    case "badStamp":
+      return { type: "badStamp", current: verdict.current };
+    case "notOwner":
+      return ELSEWHERE;
+    default:
+      return UNKNOWN;
+  }
+}

@@ -1,0 +1,251 @@
+/** Runs a transaction's operations on one key without changing its committed state. */
+import { Reader } from "../../../base/codec/reader.ts";
+import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
+import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
+import type { ReplicaContext } from "../../../replica/machine/context.ts";
+import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
+import { CHAINED_BASE, type Change, type Content, type EntryWriter } from "../../format/entry.ts";
+import {
+  type Alarms,
+  encodeExpiryField,
+  nextDueTime,
+  readStored,
+  withAlarms,
+} from "../../module/alarms.ts";
+import type { CommandRunner } from "../../module/command.ts";
+import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import { type ChunkedValue, chunksOf } from "../cache/chunked-value.ts";
+import { NOBODY } from "../intake/senders.ts";
+import { unstorable } from "../write/executor.ts";
+
+/** The effect of one command, or of several if no hook needs them apart. */
+export type Step = readonly [
+  change: Change,
+  content: Content,
+  size: number,
+  expiryField: number,
+  hookEvent: readonly [argument: Uint8Array, result: Uint8Array] | null,
+];
+
+/** The uncommitted state of a key that an interactive transaction carries between its calls. */
+export type Draft = readonly [
+  version: number,
+  load: number,
+  isObserved: boolean,
+  steps: readonly Step[],
+];
+
+/** What a command needs from its shard. */
+export interface CommandEnvironment {
+  readonly runner: CommandRunner;
+  readonly time: ReplicaContext;
+  readonly expiry: Expiry | null;
+  /** Whether a hook listens for commands. */
+  readonly isObserved: boolean;
+  /** Whether the changes are about to be proposed, so that a large Map can be patched in place. */
+  readonly isFinal: boolean;
+}
+
+/** Approximate log bytes of a mutation besides its key and content. */
+const STEP_OVERHEAD_BYTES = 32;
+
+/** A held key as its transaction sees it. */
+export class StagedKey {
+  readonly cached: CachedKey;
+  readonly version: number;
+  value: unknown;
+  size: number;
+  ends: number;
+  load = 0;
+  private alarms: Alarms | null;
+  private chunked: ChunkedValue | null;
+  private steps: Step[] = [];
+  /** Whether `value` is still the cache's object, which commands must not modify. */
+  private isShared = true;
+  /** The encoded value, if `value` must be decoded from it before its next use. */
+  private encoded: Uint8Array | null = null;
+
+  /** `cached` must be loaded. */
+  constructor(cached: CachedKey) {
+    this.cached = cached;
+    this.version = cached.version;
+    this.value = cached.value;
+    this.size = cached.size;
+    this.ends = cached.ends;
+    this.alarms = cached.alarms;
+    this.chunked = cached.chunked;
+  }
+
+  get key(): unknown {
+    return this.cached.key;
+  }
+
+  /** The number of changes that committing makes, each of which takes a version. */
+  get changes(): number {
+    return this.steps.filter(([change]) => change !== "keep").length;
+  }
+
+  get isWrite(): boolean {
+    return this.steps.length > 0;
+  }
+
+  /** The approximate size in the log. */
+  get bytes(): number {
+    const keyBytes = this.cached.encoded.length + STEP_OVERHEAD_BYTES;
+    return this.steps.reduce((sum, step) => sum + keyBytes + bytesOf(step), 0) || keyBytes;
+  }
+
+  /** The earliest expiry or alarm time after the commit, or 0. */
+  get due(): number {
+    return nextDueTime(this.ends, this.alarms);
+  }
+
+  get hasAlarms(): boolean {
+    return this.alarms !== null;
+  }
+
+  toDraft(isObserved: boolean): Draft {
+    return [this.version, this.load, isObserved, this.steps];
+  }
+
+  /** Continues from a draft of the same version. */
+  resume([, load, , steps]: Draft): void {
+    this.load = load;
+    this.steps = [...steps];
+    const [change, content, size = 0, expiryField = 0] =
+      steps.findLast(([it]) => it !== "keep") ?? [];
+    if (change === undefined) return;
+    const stored = content instanceof Uint8Array ? readStored(new Reader(content)) : null;
+    this.value = stored?.value;
+    this.size = size;
+    this.alarms = stored?.alarms ?? null;
+    this.ends = stored?.ends ?? expiryField;
+    this.chunked = null;
+    this.isShared = false;
+  }
+
+  /** Makes `value` ready for a query. */
+  decode(): void {
+    if (this.encoded !== null) this.value = decodeValue(this.encoded);
+    this.encoded = null;
+  }
+
+  /** Runs a command. After a refusal, the staged key must be discarded. */
+  command(encodedArgument: Uint8Array, environment: CommandEnvironment): Result {
+    const { runner, time, expiry, isObserved, isFinal } = environment;
+    const argument = decodeValue(encodedArgument);
+    this.takeValue(isFinal);
+    const { value, chunked } = this;
+    runner.endsBefore = this.ends;
+    runner.alarms = this.alarms;
+    runner.ends = expiryAfterCommand(expiry, value !== undefined, this.ends, time.now);
+    chunked?.watch(true);
+    const refusal = runner.run(value, this.size, this.key, argument, time);
+    const { next, result } = runner;
+    runner.releaseOutcome();
+    chunked?.watch(false);
+    time.nextCommand();
+    if (refusal !== null) return refusal;
+    this.load += runner.load;
+    try {
+      const [change, content] = this.advance(next, runner);
+      const event = isObserved ? ([encodedArgument, encodeResult(result)] as const) : null;
+      this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
+      return result;
+    } catch (thrown) {
+      return unstorable(thrown);
+    }
+  }
+
+  /** Writes the steps as a chain of mutations. A key without steps is only locked. */
+  write(writer: EntryWriter): void {
+    const { identity } = this.cached;
+    const steps: readonly Step[] = this.isWrite ? this.steps : [["keep", null, 0, 0, null]];
+    let { version, load } = this;
+    for (const step of steps) {
+      const [change, content, size, endsAfter, event] = step;
+      const chunks = step === steps.at(-1) && !this.hasAlarms ? chunksIfLarge(content) : null;
+      const outcomes = event ? [{ sender: NOBODY, request: 0, result: resultOf(event[1]) }] : [];
+      const key = { identity, version, load, value: undefined, size, endsAfter };
+      writer.addMutation(key, chunks ? "part" : change, outcomes, chunks ?? content);
+      if (event !== null) writer.addHook(event[0]);
+      [version, load] = [CHAINED_BASE, 0];
+    }
+  }
+
+  /** Returns a patched large Map to the cache after its commit, since decoding it is expensive. */
+  keepChunks(version: number): void {
+    const { cached, chunked, size, ends } = this;
+    if (chunked === null || this.isShared) return;
+    chunked.committed(null);
+    const { root: value, bytes } = chunked;
+    cached.adopt({ value, size, version, ends, alarms: null, chunked, bytes });
+    cached.holder?.weigh(cached, bytes);
+  }
+
+  /** Takes the value from the cache, which reloads it on demand. A dry run copies a large Map. */
+  private takeValue(isFinal: boolean): void {
+    this.decode();
+    if (!this.isShared || isPrimitive(this.value)) return;
+    this.isShared = false;
+    if (this.chunked === null || isFinal) {
+      this.cached.invalidate();
+      return;
+    }
+    this.value = decodeValue(encodeValue(this.value));
+    this.chunked = null;
+  }
+
+  /** Adopts a command's outcome and returns its change. Throws if the value cannot be stored. */
+  private advance(next: unknown, runner: CommandRunner): [Change, Content] {
+    const { value, chunked } = this;
+    const exists = next !== undefined;
+    const [size, ends, alarms] = exists
+      ? [runner.nextSize, runner.ends, runner.alarms]
+      : [0, 0, null];
+    const isKnown = isPrimitive(next) || (runner.isMarkedUnchanged && chunked === null);
+    const isSame = isKnown && Object.is(next, value) && size === this.size;
+    if (isSame && ends === this.ends && alarms === this.alarms) return ["keep", null];
+    [this.size, this.ends, this.alarms] = [size, ends, alarms];
+    this.isShared = false;
+    if (exists && alarms === null && chunked?.capture(next, size)) {
+      this.value = chunked.root;
+      return ["part", { replacesAll: false, chunks: chunked.takeChanges() }];
+    }
+    this.chunked = null;
+    this.value = next;
+    if (!exists) return ["delete", null];
+    const encoded = encodeValue(next);
+    // The application may have kept the object.
+    if (!isPrimitive(next)) this.encoded = encoded;
+    return ["set", alarms === null ? encoded : withAlarms(encoded, ends, alarms)];
+  }
+
+  private add(step: Step): void {
+    const [change, , , , event] = step;
+    if (event !== null || change === "part") this.steps.push(step);
+    else if (change === "delete" && this.version === 0) this.steps = [];
+    else if (change !== "keep") this.steps = [step];
+  }
+}
+
+function encodeResult(result: Result): Uint8Array {
+  return result instanceof EncodedResult ? result.bytes : encodeValue(result);
+}
+
+function resultOf(encoded: Uint8Array): Exclude<Result, Refusal> {
+  return new EncodedResult(encoded);
+}
+
+function bytesOf([, content, , , event]: Step): number {
+  const eventBytes = event === null ? 0 : event[0].length + event[1].length;
+  if (content === null || content instanceof Uint8Array) return eventBytes + (content?.length ?? 0);
+  return content.chunks.reduce((sum, [, chunk]) => sum + 16 + (chunk?.length ?? 0), eventBytes);
+}
+
+function chunksIfLarge(content: Content): Content {
+  if (!(content instanceof Uint8Array) || content.length < CHUNKED_VALUE_BYTES_MIN) return null;
+  const chunks = chunksOf(decodeValue(content));
+  return chunks && { replacesAll: true, chunks };
+}

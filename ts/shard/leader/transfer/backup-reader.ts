@@ -1,0 +1,57 @@
+/** Reads a native shard for a backup. */
+import { Writer, writeBytes } from "../../../base/codec/writer.ts";
+import { BACKUP_PIECE_BYTES } from "../../../base/limits.ts";
+import type { NativeShardCursor } from "../../../replica/addon/engine-types.ts";
+import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
+import { writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
+import type { BackupScan, EntriesPiece } from "../../protocol/hosted-shard.ts";
+
+const HEAD_BYTES = 32;
+
+/** Converts a point-in-time view of a shard to backup entries, page by page. */
+export class BackupReader implements BackupScan {
+  readonly start: number;
+  readonly end: number;
+  readonly keys: number;
+  private readonly reading: NativeShardCursor;
+  private readonly writer = new Writer();
+
+  constructor(reading: NativeShardCursor, from: number) {
+    this.reading = reading;
+    this.start = from;
+    this.end = reading.end;
+    this.keys = reading.keys;
+  }
+
+  next(): MaybePromise<EntriesPiece | null> {
+    const page = this.reading.next(BACKUP_PIECE_BYTES);
+    return andThen(page, (read) => read && this.pieceOf(read));
+  }
+
+  private pieceOf(read: Buffer): EntriesPiece {
+    const { writer } = this;
+    writer.reset();
+    let count = 0;
+    for (let at = 0; at < read.length; count++) at = this.write(read, at);
+    return { count, entries: writer.copy() };
+  }
+
+  close(): void {
+    this.reading.close();
+  }
+
+  /** Writes an entry in the format of `writeEntry` and returns the next entry's offset. */
+  private write(read: Buffer, at: number): number {
+    const { writer } = this;
+    const key = at + HEAD_BYTES;
+    const end = key + read.readUInt32LE(at + 8) + read.readUInt32LE(at + 12);
+    writeBackupEntryHeader(writer, {
+      hash: read.readUInt32LE(at),
+      fingerprint: read.readInt32LE(at + 4),
+      size: read.readDoubleLE(at + 16),
+      ends: read.readDoubleLE(at + 24),
+    });
+    writeBytes(writer, read.subarray(key, end));
+    return end;
+  }
+}

@@ -1,0 +1,464 @@
+/** Executes a key's commands and turns the resulting batch into a mutation. */
+import { largeMapsEncoded } from "../../../base/codec/encoder.ts";
+import { detachString } from "../../../base/codec/text.ts";
+import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
+import { CHUNKED_VALUE_BYTES_MIN, LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
+import type { ReplicaContext } from "../../../replica/machine/context.ts";
+import { estimateResultBytes, Refusal, type Result } from "../../../replica/machine/machine.ts";
+import { CHAINED_BASE, type ChunkPatch, type EntryWriter, RUN_AGAIN } from "../../format/entry.ts";
+import { type Alarms, encodeExpiryField, withAlarms } from "../../module/alarms.ts";
+import type { CommandRunner } from "../../module/command.ts";
+import { describeThrown } from "../../module/describe.ts";
+import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import type { ShardObserver } from "../../module/observer.ts";
+import { unreadableRefusal, WITHDRAWN } from "../../protocol/refusals.ts";
+import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
+import { chunksOf } from "../cache/chunked-value.ts";
+import type { Committed } from "../cache/committed.ts";
+import { encodedWeight } from "../cache/weight.ts";
+import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
+import { type Call, lentArgument, readArgument } from "../intake/calls.ts";
+import type { IdempotencyKey } from "../intake/idempotency.ts";
+import { BatchIndex } from "./ordering.ts";
+
+/** Time spent rolling back failed commands after which later ones wait for the next batch. */
+const REVERT_MS_MAX = 5;
+
+/** The dependencies of `Executor`. */
+export interface ExecutorContext {
+  readonly runner: CommandRunner;
+  /** Runs the module's alarm handler, with the alarm's name as the argument. */
+  readonly alarmRunner: CommandRunner;
+  /** The commands' time and randomness. */
+  readonly time: ReplicaContext;
+  /** The leader hook, if any. */
+  observer(): ShardObserver | null;
+  /** The keyspace's default TTL. */
+  expiry(): Expiry | null;
+  /** Loads the key's value if necessary. */
+  refresh(key: CachedKey): CachedKey;
+  /** Reads a key's committed state. */
+  committed(key: CachedKey): Committed;
+  /** The refusal for new commands if the hook backlog is full. */
+  backlogRefusal(): Refusal | null;
+  /** The stored result for an idempotency key, or `RUN_AGAIN`. */
+  storedResult(key: CachedKey, id: IdempotencyKey): Result | typeof RUN_AGAIN;
+}
+
+/** Runs commands in sequence on a key's cached value, and rolls back those that fail. */
+export class Executor {
+  /** Whether application code is running. */
+  isRunning = false;
+  private readonly context: ExecutorContext;
+  private runner: CommandRunner;
+
+  constructor(context: ExecutorContext) {
+    this.context = context;
+    this.runner = context.runner;
+    for (const runner of [context.runner, context.alarmRunner]) runner.checksWhole = false;
+  }
+
+  /** Runs an alarm handler on a key with an empty batch. */
+  fireAlarm(key: CachedKey, call: Call): void {
+    const { runner, alarmRunner } = this.context;
+    this.runner = alarmRunner;
+    try {
+      this.run(key, call);
+    } finally {
+      this.runner = runner;
+    }
+  }
+
+  /** Whether a hook was added or removed since the last command. A batch cannot mix both modes. */
+  hasHookChanged(key: CachedKey): boolean {
+    return key.isObserved !== observes(this.context.observer(), key);
+  }
+
+  /** Runs a command on the value left by its predecessor. */
+  run(key: CachedKey, call: Call): void {
+    const { runner } = this;
+    const { time } = this.context;
+    const { value, size, chunked, endsAfter: endsBefore, alarmsAfter: alarmsBefore } = key;
+    const observer = this.context.observer();
+    const hasHookEvents = observes(observer, key);
+    key.isObserved = hasHookEvents;
+    const before = hasHookEvents ? this.beforeImage(key) : null;
+    if (call.id !== null && this.isRepeated(key, call, call.id)) return;
+    if (call.sender.withdrawn?.has(call.request) && !call.hasNoCaller) {
+      addUnrun(key, call, WITHDRAWN);
+      return;
+    }
+    chunked?.watch(true);
+    // A refused alarm would count as failed, and commands would overtake it.
+    const mayBeRefused = observer?.effect !== undefined && key.firedAlarm === null;
+    const refusal = (mayBeRefused ? this.context.backlogRefusal() : null) ?? this.invoke(key, call);
+    const { next, result } = runner;
+    runner.releaseOutcome();
+    chunked?.watch(false);
+    time.nextCommand();
+    key.add(call);
+    call.hookImage = null;
+    if (refusal !== null) {
+      call.result = refusal;
+      key.failures++;
+      if (!isPrimitive(value)) this.rollBack(key);
+      return;
+    }
+    const nextSize = next === undefined ? 0 : runner.nextSize;
+    // Hook images and chunks are derived from the value, so they ignore an "unchanged" hint.
+    const isKnown =
+      isPrimitive(next) || (runner.isMarkedUnchanged && chunked === null && !hasHookEvents);
+    const isSame = isKnown && Object.is(next, value) && nextSize === size;
+    const isCaptured = !isPrimitive(next) && !this.canStayUncopied(key, next);
+    call.result = result;
+    key.extraBytes += estimateResultBytes(result) + (runner.copies ? 0 : call.bytes);
+    key.load += runner.load;
+    key.endsAfter = next === undefined ? 0 : runner.ends;
+    const alarms = next === undefined ? null : runner.alarms;
+    if (alarms !== alarmsBefore) {
+      key.alarmsAfter = alarms;
+      key.isChanged = true;
+    }
+    const rollbackState: Pick<CachedKey, "chunked" | "savepoint"> | null =
+      alarms !== null && chunked !== null ? { chunked, savepoint: key.savepoint } : null;
+    if (rollbackState !== null) {
+      // A value with alarms is written whole, and its savepoint depended on the chunks.
+      key.chunked = null;
+      key.savepoint = null;
+    }
+    if (!isSame) key.set(next, nextSize);
+    if (!hasHookEvents && !isCaptured) return;
+    try {
+      // Copy the returned value, so that the key owns it.
+      if (!isSame) key.capture();
+      key.hasHookEvents ||= hasHookEvents;
+      if (!hasHookEvents) return;
+      call.hookImage = hookImageOf(key, call, before, value, size, endsBefore, alarmsBefore);
+      key.extraBytes += hookImageBytes(call.hookImage);
+    } catch (thrown) {
+      call.result = unstorable(thrown);
+      // Restore these here: the rollback does not if it has no commands to rerun.
+      key.set(value, size);
+      Object.assign(key, rollbackState);
+      this.rollBack(key);
+    }
+  }
+
+  /** Whether an object may stay uncopied until the flush. Many large new ones would not fit. */
+  private canStayUncopied({ value, bytes, chunked }: CachedKey, next: unknown): boolean {
+    if (chunked !== null)
+      return !chunked.isCapturedAtOnce && (next === value || !this.runner.copies);
+    if (next === value) return true;
+    return !this.runner.copies && !isPrimitive(value) && bytes <= LIGHT_VALUE_BYTES_MAX;
+  }
+
+  /** Gives an already applied command its stored result. Returns whether there was one. */
+  private isRepeated(key: CachedKey, call: Call, id: IdempotencyKey): boolean {
+    key.hasIds = true;
+    const known = this.context.storedResult(key, id);
+    if (known === RUN_AGAIN) return false;
+    addUnrun(key, call, known);
+    return true;
+  }
+
+  /** The hook's encoded before image, or `null` for a chunked value. */
+  private beforeImage(key: CachedKey): Uint8Array | null {
+    if (key.chunked === null) return encodeValue(key.value);
+    if (key.first === null) key.hookView ??= this.context.committed(key).chunked;
+    return null;
+  }
+
+  private invoke(key: CachedKey, call: Call): Refusal | null {
+    const { runner } = this;
+    const { time } = this.context;
+    let argument: unknown;
+    try {
+      argument = runner.copies ? readArgument(call) : lentArgument(call);
+    } catch (thrown) {
+      return unreadableRefusal(thrown);
+    }
+    runner.endsBefore = key.endsAfter;
+    runner.alarms = key.alarmsAfter;
+    const exists = key.value !== undefined;
+    // An alarm does not extend a sliding TTL.
+    const expiry = key.firedAlarm === null ? this.context.expiry() : null;
+    runner.ends = expiryAfterCommand(expiry, exists, key.endsAfter, time.now);
+    this.isRunning = true;
+    try {
+      const refusal = runner.run(key.value, key.size, key.key, argument, time);
+      return refusal ?? call.id?.validateResult(runner.result) ?? null;
+    } finally {
+      this.isRunning = false;
+    }
+  }
+
+  /**
+   * Undoes a failed command, which may have mutated the value in place: restores the savepoint,
+   * reruns the commands since then and saves again. If that is slow, the batch is sealed. Commands
+   * are requeued instead if an expiry or alarm has become due.
+   */
+  private rollBack(key: CachedKey): void {
+    const { time, refresh } = this.context;
+    const startedAt = performance.now();
+    let hasRun = false;
+    for (const call of key.rollBack()) {
+      if (!call.hasNoCaller && key.isDue(time.now)) {
+        refresh(key).wait(call);
+      } else if (!(call.result instanceof Refusal) || (hasRun && trySavepoint(key))) {
+        // Commands may be nondeterministic, so a failed one reruns if its predecessors did.
+        this.run(refresh(key), call);
+        hasRun = true;
+      } else {
+        key.add(call);
+      }
+    }
+    if (
+      !trySavepoint(key) ||
+      key.waiting.length > 0 ||
+      performance.now() - startedAt > REVERT_MS_MAX
+    ) {
+      key.seal();
+    }
+    // Restore now: this reads the engine's chunks, which disappear when the value expires.
+    if (key.chunked !== null) refresh(key);
+  }
+}
+
+/** Whether the hook listens for the key's current command or alarm. */
+function observes(observer: ShardObserver | null, { firedAlarm }: CachedKey): boolean {
+  if (observer === null) return false;
+  return firedAlarm === null
+    ? observer.observesCommands !== false
+    : observer.alarmFired !== undefined;
+}
+
+/** Adds a command to the batch with a result, without executing it. */
+function addUnrun(key: CachedKey, call: Call, result: Result): void {
+  call.result = result;
+  call.hookImage = null;
+  key.add(call);
+}
+
+/** Takes a savepoint. `false` if the value cannot be stored, which `writeBatch` then handles. */
+function trySavepoint(key: CachedKey): boolean {
+  try {
+    if (key.isFresh) key.capture();
+    else key.saveProgress();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Writes a key's batch as a mutation. If the value cannot be encoded or is too large, none of the
+ * batch takes effect. `copies` is the module's option.
+ */
+export function writeBatch(
+  writer: EntryWriter,
+  key: CachedKey,
+  copies: boolean,
+  bytesMax: number,
+): void {
+  const start = writer.length;
+  try {
+    key.sections = 1;
+    if (key.isChanged) key.value = detachString(key.value);
+    if (key.isExpiring) writeExpiry(writer, key);
+    else if (key.hasHookEvents) writeWithHookEvents(writer, key);
+    else if (key.alarmsAfter !== null && key.change === "set")
+      writeAlarmed(writer, key, key.alarmsAfter);
+    else if (key.change !== "set" || isPrimitive(key.value)) writeSimple(writer, key);
+    else if (copies || !writeUncopied(writer, key)) writeObject(writer, key);
+    if (key.hasIds) writeIds(writer, key);
+    const bytes = writer.length - start;
+    if (bytes > bytesMax) {
+      throw new RangeError(`the value and results take ${bytes} bytes; the limit is ${bytesMax}`);
+    }
+    key.countMax *= 2;
+  } catch (thrown) {
+    // A restore must not report success for a value that it has dropped.
+    if (bytesMax === Number.POSITIVE_INFINITY) throw thrown;
+    writer.length = start;
+    writeRefused(writer, key, unstorable(thrown));
+  }
+  key.state = "proposed";
+  for (const call of key.batch) call.markProposed();
+}
+
+/** The refusal for a command whose new value cannot be stored. */
+export function unstorable(thrown: unknown): Refusal {
+  return new Refusal("COMMAND_FAILED", `nextValue cannot be stored: ${describeThrown(thrown)}`);
+}
+
+/**
+ * Whether a command must start a new batch. An out-of-order command would get the whole batch
+ * refused, and a duplicate needs the original's committed result.
+ */
+export function isLate(key: CachedKey, call: Call): boolean {
+  if (call.id !== null || call.isRetry) {
+    key.index ??= new BatchIndex(key.batch);
+    return key.index.isLate(call);
+  }
+  const { last } = key;
+  return last?.sender === call.sender && last.request > call.request;
+}
+
+/** The commands that have a caller, excluding alarms and the per-key runs of a bulk command. */
+export function callsWithCaller(batch: readonly Call[]): readonly Call[] {
+  return batch[0]?.hasNoCaller ? batch.filter(({ hasNoCaller }) => !hasNoCaller) : batch;
+}
+
+/** Writes an expiry, which has no command but may have a hook event. */
+function writeExpiry(writer: EntryWriter, key: CachedKey): void {
+  writer.addMutation(key, "expire", []);
+  if (!key.hasHookEvents) return;
+  writer.addExpiryHook();
+  key.sections++;
+}
+
+function writeSimple(writer: EntryWriter, key: CachedKey): void {
+  const { change } = key;
+  if (change !== "keep" && change !== "renew") key.chunked = null;
+  writeWhole(writer, key, change, null);
+}
+
+/**
+ * Writes an object without copying it, for 1.3x the throughput on small objects. Returns `false` if
+ * it needs a savepoint or chunking.
+ */
+function writeUncopied(writer: EntryWriter, key: CachedKey): boolean {
+  if (!key.isFresh || key.chunked !== null) return false;
+  const start = writer.length;
+  const largeMaps = largeMapsEncoded();
+  const weight = encodedWeight();
+  writeWhole(writer, key, "set", null);
+  if (largeMapsEncoded() > largeMaps && writer.length - start >= CHUNKED_VALUE_BYTES_MIN) {
+    writer.length = start;
+    return false;
+  }
+  key.extraBytes += encodedWeight() - weight;
+  key.savepoint = null;
+  return true;
+}
+
+function writeObject(writer: EntryWriter, key: CachedKey): void {
+  key.capture();
+  if (key.chunked !== null) {
+    const chunks = key.chunked.takeChanges();
+    writer.addMutation(key, "part", callsWithCaller(key.batch), { replacesAll: false, chunks });
+    return;
+  }
+  const { encoded, isCommitted } = key.savepoint as Savepoint;
+  // Alarms are stored with the value, so removing them requires a rewrite.
+  if (isCommitted && key.alarms === null) {
+    key.isChanged = false;
+    writeSimple(writer, key);
+    return;
+  }
+  const content = chunkIfLarge(key, encoded);
+  if (content instanceof Uint8Array) {
+    writeWhole(writer, key, "set", content);
+    return;
+  }
+  writer.addMutation(key, "part", callsWithCaller(key.batch), content);
+  // The next command reloads the value in chunks.
+  key.invalidate();
+}
+
+/** Writes an unchunked mutation. `content` is the value if it is already encoded. */
+function writeWhole(
+  writer: EntryWriter,
+  key: CachedKey,
+  change: CachedKey["change"],
+  content: Uint8Array | null,
+): void {
+  const { first } = key;
+  const isUsual = key.count === 1 && first !== null && !first.hasNoCaller;
+  if (isUsual && writer.addShortMutation(key, change, first, content)) return;
+  writer.addMutation(key, change, callsWithCaller(key.batch), content);
+}
+
+/** Writes the key's alarms, followed by its unchunked value. */
+function writeAlarmed(writer: EntryWriter, key: CachedKey, alarms: Alarms): void {
+  const { identity, version, load, value, size, endsAfter: ends } = key;
+  if (!isPrimitive(value)) key.capture();
+  const encoded = isPrimitive(value) ? encodeValue(value) : key.savepoint?.encoded;
+  const content = withAlarms(encoded as Uint8Array, ends, alarms);
+  const left = {
+    identity,
+    version,
+    load,
+    value: undefined,
+    size,
+    endsAfter: encodeExpiryField(ends, alarms),
+  };
+  writer.addMutation(left, "set", callsWithCaller(key.batch), content);
+}
+
+/** Writes one chained mutation per command, so that each has its own hook event. */
+function writeWithHookEvents(writer: EntryWriter, key: CachedKey): void {
+  const { identity, batch } = key;
+  let { version, load } = key;
+  key.sections = 0;
+  for (const call of batch) {
+    const { hookImage } = call;
+    const { change = "keep", content = null, sizeAfter: size = 0, endsAfter = 0 } = hookImage ?? {};
+    const isLast = call === batch.at(-1);
+    const isChunked = isLast && content instanceof Uint8Array && key.alarmsAfter === null;
+    const written = isChunked ? chunkIfLarge(key, content) : content;
+    const kind = change === "set" && !(written instanceof Uint8Array) ? "part" : change;
+    const value = undefined;
+    const left = { identity, version, load, value, size, endsAfter };
+    writer.addMutation(left, kind, callsWithCaller([call]), written);
+    key.sections++;
+    version = CHAINED_BASE;
+    load = 0;
+    if (hookImage === null) continue;
+    if (key.firedAlarm !== null) writer.addAlarmHook(key.firedAlarm);
+    else writer.addHook(hookImage.argument);
+    key.sections++;
+    if (written === content) continue;
+    // The next command reloads the value in chunks. Earlier hook events still need the view.
+    const { hookView } = key;
+    key.invalidate();
+    key.hookView = hookView;
+  }
+}
+
+/** Stores the results for idempotency keys in a chained mutation, atomically with the batch. */
+function writeIds(writer: EntryWriter, key: CachedKey): void {
+  const kept = key.batch.flatMap(({ id, result }) => id?.outcome(result) ?? []);
+  if (kept.length === 0) return;
+  // A session's request numbers must ascend within a mutation.
+  kept.sort((a, b) => a.request - b.request);
+  const { identity, value, endsAfter } = key;
+  const unchanged = { identity, version: CHAINED_BASE, load: 0, value, size: 0, endsAfter };
+  writer.addMutation(unchanged, "keep", kept);
+  key.sections++;
+}
+
+/** Refuses a single command. A larger batch reruns in halves to find the offending command. */
+function writeRefused(writer: EntryWriter, key: CachedKey, result: Refusal): void {
+  const { first } = key;
+  if (key.count > 1 && !first?.hasNoCaller) {
+    key.bisect();
+  } else if (first !== null) {
+    first.result = result;
+    first.hookImage = null;
+    if (key.firedAlarm !== null) key.alarmError = result;
+  }
+  key.endsAfter = key.ends;
+  key.isChanged = false;
+  key.hasHookEvents = false;
+  key.sections = 1;
+  key.invalidate();
+  writer.addMutation(key, "keep", callsWithCaller(key.batch));
+}
+
+/** Splits the savepoint's value into chunks if it is large and eligible. */
+function chunkIfLarge({ savepoint }: CachedKey, encoded: Uint8Array): Uint8Array | ChunkPatch {
+  const isLarge = encoded.length >= CHUNKED_VALUE_BYTES_MIN;
+  const chunks = isLarge && savepoint?.mayBeChunked ? chunksOf(decodeValue(encoded)) : null;
+  return chunks === null ? encoded : { replacesAll: true, chunks };
+}

@@ -1,0 +1,779 @@
+/** The core of the write path: queues, batches and commits a shard's commands per key. */
+import {
+  CALLS_PER_CLOCK_READ,
+  Slice,
+  scheduler,
+  type Task,
+  UNBLOCKED_SLICE_MS,
+} from "../../../base/flow/scheduler.ts";
+import { ENTRY_BYTES_MAX, ENTRY_MUTATIONS_MIN, MUTATION_BYTES_MAX } from "../../../base/limits.ts";
+import type { NativeEngine, UnacknowledgedResults } from "../../../replica/addon/engine-types.ts";
+import { Refusal, type Result } from "../../../replica/machine/machine.ts";
+import { isFinal } from "../../../replica/machine/sessions.ts";
+import {
+  type Answer,
+  answersIn,
+  type Effect,
+  EntryWriter,
+  FENCE_EFFECT,
+  notYet,
+  PARKED,
+  RUN_AGAIN,
+} from "../../format/entry.ts";
+import { nextDueTime } from "../../module/alarms.ts";
+import type { ShardObserver } from "../../module/observer.ts";
+import {
+  AsyncLoader,
+  type AsyncLoaderContext,
+  CachedKey,
+  ValueLoader,
+} from "../cache/cached-key.ts";
+import type { Committed } from "../cache/committed.ts";
+import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
+import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
+import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
+import { HookRetryQueue } from "../hooks/retry-queue.ts";
+import type { Call } from "../intake/calls.ts";
+import { evictIds } from "../intake/idempotency.ts";
+import { acknowledgeBelow, type Sender, sessionIn } from "../intake/senders.ts";
+import { EntrySessions } from "./entry-sessions.ts";
+import { callsWithCaller, Executor, type ExecutorContext, isLate, writeBatch } from "./executor.ts";
+import { KeyClaim } from "./key-claim.ts";
+import {
+  Admission,
+  type AdmissionContext,
+  type ControlSection,
+  FlushPolicy,
+  InFlightEntries,
+  type ProposalLimiter,
+  type Proposer,
+} from "./proposals.ts";
+
+/** Bytes of values that a bulk command reads or writes per log entry. */
+const BULK_ENTRY_BYTES_MAX: number = 2 * 1024 * 1024;
+
+/** The dependencies of `KeyQueues`. */
+export interface KeyQueuesContext
+  extends Omit<ExecutorContext, "refresh" | "committed" | "storedResult" | "backlogRefusal"> {
+  readonly engine: AsyncLoaderContext["engine"] &
+    Pick<NativeEngine, "findRecord" | "lookupId" | "propose" | "pendingHookEvents">;
+  readonly group: number;
+  readonly limiter: ProposalLimiter;
+  readonly heap: AdmissionContext["heap"];
+  /** This node's id. */
+  readonly node: number;
+  /** Whether the shard has replicas on other nodes. */
+  readonly isReplicated: () => boolean;
+  /** Reports a committed expiry or alarm time. */
+  scheduleDue(due: number, isAlarm: boolean): void;
+  /** Reports a committed batch. */
+  batchCommitted(key: CachedKey, isChanged: boolean): void;
+  /** Delivers a command's result. */
+  settled(call: Call, result: Result): void;
+  /** Dispatches a command again, since its key may have moved. */
+  take(call: Call): void;
+  /** Reports a commit while commands were being deferred. */
+  madeProgress(): void;
+  /** Reports that a key has become idle. */
+  becameIdle(key: CachedKey): void;
+  /** Updates the cache weight of a key's value. */
+  setWeight(key: CachedKey, bytes: number): void;
+  /** Runs commands outside an engine event. Never throws. */
+  resume(run: () => void): void;
+  /** Reports that commands ran after waiting for a value or for event-loop time. */
+  resumed(): void;
+  failed(error: unknown): void;
+  readonly alarmFailed: AlarmContext["alarmFailed"];
+}
+
+const NO_CALLS: readonly Call[] = [];
+
+/**
+ * Drives a shard's commands from arrival to reply. Commands run only on the leader. The log carries
+ * their results, so followers apply entries without running application code.
+ *
+ * The write path:
+ * 1. **Submit.** `Client` numbers the command. If this node leads the shard, `LocalCalls` passes it
+ *    directly to `NativeShard`; otherwise the engine forwards it to the leader's `Intake`.
+ *    `Leadership` checks that the shard owns the key and calls `take`.
+ * 2. **Admit.** The command queues on its `CachedKey` unless the key is ready (`KeyState`). A new
+ *    batch needs capacity from `Admission` and the committed value from the cache or the engine. A
+ *    due expiry or alarm is committed first.
+ * 3. **Execute.** `Executor` runs the command on the cached value and adds it to the key's batch.
+ *    If the command throws, the key rolls back to its `Savepoint`.
+ * 4. **Propose.** At the end of the turn, `flush` encodes each batch as a mutation: base version,
+ *    new value and results. `FlushPolicy` may flush earlier and `ProposalLimiter` later.
+ * 5. **Replicate.** The engine persists and commits the entry. Each replica accepts a mutation only
+ *    if the base version, the key's ownership and the senders' sessions still permit it.
+ * 6. **Reply.** `committed` receives the apply result. An accepted batch notifies the hook and
+ *    settles its calls. A refused batch invalidates the cached value, and its commands run again or
+ *    get the shard's answer. The key's queued commands then form its next batch, within the time
+ *    budget of `DeferredKeys`.
+ *
+ * A batch always starts from committed state, so each key has at most one in flight. The price is
+ * that a single hot key leaves the event loop idle about a third of the time.
+ */
+export class KeyQueues {
+  private readonly context: KeyQueuesContext;
+  private readonly loader: AsyncLoader;
+  private readonly admission: Admission;
+  readonly deferred: DeferredKeys;
+  readonly values: ValueLoader;
+  /** Keys whose batches have not been proposed yet. */
+  private open: CachedKey[] = [];
+  private sections: ControlSection[] = [];
+  /** Sections that are flushed like batches, because later commands may precede them in the log. */
+  private batched: ControlSection[] = [];
+  /** The keys that transactions hold. */
+  readonly held: Set<CachedKey> = new Set();
+  readonly sessions: EntrySessions = new EntrySessions();
+  readonly inFlight: InFlightEntries = new InFlightEntries();
+  private readonly flushPolicy = new FlushPolicy();
+  private readonly member: Proposer = { isQueued: false, write: () => this.writeInTurn() };
+  private readonly executor: Executor;
+  private readonly alarms: AlarmContext;
+  /** The hook's delivery mark and retry queue. */
+  readonly mark: DeliveryMark = new DeliveryMark(() => this.write([], 0));
+  readonly hookQueue: HookRetryQueue;
+  private idle: (() => void)[] = [];
+
+  constructor(context: KeyQueuesContext) {
+    this.context = context;
+    this.values = new ValueLoader(context);
+    const { engine, group, failed, heap, setWeight, take, madeProgress } = context;
+    const resumed = () => {
+      this.notifyIdle();
+      context.resumed();
+    };
+    const found = (keys: readonly CachedKey[], committed: readonly Committed[]) => {
+      this.deferred.begin();
+      for (const [at, key] of keys.entries()) {
+        if (!key.isFresh && at < committed.length)
+          this.values.found(key, committed[at] as Committed);
+        this.resumeKey(key, NO_CALLS);
+      }
+      resumed();
+    };
+    this.loader = new AsyncLoader({ engine, group, found, failed });
+    const resumeKey = (key: CachedKey) => this.resumeKey(key, NO_CALLS);
+    this.admission = new Admission({ heap, setWeight, resumeKey });
+    const expectsCommit = () => this.open.length + this.inFlight.size > 0;
+    const resume = (run: () => void) =>
+      context.resume(() => {
+        run();
+        resumed();
+      });
+    this.deferred = new DeferredKeys({ expectsCommit, take, resume, madeProgress, resumeKey });
+    const refresh = (key: CachedKey) => this.values.refresh(key);
+    this.hookQueue = new HookRetryQueue({
+      engine,
+      group,
+      mark: this.mark,
+      observer: context.observer,
+    });
+    this.executor = new Executor({
+      refresh,
+      ...context,
+      committed: (key) => this.values.read(key),
+      backlogRefusal: () => this.hookQueue.refusal,
+      storedResult: (key, id) => id.find(context, key.encoded, this.sessions.senders),
+    });
+    this.alarms = { executor: this.executor, refresh, alarmFailed: context.alarmFailed };
+  }
+
+  /** Whether application code is running. */
+  get isRunning(): boolean {
+    return this.executor.isRunning;
+  }
+
+  /** Runs a command now, or queues it on its key. */
+  take(key: CachedKey, call: Call): void {
+    if (call.hasNoCaller && call instanceof KeyClaim) {
+      this.claim(key, call);
+      return;
+    }
+    if (key.isEarly(call)) {
+      this.context.settled(call, notYet());
+      return;
+    }
+    // The shard may have just acquired the key. Commands that arrived before that go first.
+    if (this.sections.length > 0 || this.sessions.isFull) this.flush();
+    const hasBatch = key.isReady && key.first !== null;
+    if (hasBatch && (isLate(key, call) || this.executor.hasHookChanged(key))) this.seal(key);
+    if (key.isReady) this.prepare(key);
+    if (key.isReady) this.run(key, call);
+    else this.wait(key, call);
+  }
+
+  private claim(key: CachedKey, claim: KeyClaim): void {
+    if (claim.isCancelled) return;
+    key.seal();
+    if (key.isReady) this.prepare(key);
+    if (key.isReady) this.grant(key, claim);
+    else this.wait(key, claim);
+  }
+
+  /** Gives an idle key to a transaction. */
+  grant(key: CachedKey, claim: KeyClaim): void {
+    key.state = "held";
+    this.held.add(key);
+    this.unloadIfHeavy(key);
+    claim.onGranted(key);
+  }
+
+  /** Held keys cannot be evicted, so a full cache drops their large values instead. */
+  unloadIfHeavy(key: CachedKey): void {
+    this.admission.unloadIfHeavy(key);
+  }
+
+  /** Takes keys back from a transaction and resumes their queues. */
+  release(keys: readonly CachedKey[]): void {
+    this.deferred.begin();
+    for (const key of keys) {
+      this.held.delete(key);
+      key.overtaken = null;
+      this.resumeKey(key, NO_CALLS);
+    }
+  }
+
+  /** Runs application code outside a batch. Commands that it sends wait until it has returned. */
+  runExclusively<T>(work: () => T): T {
+    this.executor.isRunning = true;
+    try {
+      return work();
+    } finally {
+      this.executor.isRunning = false;
+    }
+  }
+
+  private wait(key: CachedKey, call: Call): void {
+    if (key.firedAlarm !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
+    key.wait(call);
+  }
+
+  /** Processes a due expiry or alarm, unless the key is busy. */
+  catchUp(key: CachedKey): void {
+    if (key.isReady && key.first === null) this.prepare(key);
+  }
+
+  /** Admits the key, loads its value and processes a due expiry or alarm. */
+  private prepare(key: CachedKey): void {
+    if (key.state === "idle" && !this.admission.admits(key)) return;
+    if (key.first === null && !key.isFresh && !this.values.rebuild(key)) {
+      const committed = this.loader.find(key);
+      if (committed === null) return;
+      this.values.found(key, committed);
+    }
+    if (key.isDue(this.context.time.now)) this.expire(key);
+  }
+
+  /**
+   * Logs a key's expiry before anything else happens to the key, so that it stays expired whatever
+   * the next leader's clock says. An alarm that was due earlier fires first.
+   */
+  expire(key: CachedKey): void {
+    if (key.first === null) {
+      // The background scan may have deleted it already.
+      if (key.isExpired(this.context.time.now) && this.loader.isGone(key)) {
+        key.markDeleted();
+        return;
+      }
+      this.values.refresh(key);
+      if (fireAlarm(this.alarms, key, this.context.time.now)) {
+        this.admission.ran(key);
+      } else {
+        key.isExpiring = true;
+        key.hasHookEvents = this.context.observer()?.expired !== undefined;
+      }
+    }
+    this.seal(key);
+  }
+
+  /** Logs a query's TTL extension once the key is free, unless a command has changed the TTL. */
+  extendTtl(key: CachedKey): void {
+    const { ttlExtension } = key;
+    if (ttlExtension === null || !key.isReady || key.first !== null) return;
+    key.ttlExtension = null;
+    if (this.values.refresh(key).ends !== ttlExtension.endsBefore) return;
+    key.endsAfter = ttlExtension.ends;
+    this.seal(key);
+  }
+
+  /** Includes the key in the next entry, without any further commands. */
+  private seal(key: CachedKey): void {
+    this.openBatch(key);
+    key.seal();
+  }
+
+  private openBatch(key: CachedKey): void {
+    if (key.state !== "idle") return;
+    key.state = "open";
+    this.open.push(key);
+  }
+
+  /** Proposes a section in an entry of its own. */
+  sendAlone(part: ControlSection): void {
+    this.flush();
+    this.write([part], 0);
+  }
+
+  /** Whether to flush before the turn ends. */
+  get isFull(): boolean {
+    return this.flushPolicy.isFull(this.open.length, this.context.limiter.entries);
+  }
+
+  /** Whether nothing is queued or in flight. */
+  get isIdle(): boolean {
+    const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
+    return isWritten && this.loader.isIdle && this.admission.isIdle && this.deferred.isIdle;
+  }
+
+  private get unproposed(): number {
+    return this.open.length + this.batched.length;
+  }
+
+  /** The keys with running or queued commands. */
+  busy(): CachedKey[] {
+    const written = this.inFlight.parts.filter((part) => part instanceof CachedKey);
+    const { open, loader, admission, deferred, held } = this;
+    const waiting = [...loader.loading, ...admission.waiting, ...deferred.waiting, ...held];
+    return [...open, ...written, ...waiting];
+  }
+
+  /** Calls back once the latest entry is applied. Returns `false` if it already is. */
+  onceApplied(callback: () => void): boolean {
+    return this.inFlight.await(callback);
+  }
+
+  /** Calls back once all pending work is applied. */
+  onceIdle(callback: () => void): void {
+    this.idle.push(callback);
+  }
+
+  /**
+   * Applies a bulk operation to idle keys in hash order, and proposes all changes and the outcome
+   * of `call` as one entry. Without `change`, runs the command on each key and may stop early;
+   * `resultOf` then receives the first skipped hash.
+   */
+  applyBulk(
+    keys: readonly CachedKey[],
+    call: Call,
+    resultOf: (next: number | undefined) => Result,
+    change?: (key: CachedKey, perKeyCall: Call) => void,
+  ): void {
+    const done: CachedKey[] = [];
+    let next: number | undefined;
+    let bytes = 0;
+    const { admission, deferred } = this;
+    deferred.begin();
+    for (const key of keys) {
+      // Only this loop can use up the shard's quota, so the first key always runs.
+      const isMuch =
+        bytes > BULK_ENTRY_BYTES_MAX || admission.isOverQuota || deferred.isOverAfter(done.length);
+      if (isMuch && change === undefined && key.hash !== done.at(-1)?.hash) {
+        next = key.hash;
+        break;
+      }
+      if (change === undefined) this.runUnlessExpired(key, call.perKeyCall());
+      else change(key, call.perKeyCall());
+      bytes += Math.max(key.measure(), key.bytes) + key.extraBytes;
+      done.push(key);
+    }
+    call.result = resultOf(next);
+    done[0]?.add(call);
+    this.sessions.add(call);
+    this.open = [];
+    // A restored value may have been built by any number of commands.
+    const mutationBytesMax = change === undefined ? MUTATION_BYTES_MAX : Number.POSITIVE_INFINITY;
+    this.write(done, 0, Number.POSITIVE_INFINITY, mutationBytesMax);
+    this.sessions.clear();
+  }
+
+  /** Queues a section to follow the mutations in the next entry. */
+  send(part: ControlSection): void {
+    if (part.call !== null) {
+      if (this.sessions.isFull) this.flush();
+      this.sessions.add(part.call);
+    }
+    this.sections.push(part);
+  }
+
+  /** Queues a section that is not urgent and has no command. */
+  batch(part: ControlSection): void {
+    this.batched.push(part);
+  }
+
+  /** Evicts excess idempotency keys with the next entry. */
+  evictIds(): void {
+    evictIds(this.context, this.sessions.senders);
+  }
+
+  /** Acknowledges a sender's results with the next entry. */
+  acknowledge({ node, incarnation, settled }: UnacknowledgedResults): void {
+    acknowledgeBelow(sessionIn(this.sessions.senders, node, incarnation), settled);
+  }
+
+  /** Delivers pending hook events up to log index `upTo`. */
+  deliverHookEvents(observer: ShardObserver, upTo: number): void {
+    const { engine, group } = this.context;
+    if (observer.effect === undefined) deliverPending(engine, group, this.mark, observer, upTo);
+    else if (upTo < Number.POSITIVE_INFINITY) this.hookQueue.announce(1);
+    else this.hookQueue.begin();
+  }
+
+  /** Commits the executed commands, then the hook delivery mark. */
+  async finish(): Promise<void> {
+    this.flush();
+    await new Promise<void>((resolve) => this.onceApplied(resolve) || resolve());
+    if (this.mark.flush()) await new Promise<void>((resolve) => this.onceIdle(resolve));
+  }
+
+  /** Flushes at the end of a turn. Entries with only mutations are subject to the limiter. */
+  endTurn(): void {
+    if (!this.waitsForLimiter()) this.flush();
+    this.flushPolicy.turnEnds();
+  }
+
+  private waitsForLimiter(): boolean {
+    const { unproposed, sections, member, context } = this;
+    if (sections.length > 0 || unproposed === 0) return false;
+    const isSmall = unproposed < ENTRY_MUTATIONS_MIN;
+    if (isSmall && context.limiter.linger(member, context.isReplicated)) return true;
+    return !context.limiter.admits(member);
+  }
+
+  private writeInTurn(): void {
+    try {
+      this.flush();
+    } catch (error) {
+      this.context.failed(error);
+    }
+  }
+
+  /** Proposes all pending batches and sections. */
+  flush(): void {
+    const { open, batched, sections } = this;
+    if (open.length + batched.length + sections.length === 0) return;
+    const parts = [...open, ...batched, ...sections];
+    this.open = [];
+    if (batched.length > 0) this.batched = [];
+    this.sections = [];
+    for (let from = 0; from < parts.length; ) from = this.write(parts, from);
+    this.sessions.clear();
+  }
+
+  /**
+   * Completes an applied entry. `since` is the shard's change count before the entry. `effects`
+   * holds refusals and replies by section index; all other sections were accepted.
+   */
+  committed(
+    number: number,
+    index: number,
+    since: number,
+    effects: ReadonlyMap<number, Effect>,
+    deliveredAt: number,
+  ): void {
+    const { parts, first, round, bytes, onApplied } = this.inFlight.take(number);
+    this.context.limiter.completed(round);
+    this.flushPolicy.completed(parts.length);
+    this.deferred.begin(deliveredAt);
+    let version = since;
+    let place = first;
+    for (const part of parts) {
+      const effect = effects.size === 0 ? undefined : effects.get(place);
+      if (!(part instanceof CachedKey)) {
+        part.onResult(effect, index, effects.get(FENCE_EFFECT) as Refusal | undefined);
+        place++;
+        continue;
+      }
+      const end = place + part.sections;
+      if (effect === undefined) version = this.accepted(part, index, version);
+      else this.refused(part, answersIn(effects, place, end), effects.has(FENCE_EFFECT));
+      place = end;
+    }
+    this.deferred.isBacklogged ||= !this.admission.isIdle;
+    this.admission.committed(bytes, deliveredAt);
+    this.deferred.committed();
+    onApplied?.();
+    this.notifyIdle();
+  }
+
+  private notifyIdle(): void {
+    if (this.isIdle) for (const callback of this.idle.splice(0)) callback();
+  }
+
+  /** Drops all state after leadership or a proposal may have been lost. */
+  clear(): void {
+    this.open = [];
+    this.sections = [];
+    this.batched = [];
+    this.held.clear();
+    this.sessions.clear();
+    this.idle = [];
+    this.loader.clear();
+    this.admission.clear();
+    this.deferred.clear();
+    for (const { round } of this.inFlight.clear()) this.context.limiter.completed(round);
+    this.flushPolicy.clear();
+    this.mark.clear();
+  }
+
+  /** Completes an accepted batch and returns the shard's new change count. */
+  private accepted(key: CachedKey, index: number, since: number): number {
+    const { change, hasHookEvents, endsAfter } = key;
+    const observer = hasHookEvents ? this.context.observer() : null;
+    const isOne = !hasHookEvents || key.isExpiring;
+    const changes = isOne ? Number(change !== "keep") : changesIn(key.batch);
+    const version = since + changes;
+    key.accepted(changes === 0 ? key.version : key.value === undefined ? 0 : version);
+    if (key.isExpiring) {
+      notifyExpiry(observer, key);
+      key.markDeleted();
+    } else {
+      const next = nextDueTime(endsAfter, key.alarmsAfter);
+      if (next !== 0) this.context.scheduleDue(next, key.alarmsAfter !== null);
+    }
+    this.context.batchCommitted(key, change !== "keep");
+    if (observer?.effect !== undefined) this.hookQueue.announce(key.count || 1);
+    else if (hasHookEvents) this.mark.markDelivered(index);
+    for (const call of key.batch) this.complete(key, call, observer);
+    this.resumeKey(key, NO_CALLS);
+    if (key.alarmError !== null) this.catchUp(key);
+    return version;
+  }
+
+  /** Notifies the hook and the caller of a committed command. */
+  private complete(key: CachedKey, call: Call, observer: ShardObserver | null): void {
+    if (call.hookImage !== null) notifyCommand(observer, key, call, call.hookImage);
+    if (!call.hasNoCaller) this.context.settled(call, call.result);
+  }
+
+  private refused(key: CachedKey, answers: readonly Answer[], hasBadStamp: boolean): void {
+    // After a bad stamp, the shard refuses all mutations without commands, since they may belong to
+    // a bulk operation. The scan finds expiries and alarms again, but not a query's TTL extension.
+    if (hasBadStamp && isTtlExtension(key))
+      key.ttlExtension ??= { endsBefore: key.ends, ends: key.endsAfter };
+    const again = settleRefused(key, answers, this.context.settled);
+    key.invalidate();
+    this.resumeKey(key, again);
+  }
+
+  /** Starts the key's next batch, with the commands in `first` ahead of the queued ones. */
+  private resumeKey(key: CachedKey, first: readonly Call[]): void {
+    key.begin();
+    if (first.length === 0 && this.deferred.defers(key)) return;
+    // Refused commands and failed alarms take precedence over a TTL extension.
+    if (key.ttlExtension !== null && first.length === 0 && key.alarmError === null)
+      this.extendTtl(key);
+    const waiting = key.takeWaiting();
+    for (const call of first) {
+      this.context.take(call);
+      // A later command may have caused the refusal, so the first one retries alone.
+      key.seal();
+    }
+    this.deferred.take(key, waiting);
+    if (key.isIdle) this.context.becameIdle(key);
+    if (waiting.length > 0 && key.isIdle) key.overtaken = null;
+  }
+
+  /** Skips expired keys, which the engine still lists while they have a due alarm. */
+  private runUnlessExpired(key: CachedKey, call: Call): void {
+    if (!this.values.refresh(key).isExpired(this.context.time.now)) this.run(key, call);
+  }
+
+  private run(key: CachedKey, call: Call): void {
+    this.sessions.add(call);
+    this.openBatch(key);
+    const { extraBytes } = key;
+    this.executor.run(this.values.refresh(key), call);
+    this.admission.ran(key, extraBytes);
+    const isFull = key.isFull || key.hasTooManyFailures(this.inFlight.commitMs);
+    if (isFull || this.admission.hasMuchToWrite) key.seal();
+  }
+
+  /** Proposes one entry, starting at `parts[from]`. Returns the index of the first part left. */
+  private write(
+    parts: readonly (CachedKey | ControlSection)[],
+    from: number,
+    bytesMax: number = ENTRY_BYTES_MAX,
+    mutationBytesMax: number = MUTATION_BYTES_MAX,
+  ): number {
+    const { engine, group, node, time, limiter } = this.context;
+    const writer = EntryWriter.take();
+    const first = this.sessions.begin(writer, node, time.now) + this.mark.addTo(writer);
+    let end = from;
+    while (end < parts.length && (end === from || writer.length < bytesMax)) {
+      const part = parts[end++] as CachedKey | ControlSection;
+      if (part instanceof CachedKey) {
+        const before = writer.length;
+        writeBatch(writer, part, this.context.runner.copies, mutationBytesMax);
+        const bytes = (part.chunkedBytes ?? writer.length - before) + part.extraBytes;
+        if (part.change === "set") this.context.setWeight(part, bytes);
+      } else {
+        part.write(writer);
+        part.call?.markProposed();
+      }
+    }
+    const written = end - from === parts.length ? parts : parts.slice(from, end);
+    this.flushPolicy.proposed(end - from);
+    this.admission.proposed(writer.length, end - from);
+    const { length } = writer;
+    writer.proposeLeadingFragments(engine, group, () =>
+      this.inFlight.add([], 0, limiter.proposed(), 0),
+    );
+    const number = this.inFlight.add(written, first, limiter.proposed(written.length), length);
+    writer.propose(engine, group, number);
+    return end;
+  }
+}
+
+/** Whether the key's batch consists only of a query's TTL extension. */
+function isTtlExtension(key: CachedKey): boolean {
+  return (
+    key.first === null && key.firedAlarm === null && !key.isChanged && key.endsAfter > key.ends
+  );
+}
+
+/** Settles the commands of a refused batch that the shard answered. Returns those to rerun. */
+function settleRefused(
+  key: CachedKey,
+  answers: readonly Answer[],
+  settled: (call: Call, result: Result) => void,
+): Call[] {
+  const again: Call[] = [];
+  /** The first retryable refusal of each sender. */
+  const turned = new Map<Sender, Result>();
+  for (const [at, call] of callsWithCaller(key.batch).entries()) {
+    const before = turned.get(call.sender);
+    const answer = answers[at] === RUN_AGAIN ? (before ?? RUN_AGAIN) : answers[at];
+    if (answer === RUN_AGAIN || answer === PARKED) {
+      again.push(call);
+      continue;
+    }
+    // The shard would refuse the sender's later commands too.
+    if (!isFinal(answer) && before === undefined) {
+      turned.set(call.sender, answer);
+    }
+    // Reject those early, or they would get batches with other senders' commands refused.
+    if (answer instanceof Refusal && answer.code === "NOT_YET") key.reject(call);
+    settled(call, answer);
+  }
+  return again;
+}
+
+/** Unblocked commands come from any node, so they count as one additional sender. */
+const UNBLOCKED = "unblocked";
+
+/** Dependencies on the key queues. */
+export interface DeferredKeysContext {
+  /** Whether the shard has an entry pending or in flight. */
+  expectsCommit(): boolean;
+  take(call: Call): void;
+  /** Resumes keys outside an engine event. */
+  resume(resumeKey: () => void): void;
+  /** Reports progress while commands are being deferred. */
+  madeProgress(): void;
+  /** Runs the commands queued on a key. */
+  resumeKey(key: CachedKey): void;
+}
+
+/**
+ * The time budget for commands that resume after waiting for a commit, a value or capacity.
+ * Queueing is cheap, so thousands can become runnable at once. The excess runs in later turns;
+ * otherwise each commit would be processed later than the one before.
+ */
+class DeferredKeys implements Task {
+  private readonly context: DeferredKeysContext;
+  /** The budgets for all keys that resume together, and for one batch. */
+  private readonly slice = new Slice(UNBLOCKED_SLICE_MS);
+  private readonly batchSlice = new Slice(UNBLOCKED_SLICE_MS);
+  /** The deferred keys, oldest first. */
+  waiting: CachedKey[] = [];
+  /** Whether a command has waited for time, capacity or another batch since the last commit. */
+  isBacklogged = false;
+
+  constructor(context: DeferredKeysContext) {
+    this.context = context;
+  }
+
+  get isIdle(): boolean {
+    return this.waiting.length === 0;
+  }
+
+  /** Starts the budget. Commits that were delivered at the same time share it. */
+  begin(deliveredAt?: number): void {
+    this.slice.restart(deliveredAt);
+  }
+
+  /** Whether the budget is spent after `count` keys with one command each. */
+  isOverAfter(count: number): boolean {
+    return this.slice.isOverAfter(count);
+  }
+
+  /** Defers the key if the budget is spent. Returns whether it did. */
+  defers(key: CachedKey): boolean {
+    if (key.waiting.length === 0 || !this.slice.isOver()) return false;
+    this.close(key);
+    scheduler.schedule("commands", this, UNBLOCKED);
+    return true;
+  }
+
+  /** Defers further commands on a key until the next commit, if one is expected. */
+  deferUntilCommit(key: CachedKey): void {
+    if (key.isReady && this.context.expectsCommit()) this.close(key);
+  }
+
+  private close(key: CachedKey): void {
+    this.isBacklogged = true;
+    if (key.state === "idle") {
+      key.state = "deferred";
+      this.waiting.push(key);
+    } else key.seal();
+  }
+
+  /** Runs a key's queued commands. The first few always run, to amortize decoding the value. */
+  take(key: CachedKey, calls: readonly Call[]): void {
+    if (calls.length === 0) return;
+    const slice = this.batchSlice.restart();
+    let count = 0;
+    for (const call of calls) {
+      // Requeue the rest at once, or every batch would dispatch the whole queue again.
+      if (!key.isReady && key.awaited === null) break;
+      this.context.take(call);
+      if (++count % CALLS_PER_CLOCK_READ === 0 && key.state === "open" && slice.isOver())
+        this.deferUntilCommit(key);
+    }
+    if (count === calls.length) return;
+    key.waitFrom(calls, count);
+    this.isBacklogged = true;
+  }
+
+  /** Schedules the deferred keys after a commit. */
+  committed(): void {
+    const { waiting, context } = this;
+    if (this.isBacklogged || waiting.length > 0) context.madeProgress();
+    this.isBacklogged = false;
+    if (waiting.length > 0) scheduler.schedule("commands", this, UNBLOCKED);
+  }
+
+  private run(slice: Slice): void {
+    const { waiting, context } = this;
+    let gone = 0;
+    for (const key of waiting) {
+      this.begin();
+      context.resumeKey(key);
+      gone++;
+      if (slice.isOver()) break;
+    }
+    waiting.splice(0, gone);
+  }
+
+  resume(slice: Slice): boolean {
+    if (!this.isIdle) this.context.resume(() => this.run(slice));
+    return !this.isIdle;
+  }
+
+  clear(): void {
+    this.waiting = [];
+  }
+}

@@ -1,0 +1,41 @@
+/** Restores backup entries into a legacy shard. */
+import type { EntryImage } from "../protocol/entry-codec.ts";
+import type { PlacedReply } from "../protocol/requests.ts";
+import { MALFORMED_ENTRY, type PlaceCommand, planRestore } from "../protocol/restore.ts";
+import type { ShardState } from "./state.ts";
+import { rejected, type TransferReply } from "./transfer.ts";
+
+const TTL_UNSUPPORTED =
+  "values with a TTL or alarms cannot be restored into a keyspace in the legacy format. " +
+  "It migrates automatically once all nodes run this release";
+
+/** Applies a `place` command. */
+export function place(state: ShardState, { entries, overwrite }: PlaceCommand): TransferReply {
+  // Every replica runs this, so honoring `keepExisting` would diverge from older releases.
+  const plan = planRestore({ entries, overwrite }, state, 0, (image) => find(state, image));
+  if (plan === null) return rejected(state, MALFORMED_ENTRY);
+  const hasTtlOrAlarms = ({ ends, alarms }: EntryImage) => ends !== 0 || alarms !== null;
+  if (plan.taken.some(hasTtlOrAlarms)) return rejected(state, TTL_UNSUPPORTED);
+  for (const image of plan.taken) put(state, image);
+  return plan.reply;
+}
+
+/** Computes the reply to a `place` command without writing. */
+export function previewPlace(state: ShardState, entries: Uint8Array): PlacedReply | undefined {
+  return planRestore({ entries, overwrite: false }, state, 0, (image) => find(state, image))?.reply;
+}
+
+function put(state: ShardState, image: EntryImage): void {
+  const { key, identity, hash, fingerprint, value, size } = image;
+  const present = find(state, image);
+  if (present === undefined) {
+    state.create(key, identity, hash, fingerprint | 0, value, size);
+  } else {
+    state.beforeChange(present);
+    state.update(present, value, size);
+  }
+}
+
+function find(state: ShardState, { hash, fingerprint, identity }: EntryImage) {
+  return state.find(hash, fingerprint | 0, identity);
+}

@@ -1,0 +1,302 @@
+/** Calls a module's `command` callback and validates its return value. */
+import { isNativeError, isPromise } from "node:util/types";
+import {
+  checkStorable,
+  copyValue,
+  encodePooled,
+  HAS_METHODS,
+  isPrimitive,
+} from "../../base/codec/index.ts";
+import { MalformedOutcome } from "../../replica/machine/data-machine.ts";
+import type { EntryContext, Result } from "../../replica/machine/machine.ts";
+import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
+import { type Alarms, type AlarmTimes, alarmTimes, parseAlarms } from "./alarms.ts";
+import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { ALARM, validateExpiryTime } from "./expiry.ts";
+import type { CommandContext, ValuePerKey } from "./module.ts";
+
+/** The time and random source of a command. */
+export type CommandTime = Pick<EntryContext, "now" | "random">;
+
+/** Wraps command execution, for example to check determinism. */
+export interface CommandCheck {
+  /** Must have the same effect and result as `runner.call`. */
+  run(
+    runner: CommandRunner,
+    previous: unknown,
+    size: number,
+    key: unknown,
+    argument: unknown,
+    entry: CommandTime,
+  ): Refusal | null;
+}
+
+/** The context passed to commands. One instance is reused, so callbacks must not retain it. */
+class ReusedContext implements CommandContext {
+  now = 0;
+  /** The expiry time if the command assigns none; 0 means never. */
+  ends = 0;
+  /** The unvalidated value assigned to `endsAt`. */
+  assignedExpiry: unknown = undefined;
+  isExpiryAssigned = false;
+  /** The key's alarms if the command assigns none. */
+  currentAlarms: Alarms | null = null;
+  /** The unvalidated value assigned to `alarms`. */
+  assignedAlarms: unknown = undefined;
+  areAlarmsAssigned = false;
+  unchanged: boolean | undefined = false;
+  entry: CommandTime | null = null;
+  readonly random = (): number => {
+    if (this.entry === null) throw new Error("random() was called after the command had ended");
+    return this.entry.random();
+  };
+
+  get endsAt(): number | undefined {
+    if (this.isExpiryAssigned) return this.assignedExpiry as number | undefined;
+    return this.ends === 0 ? undefined : this.ends;
+  }
+
+  set endsAt(endsAt: number | undefined) {
+    this.assignedExpiry = endsAt;
+    this.isExpiryAssigned = true;
+  }
+
+  get alarms(): AlarmTimes | undefined {
+    return this.areAlarmsAssigned
+      ? (this.assignedAlarms as AlarmTimes)
+      : alarmTimes(this.currentAlarms);
+  }
+
+  set alarms(alarms: AlarmTimes | undefined) {
+    this.assignedAlarms = alarms;
+    this.areAlarmsAssigned = true;
+  }
+}
+
+/** Returns the reason why TTLs are currently unavailable, or `null`. */
+export type TtlSupportCheck = () => string | null;
+/** Returns the reason why alarms are currently unavailable, or `null`. */
+export type AlarmSupportCheck = () => string | null;
+
+const NO_ALARMS =
+  "alarms are unavailable in consensus groups and in keyspaces that use the legacy format. " +
+  "A keyspace migrates automatically once all nodes run this release";
+
+/**
+ * Runs the commands of one keyspace. After `run` returns `null`, the fields hold the outcome.
+ *
+ * If the callback throws, or returns a promise, a malformed tuple or an unstorable value, `run`
+ * returns a `Refusal` that names the keyspace, the key and the problem.
+ */
+export class CommandRunner {
+  /** The result as sent to the caller and retained for retries. */
+  result: Result = undefined;
+  /** The unencoded result, for the leader hook. */
+  ret: unknown = undefined;
+  load = 0;
+  next: unknown = undefined;
+  nextSize = 0;
+  /** Input: the current expiry time in Unix milliseconds; 0 means never. */
+  endsBefore = 0;
+  /** Input: the default expiry time. Output: the expiry time after the command. */
+  ends = 0;
+  /** Input and output: the key's alarms. */
+  alarms: Alarms | null = null;
+  alarmsUnsupportedReason: AlarmSupportCheck = () => NO_ALARMS;
+  /** `null` if the shard has no TTL support, in which case assigned expiry times are ignored. */
+  ttlUnsupportedReason: TtlSupportCheck | null = null;
+  /** Called the first time an expiry time is ignored. */
+  onTtlIgnored: (() => void) | null = null;
+  /** If set, `run` delegates to it. */
+  check: CommandCheck | null = null;
+  /** Whether to validate a new value in full. Unnecessary if it is encoded before it commits. */
+  checksWhole = true;
+  /** If `false`, a new value is neither copied nor validated until it is encoded. */
+  copies = true;
+  module: ValuePerKey;
+  private readonly keyspace: string;
+  private readonly context = new ReusedContext();
+
+  constructor(keyspace: string, module: ValuePerKey) {
+    this.keyspace = keyspace;
+    this.module = module;
+  }
+
+  /** Whether the last command set `context.unchanged`. */
+  get isMarkedUnchanged(): boolean {
+    return this.context.unchanged === true;
+  }
+
+  /** Runs a command, through `check` if set. After a refusal, the state must not change. */
+  run(
+    previous: unknown,
+    size: number,
+    key: unknown,
+    argument: unknown,
+    entry: CommandTime,
+  ): Refusal | null {
+    const { check } = this;
+    return check === null
+      ? this.call(previous, size, key, argument, entry)
+      : check.run(this, previous, size, key, argument, entry);
+  }
+
+  /** Runs a command, bypassing `check`. */
+  call(
+    previous: unknown,
+    size: number,
+    key: unknown,
+    argument: unknown,
+    entry: CommandTime,
+  ): Refusal | null {
+    const { context } = this;
+    context.now = entry.now;
+    context.entry = entry;
+    context.ends = this.ends;
+    context.isExpiryAssigned = false;
+    context.currentAlarms = this.alarms;
+    context.areAlarmsAssigned = false;
+    context.unchanged = false;
+    let problem: string | null;
+    let cause: unknown;
+    let isCalling = true;
+    try {
+      const outcome: unknown = this.module.command(previous, size, key, argument, context);
+      isCalling = false;
+      problem = this.acceptOutcome(outcome, previous) ?? this.acceptExpiry();
+      if (problem === null && context.areAlarmsAssigned) problem = this.acceptAlarms();
+    } catch (thrown) {
+      ignoreRejection(thrown);
+      problem = describeThrown(thrown);
+      // `instanceof` alone could throw for a Proxy.
+      const isMalformed = isNativeError(thrown) && thrown instanceof MalformedOutcome;
+      if (isCalling && !isMalformed) cause = thrown;
+    }
+    context.entry = null;
+    if (problem === null) return null;
+    return commandFailed(this.keyspace, key, problem, cause);
+  }
+
+  /** Releases the outcome, so that each shard does not keep its last value alive. */
+  releaseOutcome(): void {
+    this.result = undefined;
+    this.ret = undefined;
+    this.next = undefined;
+  }
+
+  private acceptExpiry(): string | null {
+    const { isExpiryAssigned: isGiven, assignedExpiry: given } = this.context;
+    if (isGiven) {
+      if (given !== undefined && this.ttlUnsupportedReason === null) {
+        this.onTtlIgnored?.();
+        this.onTtlIgnored = null;
+        return null;
+      }
+      const problem = given === undefined ? null : validateExpiryTime(given);
+      if (problem !== null) return problem;
+      this.ends = given === undefined ? 0 : Math.min(Math.ceil(given as number), ALARM - 1);
+    }
+    const isNew = this.ends !== 0 && this.ends !== this.endsBefore;
+    return isNew && this.ttlUnsupportedReason !== null ? this.ttlUnsupportedReason() : null;
+  }
+
+  private acceptAlarms(): string | null {
+    const alarms = parseAlarms(this.context.assignedAlarms, this.alarms);
+    if (typeof alarms === "string") return alarms;
+    this.alarms = alarms;
+    if (alarms === null) return null;
+    if (typeof this.module.alarm === "function") return this.alarmsUnsupportedReason();
+    return "the module has no function alarm, which context.alarms needs";
+  }
+
+  private acceptOutcome(outcome: unknown, previous: unknown): string | null {
+    if (!Array.isArray(outcome) || outcome.length !== 4) {
+      ignoreRejection(outcome);
+      return `it must return [ret, load, nextValue, nextSize], not ${describeValue(outcome)}`;
+    }
+    const ret: unknown = outcome[0];
+    const load: unknown = outcome[1];
+    let next: unknown = outcome[2];
+    const nextSize: unknown = outcome[3];
+    if (!isAmount(load)) return describeInvalidAmount("load", load);
+    if (!isAmount(nextSize)) return describeInvalidAmount("nextSize", nextSize);
+    if (!isPrimitive(next) && (this.copies || next instanceof Promise)) {
+      const problem = validateStorable("nextValue", next, this.checksWhole ? previous : next);
+      if (problem === HAS_METHODS) {
+        next = copyValue(next);
+      } else if (problem !== null) {
+        ignoreRejection(ret);
+        return problem;
+      }
+    }
+    this.result = toResult(ret);
+    this.ret = ret;
+    this.load = load;
+    this.next = next;
+    this.nextSize = nextSize;
+    return null;
+  }
+}
+
+/** Adapts a module so that a command fires the alarm named by its argument. */
+export function alarmModule(module: ValuePerKey): ValuePerKey {
+  return {
+    command: (value, size, key, name, context) => {
+      if (typeof module.alarm === "function") {
+        return module.alarm(value, size, key, name as string, context);
+      }
+      throw new Error(`the module has no function alarm, and the alarm ${String(name)} is due`);
+    },
+    query: module.query,
+    alarm: () => [undefined, 0, undefined, 0],
+  };
+}
+
+function commandFailed(keyspace: string, key: unknown, problem: string, thrown: unknown): Refusal {
+  const name = describeOwner(keyspace, key);
+  return new Refusal("COMMAND_FAILED", `command of ${name}: ${problem}`, undefined, thrown);
+}
+
+/** Whether a value is a valid load or size. */
+export function isAmount(value: unknown): value is number {
+  return typeof value === "number" && value >= 0 && value < Number.POSITIVE_INFINITY;
+}
+
+/** The validation error for a load or size. */
+export function describeInvalidAmount(name: string, value: unknown): string {
+  ignoreRejection(value);
+  return `${name} must be a finite number of 0 or more, not ${describeValue(value)}`;
+}
+
+/** Converts a callback's return value to a result. Throws if it cannot be encoded. */
+function toResult(ret: unknown): Result {
+  if (isPrimitive(ret)) return ret as Result;
+  if (typeof ret === "object") return new EncodedResult(encodeRet(ret as object));
+  throw new Error(`ret cannot be ${describeValue(ret)}`);
+}
+
+function encodeRet(ret: object): Uint8Array {
+  if (isPromise(ret)) {
+    ignoreRejection(ret);
+    throw new Error("ret cannot be a promise");
+  }
+  try {
+    return encodePooled(ret);
+  } catch (thrown) {
+    throw new Error(`ret cannot be sent: ${describeThrown(thrown)}`);
+  }
+}
+
+function validateStorable(
+  name: string,
+  value: unknown,
+  previous: unknown,
+): string | null | typeof HAS_METHODS {
+  if (typeof value !== "object") return `${name} cannot be ${describeValue(value)}`;
+  if (isPromise(value)) {
+    ignoreRejection(value);
+    return `${name} cannot be a promise`;
+  }
+  const problem = checkStorable(value, previous);
+  return typeof problem === "string" ? `${name} cannot be stored: ${problem}` : problem;
+}

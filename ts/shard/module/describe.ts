@@ -1,0 +1,68 @@
+/** Describes application values in error messages. These functions never throw. */
+import { isNativeError, isPromise, isUint8Array } from "node:util/types";
+import { copyString } from "../../replica/machine/thrown.ts";
+
+/** Longer keys and error messages are truncated. */
+const SHOWN_CHARACTERS_MAX = 200;
+
+/** Formats a key for a message. */
+export function describeKey(key: unknown): string {
+  try {
+    return shorten(keyText(key));
+  } catch {
+    return "(a key that cannot be shown)";
+  }
+}
+
+/** Names the keyspace and key of a callback, or its consensus group if there is no key. */
+export function describeOwner(name: string, key: unknown): string {
+  const owner = JSON.stringify(name);
+  return key === undefined ? `group ${owner}` : `keyspace ${owner} on key ${describeKey(key)}`;
+}
+
+/** Also recognizes errors from another realm, such as Node.js's own errors under Jest. */
+export function isError(thrown: unknown): thrown is Error {
+  return isNativeError(thrown) || thrown instanceof Error;
+}
+
+/** Formats any thrown value for a message. */
+export function describeThrown(thrown: unknown): string {
+  try {
+    if (isError(thrown)) return shorten(thrown.message || thrown.name);
+    return shorten(typeof thrown === "string" ? thrown : `threw ${describeValue(thrown)}`);
+  } catch {
+    return "threw something that cannot be shown";
+  }
+}
+
+/** Describes a value for a type error. */
+export function describeValue(value: unknown): string {
+  try {
+    if (value === null || value === undefined) return String(value);
+    if (isPromise(value)) return "a promise";
+    if (Array.isArray(value)) return `an array of ${value.length}`;
+    if (typeof value === "object") return "an object";
+    if (typeof value === "function") return "a function";
+    return shorten(`the ${typeof value} ${keyText(value)}`);
+  } catch {
+    return "something that cannot be shown";
+  }
+}
+
+/** Prevents an unhandled rejection if the value is a promise that will not be awaited. */
+export function ignoreRejection(value: unknown): void {
+  if (isPromise(value)) Promise.prototype.then.call(value, undefined, () => undefined);
+}
+
+function keyText(key: unknown): string {
+  if (typeof key === "string") return JSON.stringify(key);
+  if (typeof key === "bigint") return `${key}n`;
+  if (isUint8Array(key)) return `Uint8Array(${key.length})`;
+  if (Array.isArray(key)) return `[${key.slice(0, 8).map(keyText).join(", ")}]`;
+  return String(key);
+}
+
+function shorten(text: string): string {
+  if (text.length <= SHOWN_CHARACTERS_MAX) return text;
+  return copyString(`${text.slice(0, SHOWN_CHARACTERS_MAX)}...`);
+}

@@ -1,0 +1,56 @@
+/** Refusals that are recognized by their message. The texts must not change between versions. */
+import { Refusal } from "../../replica/machine/machine.ts";
+import { describeThrown } from "../module/describe.ts";
+
+/** Other nodes send only a code and a message, so this prefix identifies the refusal. */
+const UNREADABLE_PREFIX = "the command cannot be read";
+
+/** The refusal for an undecodable command, usually one written by another version. */
+export function unreadableRefusal(thrown: unknown): Refusal {
+  return new Refusal("REJECTED", `${UNREADABLE_PREFIX}: ${describeThrown(thrown)}`);
+}
+
+/** Whether a command was refused because it could not be decoded. */
+export function isUnreadable({ code, message }: Refusal): boolean {
+  return code === "REJECTED" && message.startsWith(UNREADABLE_PREFIX);
+}
+
+/** The result of a command canceled before it ran. It is logged, so no duplicate can run later. */
+export const WITHDRAWN: Refusal = new Refusal("REJECTED", "withdrawn");
+
+/** Recognizes a cancellation, including one decoded from the log or from another node. */
+export function isWithdrawn({ code, message }: Refusal): boolean {
+  return code === WITHDRAWN.code && message === WITHDRAWN.message;
+}
+
+const BAD_STAMP_PREFIX = "the stamp is out of range; the current stamp is ";
+
+/** The eviction fence's refusal. `current` is a stamp that the shard would accept. */
+export function badStampRefusal(current: number): Refusal {
+  return new Refusal("BAD_STAMP", `${BAD_STAMP_PREFIX}${current}`);
+}
+
+/** The acceptable stamp in a `BAD_STAMP` refusal. */
+export function currentStampIn({ message }: Refusal): number {
+  return Number(message.slice(BAD_STAMP_PREFIX.length));
+}
+
+/** Starts the refusal of a client's command while a member lacks the eviction fence. */
+export const CLIENT_WRITES_UNAVAILABLE = "clients cannot write yet";
+
+/** Whether a client's command was refused because a member runs an older release. */
+export function needsUpgrade({ code, message }: Refusal): boolean {
+  return code === "REJECTED" && message.startsWith(CLIENT_WRITES_UNAVAILABLE);
+}
+
+const KEY_LOCKED = "the key is locked by a transaction";
+
+/** The refusal for a call that would have to wait longer for a transaction. */
+export function keyLocked(): Refusal {
+  return new Refusal("NOT_YET", KEY_LOCKED);
+}
+
+/** Whether a call was refused because of a transaction's lock. */
+export function isKeyLocked({ code, message }: Refusal): boolean {
+  return code === "NOT_YET" && message === KEY_LOCKED;
+}

@@ -1,0 +1,109 @@
+/**
+ * Decides which backup entries a `place` command restores into a shard.
+ *
+ * Ownership is checked when the command is applied; the caller resends the other entries to their
+ * current owners. The command is atomic and idempotent: identical keys are skipped.
+ */
+
+import { Reader, Writer, writeComparableValue } from "../../base/codec/index.ts";
+import { alarmTimes } from "../module/alarms.ts";
+import { isAmount } from "../module/command.ts";
+import type { ValuePerKey } from "../module/module.ts";
+import type { ShardEntry } from "./entry.ts";
+import { type EntryImage, readEntry } from "./entry-codec.ts";
+import type { PlacedReply, ShardCommand } from "./requests.ts";
+import type { HashRange } from "./status.ts";
+
+/** Restores backup entries into a shard. */
+export type PlaceCommand = Extract<ShardCommand, { type: "place" }>;
+
+/** A reply that covers no hashes, so all entries are sent again. */
+export const NOTHING_PLACED: PlacedReply = {
+  type: "placed",
+  start: 0,
+  end: 0,
+  placed: 0,
+  equal: 0,
+  differing: 0,
+  example: null,
+};
+
+/** The refusal message for malformed entries. */
+export const MALFORMED_ENTRY = "a backup entry is malformed";
+
+type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
+  Partial<Pick<EntryImage, "ends" | "alarms">>;
+
+/**
+ * Selects the entries to write and builds the reply. Skips entries that are outside the range or
+ * expired at `now`. Returns `null` if an entry is malformed.
+ */
+export function planRestore(
+  { entries, overwrite, keepExisting }: Omit<PlaceCommand, "type">,
+  { start, end }: HashRange,
+  now: number,
+  find: (image: EntryImage) => CurrentEntry | undefined,
+  module?: ValuePerKey,
+): { readonly taken: readonly EntryImage[]; readonly reply: PlacedReply } | null {
+  const taken: EntryImage[] = [];
+  let equal = 0;
+  let differing = 0;
+  let example: unknown = null;
+  const reader = new Reader(entries);
+  while (reader.at < entries.length) {
+    const image = readEntry(reader);
+    if (!isEntry(image)) return null;
+    if (image.hash < start || image.hash >= end) continue;
+    if (image.ends !== 0 && image.ends <= now) continue;
+    const present = find(image);
+    if (present?.value !== undefined) {
+      const winner = isSame(present, image)
+        ? "current"
+        : !overwrite && !keepExisting && resolveConflict(module, present, image);
+      if (winner === "current") {
+        equal++;
+        continue;
+      }
+      if (winner !== "saved" && differing++ === 0) example = image.key;
+      if (keepExisting) continue;
+    }
+    taken.push(image);
+  }
+  if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
+  const placed = taken.length;
+  const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
+  return { taken, reply: { type: "placed", start, end, placed, equal, ...conflicts, example } };
+}
+
+function resolveConflict(
+  module: ValuePerKey | undefined,
+  present: CurrentEntry,
+  image: EntryImage,
+): "current" | "saved" | undefined {
+  try {
+    return module?.resolveRestoreConflict?.(present.value, image.value, image.key);
+  } catch {
+    // The conflict stands, and is reported with its key.
+    return undefined;
+  }
+}
+
+/** Compares size, expiry time, alarms and the value's canonical encoding. */
+function isSame(present: CurrentEntry, image: EntryImage): boolean {
+  if (present.value === undefined || present.size !== image.size) return false;
+  if ((present.ends ?? 0) !== image.ends) return false;
+  const timesOf = ({ alarms = null }: Partial<EntryImage>) => JSON.stringify(alarmTimes(alarms));
+  if (timesOf(present) !== timesOf(image)) return false;
+  return comparable(present.value).equals(comparable(image.value));
+}
+
+function comparable(value: unknown): Buffer {
+  const writer = new Writer();
+  writeComparableValue(writer, value);
+  return writer.text.subarray(0, writer.length);
+}
+
+function isEntry({ hash, fingerprint, size, value }: EntryImage): boolean {
+  const isWhole = Number.isInteger(hash) && Number.isInteger(fingerprint);
+  return isWhole && isAmount(size) && value !== undefined;
+}

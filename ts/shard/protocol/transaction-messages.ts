@@ -1,0 +1,143 @@
+/**
+ * The messages of the commit protocol (docs/internals/transactions.md). They are encoded with the
+ * value codec, so their field names are wire format.
+ */
+import type { Key } from "../../base/codec/key.ts";
+import type { PackedAnswer } from "../../replica/machine/result.ts";
+
+/** Identifies an attempt as a request of its coordinator's session. */
+export type AttemptId = readonly [node: number, incarnation: number, request: number];
+
+/** The home key's keyspace number and hash, and the attempt's stamp. */
+export type Home = readonly [keyspace: number, hash: number, stamp: number];
+
+/** Locates an intent: its keyspace number, the hash of one of its keys, and its log index. */
+export type Participant = readonly [keyspace: number, hash: number, position: number];
+
+/** A command or query with its encoded argument. */
+export type Operation = readonly [isCommand: boolean, argument: Uint8Array];
+
+/**
+ * One key of a request. `draft` holds the base version and the uncommitted changes from an earlier
+ * dry run. Only leaders decode it.
+ */
+export type KeyPlan = readonly [key: Key, operations: readonly Operation[], draft?: Uint8Array];
+
+/** Runs operations without any effect. Drafts alone are checked for being current. */
+export interface DryRunRequest {
+  readonly type: "dryRun";
+  readonly keys: readonly KeyPlan[];
+}
+
+/** Locks keys on a participant and stages their changes. */
+export interface PrepareRequest {
+  readonly type: "prepare";
+  readonly request: number;
+  readonly home: Home;
+  readonly keys: readonly KeyPlan[];
+  /** Whether to queue for other attempts' locks, which could deadlock parallel prepares. */
+  readonly waits: boolean;
+}
+
+/** Commits the attempt on its home shard. */
+export interface DecideRequest {
+  readonly type: "decide";
+  readonly request: number;
+  readonly acknowledged: number;
+  readonly home: Home;
+  readonly keys: readonly KeyPlan[];
+  readonly participants: readonly Participant[];
+}
+
+/** Removes an intent. Only members may send a commit, or name another node's attempt. */
+export interface ResolveRequest {
+  readonly type: "resolve";
+  readonly attempt: AttemptId;
+  readonly hash: number;
+  /** 0 aborts the attempt's intent at any position. */
+  readonly position: number;
+  readonly isCommitted: boolean;
+}
+
+/** Asks the home shard for the attempt's outcome, and aborts it if it is undecided. */
+export interface RecoverRequest {
+  readonly type: "recover";
+  readonly attempt: AttemptId;
+  readonly home: Home;
+}
+
+/** A request that needs its keys. */
+export type KeyedRequest = DryRunRequest | PrepareRequest | DecideRequest;
+
+/** A request to a shard's leader. */
+export type TransactionRequest = KeyedRequest | ResolveRequest | RecoverRequest;
+
+/** A key after a dry run. */
+export interface DraftReply {
+  readonly draft: Uint8Array;
+  /** The draft without its changes, if it has any. */
+  readonly base?: Uint8Array;
+  /** Whether the key existed when it was first read. */
+  readonly exists: boolean;
+  /** Whether the draft has a change or a hook event to commit. */
+  readonly isWrite: boolean;
+  /** The key has a sliding TTL, which only the commit or the validation renews. */
+  readonly isSliding?: true;
+}
+
+/**
+ * Why a request had no effect, although a new attempt may succeed.
+ * - `outdated`: a key has changed since it was read, or the attempt was aborted by recovery.
+ * - `locked`: another attempt holds a key.
+ * - `moved`: the shard does not own a key, or is paused for a handoff or a backup.
+ * - `overloaded`: the shard has too many unfinished transactions.
+ */
+export type RetryReason = "outdated" | "locked" | "moved" | "overloaded";
+
+/** The reply to a request. Replies to `decide` are final, except the last three. */
+export type TransactionReply =
+  | {
+      readonly type: "done";
+      /** The results of all operations, in the order of the request. */
+      readonly results?: readonly PackedAnswer[];
+      readonly drafts?: readonly DraftReply[];
+      /** The approximate size of the results and drafts. */
+      readonly bytes?: number;
+      /** The log index of a prepare. */
+      readonly position?: number;
+      /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
+      readonly participants?: readonly Participant[];
+    }
+  | { readonly type: "retry"; readonly reason: RetryReason }
+  /** An operation failed. A dry run also reports the key as it was read. */
+  | {
+      readonly type: "failed";
+      readonly answer: PackedAnswer;
+      readonly drafts?: readonly DraftReply[];
+    }
+  /** The request is invalid, too large or unsupported. */
+  | {
+      readonly type: "rejected";
+      readonly code: "INVALID_ARGUMENT" | "TRANSACTION_TOO_LARGE" | "UPGRADE_REQUIRED";
+      readonly message: string;
+    }
+  /** This copy of the request had no effect, because the eviction fence refused its stamp. */
+  | { readonly type: "badStamp"; readonly current: number }
+  /** This copy had no effect, because it reached neither the leader nor the owner. */
+  | { readonly type: "elsewhere"; readonly leader: number }
+  /** The request may have taken effect. */
+  | { readonly type: "unknown" };
+
+export const DONE: TransactionReply = { type: "done" };
+export const ELSEWHERE: TransactionReply = { type: "elsewhere", leader: 0 };
+export const UNKNOWN: TransactionReply = { type: "unknown" };
+
+/** The reply that asks for a new attempt. */
+export function retryFor(reason: RetryReason): TransactionReply {
+  return { type: "retry", reason };
+}
+
+/** The name of an attempt, for use as a `Map` key. */
+export function attemptName([node, incarnation, request]: AttemptId): string {
+  return `${node}/${incarnation}/${request}`;
+}

@@ -1,0 +1,169 @@
+/** `raft-kv backup DIR`, `raft-kv restore DIR` */
+import { readManifest, verifyBackup } from "../../../admin/backup-file/reader.ts";
+import { restoreBackup } from "../../../admin/backup-file/restore.ts";
+import { saveBackup } from "../../../admin/backup-file/save.ts";
+import type {
+  BackupKeyspace,
+  BackupProgress,
+  BackupView,
+  OnProgress,
+  RestoredKeyspace,
+} from "../../../admin/backup-file/types.ts";
+import { RaftKVError } from "../../../base/errors.ts";
+import { type CliCommand, EXIT, UsageError } from "../command.ts";
+import { CallFailed } from "../connection.ts";
+import { bytes, count, pluralize } from "../format.ts";
+import { ProgressBar } from "../progress.ts";
+import { RemoteCluster } from "../remote.ts";
+import type { Column, Screen } from "../screen.ts";
+import { interruptible } from "../signals.ts";
+
+const KEYSPACES = {
+  type: "string",
+  help: "A,B: only these keyspaces (default all)",
+  isList: true,
+} as const;
+const NO_KEYSPACE = "--keyspaces names no keyspace: omit it to select all";
+
+const SAVED: readonly Column<BackupKeyspace>[] = [
+  { title: "KEYSPACE", value: ({ name }) => name },
+  { title: "KEYS", right: true, value: ({ keys }) => count(keys) },
+  { title: "SHARDS", right: true, value: ({ ranges }) => count(ranges.length) },
+  { title: "SIZE", right: true, value: (keyspace) => bytes(keyspace.bytes) },
+  { title: "FILE", value: ({ file }) => file },
+];
+
+const RESTORED: readonly Column<RestoredKeyspace>[] = [
+  { title: "KEYSPACE", value: ({ name }) => name },
+  { title: "KEYS", right: true, value: ({ keys }) => count(keys) },
+  { title: "WRITTEN", right: true, value: ({ placed }) => count(placed) },
+  { title: "OVERWRITTEN", right: true, value: ({ overwritten }) => count(overwritten) },
+  { title: "UNCHANGED", right: true, value: ({ equal }) => count(equal) },
+];
+
+export const backup: CliCommand = {
+  name: "backup",
+  parameters: "DIR",
+  summary: "write a backup, or check one with --status",
+  details:
+    "Writes an online backup of all keyspaces to a new local directory. Each shard is captured " +
+    "at one point in time and includes every write acknowledged before the backup began. " +
+    "Different shards are captured at different times, but no transaction is captured in part. " +
+    "Application consensus groups are not included. The backup appears in DIR only when it is complete.\n\n" +
+    "--status verifies every byte of the backup in DIR and lists its contents. It needs no cluster.",
+  options: {
+    keyspaces: KEYSPACES,
+    lost: {
+      type: "string",
+      help: "A,B: skip these shards, which have no replica left",
+      isList: true,
+    },
+    "lost-from": { type: "string", help: "DIR: copy the lost shards from this earlier backup" },
+    status: { type: "boolean", help: "verify and describe an existing backup" },
+  },
+  async run({ server, screen, json, positionals: given, options }) {
+    const directory = given[0] as string;
+    const onProgress = progressReporter(new ProgressBar(screen, json));
+    const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
+    const lost = namesOf(options.lost, "--lost names no shard");
+    const lostFrom = options["lost-from"] as string | undefined;
+    if (lostFrom === "") throw new UsageError("--lost-from names no directory");
+    if (lostFrom !== undefined && lost === undefined)
+      throw new UsageError("--lost-from needs --lost: the shards to copy from that backup");
+    if (options.status === true && (keyspaces ?? lost) !== undefined)
+      throw new UsageError("--status checks the whole backup: omit --keyspaces and --lost");
+    const how = { keyspaces, lost, lostFrom, onProgress };
+    const view =
+      options.status === true
+        ? await verifyBackup(directory, { onProgress })
+        : await interruptible((signal) =>
+            saveBackup(new RemoteCluster(server, signal), directory, { ...how, signal }),
+          );
+    if (json) screen.json(view);
+    else show(screen, directory, view, options.status === true);
+    return EXIT.good;
+  },
+};
+
+export const restore: CliCommand = {
+  name: "restore",
+  parameters: "DIR",
+  summary: "restore a backup into the cluster",
+  details:
+    "The cluster's nodes and shards may differ from the original's. The whole backup is verified " +
+    "before anything is written. An application with the keyspaces' code must be running. Keys " +
+    "that already have the same value count as restored, so an interrupted restore can be " +
+    "repeated. A key with a different value fails the restore unless --overwrite is set.",
+  options: {
+    keyspaces: KEYSPACES,
+    overwrite: { type: "boolean", help: "overwrite keys whose value differs" },
+  },
+  async run({ server, screen, json, positionals: given, options, confirm }) {
+    const directory = given[0] as string;
+    const overwrite = options.overwrite === true;
+    const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
+    const manifest = await readManifest(directory);
+    const { keys, finishedAt, clusterName } = manifest;
+    if (!json) showLost(screen, manifest);
+    const how = overwrite ? "overwriting keys that differ" : "without overwriting existing keys";
+    await confirm(
+      `Restore the backup of ${clusterName} taken at ${finishedAt} with ${pluralize(keys, "key")} through ` +
+        `${server.address}, ${how}?`,
+    );
+    const onProgress = progressReporter(new ProgressBar(screen, json));
+    const { target } = new RemoteCluster(server);
+    const view = await restoreBackup(directory, target, { keyspaces, overwrite, onProgress }).catch(
+      suggestOverwrite,
+    );
+    if (json) screen.json(view);
+    else screen.table(RESTORED, view.keyspaces, "the backup has no keyspaces");
+    return EXIT.good;
+  },
+};
+
+function suggestOverwrite(error: unknown): never {
+  if (!(error instanceof RaftKVError) || error.code !== "RESTORE_CONFLICT") throw error;
+  throw new CallFailed(error.code, `${error.message}: --overwrite`, error.action, error.outcome);
+}
+
+const STEPS: Readonly<Record<BackupProgress["step"], string>> = {
+  save: "written",
+  check: "checked",
+  place: "restored",
+};
+
+function progressReporter(bar: ProgressBar): OnProgress {
+  return ({ step, keyspace, keys, done }) => {
+    const percent = `${Math.floor(done * 100)}%`.padStart(4);
+    bar.update(done, `${percent} ${keyspace}: ${pluralize(keys, "key")} ${STEPS[step]}`);
+  };
+}
+
+function show(screen: Screen, directory: string, view: BackupView, isChecked: boolean): void {
+  screen.table(SAVED, view.keyspaces, "no keyspaces");
+  const what = isChecked ? "intact" : "written";
+  screen.line(
+    `${directory} is `,
+    screen.paint(what, "green"),
+    `: ${pluralize(view.keys, "key")}, ${bytes(view.bytes)} of cluster ${view.clusterName}`,
+  );
+  screen.line(screen.paint(`started ${view.startedAt}, finished ${view.finishedAt}`, "dim"));
+  showLost(screen, view);
+}
+
+function showLost(screen: Screen, { keyspaces }: BackupView): void {
+  for (const { shard, keys, at, lost } of keyspaces.flatMap(({ ranges }) => ranges)) {
+    const what = keys === 0 ? "none of its keys" : `${pluralize(keys, "key")} of it as of ${at}`;
+    if (lost) screen.line(screen.paint(`${shard} was lost: the backup has ${what}`, "yellow"));
+  }
+}
+
+function namesOf(
+  option: string | boolean | undefined,
+  ifEmpty: string,
+): readonly string[] | undefined {
+  if (typeof option !== "string") return undefined;
+  const names = option.split(",").filter((name) => name !== "");
+  if (names.length > 0) return names;
+  throw new UsageError(ifEmpty);
+}

@@ -1,0 +1,152 @@
+/** `raft-kv keys`, `get`, `query` and `command`: keys and values as JSON. */
+
+import { escapeControls, toPrintableJson } from "../../../admin/escape.ts";
+import type { Json, KeysView, StoredValue } from "../../../admin/types.ts";
+import { VALUE_NESTING_MAX } from "../../../base/limits.ts";
+import { type CliCommand, EXIT, UsageError } from "../command.ts";
+import { withOutcome } from "../connection.ts";
+import { stdoutClosed } from "../signals.ts";
+
+const AS_JSON =
+  "KEY and ARGUMENT are JSON; a plain word is a string, and malformed JSON is rejected.\n" +
+  "Other types are written " +
+  'with a tag: {"$bigint":"12"}, {"$bytes":"AQID"},\n' +
+  '{"$date":"2026-11-25T00:00:00Z"}, {"$map":[["key","value"]]}, {"$set":[1,2]}.\n' +
+  "The string 5 is '\"5\"'.";
+
+/** Enough for any value (a `$map` takes three JSON levels), yet safe to serialize. */
+const JSON_NESTING_MAX = 4 * VALUE_NESTING_MAX;
+
+const BYTE_ORDER_MARK = /^\uFEFF/;
+/** Any object, array or string, also truncated or in the single quotes that cmd.exe passes on. */
+const JSON_LIKE_ARGUMENT = /^\s*['‘]?(?:[{"“]|\[(?![\w ]+\] *\w))/;
+/** Keys are never objects, so `{user}:1` is a string, and so are `[::1]` and `[eu]:1`. */
+const JSON_LIKE_KEY =
+  /^\s*['‘]?(?:["“]|\{\s*["'$]|\[\s*["']|\[(?![\da-f]*:[\da-f:.]*\]).*\]['’]?\s*$)/is;
+
+/** Parses JSON, or treats a plain word as a string. @throws UsageError */
+function wordAsJson(word: string, looksLikeJson: RegExp): Json {
+  let json: Json;
+  try {
+    json = JSON.parse(word.replace(BYTE_ORDER_MARK, "")) as Json;
+  } catch (error) {
+    if (!looksLikeJson.test(word)) return word;
+    throw new UsageError(
+      `${escapeControls(word.slice(0, 60))} looks like JSON but is invalid (${escapeControls((error as Error).message)}). ` +
+        `Quote it for the shell, as '{"limit":2}', or pass a string in double quotes, as '"[text]"'`,
+    );
+  }
+  checkSendable(json, 0);
+  checkExact(word);
+  return json;
+}
+
+/** A long id would be rounded, and so name another key. */
+function checkExact(json: string): void {
+  for (const [token] of json.matchAll(/"(?:[^"\\]|\\.)*"|[-+.\deE]+/g)) {
+    const number = Number(token);
+    if (!/^-?\d+$/.test(token) || String(number) === token) continue;
+    if (Number.isFinite(number) && BigInt(number) === BigInt(token)) continue;
+    throw new UsageError(
+      `${token} would be rounded: write {"$bigint":"${token}"}, or a quoted string, as '"${token}"'`,
+    );
+  }
+}
+
+/** `JSON.stringify` turns infinite numbers into `null` and overflows the stack on deep nesting. */
+function checkSendable(json: Json, depth: number): void {
+  if (typeof json === "number" && !Number.isFinite(json)) {
+    throw new UsageError(
+      `a number is too large: write {"$number":"Infinity"}, or a quoted string, as '"1e999"'`,
+    );
+  }
+  if (typeof json !== "object" || json === null) return;
+  if (depth >= JSON_NESTING_MAX) {
+    throw new UsageError(
+      `the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`,
+    );
+  }
+  for (const part of Object.values(json)) checkSendable(part, depth + 1);
+}
+
+/** Builds a command or query request. An omitted argument reaches the module as `undefined`. */
+function callOf(words: readonly (string | undefined)[]): Readonly<Record<string, Json>> {
+  const [keyspace, key, argument] = words;
+  const call = { keyspace: keyspace as string, key: wordAsJson(key as string, JSON_LIKE_KEY) };
+  return argument === undefined
+    ? call
+    : { ...call, argument: wordAsJson(argument, JSON_LIKE_ARGUMENT) };
+}
+
+export const get: CliCommand = {
+  name: "get",
+  parameters: "KEYSPACE KEY",
+  summary: "print a key's stored value",
+  details: `Shows the stored value without running the keyspace's code. Exits with 1 if there is no\nsuch key.\n\n${AS_JSON}`,
+  async run({ server, screen, errors, json, positionals: [keyspace, key] }) {
+    const given = { keyspace, key: wordAsJson(key as string, JSON_LIKE_KEY) };
+    const stored = await server.read<StoredValue>("get", given);
+    if (json) screen.json(stored);
+    else if (stored.found) screen.json(stored.value);
+    else {
+      const isWord = typeof given.key === "number" || typeof given.key === "boolean";
+      const hint = isWord ? `. That is a ${typeof given.key}; a string is written '"${key}"'` : "";
+      errors.line(`raft-kv: there is no key ${key} in ${keyspace}${hint}`);
+    }
+    return stored.found ? EXIT.good : EXIT.failed;
+  },
+};
+
+export const query: CliCommand = {
+  name: "query",
+  parameters: "KEYSPACE KEY [ARGUMENT]",
+  summary: "run a query on a key",
+  details: AS_JSON,
+  async run({ server, screen, positionals: given }) {
+    screen.json(await server.read<Json>("query", callOf(given)));
+    return EXIT.good;
+  },
+};
+
+export const command: CliCommand = {
+  name: "command",
+  parameters: "KEYSPACE KEY [ARGUMENT]",
+  summary: "run a command on a key",
+  details: AS_JSON,
+  async run({ server, screen, positionals: given, confirm }) {
+    const [keyspace, key] = given;
+    const call = callOf(given);
+    await confirm(`Run the command on ${key} of ${keyspace}?`);
+    screen.json(await server.call<Json>("command", call).catch(withOutcome));
+    return EXIT.good;
+  },
+};
+
+export const keys: CliCommand = {
+  name: "keys",
+  parameters: "KEYSPACE",
+  summary: "list a keyspace's keys, one per line",
+  options: { limit: { type: "string", help: "N: maximum number of keys (default all)" } },
+  details:
+    "Keys are listed in hash order. Strings are printed as they are, unless they contain line " +
+    "breaks or control characters. All other keys, and every key with --json, are printed as JSON.",
+  async run({ server, screen, json, positionals: [keyspace], options }) {
+    const limit = options.limit === undefined ? Number.POSITIVE_INFINITY : Number(options.limit);
+    if (!(limit >= 1)) throw new UsageError("--limit takes a number");
+    let left = limit;
+    for (let from: number | null = 0; from !== null && left > 0 && !stdoutClosed.aborted; ) {
+      const page: KeysView = await server.call<KeysView>("keys", {
+        keyspace,
+        from,
+        limit: Math.min(left, 1000),
+      });
+      for (const key of page.keys.slice(0, left)) {
+        const isPlain = typeof key === "string" && !json && escapeControls(key) === key;
+        screen.line(isPlain ? key : toPrintableJson(key));
+      }
+      left -= page.keys.length;
+      from = page.next;
+    }
+    return EXIT.good;
+  },
+};

@@ -1,0 +1,40 @@
+/** `raft-kv groups` */
+import type { GroupView } from "../../../admin/types.ts";
+import { type CliCommand, EXIT } from "../command.ts";
+import { shortName } from "../format.ts";
+import type { Column } from "../screen.ts";
+
+/** The voters, followed by pending membership changes. */
+function voters({ members, joining = [], leaving = [] }: GroupView): string {
+  const moves = [
+    ...joining.map((node) => `+${shortName(node)}`),
+    ...leaving.map((node) => `-${shortName(node)}`),
+  ];
+  return [...members.map(shortName), ...moves].join(" ");
+}
+
+const COLUMNS: readonly Column<GroupView>[] = [
+  { title: "GROUP", value: ({ name }) => name },
+  {
+    title: "STATE",
+    value: ({ state }) => state,
+    colour: ({ state }) => (state === "ok" ? "green" : state === "no leader" ? "red" : "yellow"),
+  },
+  { title: "LEADER", value: ({ leader }) => leader ?? "-" },
+  { title: "VOTERS", value: voters },
+];
+
+export const groups: CliCommand = {
+  name: "groups",
+  parameters: "",
+  summary: "list consensus groups: leader, voters, state",
+  details:
+    "Each shard is a group of the same name. VOTERS omits the node- prefix. After the current " +
+    "voters, +NODE is joining and -NODE is leaving.",
+  async run({ server, screen, json }) {
+    const views = await server.read<GroupView[]>("groups");
+    if (json) screen.json(views);
+    else screen.table(COLUMNS, views, "no groups");
+    return EXIT.good;
+  },
+};

@@ -1,0 +1,39 @@
+/** `raft-kv shards KEYSPACE` */
+import type { ShardInformation } from "../../../admin/types.ts";
+import { type CliCommand, EXIT } from "../command.ts";
+import { compact, count, rangeBar, shortName } from "../format.ts";
+import type { Column } from "../screen.ts";
+
+const BAND_WIDTH = 16;
+
+const COLUMNS: readonly Column<ShardInformation>[] = [
+  {
+    title: "HASH RANGE",
+    value: ({ start, end }) => rangeBar(start, end, BAND_WIDTH),
+    colour: () => "cyan",
+    noTruncate: true,
+  },
+  { title: "SHARD", value: ({ name }) => name },
+  { title: "KEYS", right: true, value: ({ keys }) => count(keys) },
+  { title: "SIZE", right: true, value: ({ size }) => compact(size) },
+  { title: "LOAD", right: true, value: ({ load }) => compact(load) },
+  { title: "LEADER", value: ({ leader }) => shortName(leader ?? "-") },
+  {
+    title: "STATE",
+    value: ({ state }) => (state === "unknown" ? "" : state),
+    colour: ({ state }) => (state === "serving" ? "green" : "yellow"),
+  },
+];
+
+export const shards: CliCommand = {
+  name: "shards",
+  parameters: "KEYSPACE",
+  summary: "list shards: range, keys, size, load, leader",
+  details: "Size and load are in the units of the keyspace's own code.",
+  async run({ server, screen, json, positionals: [keyspace] }) {
+    const views = await server.read<ShardInformation[]>("shards", { keyspace });
+    if (json) screen.json(views);
+    else screen.table(COLUMNS, views, "no shards yet");
+    return EXIT.good;
+  },
+};

@@ -1,0 +1,138 @@
+/** `raft-kv status` */
+import type { SchedulesView, ScheduleView, StatusView } from "../../../admin/types.ts";
+import { type CliCommand, EXIT } from "../command.ts";
+import { bytes, compact, count, duration, pluralize, shortName } from "../format.ts";
+import type { Column, Line, Screen } from "../screen.ts";
+
+export const status: CliCommand = {
+  name: "status",
+  parameters: "",
+  summary: "show cluster health and problems",
+  details:
+    "Exits with 3 if there is a problem, such as an unreachable node or a group without a leader. " +
+    "Failed, lost and overdue schedules are listed first and do not affect the exit code.",
+  async run({ server, screen, json }) {
+    const view = await server.read<StatusView>("status");
+    const code = view.healthy ? EXIT.good : EXIT.degraded;
+    if (json) {
+      screen.json(view);
+      return code;
+    }
+    const { nodes, groups } = view;
+    const health = view.healthy
+      ? screen.paint("healthy", "green")
+      : screen.paint(`degraded: ${pluralize(view.problems.length, "problem")}`, "red");
+    const moving = groups.moving === 0 ? "" : `, ${groups.moving} changing membership`;
+    const rows: (readonly [string, ...Line])[] = [
+      ["cluster", `${view.clusterName} `, screen.paint(`(${view.clusterId})`, "dim")],
+      ["health", health],
+      ["nodes", `${nodes.reachable} of ${nodes.total} reachable`],
+      [
+        "groups",
+        `${groups.total - groups.withoutLeader} of ${groups.total} have a leader${moving}`,
+      ],
+      [
+        "keyspaces",
+        `${pluralize(view.keyspaces, "keyspace")} in ${pluralize(view.shards, "shard")}`,
+      ],
+      ["keys", `${count(view.keys)}, load ${compact(view.load)}`],
+      ["served by", `${view.node}, raft-kv ${view.version}`],
+    ];
+    if (view.storage !== undefined) rows.push(["storage", storageSummary(view.storage)]);
+    const schedules = schedulesSummary(view.schedules);
+    if (schedules !== null) {
+      const { text, isTroubled } = schedules;
+      rows.push(["schedules", screen.paint(text, isTroubled ? "red" : undefined)]);
+    }
+    // Older releases omit this field.
+    const hooks = Object.entries(view.hookCallsWaiting ?? {});
+    if (hooks.length > 0) {
+      const text = hooks.map(([keyspace, calls]) => `${keyspace} ${count(calls)}`).join(", ");
+      rows.push(["hooks", `pending calls: ${text}`]);
+    }
+    if (view.transactions !== undefined) {
+      const { commits, conflicts, retries, lockedKeys, oldestLockMs } = view.transactions;
+      const oldest = lockedKeys > 0 ? `, oldest for ${count(oldestLockMs)} ms` : "";
+      const totals = `${count(commits)} transactions, ${count(conflicts)} conflicts, ${count(retries)} retries`;
+      rows.push(["commits", `${totals}; ${pluralize(lockedKeys, "key")} locked${oldest}`]);
+    }
+    for (const [name, ...text] of rows) screen.line(`${name.padEnd(10)} `, ...text);
+    for (const problem of view.problems) screen.line(screen.paint(`! ${problem}`, "red"));
+    for (const warning of view.warnings ?? []) screen.line(screen.paint(`! ${warning}`, "yellow"));
+    for (const { kind, from, to, step } of view.transfers) {
+      screen.line(screen.paint(`~ ${kind} of ${from} into ${to}: ${step}`, "yellow"));
+    }
+    for (const [keyspace, progress] of Object.entries(view.indexing ?? {})) {
+      const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
+      screen.line(screen.paint(text, "yellow"));
+    }
+    printSchedules(screen, view.schedules);
+    return code;
+  },
+};
+
+function storageSummary({
+  memoryBytes,
+  diskBytes,
+  cacheHits,
+}: NonNullable<StatusView["storage"]>): string {
+  const hits = cacheHits === null ? "" : `, cache hits ${Math.floor(100 * cacheHits)} %`;
+  return `memory ${bytes(memoryBytes)}, disk ${bytes(diskBytes)}${hits}`;
+}
+
+/** Summarises the schedule counts, or returns `null` if there are no schedules. */
+function schedulesSummary(
+  view: SchedulesView | undefined,
+): { readonly text: string; readonly isTroubled: boolean } | null {
+  // Older releases omit the view.
+  if (view === undefined || view.total === 0) return null;
+  const { total, lookedAt, inTrouble } = view;
+  const parts = [
+    count(total),
+    ...(lookedAt < total ? [`${count(lookedAt)} inspected`] : []),
+    ...(inTrouble > 0 ? [`${count(inTrouble)} unhealthy`] : []),
+  ];
+  return { text: parts.join(", "), isTroubled: inTrouble > 0 };
+}
+
+/** Prints the schedule table and warnings. */
+function printSchedules(screen: Screen, view: SchedulesView | undefined): void {
+  if (view === undefined) return;
+  for (const keyspace of view.unreadable) {
+    const problem = `the schedules of ${keyspace} cannot be read: has a running node opened them?`;
+    screen.line(screen.paint(`! ${problem}`, "yellow"));
+  }
+  if (view.shown.length === 0) return;
+  screen.line();
+  screen.table(columns(Date.parse(view.at)), view.shown, "");
+  const left = view.total - view.shown.length;
+  if (left === 0) return;
+  const more = `${count(left)} more: raft-kv schedules KEYSPACE lists them`;
+  screen.line(screen.paint(more, "dim"));
+}
+
+function columns(now: number): Column<ScheduleView>[] {
+  return [
+    { title: "KEYSPACE", value: ({ keyspace }) => keyspace },
+    { title: "SCHEDULE", value: ({ name }) => name },
+    { title: "NEXT RUN", value: ({ next }) => (next === null ? "never" : fromNow(next, now)) },
+    { title: "LAST RUN", value: ({ last }) => (last === null ? "-" : fromNow(last.begunAt, now)) },
+    {
+      title: "STATE",
+      value: stateOf,
+      colour: ({ trouble }) => (trouble === null ? "green" : "red"),
+    },
+  ];
+}
+
+function stateOf({ trouble, runsAt, last }: ScheduleView): string {
+  const running = runsAt === null ? null : `running on ${shortName(runsAt)}`;
+  if (trouble !== null) return [trouble, running].filter((part) => part !== null).join(", ");
+  return running ?? last?.outcome ?? "waiting";
+}
+
+/** Formats a relative time. */
+function fromNow(time: string, now: number): string {
+  const seconds = (Date.parse(time) - now) / 1000;
+  return seconds < 0 ? `${duration(-seconds)} ago` : `in ${duration(seconds)}`;
+}

@@ -1,0 +1,141 @@
+/** The cluster interfaces of backup, restore, export and import, over HTTP. */
+import { randomUUID } from "node:crypto";
+import { isLargeChunk } from "../../admin/backup-file/format.ts";
+import type {
+  BackupSource,
+  ChunkBatch,
+  ClusterDescription,
+  CutSource,
+  KeyspaceDescription,
+  OpenedRange,
+  PlacedEntries,
+  Registration,
+  RestoreTarget,
+  TargetKeyspace,
+} from "../../admin/backup-file/ports.ts";
+import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { chunksOf } from "../../calls/rpc/spool.ts";
+import type { ConflictRule } from "../../shard/protocol/requests.ts";
+import { CallFailed, type Connection, StaleConnection } from "./connection.ts";
+
+/** The response of older releases, which always send one chunk in base64. */
+interface Base64Chunk {
+  readonly piece: { readonly count: number; readonly entries: string } | null;
+}
+
+/** The timeout for closing a scan after an interruption. */
+const CLOSE_TIMEOUT_MS = 1_000;
+/** Every pooled connection may be stale, and there is one per chunk in flight. */
+const STALE_RETRIES_MAX = 8;
+
+/** A backup source and restore target backed by a node's admin server. */
+export class RemoteCluster implements BackupSource {
+  readonly cuts: CutSource = {
+    take: (keyspaces) => this.call("backup/cut", { keyspaces }),
+    renew: (cut) => this.call("backup/renew", { ...cut }),
+    release: (cut) => this.call("backup/release", { ...cut }, this.cleanupSignal()),
+  };
+  private readonly server: Connection;
+  private readonly signal: AbortSignal | undefined;
+
+  constructor(server: Connection, signal?: AbortSignal) {
+    this.signal = signal;
+    this.server = server;
+  }
+
+  describe(): Promise<ClusterDescription> {
+    return this.call("backup/describe", {});
+  }
+
+  open(
+    { name, number }: Registration,
+    from: number,
+    allowsPartial?: boolean,
+  ): Promise<OpenedRange> {
+    return this.call("backup/open", { keyspace: name, number, from, allowsPartial });
+  }
+
+  async next(reading: string, pieces?: number): Promise<ChunkBatch | null> {
+    const next = await this.call<ChunkBatch | Base64Chunk | null>("backup/next", {
+      reading,
+      pieces,
+      acceptsLarge: true,
+    });
+    if (next === null || !("piece" in next)) return next;
+    const { piece } = next;
+    if (piece === null) return null;
+    return { count: piece.count, entries: new Uint8Array(Buffer.from(piece.entries, "base64")) };
+  }
+
+  async close(reading: string): Promise<void> {
+    await this.call("backup/close", { reading }, this.cleanupSignal());
+  }
+
+  private cleanupSignal(): AbortSignal | undefined {
+    return this.signal?.aborted ? AbortSignal.timeout(CLOSE_TIMEOUT_MS) : this.signal;
+  }
+
+  /** The same cluster as a restore target. */
+  get target(): RestoreTarget {
+    return {
+      begin: async (keyspaces: readonly KeyspaceDescription[]) => {
+        const begun = await this.call<{ readonly keyspaces?: readonly TargetKeyspace[] }>(
+          "restore/begin",
+          { keyspaces },
+        );
+        // Older releases omit the list.
+        return begun.keyspaces ?? [];
+      },
+      mark: async ({ name, number }, step) => {
+        await this.call("restore/mark", { keyspace: name, number, step });
+      },
+      check: (keyspace, entries) =>
+        this.send("restore/check", keyspace, entries, { overwrite: false }),
+      place: (keyspace, entries, overwrite, keepExisting) =>
+        this.send("restore/place", keyspace, entries, { overwrite, keepExisting }),
+    };
+  }
+
+  private async send(
+    operation: string,
+    { name, number }: Registration,
+    entries: Uint8Array,
+    rule: ConflictRule,
+  ): Promise<PlacedEntries> {
+    const request = { keyspace: name, number, ...rule };
+    const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString("base64");
+    if (!isLargeChunk(entries))
+      return this.call(operation, { ...request, entries: base64(entries) });
+    const upload = randomUUID();
+    for (const chunk of chunksOf(upload, entries)) {
+      await this.call("restore/upload", { ...chunk, bytes: base64(chunk.bytes) });
+    }
+    return this.call(operation, { ...request, upload });
+  }
+
+  private async call<T>(
+    operation: string,
+    args: Readonly<Record<string, unknown>>,
+    signal = this.signal,
+  ): Promise<T> {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this.server.call<T>(operation, args, signal);
+      } catch (error) {
+        if (!(error instanceof CallFailed)) throw error;
+        if (!(error instanceof StaleConnection) || retries === STALE_RETRIES_MAX)
+          throw toRaftKVError(error);
+        // Only this request is not idempotent: a repeat could skip a chunk. The scan is reopened.
+        if (operation === "backup/next")
+          throw new RaftKVError("NO_LEADER", `the shard scan was interrupted: ${error.message}`);
+      }
+    }
+  }
+}
+
+/** Rebuilds the node's error. Unknown codes, such as `NO_ANSWER`, become `BACKUP_FAILED`. */
+function toRaftKVError({ code, message, action }: CallFailed): RaftKVError {
+  const isKnown = (ERROR_CODES as readonly string[]).includes(code);
+  const known = isKnown ? (code as ErrorCode) : "BACKUP_FAILED";
+  return new RaftKVError(known, message, { action: action as ErrorAction });
+}
