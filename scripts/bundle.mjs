@@ -5,6 +5,7 @@
  */
 import {
   copyFileSync,
+  cpSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -15,7 +16,7 @@ import {
 import { createRequire } from "node:module";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { build, transform } from "esbuild";
-import { invalidate, onceFor } from "./sources.mjs";
+import { BINDING_TYPES, invalidate, onceFor } from "./sources.mjs";
 import { ROOT, ScriptError, tool } from "./steps.mjs";
 import { writeTemplates } from "./templates.mjs";
 
@@ -259,6 +260,8 @@ async function writeDeclarations() {
     }
   }
   rmSync(TYPES, { recursive: true });
+  // The engine's types import the addon's, which must keep their place relative to them.
+  cpSync(BINDING_TYPES, join(DIST, relative(ROOT, BINDING_TYPES)));
   for (const [path, text] of reached) {
     mkdirSync(dirname(path), { recursive: true });
     for (const kind of ["m", "c"]) {

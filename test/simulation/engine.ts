@@ -52,7 +52,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
     }
   }
 
-  withdraw(group: number, requests: number[]): number[] {
+  withdraw(group: number, requests: readonly number[]): number[] {
     const forwarder = this.forwarders.get(group);
     return forwarder instanceof NativeForwarder ? forwarder.withdraw(requests) : [];
   }
@@ -132,7 +132,10 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   }
 
   storedGroups(): StoredGroup[] {
-    return [...this.disk.stored].map(([group, { descriptor }]) => ({ group, descriptor }));
+    return [...this.disk.stored].map(([group, { descriptor }]) => ({
+      group,
+      descriptor: Buffer.from(descriptor),
+    }));
   }
 
   createGroup(group: number, descriptor: Uint8Array): Promise<number> {
@@ -275,7 +278,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
     await this.delay(1, 8);
   }
 
-  async transferLeader(id: number, to: number, abandons = false): Promise<void> {
+  async transferLeader(id: number, to: number, abandons: boolean | null = false): Promise<void> {
     await this.delay(0.5, 5);
     const group = this.led(id);
     // A leader without the module may transfer to any voter.

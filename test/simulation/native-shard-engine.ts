@@ -9,7 +9,6 @@ import type {
   NativeShardInfo,
   NativeShardState,
   NativeShardSummary,
-  NativeShards,
   TrackedRecord,
 } from "../../ts/replica/addon/engine-types.ts";
 import { RUN_OUTCOME } from "../../ts/replica/addon/frames.ts";
@@ -49,7 +48,7 @@ interface Run {
  * state is the real Rust implementation. It may be ahead of the events delivered to the runtime,
  * and may advance between two calls.
  */
-export class NativeShardEngine extends EngineCore implements NativeShards {
+export class NativeShardEngine extends EngineCore {
   /** Executing commands, by ticket. */
   private readonly runs = new Map<number, Run>();
 
@@ -141,8 +140,8 @@ export class NativeShardEngine extends EngineCore implements NativeShards {
     return Buffer.concat(found);
   }
 
-  findChunks(group: number, key: Uint8Array, numbers: number[]): Buffer {
-    return this.shard(group)?.findChunks(key, numbers) ?? Buffer.alloc(0);
+  findChunks(group: number, key: Uint8Array, numbers: readonly number[]): Buffer {
+    return this.shard(group)?.findChunks(key, [...numbers]) ?? Buffer.alloc(0);
   }
 
   precheckCommand(
@@ -240,7 +239,7 @@ export class NativeShardEngine extends EngineCore implements NativeShards {
     after: number,
     known: number,
     maxBytes: number,
-    unwanted?: Uint32Array,
+    unwanted?: Uint32Array | null,
   ): Buffer | null {
     this.checkOpen();
     return this.shard(group)?.changes(after, known, maxBytes, unwanted) ?? null;

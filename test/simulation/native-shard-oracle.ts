@@ -94,8 +94,8 @@ export class NativeShardOracle {
     const engine = {
       findRecord,
       tryFindRecord: findRecord,
-      findChunks: (_group: number, encoded: Uint8Array, numbers: number[]) =>
-        shard.findChunks(encoded, numbers),
+      findChunks: (_group: number, encoded: Uint8Array, numbers: readonly number[]) =>
+        shard.findChunks(encoded, [...numbers]),
     };
     const { value, size, ends, alarms } = readCommitted(engine, group, key.encoded);
     if (surroundings.keys.includes(key.name)) {

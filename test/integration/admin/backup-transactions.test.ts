@@ -8,7 +8,7 @@ import { CUT_ATTEMPTS } from "../../../ts/admin/backup-file/cut.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
 import { BACKUP_IDLE_MS_MAX } from "../../../ts/base/limits.ts";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
-import type { NativeShardCursor } from "../../../ts/replica/addon/shard-types.ts";
+import type { NativeShardCursor } from "../../../ts/replica/addon/engine-types.ts";
 import { ShardTransactions } from "../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { raftKv } from "../cli/support.ts";
 import { startCluster } from "../node/support/cluster.ts";

@@ -8,7 +8,7 @@ const NONE = { added: [], removed: [] };
 
 /** `matching` holds each member's match index. As in the engine, the leader has none. */
 function status(
-  voterSets: readonly (readonly number[])[],
+  voterSets: number[][],
   lastIndex: number,
   matching: Readonly<Record<number, number>>,
 ): GroupStatus {
