@@ -1,8 +1,8 @@
 /** `raft-kv/express-rate-limit`: a store for express-rate-limit. */
 import type { ClientRateLimitInfo, Options, Store } from "express-rate-limit";
+import { checkArguments, checkDuration, checkOptions, invalidOption } from "../base/validation.ts";
 import { openPart, type PartOptions } from "../parts/index.ts";
 import { expressLimitModule, type HitsKeyspace } from "../parts/rate-limit/express-module.ts";
-import { checkArguments, checkDuration, checkOptions, invalid } from "../parts/validation.ts";
 
 /** Options of {@link openRateLimitStore}. */
 export interface RateLimitStoreOptions extends PartOptions {
@@ -109,6 +109,6 @@ export async function openRateLimitStore(
 ): Promise<RateLimitStore> {
   checkOptions(options, ["kv", "policy", "prefix"]);
   const { prefix = `${name}:` } = options;
-  if (typeof prefix !== "string") throw invalid("The option prefix", prefix, "a string");
+  if (typeof prefix !== "string") throw invalidOption("The option prefix", prefix, "a string");
   return new RateLimitStore(await openPart(name, expressLimitModule, options, ["prefix"]), prefix);
 }

@@ -1,18 +1,18 @@
 /** `raft-kv/express-session`: a store for express-session. */
 import { isDeepStrictEqual } from "node:util";
 import { type Session, type SessionData, Store } from "express-session";
+import {
+  checkOptions,
+  checkSeconds,
+  invalidOption,
+  isPlainObject,
+  rejectOnThrow,
+  TIME_MS_MAX,
+} from "../base/validation.ts";
 import { RaftKVError } from "../index.ts";
 import { type LocalReadsOptions, openSessions, type Sessions } from "../parts/index.ts";
 import { createMetadataSlot } from "../parts/metadata-slot.ts";
 import { PendingByKey } from "../parts/pending-by-key.ts";
-import {
-  checkOptions,
-  checkSeconds,
-  invalid,
-  isPlainObject,
-  rejectOnThrow,
-  TIME_MS_MAX,
-} from "../parts/validation.ts";
 
 /** Options of {@link openSessionStore}. */
 export interface SessionStoreOptions extends LocalReadsOptions {
@@ -164,7 +164,11 @@ export class SessionStore extends Store {
    */
   override clear(callback?: Callback): void {
     if (callback != null && typeof callback !== "function") {
-      throw invalid("The argument of clear", callback, "a callback; destroy(id) ends one session");
+      throw invalidOption(
+        "The argument of clear",
+        callback,
+        "a callback; destroy(id) ends one session",
+      );
     }
     toCallback(this.sessions.clear(), callback, nothing);
   }

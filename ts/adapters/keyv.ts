@@ -1,7 +1,7 @@
 /** `raft-kv/keyv`: a store for keyv 5 and 6, and for packages built on it such as cache-manager. */
 import { EventEmitter } from "node:events";
+import { checkArguments, checkDuration, TIME_MS_MAX } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
-import { checkArguments, checkDuration, TIME_MS_MAX } from "../parts/validation.ts";
 import { openValues, type Values } from "../parts/values.ts";
 import { mapInBatches } from "../parts/walk.ts";
 

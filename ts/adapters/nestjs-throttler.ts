@@ -1,8 +1,8 @@
 /** `raft-kv/nestjs-throttler`: storage for `@nestjs/throttler`. */
 import type { ThrottlerStorage } from "@nestjs/throttler";
+import { checkDuration, invalidOption } from "../base/validation.ts";
 import { openPart, type PartOptions } from "../parts/index.ts";
 import { type RequestsKeyspace, throttlerModule } from "../parts/rate-limit/throttler-module.ts";
-import { checkDuration, invalid } from "../parts/validation.ts";
 
 /** The result of counting a request. */
 type ThrottleStatus = Awaited<ReturnType<ThrottlerStorage["increment"]>>;
@@ -36,9 +36,13 @@ export class ThrottlerStore implements ThrottlerStorage {
   ): Promise<ThrottleStatus> {
     // Earlier versions pass only the key and the window.
     if (limit === undefined && throttlerName === undefined) {
-      throw invalid("The limit", limit, "a number, as passed by @nestjs/throttler 6 or later");
+      throw invalidOption(
+        "The limit",
+        limit,
+        "a number, as passed by @nestjs/throttler 6 or later",
+      );
     }
-    if (!(limit >= 0)) throw invalid("The option limit", limit, "a non-negative number");
+    if (!(limit >= 0)) throw invalidOption("The option limit", limit, "a non-negative number");
     return this.keyspace.command(`${throttlerName}:${key}`, {
       ttl: checkDuration("option ttl", ttl),
       limit,

@@ -5,6 +5,7 @@ import type {
   ModuleMetadata,
   OnApplicationShutdown,
 } from "@nestjs/common";
+import { checkOptions, invalidOption } from "../base/validation.ts";
 import type { KeyRefusal, LeaderHook, Policy, RaftOptions, ValuePerKey } from "../index.ts";
 import {
   type ServiceNode,
@@ -12,7 +13,6 @@ import {
   serviceNode,
   startServiceNode,
 } from "../parts/service-node.ts";
-import { checkOptions, invalid } from "../parts/validation.ts";
 
 export type { ServiceNode, ServiceNodeOptions };
 
@@ -81,7 +81,11 @@ export class RaftKvModule {
     checkOptions(options, ["imports", "inject", "useFactory"]);
     const { imports = [], inject = [], useFactory } = options;
     if (typeof useFactory !== "function") {
-      throw invalid("The option useFactory", useFactory, "a function that returns the options");
+      throw invalidOption(
+        "The option useFactory",
+        useFactory,
+        "a function that returns the options",
+      );
     }
     const node: FactoryProvider<RaftKvNode> = {
       provide: RaftKvNode,

@@ -2,13 +2,13 @@
 import { RateLimiterRes, type RateLimiterStoreAbstract } from "rate-limiter-flexible";
 // @ts-expect-error The package declares this class as one of its exports, but has it only here.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
+import { invalidOption, isPlainObject, optionError } from "../base/validation.ts";
 import { openPart, type PartOptions } from "../parts/index.ts";
 import {
   type Consumed,
   flexibleLimitModule,
   type PointsKeyspace,
 } from "../parts/rate-limit/flexible-module.ts";
-import { invalid, isPlainObject, optionError } from "../parts/validation.ts";
 
 /** Longer durations, including `Infinity`, would expire beyond the range of `Date`. */
 const DURATION_MS_MAX = 8e15;
@@ -101,7 +101,8 @@ export class RateLimiterRaftKV extends Abstract {
     duration: number,
     replaces = false,
   ): Promise<Consumed | null> {
-    if (!Number.isFinite(points)) throw invalid("The number of points", points, "a finite number");
+    if (!Number.isFinite(points))
+      throw invalidOption("The number of points", points, "a finite number");
     const change = { points, duration: Math.min(duration, DURATION_MS_MAX), replaces };
     return this.keyspace.command(key, change);
   }
@@ -123,8 +124,13 @@ export class RateLimiterRaftKV extends Abstract {
 }
 
 function checkStoreClient(options: RateLimiterRaftKVOptions): RateLimiterRaftKVOptions {
-  if (!isPlainObject(options)) throw invalid("The value passed as options", options, "an object");
+  if (!isPlainObject(options))
+    throw invalidOption("The value passed as options", options, "an object");
   const { storeClient } = options;
   if (storeClient instanceof RateLimiterClient) return options;
-  throw invalid("The option storeClient", storeClient, "the result of openRateLimiterClient()");
+  throw invalidOption(
+    "The option storeClient",
+    storeClient,
+    "the result of openRateLimiterClient()",
+  );
 }

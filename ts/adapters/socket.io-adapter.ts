@@ -9,9 +9,9 @@ import {
   type Offset,
   type ServerId,
 } from "socket.io-adapter";
+import { checkDuration, checkOptions, invalidOption, optionError } from "../base/validation.ts";
 import type { PartOptions } from "../parts/index.ts";
 import { type Messages, openMessages } from "../parts/messages.ts";
-import { checkDuration, checkOptions, invalid, optionError } from "../parts/validation.ts";
 
 /** Options of {@link openSocketAdapter}. */
 export interface SocketAdapterOptions extends PartOptions {
@@ -109,7 +109,11 @@ function resolveHeartbeats(options: SocketAdapterOptions): Heartbeats {
   const interval = checkDuration("option heartbeatInterval", heartbeatInterval);
   const timeout = checkDuration("option heartbeatTimeout", heartbeatTimeout);
   if (timeout > interval) return { heartbeatInterval: interval, heartbeatTimeout: timeout };
-  throw invalid("The option heartbeatTimeout", timeout, `above heartbeatInterval, ${interval}`);
+  throw invalidOption(
+    "The option heartbeatTimeout",
+    timeout,
+    `above heartbeatInterval, ${interval}`,
+  );
 }
 
 /** Encodes a message as local clients receive it: JSON, with binary data preserved. */

@@ -1,7 +1,7 @@
 /** `raft-kv/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import type { Driver, StorageMeta, StorageValue } from "unstorage";
+import { checkOptions, checkSeconds } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
-import { checkOptions, checkSeconds } from "../parts/validation.ts";
 import { openValues, type Values } from "../parts/values.ts";
 
 /** Options of {@link openUnstorageDriver}. */

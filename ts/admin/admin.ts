@@ -176,7 +176,7 @@ export class AdminFunctions {
    * @throws `ABORTED` if the drain is undone while this call waits for or follows it.
    */
   async drain(node: string, options: DrainOptions = {}): Promise<DrainView> {
-    checkOptions("option of drain", options, ["wait", "undo", "follow"]);
+    checkOptions(options, ["wait", "undo", "follow"], "option of drain");
     for (const [name, flag] of Object.entries(options)) {
       if (typeof (flag ?? false) !== "boolean") throw invalidOption(name, flag, "true or false");
     }
@@ -323,7 +323,7 @@ export class AdminFunctions {
    * @throws `NO_SUCH_KEYSPACE` if the keyspace does not exist.
    */
   async keys(keyspace: string, options: KeysOptions = {}): Promise<KeysView> {
-    checkOptions("option of keys", options, ["from", "limit"]);
+    checkOptions(options, ["from", "limit"], "option of keys");
     return keys(await this.ports(), requireString("keyspace", keyspace), {
       from: requireInteger("from", options.from ?? 0, 0, HASH_END),
       limit: requireInteger("limit", options.limit ?? KEYS_PAGE, 1, KEYS_PAGE),

@@ -5,11 +5,22 @@ import { type ErrorCode, RaftKVError } from "./errors.ts";
 import { extraArgumentProblem, type Signature } from "./extra-arguments.ts";
 import { nearestName } from "./suggestions.ts";
 
+/** About 300 years. A longer duration is assumed to be a mistake. */
+export const TIME_MS_MAX = 1e13;
+/** One day, well within the range of a timer. */
+export const LEASE_MS_MAX = 86_400_000;
 const SHOWN_LENGTH_MAX = 80;
 
 /** Whether a value is a non-null object other than an array. */
 export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Whether a value is an ordinary object or a module's exports, and not a Date or a collection. */
+export function isPlainObject(given: unknown): given is Readonly<Record<string, unknown>> {
+  // Prototypes cannot be compared: test runners use several realms.
+  const tag = Object.prototype.toString.call(given);
+  return tag === "[object Object]" || tag === "[object Module]";
 }
 
 /** Formats a value for a message. Strings are cut to one short line, which hides PEM keys. */
@@ -29,19 +40,21 @@ export function describeInput(value: unknown): string {
   }
 }
 
-/** The error for an invalid option value. */
+/** An `INVALID_OPTION` error with a custom message. */
+export function optionError(message: string): RaftKVError {
+  return new RaftKVError("INVALID_OPTION", message);
+}
+
+/** The error for an invalid argument or option value. */
 export function invalidOption(name: string, value: unknown, allowed: string): RaftKVError {
-  return new RaftKVError(
-    "INVALID_OPTION",
-    `${name} is ${describeInput(value)}, but has to be ${allowed}.`,
-  );
+  return optionError(`${name} is ${describeInput(value)}, but has to be ${allowed}.`);
 }
 
 /** Like `invalidOption`, but describes a possibly secret value without revealing it. */
 export function invalidSecret(name: string, value: unknown, allowed: string): RaftKVError {
   const subject =
     typeof value === "string" ? `a string of ${value.length} characters` : kindOf(value);
-  return new RaftKVError("INVALID_OPTION", `${name} is ${subject}, but has to be ${allowed}.`);
+  return optionError(`${name} is ${subject}, but has to be ${allowed}.`);
 }
 
 /** The reason for a failed read, without the path, which may be a misplaced secret. */
@@ -66,7 +79,7 @@ export function validateInput<T>(code: ErrorCode, subject: string, validate: () 
 export function checkNames(subject: string, given: object, known: readonly string[]): void {
   for (const name of Object.keys(given)) {
     if (known.includes(name) || Reflect.get(given, name) === undefined) continue;
-    throw new RaftKVError("INVALID_OPTION", noSuchName(subject, name, known));
+    throw optionError(noSuchName(subject, name, known));
   }
 }
 
@@ -82,16 +95,60 @@ export function noSuchName(subject: string, name: string, known: readonly string
 }
 
 /** Requires an object that has only known option names. @throws `INVALID_OPTION` */
-export function checkOptions(subject: string, given: unknown, known: readonly string[]): void {
-  validateInput("INVALID_OPTION", `The ${subject}`, () => {
-    if (!isRecord(given)) throw invalidOption(`The ${subject}`, given, "an object");
+export function checkOptions(given: unknown, known: readonly string[], subject = "option"): void {
+  validateInput("INVALID_OPTION", "The options", () => {
+    if (!isPlainObject(given))
+      throw invalidOption("The value passed as options", given, "an object");
     checkNames(subject, given, known);
   });
+}
+
+/** Validates a duration and rounds it up to whole milliseconds. @throws `INVALID_OPTION` */
+export function checkDuration(name: string, time: unknown, min = 1): number {
+  if (typeof time === "number" && time >= min && time <= TIME_MS_MAX) return Math.ceil(time);
+  throw invalidOption(
+    `The ${name}`,
+    time,
+    `a number of milliseconds from ${min} to ${TIME_MS_MAX}`,
+  );
+}
+
+/** Validates a lease duration in milliseconds. @throws `INVALID_OPTION` */
+export function checkLease(lease: number, min: number): void {
+  if (Number.isInteger(lease) && lease >= min && lease <= LEASE_MS_MAX) return;
+  const allowed = `a whole number of milliseconds from ${min} to ${LEASE_MS_MAX} (one day)`;
+  throw invalidOption("The lease", lease, allowed);
+}
+
+/** Validates a non-empty string. @throws `INVALID_OPTION` */
+export function checkString(name: string, text: unknown): string {
+  if (typeof text === "string" && text !== "") return text;
+  throw invalidOption(`The ${name}`, text, "a non-empty string");
+}
+
+/** Validates a duration in seconds and returns milliseconds. @throws `INVALID_OPTION` */
+export function checkSeconds(name: string, time: unknown): number {
+  if (typeof time === "number" && time > 0 && time * 1000 <= TIME_MS_MAX) {
+    return Math.ceil(time * 1000);
+  }
+  throw invalidOption(
+    `The ${name}`,
+    time,
+    `a number of seconds above 0, up to ${TIME_MS_MAX / 1000}`,
+  );
+}
+
+/** Turns a synchronous throw into a rejection, without the extra promise of an `async` function. */
+export function rejectOnThrow<T>(call: () => Promise<T>): Promise<T> {
+  try {
+    return call();
+  } catch (error) {
+    return Promise.reject(error);
+  }
 }
 
 /** Rejects an extra argument that the caller expects to have an effect. @throws `INVALID_OPTION` */
 export function checkArguments(args: ArrayLike<unknown>, signature: Signature): void {
   const problem = extraArgumentProblem(args, signature);
-  if (problem !== null)
-    throw new RaftKVError("INVALID_OPTION", problem, { outcome: "not applied" });
+  if (problem !== null) throw optionError(problem);
 }

@@ -116,7 +116,7 @@ export function checkCall<T>(call: PromiseLike<T>): Promise<T> {
 
 function checkDelay(given: DelayCloseOptions): DelayCloseOptions {
   return validateInput("INVALID_OPTION", "The options of delayClose", () => {
-    checkOptions("option of delayClose", given, STEPS);
+    checkOptions(given, STEPS, "option of delayClose");
     const delay = { finish: given.finish, stop: given.stop };
     for (const step of STEPS) {
       const callback = delay[step];

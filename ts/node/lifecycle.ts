@@ -406,7 +406,7 @@ export class NodeLifecycle implements AdministeredNode {
 
   /** The active node's metrics. @throws `NOT_ACTIVE` */
   async metrics(options: MetricsOptions = {}): Promise<string> {
-    checkOptions("option of metrics", options, ["shards"]);
+    checkOptions(options, ["shards"], "option of metrics");
     const queues = await this.queues.read(METRICS_QUEUE_WAIT_MS);
     const { core, keyspaces } = this.active();
     return nodeMetrics(core, keyspaces, queues, options);

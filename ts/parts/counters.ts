@@ -1,7 +1,8 @@
 /** Atomic counters. */
+
+import { checkArguments, invalidOption } from "../base/validation.ts";
 import type { Keyspace, ValuePerKey } from "../node/core-api.ts";
 import { openPart, type PartOptions } from "./part.ts";
-import { checkArguments, invalid } from "./validation.ts";
 
 type Change = { readonly add: number } | { readonly set: number };
 
@@ -90,5 +91,5 @@ export async function openCounters(name: string, options: PartOptions = {}): Pro
 
 function checkNumber(name: string, value: number): number {
   if (Number.isFinite(value)) return value;
-  throw invalid(`The ${name}`, value, "a finite number");
+  throw invalidOption(`The ${name}`, value, "a finite number");
 }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../node/core-api.ts";
 import { type PartOptions, withKv } from "./part.ts";
-import { unknownRequest } from "./validation.ts";
+import { unknownRequest } from "./unknown-request.ts";
 
 type Message = readonly [topic: string, content: Uint8Array];
 type MessagesKeyspace = Keyspace<string, readonly Message[], null, null, null>;

@@ -1,4 +1,6 @@
 /** Options and helpers common to all parts. */
+
+import { checkOptions, invalidOption } from "../base/validation.ts";
 import {
   type Keyspace,
   type Policy,
@@ -8,7 +10,6 @@ import {
   type RaftOptions,
   type ValuePerKey,
 } from "../node/core-api.ts";
-import { checkOptions, invalid } from "./validation.ts";
 
 /** Options that every part accepts. */
 export interface PartOptions {
@@ -73,7 +74,7 @@ export async function withKv<T>(
   work: (kv: RaftKVFunctions) => Promise<T>,
 ): Promise<T> {
   if (kv !== undefined && typeof kv?.openKeyspace !== "function") {
-    throw invalid("The option kv", kv, "the kv property of a node (node.kv)");
+    throw invalidOption("The option kv", kv, "the kv property of a node (node.kv)");
   }
   try {
     return await work(kv ?? RaftKV);

@@ -1,6 +1,7 @@
 /** Creates and starts a node whose lifecycle a web framework manages. */
+
+import { checkOptions, invalidOption, optionError } from "../base/validation.ts";
 import { createNode, type NodeOptions, type RaftKVNode } from "../node/core-api.ts";
-import { checkOptions, invalid, optionError } from "./validation.ts";
 
 /** The result of `createNode` or `connect`, or `{ fleet: RaftFleet, kv: RaftKV }`. */
 export type ServiceNode = Pick<RaftKVNode, "fleet" | "kv">;
@@ -27,7 +28,7 @@ export function serviceNode(given: ServiceNodeOptions): ServiceNode {
   const { node, zone, options } = given;
   if (node === undefined) return createNode();
   if (typeof node?.fleet?.close !== "function" || typeof node.kv?.openKeyspace !== "function") {
-    throw invalid("The option node", node, "the result of createNode() or await connect()");
+    throw invalidOption("The option node", node, "the result of createNode() or await connect()");
   }
   if (zone === undefined && options === undefined) return node;
   throw optionError(

@@ -1,17 +1,17 @@
 /** User sessions and their module. */
 import { randomBytes } from "node:crypto";
-import { type Keyspace, RaftKVError, type ValuePerKey } from "../node/core-api.ts";
-import { type LocalReadsOptions, openPart } from "./part.ts";
 import {
   checkArguments,
   checkDuration,
   checkOptions,
   checkString,
-  invalid,
+  invalidOption,
   isPlainObject,
   rejectOnThrow,
-  unknownRequest,
-} from "./validation.ts";
+} from "../base/validation.ts";
+import { type Keyspace, RaftKVError, type ValuePerKey } from "../node/core-api.ts";
+import { type LocalReadsOptions, openPart } from "./part.ts";
+import { unknownRequest } from "./unknown-request.ts";
 import { walk } from "./walk.ts";
 
 /** Options of {@link openSessions}. */
@@ -302,5 +302,5 @@ function changeOf(
 
 function checkFields(fields: unknown): object {
   if (isPlainObject(fields)) return fields;
-  throw invalid("The fields argument", fields, "a plain object");
+  throw invalidOption("The fields argument", fields, "a plain object");
 }

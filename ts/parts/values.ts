@@ -1,7 +1,7 @@
 /** The store behind the keyv and unstorage adapters. */
 import type { Keyspace, ValuePerKey } from "../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "./part.ts";
-import { unknownRequest } from "./validation.ts";
+import { unknownRequest } from "./unknown-request.ts";
 import { walk } from "./walk.ts";
 
 type Change = { readonly value: unknown; readonly lifetime: number | undefined } | "remove";

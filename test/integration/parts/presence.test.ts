@@ -211,7 +211,7 @@ it("rejects invalid input without affecting other visits", async () => {
     expect(() => presence.watch(wrong)).toThrow("The name of a room");
   }
   expect(() => presence.watch("doc", { signal: {} } as object)).toThrow("The option signal");
-  expect(() => presence.watch("doc", { form: 1 } as object)).toThrow("no option form");
+  expect(() => presence.watch("doc", { form: 1 } as object)).toThrow('no option named "form"');
   for (const wrong of [null, undefined, 1, "text", [], new Map()] as object[]) {
     await expectCode(() => presence.join("doc", "bob", wrong), "INVALID_OPTION");
     await expectCode(() => visit.update(wrong), "INVALID_OPTION");

@@ -16,7 +16,7 @@ const LEASE_MS_MAX = 86_400_000;
 
 /** Validates the options and applies defaults. @throws `INVALID_OPTION` */
 export function checkSchedulesOptions(options: unknown): Required<SchedulesOptions> {
-  checkOptions("option of schedules", options, ["lease"]);
+  checkOptions(options, ["lease"], "option of schedules");
   const { lease = LEASE_MS_DEFAULT } = options as SchedulesOptions;
   if (Number.isInteger(lease) && lease >= LEASE_MS_MIN && lease <= LEASE_MS_MAX) return { lease };
   const allowed = `a whole number of milliseconds from ${LEASE_MS_MIN} to ${LEASE_MS_MAX} (one day)`;

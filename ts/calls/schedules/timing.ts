@@ -40,7 +40,7 @@ const nextTimes = new Map<string, number | null>();
 
 /** Validates a timing and applies defaults. @throws `INVALID_OPTION` */
 export function checkTiming(timing: unknown): Timing {
-  checkOptions("option of a schedule", timing, ["every", "cron", "timeZone", "missed"]);
+  checkOptions(timing, ["every", "cron", "timeZone", "missed"], "option of a schedule");
   const { every, cron, timeZone, missed = "run" } = timing as EveryTiming & CronTiming;
   if (missed !== "run" && missed !== "skip") {
     throw invalidOption("missed", missed, '"run" or "skip"');

@@ -56,7 +56,7 @@ export function resolveClientOptions(
   options: ClientOptions,
   environment: Environment = process.env,
 ): ClientSettings {
-  checkOptions("client option", options, OPTION_NAMES);
+  checkOptions(options, OPTION_NAMES, "client option");
   return validateInput("INVALID_OPTION", "The options of connect", () => {
     const { clusterName, logger, logLevel, traceArguments } = options;
     const { RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL } = environment;

@@ -72,7 +72,7 @@ export function checkListOptions(
   options: ListOptions & { readonly query?: unknown },
   extent: "page" | "iteration",
 ): ListPlan {
-  checkOptions("list option", options, NAMES);
+  checkOptions(options, NAMES, "list option");
   return validateInput("INVALID_OPTION", "The list options", () => {
     const { prefix, start, end, reverse = false, limit, cursor, query, ...call } = options;
     if (typeof reverse !== "boolean") throw invalidOption("reverse", reverse, "true or false");

@@ -72,7 +72,7 @@ export function checkGroupOptions(
   group?: GroupOverrides & { readonly name: string },
 ): GroupOptions {
   const names = ["replicas", ...OVERRIDE_NAMES];
-  checkOptions("option of running groups", options, names);
+  checkOptions(options, names, "option of running groups");
   const { replicas } = options;
   if (replicas !== undefined) checkReplicas(replicas, "INVALID_OPTION");
   checkOverrides(options);

@@ -43,7 +43,7 @@ export function checkWait<Answer>(
     return Boolean(verdict);
   };
   return validateInput("INVALID_OPTION", "The options of a wait", () => {
-    checkOptions("option of a wait", options, ["signal", "interval", "ref"]);
+    checkOptions(options, ["signal", "interval", "ref"], "option of a wait");
     const { signal, interval = defaultInterval, ref = true } = options;
     if (typeof ref !== "boolean") throw invalidOption("ref", ref, "true or false");
     const call = resolveCallOptions({ signal });

@@ -23,7 +23,7 @@ export function checkWatchOptions(options: unknown, keyspace: string): WatchPlan
 }
 
 function planOf(options: unknown, keyspace: string): WatchPlan {
-  checkOptions("option of a watch", options, ["keys", "present", "from", "signal"]);
+  checkOptions(options, ["keys", "present", "from", "signal"], "option of a watch");
   const { keys, present = false, from, signal } = options as WatchOptions;
   if (keys !== undefined && !Array.isArray(keys)) throw invalidOption("keys", keys, "an array");
   if (typeof present !== "boolean") throw invalidOption("present", present, "true or false");

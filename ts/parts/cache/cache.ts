@@ -1,15 +1,15 @@
 /** A shared cache with TTLs, tags and stampede protection. */
 import { randomUUID } from "node:crypto";
-import { copyValue, RaftKVError } from "../../node/core-api.ts";
-import { type LocalReadsOptions, openPart } from "../part.ts";
-import { PendingByKey } from "../pending-by-key.ts";
 import {
   checkArguments,
   checkDuration,
   checkOptions,
   checkString,
-  invalid,
-} from "../validation.ts";
+  invalidOption,
+} from "../../base/validation.ts";
+import { copyValue, RaftKVError } from "../../node/core-api.ts";
+import { type LocalReadsOptions, openPart } from "../part.ts";
+import { PendingByKey } from "../pending-by-key.ts";
 import { CacheEvictor, type CacheSize } from "./eviction.ts";
 import { type Lease, takeLease, waitForLeaseEnd } from "./leases.ts";
 import {
@@ -189,7 +189,8 @@ export class Cache {
     options?: CacheEntryOptions,
   ): Promise<Value> {
     checkString("key", key);
-    if (typeof compute !== "function") throw invalid("The compute argument", compute, "a function");
+    if (typeof compute !== "function")
+      throw invalidOption("The compute argument", compute, "a function");
     const settings = this.resolveOptions(options);
     const calledAt = this.singleFlight.nextSequence();
     let turn: Turn | undefined;
@@ -330,7 +331,7 @@ export class Cache {
   private resolveOptions(options: CacheEntryOptions = {}): EntrySettings {
     checkOptions(options, ["lifetime", "tags"]);
     const { lifetime = this.lifetime, tags = [] } = options;
-    if (!Array.isArray(tags)) throw invalid("The option tags", tags, "an array of names");
+    if (!Array.isArray(tags)) throw invalidOption("The option tags", tags, "an array of names");
     const names = tags.map((tag) => checkString("tag", tag));
     return { lifetime: checkDuration("lifetime", lifetime), tags: [...new Set(names)] };
   }
@@ -362,7 +363,7 @@ export async function openCache(name: string, options: CacheOptions): Promise<Ca
 
 function checkLimit(name: string, limit = Number.POSITIVE_INFINITY): number {
   if (limit === Number.POSITIVE_INFINITY || (Number.isInteger(limit) && limit >= 1)) return limit;
-  throw invalid(`The option ${name}`, limit, "a whole number of 1 or more");
+  throw invalidOption(`The option ${name}`, limit, "a whole number of 1 or more");
 }
 
 function entryOf(id: string, value: unknown, tags: Entry["tags"]): Entry {

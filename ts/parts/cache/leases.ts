@@ -1,6 +1,6 @@
 /** Cache leases, which let one process compute or evict while the others wait. */
 import { randomUUID } from "node:crypto";
-import { LEASE_MS_MAX } from "../validation.ts";
+import { LEASE_MS_MAX } from "../../base/validation.ts";
 import type { CacheKey, CacheKeyspace, CacheLookup } from "./module.ts";
 
 /** Renewals per lease period. */

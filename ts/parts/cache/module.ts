@@ -1,6 +1,6 @@
 /** The cache's stored records, commands and module. Field names are part of the data format. */
 import type { CommandContext, Keyspace, ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** The key of an entry, or of a tag. */
 export type CacheKey = string | readonly ["tag", name: string];

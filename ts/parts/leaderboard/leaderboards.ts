@@ -1,7 +1,9 @@
 /** Leaderboards and their module. */
+
+import { checkArguments, checkString, invalidOption } from "../../base/validation.ts";
 import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
 import { openPart, type PartOptions } from "../part.ts";
-import { checkArguments, checkString, invalid, unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 import { insert, listRanks, type Place, type Ranking, rankOf, remove, scoreOf } from "./ranking.ts";
 
 export type { Place };
@@ -184,7 +186,7 @@ export class Leaderboards {
   private change(name: string, member: string, score: number, adds: boolean): Promise<number> {
     checkString("name of a board", name);
     checkString("member", member);
-    if (!Number.isFinite(score)) throw invalid("The score", score, "a finite number");
+    if (!Number.isFinite(score)) throw invalidOption("The score", score, "a finite number");
     return this.keyspace.command(name, { member, score, adds });
   }
 
@@ -216,5 +218,9 @@ export async function openLeaderboards(
 
 function checkCount(count: number, least: number): number {
   if (Number.isInteger(count) && count >= least && count <= COUNT_MAX) return count;
-  throw invalid("The number of members", count, `a whole number from ${least} to ${COUNT_MAX}`);
+  throw invalidOption(
+    "The number of members",
+    count,
+    `a whole number from ${least} to ${COUNT_MAX}`,
+  );
 }

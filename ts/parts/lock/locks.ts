@@ -1,8 +1,14 @@
 /** Distributed locks: acquisition, queueing and release. */
 import { randomUUID } from "node:crypto";
+import {
+  checkArguments,
+  checkLease,
+  checkOptions,
+  checkString,
+  invalidOption,
+} from "../../base/validation.ts";
 import { type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
-import { checkArguments, checkLease, checkOptions, checkString, invalid } from "../validation.ts";
 import { isRetryable, Lock } from "./lock.ts";
 import { type AcquireCommand, type LockCommand, type LockResult, lockModule } from "./module.ts";
 import { type AcquireOptions, Waiter } from "./waiter.ts";
@@ -111,7 +117,7 @@ export class Locks {
     work: (lock: Lock) => Result | Promise<Result>,
     options?: AcquireOptions,
   ): Promise<Result> {
-    if (typeof work !== "function") throw invalid("The work", work, "a function");
+    if (typeof work !== "function") throw invalidOption("The work", work, "a function");
     const lock = await this.acquire(key, options);
     try {
       return await work(lock);
@@ -280,9 +286,9 @@ function checkAcquireOptions(options: AcquireOptions): void {
   const { wait, signal } = options;
   if (wait !== undefined && !(Number.isInteger(wait) && wait > 0 && wait <= WAIT_MS_MAX)) {
     const allowed = `a whole number of milliseconds from 1 to ${WAIT_MS_MAX}`;
-    throw invalid("The option wait", wait, `${allowed}; tryAcquire does not wait`);
+    throw invalidOption("The option wait", wait, `${allowed}; tryAcquire does not wait`);
   }
   if (signal !== undefined && !(signal instanceof AbortSignal)) {
-    throw invalid("The option signal", signal, "an AbortSignal");
+    throw invalidOption("The option signal", signal, "an AbortSignal");
   }
 }

@@ -1,6 +1,6 @@
 /** The lock module and its stored state. Field names are part of the data format. */
 import type { ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** The state of a held or contended lock. Times are Unix milliseconds. */
 export interface LockState {

@@ -1,8 +1,8 @@
 /** The tag-aware cache shared by the two Next.js adapters. */
 import { createHash } from "node:crypto";
+import { checkOptions } from "../../base/validation.ts";
 import { type CallOptions, type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
-import { checkOptions } from "../validation.ts";
 import {
   MARKS,
   type NextCacheCommand,

@@ -1,6 +1,6 @@
 /** The module behind the Next.js caches. Field names are part of the data format. */
 import type { CommandContext, ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** The key that stores all marks. A mark records the revalidation of a tag. */
 export const MARKS = ["marks"] as const;

@@ -1,7 +1,7 @@
 /** Validates and copies member data, so that bad data cannot fail a process's shared heartbeat. */
 import { deserialize, serialize } from "node:v8";
+import { invalidOption, isPlainObject, optionError } from "../../base/validation.ts";
 import { copyValue, RaftKVError } from "../../node/core-api.ts";
-import { invalid, isPlainObject, optionError } from "../validation.ts";
 
 /** The maximum serialized size of a member's id and data. */
 const BYTES_MAX = 2_048;
@@ -16,7 +16,7 @@ const DEPTH_MAX = 500;
  *   copied.
  */
 export function copyMemberData<Data extends object>(id: string, data: Data, former?: Data): Data {
-  if (!isPlainObject(data)) throw invalid("The member's data", data, "a plain object");
+  if (!isPlainObject(data)) throw invalidOption("The member's data", data, "a plain object");
   let length: number;
   try {
     // Throws for an instance with private state, which `serialize` would drop.

@@ -1,7 +1,14 @@
 /** The public presence API. */
+
+import {
+  checkArguments,
+  checkLease,
+  checkOptions,
+  checkString,
+  invalidOption,
+} from "../../base/validation.ts";
 import type { Keyspace } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
-import { checkArguments, checkLease, checkOptions, checkString, invalid } from "../validation.ts";
 import { copyMemberData } from "./member-data.ts";
 import { type Heartbeat, type Members, presenceModule, type Room } from "./module.ts";
 import { HeartbeatSender, type PresenceChanges, Visit } from "./visit.ts";
@@ -107,7 +114,7 @@ export class Presence<Data extends object = Record<string, unknown>> {
     checkOptions(options, ["signal"]);
     const { signal } = options;
     if (signal !== undefined && !(signal instanceof AbortSignal))
-      throw invalid("The option signal", signal, "an AbortSignal");
+      throw invalidOption("The option signal", signal, "an AbortSignal");
     const reader: Reader = { signal, isGone: false };
     const changes = this.changes(room, reader);
     // A generator queues these calls after a pending `next`, which might never resolve.

@@ -1,5 +1,5 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
-import { checkArguments, checkOptions, checkString, invalid } from "../validation.ts";
+import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
 import { hasArchive } from "./archive/archive.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
 import type { DeadRecord } from "./dead-letters.ts";
@@ -132,13 +132,14 @@ export class QueueAdmin<Data = unknown> {
    * @throws `INVALID_OPTION`, `UPGRADE_REQUIRED`, and the errors of `Keyspace.query`.
    */
   async list(state: JobState, options: ListJobsOptions = {}): Promise<JobPage<Data>> {
-    if (!STATES.includes(state)) throw invalid("The state", state, `one of ${STATES.join(", ")}`);
+    if (!STATES.includes(state))
+      throw invalidOption("The state", state, `one of ${STATES.join(", ")}`);
     checkOptions(options, ["limit", "cursor"]);
     const { limit = 100, cursor } = options;
     checkCount("The option limit", limit, LIST_MAX);
     const [, from, after = ""] = (typeof cursor === "string" && CURSOR.exec(cursor)) || [];
     if (cursor !== undefined && from !== state) {
-      throw invalid("The option cursor", cursor, `the cursor of a page of ${state} jobs`);
+      throw invalidOption("The option cursor", cursor, `the cursor of a page of ${state} jobs`);
     }
     if (state === "waiting" || state === "delayed") await this.store.catchUp();
     const { jobs, hasMore } = await this.store.lookup.list(state, after, limit);
@@ -267,7 +268,7 @@ export function queueAdmin(kv: Transactor, keyspace: QueueKeyspace): QueueAdmin 
 
 function checkCount(name: string, count: number, max: number): void {
   if (Number.isInteger(count) && count >= 1 && count <= max) return;
-  throw invalid(name, count, `a whole number from 1 to ${max}`);
+  throw invalidOption(name, count, `a whole number from 1 to ${max}`);
 }
 
 function toDeadRecord({ first, records, note, diedAt = 0, error = "" }: Segment): DeadRecord {

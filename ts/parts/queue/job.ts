@@ -1,15 +1,15 @@
 /** Job options, validation and encoding. */
 import { inspect, types } from "node:util";
 import { serialize } from "node:v8";
-import { copyValue } from "../../node/core-api.ts";
 import {
   checkDuration,
   checkOptions,
   checkString,
-  invalid,
+  invalidOption,
   isPlainObject,
   optionError,
-} from "../validation.ts";
+} from "../../base/validation.ts";
+import { copyValue } from "../../node/core-api.ts";
 
 /** Options of a job. Durations are in milliseconds. */
 export interface JobOptions {
@@ -96,7 +96,7 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
   const delay = checkDuration("delay", options.delay ?? 0, 0);
   if (!Number.isInteger(priority) || Math.abs(priority) > PRIORITY_MAX) {
     const allowed = `a whole number from -${PRIORITY_MAX} to ${PRIORITY_MAX}`;
-    throw invalid("The priority", priority, allowed);
+    throw invalidOption("The priority", priority, allowed);
   }
   const settings = {
     ...(id !== undefined && { id: checkId(id) }),
@@ -268,22 +268,26 @@ function checkId(id: unknown): string {
   const text = checkString("id of a job", id);
   if (text.length <= ID_LENGTH_MAX && !/^\d+$/.test(text)) return text;
   const allowed = `a non-numeric string of up to ${ID_LENGTH_MAX} characters (numbers are reserved for generated ids)`;
-  throw invalid("The id of a job", text, allowed);
+  throw invalidOption("The id of a job", text, allowed);
 }
 
 function checkAttempts(attempts: unknown): number {
   const isNumber = typeof attempts === "number" && Number.isInteger(attempts);
   if (isNumber && attempts >= 1 && attempts <= ATTEMPTS_MAX) return attempts;
-  throw invalid("The number of attempts", attempts, `a whole number from 1 to ${ATTEMPTS_MAX}`);
+  throw invalidOption(
+    "The number of attempts",
+    attempts,
+    `a whole number from 1 to ${ATTEMPTS_MAX}`,
+  );
 }
 
 function checkBackoff(backoff: unknown): Backoff {
   if (typeof backoff === "number")
     return { type: "fixed", delay: checkDuration("backoff", backoff, 0) };
-  checkOptions(backoff, ["type", "delay"], "the backoff");
+  checkOptions(backoff, ["type", "delay"], "option of the backoff");
   const { type, delay } = backoff as Backoff;
   if (type === "fixed" || type === "exponential") {
     return { type, delay: checkDuration("delay of the backoff", delay, 0) };
   }
-  throw invalid("The type of the backoff", type, '"fixed" or "exponential"');
+  throw invalidOption("The type of the backoff", type, '"fixed" or "exponential"');
 }

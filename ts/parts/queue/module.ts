@@ -1,6 +1,6 @@
 /** The queue module, with its commands and queries. Field names are part of the wire format. */
 import type { ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 import { leasableBytes, leasedUntil, refreshTotals } from "./active-totals.ts";
 import {
   HEAD_KEY,

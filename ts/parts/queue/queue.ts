@@ -1,4 +1,14 @@
 /** The public job queue API. */
+
+import {
+  checkArguments,
+  checkLease,
+  checkOptions,
+  checkString,
+  invalidOption,
+  isPlainObject,
+  optionError,
+} from "../../base/validation.ts";
 import {
   type DelayCloseOptions,
   type Keyspace,
@@ -6,15 +16,6 @@ import {
   RaftKVError,
 } from "../../node/core-api.ts";
 import { nextTurn, type PartOptions, withKv } from "../part.ts";
-import {
-  checkArguments,
-  checkLease,
-  checkOptions,
-  checkString,
-  invalid,
-  isPlainObject,
-  optionError,
-} from "../validation.ts";
 import {
   type DeadJob,
   type JobInfo,
@@ -180,12 +181,12 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       remedy: "Give each job its own options: [{ data, delay }].",
     });
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
-      throw invalid("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
+      throw invalidOption("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
     }
     let keepsResults = false;
     const newJobs = [...jobs].map((job, at) => {
       const what = `Job ${at} of the list`;
-      if (!isPlainObject(job)) throw invalid(what, job, "an object, such as { data: 1 }");
+      if (!isPlainObject(job)) throw invalidOption(what, job, "an object, such as { data: 1 }");
       const { data, ...options } = job;
       keepsResults ||= options.keepResult !== undefined;
       try {
@@ -265,12 +266,12 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * @throws `INVALID_OPTION` if an argument is invalid.
    */
   work(handler: JobHandler<Data>, options: WorkOptions = {}): QueueWorker<Data> {
-    if (typeof handler !== "function") throw invalid("The handler", handler, "a function");
+    if (typeof handler !== "function") throw invalidOption("The handler", handler, "a function");
     checkOptions(options, ["concurrency"]);
     const { concurrency = 1 } = options;
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > CONCURRENCY_MAX) {
       const allowed = `a whole number from 1 to ${CONCURRENCY_MAX}`;
-      throw invalid("The option concurrency", concurrency, allowed);
+      throw invalidOption("The option concurrency", concurrency, allowed);
     }
     const { store, workers, lease } = this;
     const ports = {

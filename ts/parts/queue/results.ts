@@ -1,6 +1,7 @@
 /** Waiting for a job's result. */
+
+import { optionError } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { optionError } from "../validation.ts";
 import { HEAD_KEY } from "./archive/keys.ts";
 import type { HeadView } from "./head-queries.ts";
 import { type JobRecord, readRecord } from "./job.ts";

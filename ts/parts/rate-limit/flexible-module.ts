@@ -1,6 +1,6 @@
 /** The module behind `raft-kv/rate-limiter-flexible`. Members run it without the adapted package. */
 import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** A key's consumed points. */
 export type Consumed = readonly [

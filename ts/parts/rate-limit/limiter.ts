@@ -1,14 +1,15 @@
 /** The public rate limiter. */
-import type { Keyspace } from "../../node/core-api.ts";
-import { openPart, type PartOptions } from "../part.ts";
+
 import {
   checkArguments,
   checkOptions,
   checkString,
-  invalid,
+  invalidOption,
   optionError,
   rejectOnThrow,
-} from "../validation.ts";
+} from "../../base/validation.ts";
+import type { Keyspace } from "../../node/core-api.ts";
+import { openPart, type PartOptions } from "../part.ts";
 import {
   ALGORITHM_NAMES,
   countName,
@@ -72,7 +73,11 @@ export class Limiter {
       });
       checkString("key", key);
       if (!Number.isInteger(points) || points < 1 || points > this.pointsMax) {
-        throw invalid("The number of points", points, `a whole number from 1 to ${this.pointsMax}`);
+        throw invalidOption(
+          "The number of points",
+          points,
+          `a whole number from 1 to ${this.pointsMax}`,
+        );
       }
       const call = points === 1 ? this.onePoint : { ...this.onePoint, points };
       return (this.keyspace.command(key, call) as Promise<LimitStanding | string>).then(
@@ -131,7 +136,8 @@ export class Limiter {
 export async function openLimiter(name: string, options: LimiterOptions): Promise<Limiter> {
   checkOptions(options, ["kv", "policy", "limits"]);
   const limits = [options.limits].flat().map(checkLimit);
-  if (limits.length === 0) throw invalid("The option limits", options.limits, "one or more limits");
+  if (limits.length === 0)
+    throw invalidOption("The option limits", options.limits, "one or more limits");
   const names = limits.map(countName);
   const twice = names.find((each, at) => names.indexOf(each) !== at);
   if (twice !== undefined) {
@@ -141,16 +147,16 @@ export async function openLimiter(name: string, options: LimiterOptions): Promis
 }
 
 function checkLimit(limit: Limit): Limit {
-  checkOptions(limit, ["points", "per", "algorithm"], "a limit");
+  checkOptions(limit, ["points", "per", "algorithm"], "option of a limit");
   const { points, per, algorithm = "fixed window" } = limit;
   if (!Number.isInteger(points) || points < 1 || points > POINTS_MAX) {
-    throw invalid("points of a limit", points, `a whole number from 1 to ${POINTS_MAX}`);
+    throw invalidOption("points of a limit", points, `a whole number from 1 to ${POINTS_MAX}`);
   }
   if (!Number.isInteger(per) || per < 1 || per > PER_MS_MAX) {
-    throw invalid("per of a limit", per, "a whole number of milliseconds, up to one year");
+    throw invalidOption("per of a limit", per, "a whole number of milliseconds, up to one year");
   }
   if (!ALGORITHM_NAMES.includes(algorithm)) {
-    throw invalid("algorithm of a limit", algorithm, `one of ${ALGORITHM_NAMES.join(", ")}`);
+    throw invalidOption("algorithm of a limit", algorithm, `one of ${ALGORITHM_NAMES.join(", ")}`);
   }
   return { points, per, algorithm };
 }

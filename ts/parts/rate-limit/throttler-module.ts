@@ -1,6 +1,6 @@
 /** The module behind `raft-kv/nestjs-throttler`. Members run it without the adapted package. */
 import type { Keyspace, ValuePerKey } from "../../node/core-api.ts";
-import { unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** Matches the storage record of `@nestjs/throttler`. Times are in seconds. */
 interface ThrottleStatus {

@@ -1,11 +1,12 @@
 /** The store's one-shot transactions. */
+
+import { invalidOption } from "../../base/validation.ts";
 import {
   type AtomicOperation,
   type Key,
   RaftKVError,
   type TransactionOptions,
 } from "../../node/core-api.ts";
-import { invalid } from "../validation.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
 import { CHECK_FAILED, checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { deleteCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
@@ -55,7 +56,8 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
     const count = arguments.length;
     return this.append(key, () => {
       // A forgotten argument must not turn into a check for absence.
-      if (count !== 2) throw invalid("The number of arguments", count, "2: key, expected value");
+      if (count !== 2)
+        throw invalidOption("The number of arguments", count, "2: key, expected value");
       return { type: "check", expected };
     });
   }

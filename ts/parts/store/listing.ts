@@ -1,4 +1,6 @@
 /** The store's ordered listing, and the index that it builds on demand. */
+
+import { checkArguments, checkOptions } from "../../base/validation.ts";
 import {
   type Key,
   type ListEntry,
@@ -6,7 +8,6 @@ import {
   type ListPage,
   RaftKVError,
 } from "../../node/core-api.ts";
-import { checkArguments, checkOptions } from "../validation.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
 import type { StoreKeyspace } from "./module.ts";
 

@@ -1,6 +1,7 @@
 /** The store's commands and queries. */
 import { isDeepStrictEqual, types } from "node:util";
 import { checkKeySize } from "../../base/codec/store-key.ts";
+import { checkDuration, invalidOption, isPlainObject } from "../../base/validation.ts";
 import {
   type CommandContext,
   type CommandOutcome,
@@ -9,7 +10,7 @@ import {
   type Keyspace,
   type ValuePerKey,
 } from "../../node/core-api.ts";
-import { checkDuration, invalid, isPlainObject, unknownRequest } from "../validation.ts";
+import { unknownRequest } from "../unknown-request.ts";
 
 /** Inclusive limits for the result of an increment. */
 interface Bounds {
@@ -104,20 +105,24 @@ export function checkCommand(key: Key, command: StoreCommand): void {
   if (type !== "delete" && type !== "expire" && type !== "check") checkKeySize(key);
   if ((ttl !== undefined || type === "expire") && ttl !== Infinity) checkDuration("ttl", ttl);
   if ((type === "set" || type === "setIfAbsent") && command.value === undefined) {
-    throw invalid("The value", undefined, "defined: store null, or call delete to remove the key");
+    throw invalidOption(
+      "The value",
+      undefined,
+      "defined: store null, or call delete to remove the key",
+    );
   }
   if (type !== "increment") return;
   checkNumeric("The amount", command.amount);
   if (command.min !== undefined) checkNumeric("The option min", command.min);
   if (command.max !== undefined) checkNumeric("The option max", command.max);
   if ((command.min ?? -Infinity) > (command.max ?? Infinity)) {
-    throw invalid("The option min", command.min, `at most max, which is ${command.max}`);
+    throw invalidOption("The option min", command.min, `at most max, which is ${command.max}`);
   }
 }
 
 function checkNumeric(name: string, value: unknown): void {
   if (typeof value === "bigint" || Number.isFinite(value)) return;
-  throw invalid(name, value, "a finite number or a bigint");
+  throw invalidOption(name, value, "a finite number or a bigint");
 }
 
 /** An unknown field may be a typo or a newer version's condition, so it must not be ignored. */

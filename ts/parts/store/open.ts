@@ -1,4 +1,6 @@
 /** Opens a store, on an existing node or on one of its own. */
+
+import { invalidOption, isPlainObject } from "../../base/validation.ts";
 import {
   createNode,
   type NodeOptions,
@@ -8,7 +10,6 @@ import {
   type RaftKVNode,
 } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
-import { invalid, isPlainObject } from "../validation.ts";
 import { StoreLifecycle } from "./lifecycle.ts";
 import { StoreListing } from "./listing.ts";
 import { storeModule } from "./module.ts";
@@ -57,7 +58,11 @@ export async function openStore<Value = unknown>(
   options: StoreOptions = {},
 ): Promise<Store<Value>> {
   if (!isPlainObject(options as unknown)) {
-    throw invalid("The argument of openStore", options, 'an object such as { dataDir: "./data" }');
+    throw invalidOption(
+      "The argument of openStore",
+      options,
+      'an object such as { dataDir: "./data" }',
+    );
   }
   const { name = "store", policy, localReads, ordered, ...others } = options;
   const own = { localReads, ordered, ...(policy !== undefined && { policy }) };

@@ -1,5 +1,5 @@
 /** Builds the commands of a transaction's steps from their arguments. */
-import { checkArguments, checkOptions } from "../validation.ts";
+import { checkArguments, checkOptions } from "../../base/validation.ts";
 import type { StoreCommand } from "./module.ts";
 
 /** Options of a write in a transaction. The timeout, signal and `id` belong to the whole of it. */

@@ -1,4 +1,6 @@
 /** The plain key-value store. */
+
+import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
 import type {
   AtomicOperation,
   CallOptions,
@@ -12,7 +14,6 @@ import type {
   TransactionOptions,
   WatchOptions,
 } from "../../node/core-api.ts";
-import { checkArguments, checkOptions, invalid } from "../validation.ts";
 import { StoreAtomicOperation } from "./atomic.ts";
 import { closedError, type StoreLifecycle } from "./lifecycle.ts";
 import type { StoreListing } from "./listing.ts";
@@ -94,7 +95,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
     options?: CallOptions,
   ): Promise<(T | undefined)[]> {
     return this.lifecycle.run(async () => {
-      if (!Array.isArray(keys)) throw invalid("The list of keys", keys, "an array");
+      if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
       const wanted = keys.slice();
       const read = (key: Key) => this.keyspace.query(key, "get", options) as Promise<T>;
       const values: (T | undefined)[] = [];
@@ -149,7 +150,11 @@ export class Store<Value = unknown> implements AsyncDisposable {
   ): Promise<boolean> {
     // A forgotten argument must not delete the key.
     if (arguments.length < 3) {
-      throw invalid("The number of arguments", arguments.length, "3 or 4: key, expected, value");
+      throw invalidOption(
+        "The number of arguments",
+        arguments.length,
+        "3 or 4: key, expected, value",
+      );
     }
     return this.write(key, { type: "compareAndSet", expected, value }, options);
   }
@@ -238,7 +243,11 @@ export class Store<Value = unknown> implements AsyncDisposable {
     operation?: AtomicOperation<Results>,
   ): StoreAtomicOperation<Value, Results> {
     if (operation !== undefined && typeof operation?.invalidate !== "function") {
-      throw invalid("The argument of atomic", operation, "the result of kv.atomic(), or omitted");
+      throw invalidOption(
+        "The argument of atomic",
+        operation,
+        "the result of kv.atomic(), or omitted",
+      );
     }
     return new StoreAtomicOperation(this.keyspace, this.lifecycle, operation ?? this.kv.atomic());
   }
@@ -266,7 +275,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
   ): Promise<Result> {
     return this.lifecycle.run(() => {
       if (typeof callback !== "function") {
-        throw invalid("The callback", callback, "a function such as async (tx) => { ... }");
+        throw invalidOption("The callback", callback, "a function such as async (tx) => { ... }");
       }
       const run = async (tx: Transaction) => callback(new StoreTransaction(this.keyspace, tx));
       return this.kv.transaction(run, options);
@@ -289,7 +298,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
    */
   in(tx: Transaction): StoreTransaction<Value> {
     if (typeof tx?.query !== "function" || "commit" in tx) {
-      throw invalid("The transaction", tx, "the argument of a kv.transaction callback");
+      throw invalidOption("The transaction", tx, "the argument of a kv.transaction callback");
     }
     if (this.lifecycle.isClosed) throw closedError();
     return new StoreTransaction(this.keyspace, tx);

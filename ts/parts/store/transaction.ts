@@ -1,6 +1,7 @@
 /** The store's methods inside an interactive transaction. */
+
+import { invalidOption, rejectOnThrow } from "../../base/validation.ts";
 import type { Key, Transaction } from "../../node/core-api.ts";
-import { invalid, rejectOnThrow } from "../validation.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { deleteCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
 
@@ -26,7 +27,8 @@ export class StoreTransaction<Value = unknown> {
 
   /** Resolves to the values in the order of `keys`, with `undefined` for missing keys. */
   getMany<T extends Value = Value>(keys: readonly Key[]): Promise<(T | undefined)[]> {
-    if (!Array.isArray(keys)) return Promise.reject(invalid("The list of keys", keys, "an array"));
+    if (!Array.isArray(keys))
+      return Promise.reject(invalidOption("The list of keys", keys, "an array"));
     const values = Promise.all(Array.from(keys, (key) => this.get<T>(key)));
     // A conflict may end the callback before it awaits this.
     values.catch(() => undefined);
@@ -54,7 +56,7 @@ export class StoreTransaction<Value = unknown> {
     return this.send(key, () => {
       // A forgotten argument must not delete the key.
       if (count < 3)
-        throw invalid("The number of arguments", count, "3 or 4: key, expected, value");
+        throw invalidOption("The number of arguments", count, "3 or 4: key, expected, value");
       return withOptions({ type: "compareAndSet", expected, value }, options);
     });
   }

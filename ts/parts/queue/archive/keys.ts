@@ -13,7 +13,7 @@
  * Waiting jobs of priority 0 need no id key for their number: it is part of the segment's key.
  */
 import type { CommandContext } from "../../../node/core-api.ts";
-import { unknownRequest } from "../../validation.ts";
+import { unknownRequest } from "../../unknown-request.ts";
 import {
   bytesOfAll,
   customIdOf,

@@ -1,5 +1,5 @@
 /** The commands and queries of the legacy layout. Older releases send and answer the same ones. */
-import { unknownRequest } from "../../validation.ts";
+import { unknownRequest } from "../../unknown-request.ts";
 import { entryKey, entryNumber, KIND, type QueueState } from "../state.ts";
 import { freeId } from "../transitions.ts";
 import {
