@@ -2,6 +2,7 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
+import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { createNode, openStore } from "../../../ts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
@@ -53,13 +54,13 @@ it("members and clients cannot enable transactions while an older node is in the
   await joinAsOlder(seeds[0]!, "supportsTransactions");
   const older = [...coreOf(member).fleet.nodes.values()].at(-1)!;
   for (const caller of [member, await newClient(seeds)]) {
-    const { transactionSupport } = gatewayCoreOf(caller);
-    await expect(transactionSupport.require()).rejects.toMatchObject({
+    const { features } = gatewayCoreOf(caller);
+    await expect(features.require()).rejects.toMatchObject({
       code: "UPGRADE_REQUIRED",
       outcome: "not applied",
       message: expect.stringContaining(older.name),
     });
-    expect(transactionSupport.isEnabled).toBe(false);
+    expect(features.isEnabled()).toBe(false);
   }
 });
 
@@ -80,11 +81,11 @@ it("a store works beside an older node, except for transactions and listing", as
 
 it("an older node is refused once a client has enabled transactions", async () => {
   const { member, seeds } = await startMembers(1);
-  const { transactionSupport } = gatewayCoreOf(await newClient(seeds));
-  expect(coreOf(member).transactionSupport.isEnabled).toBe(false);
-  await transactionSupport.require();
-  expect(transactionSupport.isEnabled).toBe(true);
-  expect(gatewayCoreOf(await newClient(seeds)).transactionSupport.isEnabled).toBe(true);
+  const { features } = gatewayCoreOf(await newClient(seeds));
+  expect(coreOf(member).features.isEnabled()).toBe(false);
+  await features.require();
+  expect(features.isEnabled()).toBe(true);
+  expect(gatewayCoreOf(await newClient(seeds)).features.isEnabled()).toBe(true);
   await expect(joinAsOlder(seeds[0]!, "supportsTransactions")).rejects.toMatchObject({
     code: "CLUSTER_MISMATCH",
   });
@@ -101,4 +102,25 @@ it("no keyspace becomes ordered while an older node is in the cluster", async ()
     await expect(kv.list("counts")).rejects.toMatchObject({ code: "NOT_ORDERED" });
     expect(await kv.listKeyspaces()).toEqual(["counts"]);
   }
+});
+
+it("a client enables a feature level, and a node below it is then refused", async () => {
+  const { member, seeds } = await startMembers(2);
+  const { features } = gatewayCoreOf(await newClient(seeds));
+  expect(features.isSupported(FEATURE_LEVEL)).toBe(true);
+  expect(features.isEnabled(FEATURE_LEVEL)).toBe(false);
+  await features.require(FEATURE_LEVEL);
+  expect(coreOf(member).features.isSupported(FEATURE_LEVEL + 1)).toBe(false);
+  await expect.poll(() => coreOf(member).features.isEnabled(FEATURE_LEVEL)).toBe(true);
+  await expect(joinAsOlder(seeds[0]!, "featureLevel")).rejects.toMatchObject({
+    code: "CLUSTER_MISMATCH",
+  });
+});
+
+it("a node announces its level again after an older seed has dropped it", async () => {
+  const core = coreOf((await startMembers(1)).member);
+  const { featureLevel, ...node } = core.fleet.nodes.get(core.nodeId)!;
+  await core.fleetCommand({ type: "joinNode", node, now: Date.now() });
+  await expect.poll(() => core.fleet.nodes.get(core.nodeId)?.featureLevel).toBe(FEATURE_LEVEL);
+  expect(featureLevel).toBe(FEATURE_LEVEL);
 });

@@ -26,7 +26,7 @@ export interface RouterContext {
   readonly host: Host;
   readonly calls: NodeRpc;
   readonly reads: Reads;
-  readonly support: { readonly isEnabled: boolean; require(): Promise<void> };
+  readonly features: { isEnabled(): boolean; require(): Promise<void> };
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
 }
@@ -111,7 +111,7 @@ export class TransactionRouter implements TransactionPeers {
     request: TransactionRequest,
     caller: Caller,
   ): Promise<TransactionReply> {
-    const { host, support } = this.context;
+    const { host, features } = this.context;
     const replica = host.replica(group);
     if (replica === undefined) return ELSEWHERE;
     if (!replica.leading) {
@@ -120,7 +120,7 @@ export class TransactionRouter implements TransactionPeers {
     const shard = replica.machine;
     if (!(shard instanceof NativeShard)) return LEGACY;
     try {
-      if (!support.isEnabled) await support.require();
+      if (!features.isEnabled()) await features.require();
       // A failure or a dry run is answered from the keys' values, without the log.
       if ("keys" in request && !replica.canRead()) await replica.readable();
       if (host.replica(group) !== replica || !replica.whole) return ELSEWHERE;

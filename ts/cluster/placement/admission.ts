@@ -43,6 +43,7 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
   const { keepsShards, endsLives, knowsAlarms, keepsInMemory, adoptsStrays, inMemory } =
     description;
   const { placesSafely, fencesSessions, supportsTransactions, probationPeriod = 0 } = description;
+  const { featureLevel = 0 } = description;
   return {
     id,
     name,
@@ -60,6 +61,7 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
     ...(placesSafely === true && { placesSafely }),
     ...(fencesSessions === true && { fencesSessions }),
     ...(supportsTransactions === true && { supportsTransactions }),
+    ...(Number.isSafeInteger(featureLevel) && featureLevel > 0 && { featureLevel }),
     ...(Number.isSafeInteger(probationPeriod) && probationPeriod > 0 && { probationPeriod }),
   };
 }

@@ -24,6 +24,7 @@ export type JoiningNode = Pick<
   | "placesSafely"
   | "fencesSessions"
   | "supportsTransactions"
+  | "featureLevel"
   | "probationPeriod"
 >;
 
@@ -55,6 +56,8 @@ export type FleetCommand =
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
   /** Enables transactions and ordered keyspaces for good. Refused unless all nodes support them. */
   | { readonly type: "enableTransactions" }
+  /** Enables a level above the base level for good. Refused unless all nodes have it. */
+  | { readonly type: "enableFeatureLevel"; readonly level: number }
   /** Sets the next target of at most `limit` misplaced groups. */
   | { readonly type: "balance"; readonly limit: number }
   | NodeCommand;
@@ -202,6 +205,7 @@ export interface FleetReplies {
   preferLeader: { readonly ok: true } | FleetError;
   setGroupOptions: { readonly ok: true } | FleetError;
   enableTransactions: { readonly ok: true } | FleetError;
+  enableFeatureLevel: { readonly ok: true } | FleetError;
   adoptStray: { readonly ok: true };
   noteRewind: { readonly ok: true };
   renewGroup: { readonly ok: true };

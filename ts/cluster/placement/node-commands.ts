@@ -8,6 +8,7 @@
 import { isInMemory } from "../../base/durability.ts";
 import { DEPARTED_NODES } from "../../base/limits.ts";
 import type { FleetReply, JoiningNode, LeaveNode, NodeCommand, PurgeNode } from "./commands.ts";
+import { enabledFeatureLevel, featureLevelOf } from "./feature-level.ts";
 import { isNativeGroup, isPartOf } from "./group.ts";
 import { dropLostNodes } from "./lost-nodes.ts";
 import { isBeingFounded, isOnProbation, usesSafePlacement } from "./safety.ts";
@@ -30,12 +31,12 @@ export function applyNodeCommand(state: FleetState, command: NodeCommand): Outco
   if (command.type === "joinNode") {
     const lost = state.lost.get(command.node.id);
     if (lost !== undefined) return refuseLostNode(state, lost);
-    const { keepsShards, keepsInMemory, supportsTransactions } = command.node;
+    const { keepsShards, keepsInMemory } = command.node;
     const groups = state.groups.values();
     const isTooOld =
       (!keepsShards && groups.some(isNativeGroup)) ||
       (!keepsInMemory && groups.some(isInMemory)) ||
-      (!supportsTransactions && state.transactionsEnabled === true);
+      featureLevelOf(command.node) < enabledFeatureLevel(state);
     if (isTooOld || wouldMisreadLog(state, command.node))
       return refuseOldRelease(state, command.node);
     return [DONE, joinNode(state, command.node, command.now)];

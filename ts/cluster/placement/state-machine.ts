@@ -17,6 +17,7 @@ import type {
   RemoveGroup,
   SetGroupOptions,
 } from "./commands.ts";
+import { BASE_FEATURE_LEVEL, enabledFeatureLevel, nodesBelow } from "./feature-level.ts";
 import type { FleetGroup } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
@@ -28,7 +29,6 @@ import {
   type FleetState,
   fleetImage,
   groupById,
-  nodesWithoutTransactions,
   withGroup,
   withoutReplica,
 } from "./state.ts";
@@ -106,7 +106,9 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
     case "adoptStray":
       return [{ ok: true }, adoptOrphan(state, command.group, command.node)];
     case "enableTransactions":
-      return enableTransactions(state);
+      return enableFeatureLevel(state, BASE_FEATURE_LEVEL);
+    case "enableFeatureLevel":
+      return enableFeatureLevel(state, command.level);
     case "balance":
       return balance(state, command.limit);
     case "joinNode":
@@ -129,9 +131,11 @@ function refuseUnknownCommand(state: FleetState): Outcome {
 }
 
 /** An older node applies this command too, so the refusal must be the one that it computes. */
-function enableTransactions(state: FleetState): Outcome {
-  if (nodesWithoutTransactions(state.nodes.values()).length > 0) return refuseUnknownCommand(state);
-  return [{ ok: true }, { ...state, transactionsEnabled: true }];
+function enableFeatureLevel(state: FleetState, level: number): Outcome {
+  if (nodesBelow(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
+  if (level <= enabledFeatureLevel(state)) return [{ ok: true }, state];
+  const raised = level > BASE_FEATURE_LEVEL && { featureLevel: level };
+  return [{ ok: true }, { ...state, transactionsEnabled: true, ...raised }];
 }
 
 function answerFleetQuery(state: FleetState, query: FleetQuery): FleetAnswer {

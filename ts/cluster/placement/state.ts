@@ -52,6 +52,8 @@ export interface FleetNode {
   readonly fencesSessions?: true;
   /** Capability: transactions and ordered keyspaces. */
   readonly supportsTransactions?: true;
+  /** Read through `featureLevelOf`. */
+  readonly featureLevel?: number;
   /** Its option `nodeProbationPeriod`, in milliseconds. */
   readonly probationPeriod?: number;
   /** Read through `isOnProbation`, because it applies only while all nodes support the rule. */
@@ -75,6 +77,8 @@ export interface FleetState {
   readonly needsSafePlacement?: true;
   /** Transactions and ordered keyspaces may be in use, so nodes without them cannot join. */
   readonly transactionsEnabled?: true;
+  /** Read through `enabledFeatureLevel`. */
+  readonly featureLevel?: number;
 }
 
 /** The fleet before any command. */
@@ -163,11 +167,6 @@ export function nodesWithoutAlarms({ nodes }: FleetState): FleetNode[] {
 /** Nodes that could not apply the log of a shard whose eviction fence is enabled. */
 export function nodesWithoutFence({ nodes }: FleetState): FleetNode[] {
   return [...nodes.values()].filter(({ fencesSessions }) => fencesSessions !== true);
-}
-
-/** Nodes that could not apply the log of a shard with transactions or an ordered index. */
-export function nodesWithoutTransactions(nodes: Iterable<FleetNode>): FleetNode[] {
-  return [...nodes].filter(({ supportsTransactions }) => supportsTransactions !== true);
 }
 
 /** Nodes that do not support in-memory groups. */

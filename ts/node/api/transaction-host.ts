@@ -43,8 +43,8 @@ export class NodeTransactionHost implements TransactionHost {
   }
 
   enable(): Promise<void> | undefined {
-    const { transactionSupport } = this.lifecycle.gateway().core;
-    return transactionSupport.isEnabled ? undefined : transactionSupport.require();
+    const { features } = this.lifecycle.gateway().core;
+    return features.isEnabled() ? undefined : features.require();
   }
 
   async openIds(): Promise<PlannedKeyspace> {

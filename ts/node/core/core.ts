@@ -88,10 +88,10 @@ import { type Replica, resultValue } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
+import { ClusterFeatures } from "./cluster-features.ts";
 import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";
 import { routeUnavailableError, targetOf } from "./routes.ts";
 import { nodeDetails } from "./system-dump.ts";
-import { TransactionSupport } from "./transaction-support.ts";
 
 /**
  * Owns the engine, the replica runtime, the client and the cluster components, and routes engine
@@ -126,7 +126,7 @@ export class Core implements NodeContext, HostListener {
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
   readonly lines: NodeLog;
   readonly recovery: GroupRecovery;
-  readonly transactionSupport: TransactionSupport;
+  readonly features: ClusterFeatures;
   readonly transactionRouter: TransactionRouter;
   readonly coordinator: Coordinator;
   /** The modules that the application has bound. */
@@ -262,20 +262,20 @@ export class Core implements NodeContext, HostListener {
     this.cuts = new CutParticipant(this, identity.node);
     this.conflicts = new ConflictChecks(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
-    this.transactionSupport = new TransactionSupport(this, {
+    this.features = new ClusterFeatures(this, {
       latestNodes: () => this.latestNodes(),
       latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.view?.missed(),
     });
-    const { host, calls, reads, client, transactionSupport: support } = this;
+    const { host, calls, reads, client, features } = this;
     const absence = (keyspace: number) => this.keyspaces?.absence(keyspace);
     this.transactionRouter = new TransactionRouter({
       engine,
       host,
       calls,
       reads,
-      support,
+      features,
       absence,
     });
     this.coordinator = new Coordinator({
@@ -363,7 +363,7 @@ export class Core implements NodeContext, HostListener {
     if (!this.isOpen) return;
     this.cluster.fleetApplied();
     if (!this.cluster.isJoined) return;
-    this.transactionSupport.fleetChanged();
+    this.features.fleetChanged();
     this.controller.fleetChanged(this.localFleet.follow());
     this.onMetadataChange?.();
   }

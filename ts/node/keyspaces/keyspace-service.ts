@@ -153,7 +153,7 @@ export class KeyspaceService extends KeyspaceAccess {
     this.checkShardNamesFree(name);
     const own = pickOverrides(options);
     checkGroupOptionsSupported(this.core, own);
-    if (options.ordered) await this.core.transactionSupport.require();
+    if (options.ordered) await this.core.features.require();
     await this.directory({
       type: "register",
       name,
@@ -180,7 +180,7 @@ export class KeyspaceService extends KeyspaceAccess {
   async order(name: string): Promise<void> {
     const { settings, shards } = this.requireEntry(name);
     if (settings.ordered) return;
-    await this.core.transactionSupport.require();
+    await this.core.features.require();
     if (settings.isKept !== true || shards.some(({ isToConvert }) => isToConvert)) {
       const message = `keyspace ${name} uses the legacy format, which has no ordered index. It migrates automatically: open it with { ordered: true } afterwards`;
       throw new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name });
@@ -243,7 +243,7 @@ export class KeyspaceService extends KeyspaceAccess {
       await this.directory({ type: "deregister", name, ...this.ownership() });
       keyspaces.removed(name);
     };
-    if (this.entry(name) === undefined || !core.transactionSupport.isEnabled) return remove();
+    if (this.entry(name) === undefined || !core.features.isEnabled()) return remove();
     const ports = new NodeAdminPorts(core, keyspaces, async () => this);
     await new CutCoordinator(ports).drainAndRemove(name, remove);
   }

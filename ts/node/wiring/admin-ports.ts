@@ -109,7 +109,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   mayHaveTransactions(): Promise<boolean> {
-    return this.core.transactionSupport.mayBeEnabled();
+    return this.core.features.mayBeEnabled();
   }
 
   directory(): DirectoryState {

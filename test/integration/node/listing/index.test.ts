@@ -40,7 +40,7 @@ it("indexes an existing keyspace while it is written, and shows the progress", a
   const map = await node.kv.openKeyspace("map", mapModule, null, ONE_SHARD);
   await fill(map, range(0, 6_000));
   expect(format()).toBeLessThan(7);
-  expect(coreOf(node).transactionSupport.isEnabled).toBe(false);
+  expect(coreOf(node).features.isEnabled()).toBe(false);
 
   const steps = holdIndexSteps();
   const events: IndexProgress[] = [];
@@ -176,7 +176,7 @@ it("a restore creates an ordered keyspace, and leaves an existing one as it is",
     code: "RESTORE_CONFLICT",
   });
   await expect(existing.list()).rejects.toMatchObject({ code: "NOT_ORDERED" });
-  expect(coreOf(used).transactionSupport.isEnabled).toBe(false);
+  expect(coreOf(used).features.isEnabled()).toBe(false);
 });
 
 it("a client can order a built-in keyspace", async () => {
@@ -191,6 +191,6 @@ it("a client can order a built-in keyspace", async () => {
 it("a member without an ordered shard also gets directory format 7", async () => {
   const dataDir = scratchDirectory();
   const node = await openNode({ ...QUICK, dataDir });
-  await coreOf(node).transactionSupport.require();
+  await coreOf(node).features.require();
   await eventually("format 7", () => readFileSync(join(dataDir, "format"), "utf8") === "7\n");
 });

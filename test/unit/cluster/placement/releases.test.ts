@@ -80,3 +80,22 @@ test("transactions are enabled once all nodes support them, and then keep older 
   expect(fleet.join(2, ["m"], 3, "z", NEW)).toMatchObject({ code: "CLUSTER_MISMATCH" });
   expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
 });
+
+test("a feature level is enabled once all nodes have it, and then keeps older nodes out", () => {
+  const base = { ...NEW, supportsTransactions: true } as const;
+  const upgraded = { ...base, featureLevel: 2 } as const;
+  const fleet = Fleet.of(1, 2);
+  fleet.join(1, ["m"], 2, "z", upgraded);
+  fleet.join(2, ["m"], 2, "z", base);
+  const before = fleet.state;
+  const replyOfOlderNodes = fleet.send({ type: "unknown" } as never);
+  expect(fleet.send({ type: "enableFeatureLevel", level: 2 })).toEqual(replyOfOlderNodes);
+  expect(fleet.state).toBe(before);
+
+  fleet.join(2, ["m"], 3, "z", upgraded);
+  expect(fleet.send({ type: "enableFeatureLevel", level: 2 })).toEqual({ ok: true });
+  expect(fleet.send({ type: "enableTransactions" })).toEqual({ ok: true });
+  expect(fleet.state).toMatchObject({ featureLevel: 2, transactionsEnabled: true });
+  expect(fleet.join(3, ["m"], 1, "z", base)).toMatchObject({ code: "CLUSTER_MISMATCH" });
+  expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
+});

@@ -40,7 +40,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
   async open(request: OpenRequest, module: ValuePerKey): Promise<void> {
     const { ordered } = request.options;
     // An older member would reject the option as unknown.
-    if (ordered) await this.core.transactionSupport.require();
+    if (ordered) await this.core.features.require();
     await this.askMember(request, OPEN_TIMEOUT_MS);
     this.checkMembers(request.name);
     this.checkNative(request.name);

@@ -156,7 +156,7 @@ export class RouteServer {
 
 /** The members and the shards' groups. */
 function fleetForClients(fleet: FleetState): FleetImage {
-  const { clusterId, nodes, groups, nextGroup, transactionsEnabled } = fleet;
+  const { clusterId, nodes, groups, nextGroup, transactionsEnabled, featureLevel } = fleet;
   const shards = groups.values().filter(({ settings }) => settings.keyspace !== undefined);
   return {
     clusterId,
@@ -167,6 +167,7 @@ function fleetForClients(fleet: FleetState): FleetImage {
     departed: new Map(),
     lost: new Map(),
     ...(transactionsEnabled && { transactionsEnabled }),
+    ...(featureLevel !== undefined && { featureLevel }),
   };
 }
 

@@ -1,0 +1,33 @@
+/**
+ * Feature levels: the one integer by which a release says what it understands.
+ *
+ * | Level | Release | Adds |
+ * |---|---|---|
+ * | 0 | before the oldest supported peer | appears only in stored fleet state |
+ * | 1 | 0.2.0 with directory format 7 | transactions and ordered keyspaces |
+ * | 2 | 0.3.0 | feature levels |
+ */
+import type { FleetNode, FleetState } from "./state.ts";
+
+/** The level of the oldest release that can share a cluster with this one. */
+export const BASE_FEATURE_LEVEL = 1;
+/** The level of this release. */
+export const FEATURE_LEVEL = 2;
+
+/** What a node announces about its release. */
+export type Release = Pick<FleetNode, "featureLevel" | "supportsTransactions">;
+
+/** The level that a node announced when it last joined. */
+export function featureLevelOf({ featureLevel, supportsTransactions }: Release): number {
+  return supportsTransactions ? (featureLevel ?? BASE_FEATURE_LEVEL) : 0;
+}
+
+/** The nodes, reachable or not, that lack a level. */
+export function nodesBelow(nodes: Iterable<FleetNode>, level: number): FleetNode[] {
+  return [...nodes].filter((node) => featureLevelOf(node) < level);
+}
+
+/** The level that the cluster relies on. Nodes below it cannot join. It never falls. */
+export function enabledFeatureLevel({ featureLevel, transactionsEnabled }: FleetState): number {
+  return featureLevel ?? (transactionsEnabled ? BASE_FEATURE_LEVEL : 0);
+}

@@ -1,0 +1,167 @@
+/** Gates new behavior on the cluster's feature level. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { isClientNode } from "../../base/limits.ts";
+import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../calls/call.ts";
+import type { NodeContext } from "../../cluster/node-context.ts";
+import {
+  BASE_FEATURE_LEVEL,
+  enabledFeatureLevel,
+  FEATURE_LEVEL,
+  featureLevelOf,
+  nodesBelow,
+} from "../../cluster/placement/feature-level.ts";
+import { FLEET_GROUP, type FleetNode } from "../../cluster/placement/state.ts";
+
+/** Asks a member to enable a level for a client. Base-level members neither read nor return one. */
+const ENABLE_CALL = "enableTransactions";
+
+/** Dependencies of `ClusterFeatures`. */
+export interface ClusterFeaturesPorts {
+  /** Reads the fleet's nodes linearizably. Only members may. */
+  latestNodes(): Promise<readonly FleetNode[]>;
+  /** Reads linearizably whether transactions are enabled. Only members may. */
+  latestSwitch(): Promise<unknown>;
+  isReachable(node: number): boolean;
+  /** Reports that this node's copy of the fleet may be stale. */
+  missed(): void;
+}
+
+/**
+ * The feature level as members, their shard leaders and clients see it.
+ *
+ * - A message that an older member would reject or ignore needs `isSupported`.
+ * - Anything that an older member would misread in a log or snapshot needs `isEnabled`, after
+ *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
+ * - Clients announce no level. Members must keep serving those of the base level.
+ */
+export class ClusterFeatures {
+  private readonly core: NodeContext;
+  private readonly ports: ClusterFeaturesPorts;
+  /** The level that the fleet has confirmed, although the local copy may not show it yet. */
+  private confirmed = 0;
+  private isFormatRaised = false;
+  private readonly enabling = new Map<number, Promise<void>>();
+  private lowest: { readonly nodes: unknown; readonly level: number } | undefined;
+
+  constructor(core: NodeContext, ports: ClusterFeaturesPorts) {
+    this.core = core;
+    this.ports = ports;
+    const enableForClient = async (asked: unknown) => {
+      const level = asked === FEATURE_LEVEL ? FEATURE_LEVEL : BASE_FEATURE_LEVEL;
+      await this.require(level);
+      return level;
+    };
+    core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true });
+  }
+
+  /** Whether every member has a level. Until it is enabled, an older node may still join. */
+  isSupported(level: number): boolean {
+    const { nodes } = this.core.fleet;
+    if (this.lowest?.nodes !== nodes) {
+      const levels = Array.from(nodes.values(), featureLevelOf);
+      this.lowest = { nodes, level: levels.length === 0 ? 0 : Math.min(...levels) };
+    }
+    return this.lowest.level >= level || this.isEnabled(level);
+  }
+
+  /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
+  isEnabled(level: number = BASE_FEATURE_LEVEL): boolean {
+    return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;
+  }
+
+  /**
+   * False only if transactions were still off when this was called. If the fleet is unavailable,
+   * they count as enabled unless an older node rules that out. Only members may call this.
+   */
+  async mayBeEnabled(): Promise<boolean> {
+    if (this.isEnabled()) return true;
+    try {
+      return (await this.ports.latestSwitch()) === true;
+    } catch {
+      this.core.checkOpen();
+      return this.isSupported(BASE_FEATURE_LEVEL);
+    }
+  }
+
+  /**
+   * Enables a level for good, if necessary. Concurrent calls share one attempt.
+   *
+   * @throws `UPGRADE_REQUIRED` if any member, reachable or not, lacks the level.
+   * @throws `NO_LEADER` or `TIMEOUT` if the fleet is unavailable. The outcome is "not applied".
+   */
+  require(level: number = BASE_FEATURE_LEVEL): Promise<void> {
+    if (this.isEnabled(level)) return Promise.resolve();
+    let attempt = this.enabling.get(level);
+    if (attempt === undefined) {
+      attempt = this.enable(level).finally(() => this.enabling.delete(level));
+      this.enabling.set(level, attempt);
+    }
+    return attempt;
+  }
+
+  /**
+   * Locks older releases out of a member's directory. The fleet's refusal is not enough: a
+   * downgraded member's own replica would accept its join, and it would keep voting.
+   */
+  fleetChanged(): void {
+    const { core } = this;
+    if (this.isFormatRaised || core.fleet.transactionsEnabled !== true) return;
+    this.isFormatRaised = true;
+    core.engine.allowTransactions(FLEET_GROUP).catch((error: unknown) => {
+      this.isFormatRaised = false;
+      if (core.isOpen) core.warn("could not raise the data directory's format", error);
+    });
+  }
+
+  private async enable(level: number): Promise<void> {
+    try {
+      await (isClientNode(this.core.nodeId) ? this.askMembers(level) : this.askFleet(level));
+    } catch (error) {
+      throw withOutcome(asError(error), "not applied");
+    }
+    this.confirmed = Math.max(this.confirmed, level);
+  }
+
+  /** Repeats only if an older node joins between the check and the command. The next check fails. */
+  private async askFleet(level: number): Promise<void> {
+    const command =
+      level === BASE_FEATURE_LEVEL
+        ? ({ type: "enableTransactions" } as const)
+        : ({ type: "enableFeatureLevel", level } as const);
+    do {
+      const older = nodesBelow(await this.ports.latestNodes(), level);
+      if (older.length > 0) throw upgradeRequired(older);
+    } while (!(await this.core.fleetRequest(command)).ok);
+  }
+
+  private async askMembers(level: number): Promise<void> {
+    const { core, ports } = this;
+    const members = [...core.fleet.nodes.values()];
+    const rank = ({ id }: FleetNode) => (ports.isReachable(id) ? 0 : 1);
+    const upgraded = members.filter((member) => featureLevelOf(member) >= level);
+    let failure = upgradeRequired(nodesBelow(members, level));
+    ports.missed();
+    for (const member of upgraded.sort((a, b) => rank(a) - rank(b))) {
+      try {
+        const timeout = DEFAULT_CALL_MS + OWN_CALL.timeout;
+        const reply = await core.calls.call(member.id, { type: ENABLE_CALL, level }, timeout);
+        if ((typeof reply === "number" ? reply : BASE_FEATURE_LEVEL) >= level) return;
+        throw upgradeRequired([member]);
+      } catch (error) {
+        core.checkOpen();
+        failure = asError(error);
+        if (failure.code === "UPGRADE_REQUIRED") break;
+      }
+    }
+    throw failure;
+  }
+}
+
+function upgradeRequired(older: readonly FleetNode[]): RaftKVError {
+  const names = older.map(({ name }) => name).join(", ");
+  const message =
+    `this feature is unavailable while these nodes run an older raft-kv: ${names}. ` +
+    "Upgrade them, or remove them from the cluster if they are gone for good";
+  return new RaftKVError("UPGRADE_REQUIRED", message);
+}
