@@ -1,6 +1,7 @@
 /** The behaviour of `atomic` and `transaction` that applications rely on. */
-import { expect, expectTypeOf, it } from "vitest";
+import { expect, expectTypeOf, it, onTestFinished } from "vitest";
 import type { Transaction, ValuePerKey } from "../../../ts/index.ts";
+import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
 import { collect, eventually } from "../node/support/waiting.ts";
@@ -179,13 +180,16 @@ it("an id makes a repeat return the first result, from any node", async () => {
   expect(await bank.query("b", "balance")).toBe(6);
 });
 
-it("a transaction starts after its node's earlier commands on its keys", async () => {
+it("a transaction follows its node's earlier commands, and precedes those after its result", async () => {
   const { cluster } = await startBank(2);
   for (const { kv, index } of cluster.nodes) {
     for (const key of KEYS.map((it) => `${it} ${index}`)) {
       const deposit = kv.command("bank", key, { add: 1 });
       expect(await kv.atomic().command("bank", key, { add: -1 }).commit()).toEqual([0]);
       await deposit;
+      const again = kv.command("bank", key, { add: 2 });
+      expect(await kv.transaction((tx) => tx.command("bank", key, { add: -1 }))).toBe(1);
+      expect(await Promise.all([again, kv.command("bank", key, { add: -1 })])).toEqual([2, 0]);
     }
   }
 });
@@ -266,6 +270,38 @@ it("a burst of large transactions is paced instead of being held in memory at on
   await Promise.all(keys.map((key) => kv.atomic().command(values, key, null).commit(PATIENT)));
   expect(await collect(values.keys())).toHaveLength(40);
   expect(await node.fleet.metrics()).toMatch(/retries_total\{reason="overloaded"\} [1-9]/);
+});
+
+it.each([1, 8])("values beyond the memory limit are refused early on %i shards", async (shards) => {
+  const cluster = await createTestCluster({ nodes: 1, options: { memory: "64 MiB" } });
+  onTestFinished(() => cluster.close());
+  const { kv } = cluster.nodes[0]!;
+  let commands = 0;
+  const documents: ValuePerKey<string, number, "set" | "delete", null, null, number> = {
+    command: (_value, _size, _key, arg) => {
+      commands++;
+      return [null, 1, arg === "set" ? "x".repeat(2 ** 20) : undefined, 1];
+    },
+    query: ({ length }) => [length, 1],
+  };
+  const policy = { minShards: shards, maxShards: shards };
+  const space = await kv.openKeyspace("documents", documents, null, policy);
+  await cluster.settled();
+  const keys = [...Array(80).keys()];
+  await Promise.all(keys.map((key) => space.command(key, "set", PATIENT)));
+  const remove = (some: number[]) => {
+    const operation = kv.atomic();
+    for (const key of some) operation.command(space, key, "delete");
+    return operation.commit(PATIENT);
+  };
+  const refusal = { code: "TRANSACTION_TOO_LARGE", outcome: "not applied" };
+  commands = 0;
+  await expect(remove(keys)).rejects.toMatchObject(refusal);
+  expect(commands).toBeLessThanOrEqual(33);
+  const read = (tx: Transaction) => Promise.all(keys.map((key) => tx.query(space, key, null)));
+  await expect(kv.transaction(read, PATIENT)).rejects.toMatchObject(refusal);
+  await remove(keys.slice(0, 30));
+  expect(await collect(space.keys())).toHaveLength(50);
 });
 
 it("an untilDone hook receives a transaction's commands", async () => {

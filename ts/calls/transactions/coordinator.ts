@@ -97,9 +97,10 @@ export class Coordinator {
   async validate(keys: readonly PlannedKey[], limit: TimeLimit): Promise<AttemptFailure | null> {
     const shards = this.shardsOf(inLockOrder(keys));
     if (shards === null) return "unavailable";
+    const request = this.uniqueNumber();
     const checks = shards.map(async ({ group, keys: own }) => {
-      const request = { type: "dryRun", keys: own.map((key) => key.toPlan()) } as const;
-      const reply = await this.router.send(group, request, bytesOf(own));
+      const message = { type: "dryRun", request, keys: plansOf(own) } as const;
+      const reply = await this.router.send(group, message, bytesOf(own));
       return reply.type === "done" ? null : this.failureOf(reply, own);
     });
     return (await limit.wait(Promise.all(checks))).find((failure) => failure !== null) ?? null;
@@ -135,6 +136,13 @@ export class Coordinator {
   backOff(failure: AttemptFailure, limit: TimeLimit): Promise<void> {
     this.metrics.retries[failure]++;
     return limit.backOff(failure);
+  }
+
+  /** A number that no attempt of this node has. */
+  private uniqueNumber(): number {
+    const number = this.client.reserve();
+    this.client.release(number);
+    return number;
   }
 
   /** Groups keys that are in lock order. Returns `null` if a route is missing. */

@@ -14,7 +14,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
   const isMember = !isClientNode(caller.node);
   switch (it.type) {
     case "dryRun":
-      return areKeys(it.keys);
+      return isBelow(it.request ?? 0, NUMBER_END) && areKeys(it.keys);
     case "prepare":
       return isBelow(it.request, NUMBER_END) && isHome(it.home) && areKeys(it.keys);
     case "decide":

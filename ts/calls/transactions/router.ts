@@ -5,6 +5,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { TransactionPeers } from "../../shard/leader/node-context.ts";
+import { LoadedValues } from "../../shard/leader/transactions/loaded-values.ts";
 import {
   DONE,
   ELSEWHERE,
@@ -47,6 +48,7 @@ const LEGACY: TransactionReply = {
 /** One attempt per call: finding another leader or owner is up to the caller. */
 export class TransactionRouter implements TransactionPeers {
   readonly metrics: TransactionMetrics = new TransactionMetrics();
+  readonly loadedValues: LoadedValues = new LoadedValues();
   /** This node's identity. */
   readonly self: Caller;
   private readonly context: RouterContext;

@@ -11,6 +11,7 @@ import type {
 import type { CacheEvictor } from "./cache/key-cache.ts";
 import type { Callers, SendResults } from "./intake/calls.ts";
 import type { DecodeLimiter } from "./read/key-lookup.ts";
+import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { ProposalLimiter } from "./write/proposals.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
@@ -28,6 +29,7 @@ export interface TransactionPeers {
     request: ResolveRequest | RecoverRequest,
   ): Promise<TransactionReply>;
   readonly metrics: { recoveries: number };
+  readonly loadedValues: LoadedValues;
 }
 
 /** A native shard's dependencies on its node. */

@@ -26,6 +26,8 @@ export type KeyPlan = readonly [key: Key, operations: readonly Operation[], draf
 /** Runs operations without any effect. Drafts alone are checked for being current. */
 export interface DryRunRequest {
   readonly type: "dryRun";
+  /** Identifies the requests of one validation. */
+  readonly request?: number;
   readonly keys: readonly KeyPlan[];
 }
 

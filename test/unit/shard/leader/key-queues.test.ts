@@ -50,7 +50,7 @@ function createQueues(written: string[], results: string[], crowd = new Proposal
     isReplicated: () => false,
     ...{ group: 1, node: 1, limiter: crowd, time: new ReplicaContext(ignore) },
     resume: (run) => run(),
-    heap: { isOverfull: false, trim: ignore },
+    heap: { bytesMax: 0, isOverfull: false, trim: ignore },
     runner: new CommandRunner("numbers", numbers),
     alarmRunner: new CommandRunner("numbers", numbers),
     settled: ({ request }, result) =>

@@ -1,4 +1,5 @@
 /** The leader's side of a native shard, over a recording engine. */
+
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { Reader, readByte } from "../../../../ts/base/codec/reader.ts";
 import { encodeValue } from "../../../../ts/base/codec/value.ts";
@@ -11,6 +12,7 @@ import { CacheEvictor } from "../../../../ts/shard/leader/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { DecodeLimiter } from "../../../../ts/shard/leader/read/key-lookup.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
+import { LoadedValues } from "../../../../ts/shard/leader/transactions/loaded-values.ts";
 import { ProposalLimiter } from "../../../../ts/shard/leader/write/proposals.ts";
 import { shardRead } from "../../../../ts/shard/protocol/requests.ts";
 import { eventFrames } from "../../../simulation/frames.ts";
@@ -90,7 +92,11 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     failed: (error: unknown) => void failures.push(error),
     ttlUnsupportedReason: () => null,
     whyUnfenced: () => null,
-    transactionPeers: { sendToOwner: () => expect.unreachable(), metrics: { recoveries: 0 } },
+    transactionPeers: {
+      sendToOwner: () => expect.unreachable(),
+      metrics: { recoveries: 0 },
+      loadedValues: new LoadedValues(),
+    },
     alarmsUnsupportedReason: () => null,
     notifyChanged: () => undefined,
     notifyOfEntry: () => undefined,

@@ -274,7 +274,8 @@ export class CacheEvictor {
   calls = 0;
   /** The number of cache misses. */
   misses = 0;
-  private readonly bytesMax: number;
+  /** The capacity. */
+  readonly bytesMax: number;
   private readonly directKeysMax: number;
   // Not a Set, whose iterator would pin every key added since it last advanced.
   private readonly keys: CachedKey[] = [];

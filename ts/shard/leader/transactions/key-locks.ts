@@ -23,11 +23,21 @@ export class KeyHold {
   readonly claims: readonly KeyClaim[];
   /** The keys whose turn has come. */
   readonly granted = new Set<CachedKey>();
+  /** Whether it gave up, because its values would take too much memory. */
+  isTooHeavy = false;
 
-  constructor(keys: readonly CachedKey[], onComplete: () => void) {
+  /** `onSettled` reports that the hold is complete or too heavy. `fits` weighs each loaded value. */
+  constructor(
+    keys: readonly CachedKey[],
+    onSettled: () => void,
+    fits: (key: CachedKey) => boolean = () => true,
+  ) {
     this.keys = keys;
     const onGranted = (key: CachedKey) => {
-      if (this.granted.add(key).size === keys.length) onComplete();
+      this.granted.add(key);
+      this.isTooHeavy = !fits(key);
+      if (this.isTooHeavy) for (const claim of this.claims) claim.isCancelled = true;
+      if (this.isTooHeavy || this.isComplete) onSettled();
     };
     this.claims = keys.map((key) => new KeyClaim(key, onGranted));
   }

@@ -19,6 +19,7 @@ import {
 } from "../../format/transactions.ts";
 import {
   type AttemptId,
+  attemptName,
   type DecideRequest,
   DONE,
   ELSEWHERE,
@@ -278,10 +279,20 @@ export class ShardTransactions {
       this.refuse(pending, keys);
       return;
     }
-    pending.hold = new KeyHold(keys, () => this.later(() => this.evaluate(pending)));
+    const onSettled = () => this.later(() => this.evaluate(pending));
+    pending.hold = new KeyHold(keys, onSettled, this.weigher(request, pending.caller));
     this.locks.claim(pending.hold);
     // Before the next request loads its values, so that a burst meets the limit in time.
     this.evaluate(pending);
+  }
+
+  /** Tells whether a further value keeps the request's transaction within the memory limit. */
+  private weigher(request: KeyedRequest, caller: SessionId): (key: CachedKey) => boolean {
+    const { peers, queues } = this.context;
+    const number = request.request;
+    if (number === undefined) return () => true;
+    const name = () => attemptName(attemptOf(caller, number));
+    return (key) => peers.loadedValues.add(name, key) <= queues.heldBytesMax;
   }
 
   /** Returns the request's keys, or the reason why it cannot claim them. */
@@ -322,8 +333,13 @@ export class ShardTransactions {
 
   private evaluate(pending: PendingRequest): void {
     const { hold, caller } = pending;
-    if (!hold?.isComplete || pending.isProposed || !this.pending.has(pending)) return;
+    if (hold === null || pending.isProposed || !this.pending.has(pending)) return;
     const { queues, time, shard } = this.context;
+    if (hold.isTooHeavy) {
+      this.refuse(pending, tooHeavy(queues.heldBytesMax));
+      return;
+    }
+    if (!hold.isComplete) return;
     const request = pending.request as KeyedRequest;
     const isOwned = hold.keys.every(({ hash }) => shard.owns(hash));
     if (!isOwned || this.isOverloadedFor(request)) {
@@ -568,6 +584,13 @@ export class ShardTransactions {
 
 function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {
   return [node, incarnation, request];
+}
+
+function tooHeavy(bytesMax: number): TransactionReply {
+  const message =
+    `the current values of the transaction's keys take more than ${bytesMax} bytes of memory. ` +
+    "Split it into smaller transactions, or raise the members' memory option";
+  return { type: "rejected", code: "TRANSACTION_TOO_LARGE", message };
 }
 
 /** The reply to a decision that did not commit with this entry. */

@@ -52,6 +52,9 @@ import {
 /** Bytes of values that a bulk command reads or writes per log entry. */
 const BULK_ENTRY_BYTES_MAX: number = 2 * 1024 * 1024;
 
+/** The weight of values that a transaction may load, however small the cache is. */
+const HELD_BYTES_MIN: number = 32 * 1024 * 1024;
+
 /** The dependencies of `KeyQueues`. */
 export interface KeyQueuesContext
   extends Omit<ExecutorContext, "refresh" | "committed" | "storedResult" | "backlogRefusal"> {
@@ -217,8 +220,13 @@ export class KeyQueues {
   grant(key: CachedKey, claim: KeyClaim): void {
     key.state = "held";
     this.held.add(key);
-    this.unloadIfHeavy(key);
     claim.onGranted(key);
+    this.unloadIfHeavy(key);
+  }
+
+  /** The weight of the values that one transaction may load, besides its largest. */
+  get heldBytesMax(): number {
+    return Math.max(HELD_BYTES_MIN, 2 * this.context.heap.bytesMax);
   }
 
   /** Held keys cannot be evicted, so a full cache drops their large values instead. */

@@ -234,7 +234,7 @@ export class ProposalLimiter {
 
 /** Dependencies on the cache and the key queues. */
 export interface AdmissionContext {
-  readonly heap: Pick<CacheEvictor, "isOverfull" | "trim">;
+  readonly heap: Pick<CacheEvictor, "bytesMax" | "isOverfull" | "trim">;
   /** Updates the cache weight of a key's value. */
   setWeight(key: CachedKey, bytes: number): void;
   /** Runs the commands queued on a key. */
