@@ -324,8 +324,8 @@ function writeSimple(writer: EntryWriter, key: CachedKey): void {
 }
 
 /**
- * Writes an object without copying it, for 1.3x the throughput on small objects. Returns `false` if
- * it needs a savepoint or chunking.
+ * Writes an object without copying it, which would dominate the cost of a small one. Returns `false`
+ * if it needs a savepoint or chunking.
  */
 function writeUncopied(writer: EntryWriter, key: CachedKey): boolean {
   if (!key.isFresh || key.chunked !== null) return false;

@@ -114,7 +114,7 @@ const NO_CALLS: readonly Call[] = [];
  *    budget of `DeferredKeys`.
  *
  * A batch always starts from committed state, so each key has at most one in flight. The price is
- * that a single hot key leaves the event loop idle about a third of the time.
+ * that a single hot key leaves the event loop idle while its batch commits.
  */
 export class KeyQueues {
   private readonly context: KeyQueuesContext;
@@ -530,8 +530,9 @@ export class KeyQueues {
   private accepted(key: CachedKey, index: number, since: number): number {
     const { change, hasHookEvents, endsAfter } = key;
     const observer = hasHookEvents ? this.context.observer() : null;
-    const isOne = !hasHookEvents || key.isExpiring;
-    const changes = isOne ? Number(change !== "keep") : changesIn(key.batch);
+    // With hook events, each command is a mutation of its own and takes a version.
+    const countsEachCommand = hasHookEvents && !key.isExpiring;
+    const changes = countsEachCommand ? changesIn(key.batch) : Number(change !== "keep");
     const version = since + changes;
     key.accepted(changes === 0 ? key.version : key.value === undefined ? 0 : version);
     if (key.isExpiring) {

@@ -46,13 +46,9 @@ export const GROUP_COMMIT_WAIT_MS = 10;
 
 /**
  * Decides when to propose before the turn ends, so that the engine writes while further commands
- * run (1.2x the throughput with 256 callers). Each entry costs a disk sync, and the next one
- * waits for two. Flushing early therefore pays only if execution takes a good share of the time and
- * the log is lightly loaded; with a 4 ms fsync it would lose 37%. With 64 callers and a very fast
- * disk it still loses 13%.
- *
- * A hot key's batch is not split: that gains up to 20% with 1,024 callers, but loses 6% with 256
- * and a third on a slow disk.
+ * run. Each entry costs a disk sync, and the next one waits for two. Flushing early therefore pays
+ * only if execution takes a good share of the time and the log is lightly loaded. For the same
+ * reason, a hot key's batch is never split.
  */
 export class FlushPolicy {
   /** The number of mutations in flight. */
@@ -124,7 +120,7 @@ export interface Proposer {
  * Caps the in-flight entries of all shards on a node. An entry costs as much CPU as ten commands,
  * and callers spread over 100 shards would produce one for every three commands. At the cap, shards
  * take turns while their batches grow. Below it, a shard with few batches waits for the turn's
- * remaining callbacks if any entry is in flight, which gives an HTTP service 1.1x the writes.
+ * remaining callbacks if any entry is in flight, since a server gets one request per callback.
  *
  * A replicated entry costs several times more, in messages and disk syncs on three nodes. Under load,
  * its shard therefore waits until the node's entries in flight are applied (group commit). All
@@ -133,9 +129,7 @@ export interface Proposer {
  * An entry counts for only one round of a few milliseconds, so a slow disk, distant members or a
  * lost quorum cannot block other shards.
  *
- * The cap gives 1.3x the throughput on 128 shards with 1,024 callers, and costs up to 10% with 64.
- * A lower cap helps when CPU-bound but adds latency on slow disks and networks. Neither allowing
- * one entry per group nor deferring execution gives a consistent gain.
+ * A lower cap would save CPU time, but add latency on slow disks and networks.
  */
 export class ProposalLimiter {
   /** The start time of the current round, which also identifies it. */
@@ -199,8 +193,7 @@ export class ProposalLimiter {
     }
     if (this.queue.length === 0 || this.isServing) return;
     this.isServing = true;
-    // Let the callers that were just answered issue their next commands first. This gives about
-    // 7% more throughput on 128 shards.
+    // Let the callers that were just answered issue their next commands first, to fill the entries.
     atTickEnd(() => atTickEnd(this.serve));
   }
 
