@@ -28,8 +28,7 @@ export function timeoutOf(call: CallSettings, time: number): TimedOutCall | unde
 
 /**
  * An adaptive cap on queueing delay at an overloaded leader. Once the delay exceeds the callers'
- * timeouts, a leader works only for callers that have given up: without shedding, a 4x overload
- * reduces throughput to 0.13 (commands) or 0.30 (queries) of capacity.
+ * timeouts, a leader works only for callers that have given up, and useful throughput collapses.
  *
  * There is no cap until a call times out. The cap then starts at a fraction of that call's duration
  * and grows back, so that a load that barely fits is not rejected forever. Timestamps come from the

@@ -10,8 +10,8 @@ const PROBE_MS_MAX: number = BACKUP_CALL_MS / 4;
 
 /**
  * Chooses how many chunks to request: as many as arrive in twice the time of one. That is many if
- * latency dominates, and few if bandwidth does. On a busy event loop, fixed 128 KiB requests slow a
- * backup 6 to 8 times instead of 2.
+ * latency dominates, and few if bandwidth does. With small fixed requests, a backup would mostly
+ * wait for a busy event loop.
  */
 export class BatchSizer {
   size = 1;

@@ -2,8 +2,7 @@
  * Encodes strings. The encoding depends only on the characters, not on V8's representation, so
  * equal strings have equal bytes.
  *
- * Word-wise writes, together with cached names and bundling with `const`, save 6-10% of
- * instructions.
+ * It writes whole words, which takes fewer instructions than writing bytes.
  */
 
 import { corrupted, type Reader, readLength, take } from "./reader.ts";

@@ -5,8 +5,6 @@ import { atTickEnd, scheduler } from "./scheduler.ts";
  * Batches the items of one tick or, while earlier batches are in flight, of one event-loop turn. A
  * server handles each request in its own callback, and a log entry or message per call would cost
  * ten times as much as the call. Nothing waits for a reply, a timer or a later turn.
- *
- * Batching per turn gives an HTTP service on a follower 1.85x the reads and 1.17x the writes.
  */
 export class Batcher {
   private readonly flush: () => void;

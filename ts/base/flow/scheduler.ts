@@ -18,7 +18,7 @@ export const BURST_MS_MAX = 100;
 export const YIELD_AFTER_MS = 10;
 /** The duration of a full read message. With less, senders of short messages would starve. */
 const READ_QUANTUM_MS = READ_WEIGHT_PER_CALL / READ_WEIGHT_PER_MS;
-/** Reading the clock after every command would slow fast commands by roughly 5%. */
+/** Reading the clock after every command would slow down fast commands. */
 export const CALLS_PER_CLOCK_READ = 16;
 
 /** Calls back after the current callback and the microtasks that are already queued. */

@@ -71,8 +71,8 @@ export interface KeyspaceReplica {
  * Otherwise the query finds the shard by hash and goes to its leader, waiting for an election or a
  * transfer as its settings allow.
  *
- * The fast path deliberately avoids a replica lookup (14% of its time), `switch (typeof)` (10%),
- * promise checks on primitives and a per-query context. Yielding every 10 ms costs 3-6%.
+ * The fast path is so short that small costs matter. It deliberately avoids a replica lookup,
+ * `switch (typeof)`, promise checks on primitives and a per-query context.
  */
 export class Queries {
   /** How many queries were made. */

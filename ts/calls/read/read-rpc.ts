@@ -207,10 +207,7 @@ export class ReadCalls {
     }
   }
 
-  /**
-   * Sends half a batch to an idle node, so that the two event loops work in parallel. This gives
-   * 1.2x the throughput with 256 callers.
-   */
+  /** Sends half a batch to an idle node, so that the two event loops work in parallel. */
   private isEnoughToBegin({ node, reads }: Batch): boolean {
     return reads.length === READS_PER_CALL_MAX / 2 && !this.inFlight.has(node);
   }

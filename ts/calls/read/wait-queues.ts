@@ -43,8 +43,8 @@ interface WaitQueue extends WaitCondition {
 
 /**
  * Lets the oldest and newest read of each queue probe for all the others, which follow once a probe
- * succeeds. Calls keep arriving during an outage; if each polled separately, healthy shards would
- * drop below 1% of their throughput.
+ * succeeds. Calls keep arriving during an outage; if each polled separately, they would starve the
+ * healthy shards.
  */
 export class ReadWaitQueues {
   private readonly host: Pick<Host, "onceLeaderChanged">;

@@ -85,8 +85,6 @@ const capture = (resolve: Resolve) => {
  *   (docs/internals/exactly-once.md).
  * - While a command waits for a retry, this node's later commands on the same key wait too. Calls
  *   therefore take effect in call order even if they are not awaited.
- *
- * Forwarding in batches of 128 or 256 commands instead of 512 does not improve throughput.
  */
 export class Client {
   readonly metrics = new CallMetrics();
@@ -500,10 +498,10 @@ export interface LocalCallsContext {
 /**
  * The local fast path: passes commands directly to a shard that this node leads, without encoding
  * them. Going through the engine would wake two more threads per write, and running at the call
- * site finds the key in the CPU cache. It gives 1.5x the throughput with 1,024 callers.
+ * site finds the key in the CPU cache.
  *
- * The path stays open while other shards lack a leader, which preserves 0.91 of the normal
- * throughput instead of 0.37. Specializing it for the commonest command would save only 5%.
+ * The path stays open while other shards lack a leader, so that their outage does not slow this
+ * one.
  */
 export class LocalCalls implements Callers {
   /** Pending local requests whose keys were evicted. Forwarded commands must not overtake them. */

@@ -7,8 +7,7 @@ import { LEASE_FOREVER } from "../addon/frames.ts";
  *
  * It uses the engine's clock, which advances during system suspend. JavaScript has no safe
  * equivalent on Linux: `performance.now()` pauses and `Date.now()` can be set back. The time cannot
- * be cached, because a suspend can occur between any two reads. The native call costs about 30 ns
- * more than `performance.now()` on Node.js 20; a sole voter skips it.
+ * be cached, because a suspend can occur between any two reads. A sole voter skips the native call.
  */
 export class Leases {
   /** Every slot's lease, then every slot's index. */

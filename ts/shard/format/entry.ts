@@ -321,8 +321,8 @@ const FOUR_BYTES: number = 2 ** 28;
 
 /**
  * The fast path for one command on a short string key. It produces the same bytes as the general
- * path, for roughly 5% more throughput on small sets. Returns `false`, writing nothing, if it does
- * not apply. `content` is the value if it is already encoded.
+ * path, with less work. Returns `false`, writing nothing, if it does not apply. `content` is the
+ * value if it is already encoded.
  */
 export function writeShortMutation(
   w: Writer,

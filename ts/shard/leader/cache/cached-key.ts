@@ -167,9 +167,9 @@ export class CachedKey extends KeyWithExtras {
   }
 
   /**
-   * Whether the batch has reached its cap on failures. Throwing is slow: the cap and lazy stacks
-   * cut the longest turn from 110 ms to 15-25 ms. The cap rises with commit latency, or such bursts
-   * would take twice as long.
+   * Whether the batch has reached its cap on failures. Throwing is slow, so a burst of failures
+   * would block the event loop. The cap rises with commit latency, so that such a burst does not
+   * mostly wait for commits.
    */
   hasTooManyFailures(commitMs: number): boolean {
     const { failures } = this;
@@ -440,7 +440,7 @@ const SPARE_BYTES = 32;
 /**
  * A key's encoded state partway through a batch, restored when a later command fails. The value is
  * also decoded from here, so the key never shares an object that the application may have kept.
- * Comparing the bytes detects unchanged objects, which makes touching a 2 KB session 1.3x faster.
+ * Comparing the bytes detects unchanged objects, which then need not be written.
  *
  * A key reuses its savepoint. One allocated per command would reach V8's old generation and cost
  * more to collect than the command costs to run.
@@ -614,8 +614,7 @@ export class AsyncLoader {
   /** Returns a key's committed state, or `null` after scheduling an asynchronous read. */
   find(key: CachedKey): Committed | null {
     const { engine, group } = this.context;
-    // Once one read would block, the following ones probably would too. Not trying them gives
-    // 1.17x the throughput on evicted keys.
+    // Once one read would block, the following ones probably would too, so they are not tried.
     if (this.keys.length === 0) {
       const record = engine.tryFindRecord(group, key.encoded);
       if (record !== false) return committedOf(engine, group, key, record);

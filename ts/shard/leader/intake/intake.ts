@@ -27,8 +27,8 @@ export interface IntakeContext extends BacklogContext {
 }
 
 /**
- * Queues forwarded commands per node and gives each node a fair share of time. That cuts another
- * caller's wait from 50-100% of a burst's duration to 1-17%.
+ * Queues forwarded commands per node and gives each node a fair share of time, so that one node's
+ * burst does not hold up the others.
  */
 export class Intake {
   private readonly context: IntakeContext;
