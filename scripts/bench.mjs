@@ -1,6 +1,6 @@
 /**
  * `npm run bench [-- --quick | --only NAMES | --list | ...]`: builds the package and runs the
- * benchmark. `--keep-addon` uses the addon in native/ as it is. See bench/README.md.
+ * benchmark. `--keep-addon` uses the addon in native/ as it is. See bench/METHOD.md.
  */
 import { basename, join } from "node:path";
 import { build, PACKED_PROFILE } from "./build.mjs";
