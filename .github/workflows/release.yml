@@ -1,5 +1,5 @@
 # Builds every platform's binary, packs once, runs the tarballs on each platform, and publishes those
-# same tarballs. A manual run does everything except publish. See docs/releasing.md.
+# same tarballs. A manual run does everything except publish. See docs/internals/releasing.md.
 name: release
 
 on:
