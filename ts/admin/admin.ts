@@ -379,7 +379,7 @@ export class AdminFunctions {
    * Verifies a backup, then restores it into this cluster, whose nodes and shards may differ.
    * Missing keyspaces are registered with their saved policy and options. No commands or hooks run.
    * Keys that already have the same value count as restored, so an interrupted restore can be
-   * repeated.
+   * repeated. The keyspaces' jobs, schedules, alarms and hooks wait until it has finished.
    *
    * @param directory - The backup's directory.
    * @param options - Keyspace selection, overwriting, progress and cancellation.
@@ -400,6 +400,17 @@ export class AdminFunctions {
       new ClusterTarget(await this.ports(), given.signal),
       given,
     );
+  }
+
+  /**
+   * Resumes the jobs, schedules, alarms and hooks that wait for an interrupted restore or import,
+   * although some of their data may be missing. Call it only when neither is running.
+   *
+   * @returns The names of the keyspaces that were waiting.
+   * @throws `NO_LEADER` if the directory or a queue's shard stays without a leader.
+   */
+  async abandonRestore(): Promise<string[]> {
+    return new ClusterTarget(await this.ports()).abandon();
   }
 
   /**

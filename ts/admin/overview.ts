@@ -13,6 +13,7 @@ import { deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";
 import { missingCodeProblems } from "./diagnostics/missing-code.ts";
 import { rangeProblems } from "./diagnostics/range-mismatch.ts";
+import { describeHolds } from "./diagnostics/restores.ts";
 import { sumTransactions } from "./diagnostics/transactions.ts";
 import { zoneWarnings } from "./diagnostics/zones.ts";
 import { dependentGroups } from "./maintenance.ts";
@@ -60,6 +61,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))
       .map(({ name }) => `node ${name} is partitioned from some nodes but reachable from others`),
+    ...describeHolds(ports.hasDirectory ? ports.directory() : undefined),
     ...missingCodeProblems(ports.fleet()),
     ...reportedProblems(ports, found.reports),
   ];

@@ -77,6 +77,12 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   expect(conflict.errors).toMatch(/^raft-kv: the key 77 of keyspace kv .*\(RESTORE_CONFLICT\)\n$/);
   const overwritten = await to.run("restore", directory, "--yes", "--overwrite");
   expect(overwritten.output).toMatch(/^kv +501 +1 +1 +500$/m);
+  expect((await to.run("abandon-restore", "--yes")).output).toContain("no restore or import");
+  const onProgress = ({ step }: { step: string }) => {
+    if (step === "place") throw new Error("interrupted");
+  };
+  await expect(to.node.fleet.admin.restore(directory, { onProgress })).rejects.toThrow();
+  expect((await to.run("abandon-restore", "--yes")).output).toBe("resumed kv\n");
 
   const file = join(directory, "1-kv.entries");
   truncateSync(file, readFileSync(file).length - 1);

@@ -83,6 +83,24 @@ test.each(["saved", "current"] as const)(
   },
 );
 
+test("a keyspace with its own module is held while it is imported, and not after a failure", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("store", mapModule, null, { maxShards: 1 });
+  const { target, load } = transfersOf(node);
+  const problems = async () => (await node.fleet.admin.status()).problems.join();
+  const place = target.place.bind(target);
+  const during: string[] = [];
+  vi.spyOn(target, "place").mockImplementation(async (...args) => {
+    during.push(await problems());
+    return place(...args);
+  });
+  await load([{ key: "a", value: 1 }]);
+  expect(await problems()).toBe("");
+  await expect(load([{ key: "b", value: 1 }, { value: "no key" }])).rejects.toThrow();
+  expect(await problems()).toBe("");
+  expect(during).toEqual(Array(2).fill(expect.stringContaining("store wait for the import")));
+});
+
 test("an import reads only a few chunks ahead of the cluster", async () => {
   const { target, load } = transfersOf(await openNode());
   let [read, written, lead] = [0, 0, 0];

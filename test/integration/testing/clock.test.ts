@@ -1,6 +1,7 @@
 /** Advancing the clock of a test cluster. */
 import { afterEach, describe, expect, it } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { setLegacyShards } from "../node/support/legacy-shards.ts";
@@ -97,4 +98,23 @@ it("only moves forward and affects only its own cluster", async () => {
   }
   await cluster.close();
   await expectCode(async () => cluster.advanceTime(1), "CLOSED");
+});
+
+it("wakes schedules, delayed jobs and waits, which would otherwise sleep for a minute", async () => {
+  await using cluster = await createTestCluster({ nodes: 1, start: open });
+  const [node] = cluster.nodes as [TestNode];
+  const { kv } = node;
+  const started = new Set<string>();
+  const schedules = await kv.openSchedules("schedules");
+  await schedules.run("report", { every: HOUR_MS }, () => void started.add("schedule"));
+  const queue = await openQueue("jobs", { kv });
+  queue.work(() => void started.add("job"));
+  await queue.add("mail", { delay: HOUR_MS });
+  await take(node, "a");
+  const free = (await open(node)).waitFor("a", null, (isHeld) => !isHeld, { interval: HOUR_MS });
+  await isTaken(node, "a");
+  expect(started.size).toBe(0);
+  cluster.advanceTime(HOUR_MS);
+  await cluster.waitFor("the schedule and the job", () => started.size === 2);
+  await free;
 });

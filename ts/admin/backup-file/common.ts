@@ -33,3 +33,7 @@ export function toBackupError(signal: AbortSignal | undefined, error: unknown): 
   }
   return backupFailed("the backup operation failed", error);
 }
+
+/** How to continue after an interrupted restore without the rest of its data. */
+export const ABANDON_ADVICE =
+  "continue with the data that is there: `npx raft-kv abandon-restore` or admin.abandonRestore()";

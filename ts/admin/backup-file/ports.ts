@@ -3,6 +3,7 @@
  * are wire format.
  */
 import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import type { RestoreHold } from "../../cluster/directory/state.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupKeyspace } from "./types.ts";
 
@@ -155,6 +156,8 @@ export interface TargetKeyspace extends Registration {
   readonly needsCheck?: boolean;
   /** Its keys depend on each other, so its module must know when they are being written. */
   readonly needsMarks?: boolean;
+  /** Whether the target has `hold` and `release`. Release 0.2.0 does not. */
+  readonly canHold?: boolean;
 }
 
 /** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
@@ -164,6 +167,10 @@ export type RestoreStep = "start" | "replace" | "finish";
 export interface RestoreTarget {
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
+  /** Keeps the keyspaces' jobs, schedules, alarms and hooks from running until `release`. */
+  hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
+  /** Ends the holds of this kind, also those of an earlier, interrupted run. */
+  release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
   /** Announces a step of the restore to a keyspace that has `needsMarks`. */
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
   /** A dry run of `place` without `overwrite`. */

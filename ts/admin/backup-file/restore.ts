@@ -1,14 +1,17 @@
 /** Restores a backup. */
 import { RaftKVError } from "../../base/errors.ts";
-import { selectKeyspaces, toBackupError } from "./common.ts";
+import { ABANDON_ADVICE, selectKeyspaces, toBackupError } from "./common.ts";
 import { describeKeyspace, type EntryChunk, type RestoreTarget } from "./ports.ts";
 import { readChunks, verifyBackup } from "./reader.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
+const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until you run the restore again, or ${ABANDON_ADVICE}`;
+
 /**
  * Restores in three passes: verifies the files, looks for conflicts, and writes the entries.
- * Equal values count as restored, so an interrupted restore can be repeated.
+ * Equal values count as restored, so an interrupted restore can be repeated. The keyspaces are held
+ * from the first write to the last. A failure leaves them held, because their data is incomplete.
  */
 export async function restoreBackup(
   directory: string,
@@ -16,6 +19,7 @@ export async function restoreBackup(
   { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions = {},
 ): Promise<RestoreView> {
   let isBegun = false;
+  let isHeld = false;
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
@@ -51,7 +55,6 @@ export async function restoreBackup(
         const isMarked = step === "place" && into(keyspace).needsMarks;
         if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
         await sendChunks(readChunks(directory, keyspace), send, { signal });
-        if (isMarked) await target.mark(into(keyspace), "finish");
         results.push(result);
         before += keyspace.keys;
       }
@@ -59,14 +62,22 @@ export async function restoreBackup(
     };
     const mayConflict = wanted.filter((keyspace) => !overwrite && into(keyspace).needsCheck);
     await run("check", mayConflict);
+    signal?.throwIfAborted();
     isBegun = true;
-    return await run("place", wanted);
+    isHeld = registered.some(({ canHold }) => canHold);
+    if (isHeld) await target.hold(registered, "restore");
+    const view = await run("place", wanted);
+    for (const keyspace of registered)
+      if (keyspace.needsMarks) await target.mark(keyspace, "finish");
+    if (isHeld) await target.release(registered, "restore");
+    return view;
   } catch (thrown) {
     const error = toBackupError(signal, thrown);
-    if (!isBegun || error.outcome === "unknown") throw error;
+    if (!isBegun) throw error;
     // Even if this chunk was not applied, others may have been.
-    const { code, message, keyspace } = error;
-    throw new RaftKVError(code, message, { cause: error, keyspace, outcome: "unknown" });
+    const { code, keyspace, action } = error;
+    const message = isHeld ? `${error.message.replace(/\.$/, "")}. ${STILL_HELD}` : error.message;
+    throw new RaftKVError(code, message, { cause: error, keyspace, action, outcome: "unknown" });
   }
 }
 

@@ -11,6 +11,7 @@ import {
 } from "../../base/limits.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
+import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
@@ -98,7 +99,7 @@ export class ClusterTarget implements RestoreTarget {
     const answers = await within(Promise.all(empty), KEY_COUNT_TIMEOUT_MS, undefined);
     const needsCheck = !Array.isArray(answers) || answers.includes(false);
     const needsMarks = this.ports.restoreMarker(name) !== undefined;
-    return { name, number, needsCheck, ...(needsMarks && { needsMarks }) };
+    return { name, number, needsCheck, canHold: true, ...(needsMarks && { needsMarks }) };
   }
 
   check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries> {
@@ -118,6 +119,44 @@ export class ClusterTarget implements RestoreTarget {
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),
     );
+  }
+
+  async hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
+    const entries = keyspaces.map((keyspace) => findRegistered(this.ports, keyspace, "restore"));
+    // The end of an import must not release an unfinished restore.
+    const free = entries.filter(
+      ({ settings }) => by === "restore" || settings.hold?.by !== "restore",
+    );
+    await this.setHolds(free, { by, since: Date.now() });
+  }
+
+  async release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
+    const held = keyspaces.filter(({ name, number }) => {
+      const entry = this.ports.directory().keyspaces.get(name);
+      return entry?.settings.hold?.by === by && entry.number === (number ?? entry.number);
+    });
+    await this.setHolds(held, null);
+  }
+
+  /** Ends all holds, accepting the data as it is. Returns the names of their keyspaces. */
+  async abandon(): Promise<string[]> {
+    const { ports } = this;
+    await ports.directoryCommand(emptyReport(Date.now()));
+    const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
+    for (const keyspace of held) await this.mark(keyspace, "finish");
+    await this.setHolds(held, null);
+    return held.map(({ name }) => name).sort();
+  }
+
+  private async setHolds(
+    keyspaces: readonly Registration[],
+    hold: RestoreHold | null,
+  ): Promise<void> {
+    const { ports } = this;
+    const set = ({ name }: Registration) =>
+      ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold } });
+    await Promise.all(keyspaces.map(set));
+    await ports.spreadHolds();
   }
 
   async mark(keyspace: Registration, step: RestoreStep): Promise<void> {

@@ -29,7 +29,7 @@ type Body = { readonly [name: string]: Json };
 /** The `/v1/backup/` and `/v1/restore/` routes. */
 export function backupRoutes(
   source: () => Required<BackupSource>,
-  target: () => RestoreTarget,
+  target: () => RestoreTarget & { abandon(): Promise<string[]> },
   spool: () => Spool,
 ): Route[] {
   const entries = (body: Body) =>
@@ -60,6 +60,13 @@ export function backupRoutes(
     post("/v1/restore/begin", async (body) => ({
       keyspaces: await target().begin(keyspaces(body)),
     })),
+    ...(["hold", "release"] as const).map((step) =>
+      post(`/v1/restore/${step}`, async (body) => {
+        await target()[step](registrations(body), body.by === "import" ? "import" : "restore");
+        return {};
+      }),
+    ),
+    post("/v1/restore/abandon", async () => ({ keyspaces: await target().abandon() })),
     post("/v1/restore/mark", async (body) => {
       await target().mark(registration(body), text(body, "step") as RestoreStep);
       return {};
@@ -133,6 +140,13 @@ function records(body: Body, name: string): readonly Body[] {
   const value = body[name];
   if (Array.isArray(value) && value.every(isRecord)) return value as Body[];
   throw invalidArgument(`${name} must be an array of objects`);
+}
+
+function registrations(body: Body): readonly Registration[] {
+  return records(body, "keyspaces").map((keyspace) => ({
+    name: text(keyspace, "name"),
+    number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
+  }));
 }
 
 function cutKeyspaces(body: Body): readonly CutKeyspace[] {

@@ -72,8 +72,14 @@ export async function importRecords(
     ...{ unchanged: 0, kept: 0, expired: 0 },
   };
   let registration: Promise<TargetKeyspace> | undefined;
+  let held: TargetKeyspace | undefined;
   const register = async (): Promise<TargetKeyspace> => {
     const [known] = await target.begin([keyspace]);
+    // A store has no jobs, alarms or hooks.
+    if (known?.canHold && keyspace.builtIn?.kind !== "store") {
+      held = known;
+      await target.hold([held], "import");
+    }
     if (known?.needsMarks) await target.mark(known, "start");
     return known ?? keyspace;
   };
@@ -99,8 +105,12 @@ export async function importRecords(
     await sendChunks(chunksOf(source, limitsKeys), send, { mustFollow: sharesKey });
     const known = await registration;
     if (known?.needsMarks) await target.mark(known, "finish");
+    if (held) await target.release([held], "import");
     return counts;
   } catch (error) {
+    // Records are independent, so a bad one must not stop the application. `status` reports a hold
+    // that cannot be released.
+    if (held) await target.release([held], "import").catch(() => undefined);
     if (!(error instanceof RaftKVError) || isDryRun || counts.records === 0) throw error;
     const imported = counts.records === 1 ? "1 record was" : `${counts.records} records were`;
     const problem = error.message.replace(/(?<![.?])$/, ".");

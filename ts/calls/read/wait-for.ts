@@ -1,6 +1,7 @@
 /** Repeats a query until its result meets a condition, driven by change notifications. */
 import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
+import { onClockJump } from "../../base/flow/clock-jumps.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { type CallSettings, inTurn } from "../call.ts";
 import type { NodeCalls } from "./read-rpc.ts";
@@ -75,6 +76,7 @@ export async function waitFor<Answer>(
     const round = new WaitRound();
     const askedAt = performance.now();
     if (signal !== undefined) onceAborted(signal, round.wake);
+    const unlisten = onClockJump(round.wake);
     waits++;
     try {
       const answer = await inTurn(() => ask(round));
@@ -82,6 +84,7 @@ export async function waitFor<Answer>(
       await round.wait(interval(answer), isIdle);
     } finally {
       waits--;
+      unlisten();
       round.end();
       if (signal !== undefined) forgetAborted(signal, round.wake);
     }

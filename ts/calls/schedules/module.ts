@@ -71,6 +71,8 @@ export interface ScheduleResult {
 
 /** A run that is overdue by more than this counts as missed. */
 const LATE_MS = 5_000;
+/** How often a process asks whether a restore has finished. */
+const RESTORE_POLL_MS = 500;
 
 /**
  * The tombstone that carries a removed schedule's `former` lease. Older releases see a schedule
@@ -116,6 +118,13 @@ export const scheduleModule: ValuePerKey<
     return [isGone ? { ...result, isGone } : result, 1, next, 1];
   },
   query: (schedule) => [schedule, 1],
+  whileRestoring: () => ({
+    ...scheduleModule,
+    command: (schedule, size, name, command, context) =>
+      command.type === "begin" && schedule !== undefined
+        ? [{ run: null, wait: RESTORE_POLL_MS }, 1, schedule, size]
+        : scheduleModule.command(schedule, size, name, command, context),
+  }),
   // The running application's timing and runs are newer than any backup. A schedule that it has only
   // declared takes the saved state, so that a run missed during the outage is made up.
   resolveRestoreConflict: ({ timing, running, last, former }, saved) => {

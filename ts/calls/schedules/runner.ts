@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
+import { onClockJump } from "../../base/flow/clock-jumps.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ActiveRun, ScheduleCommand, ScheduleResult } from "./module.ts";
@@ -63,7 +64,7 @@ export class Runner {
   constructor(ports: RunnerPorts, work: ScheduledWork, before: Runner | undefined) {
     this.ports = ports;
     this.work = work;
-    this.done = this.run(before?.done);
+    this.done = this.run(before?.done).finally(onClockJump(() => this.wake()));
   }
 
   /** Whether the runner will start no more runs. */

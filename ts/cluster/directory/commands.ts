@@ -60,7 +60,8 @@ export interface SetKeyspaceOptions {
   readonly name: string;
   /** Omitted options are unchanged. */
   readonly options: GroupOverrides &
-    KeyspaceLabels & { readonly replicas?: number; readonly ordered?: true };
+    KeyspaceLabels &
+    Partial<Pick<KeyspaceSettings, "replicas" | "ordered" | "hold">>;
 }
 
 /** Statistics of the shards that a node leads. */

@@ -56,6 +56,13 @@ export interface BuiltInId {
   readonly version: number;
 }
 
+/** Keeps a keyspace's jobs, schedules, alarms and hooks from running while its data is written. */
+export interface RestoreHold {
+  readonly by: "restore" | "import";
+  /** When it began, in Unix milliseconds. */
+  readonly since: number;
+}
+
 /** How a keyspace is set up. Every release stores unknown fields unchanged. */
 export interface KeyspaceSettings extends GroupOverrides {
   readonly replicas: number;
@@ -69,6 +76,7 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly isHosted?: true;
   /** The shards keep an ordered index, or are building it. Never unset. */
   readonly ordered?: true;
+  readonly hold?: RestoreHold | null;
   readonly [option: string]: unknown;
 }
 

@@ -15,11 +15,19 @@ import type { LocalKeyspace } from "./local-keyspace.ts";
 export class HookObserver implements ShardObserver, GroupEventListener {
   readonly hook: LeaderHook;
   readonly hookCallsInFlight: Map<unknown, Promise<unknown>>;
+  readonly isHeld: boolean;
   private readonly keyspace: string;
   private readonly shard: string;
   private readonly core: Core;
 
-  constructor(hook: LeaderHook, keyspace: LocalKeyspace, shard: string, core: Core) {
+  constructor(
+    hook: LeaderHook,
+    keyspace: LocalKeyspace,
+    shard: string,
+    core: Core,
+    isHeld: boolean,
+  ) {
+    this.isHeld = isHeld;
     this.hook = hook;
     this.keyspace = keyspace.name;
     this.hookCallsInFlight = keyspace.hookCallsInFlight;
@@ -62,10 +70,10 @@ export class HookObserver implements ShardObserver, GroupEventListener {
     return (...change) => catchHookRejection(hook.onAlarm?.(...change), this.hookFailed);
   }
 
-  /** Defined only for `untilDone` hooks, which are retried until they succeed. */
+  /** Defined only for `untilDone` hooks, which are retried until they succeed, and for held ones. */
   get effect(): ShardObserver["effect"] {
     const { hook } = this;
-    if (hook.untilDone !== true) return undefined;
+    if (hook.untilDone !== true && !this.isHeld) return undefined;
     return ({ before, sizeBefore, key, argument, ret, left, sizeAfter, hasEnded, alarm }) => {
       if (hasEnded) return hook.onValueExpired?.(before, sizeBefore, key);
       if (alarm !== null) return hook.onAlarm?.(before, sizeBefore, key, alarm, left, sizeAfter);

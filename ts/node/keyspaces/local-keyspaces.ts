@@ -35,6 +35,7 @@ import { createNodeContext, heapOf } from "../wiring/node-context.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
+import { RestoreHolds } from "./restore-holds.ts";
 
 /** The module name under which a keyspace's shards are known to the fleet. */
 export function keyspaceModule(keyspace: string): string {
@@ -61,6 +62,7 @@ const IDENTITY_IMAGE: StateImage<DirectoryState> = {
 
 /** Keeps bound modules, local shard replicas and the engine's routes in sync with the directory. */
 export class LocalKeyspaces implements KeyspacesPort {
+  readonly holds: RestoreHolds;
   private readonly core: Core;
   private readonly byName = new Map<string, LocalKeyspace>();
   private readonly byNumber = new Map<number, LocalKeyspace>();
@@ -87,6 +89,7 @@ export class LocalKeyspaces implements KeyspacesPort {
 
   constructor(core: Core) {
     this.core = core;
+    this.holds = new RestoreHolds(core, this);
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, this.localDirectory.machine);
   }
@@ -430,8 +433,9 @@ export class LocalKeyspaces implements KeyspacesPort {
     const keyspace = this.byName.get(shard.keyspace);
     const { groupHooks: news } = this.core;
     const hook = news.shouldCallCommandHooks(replica) ? keyspace?.hookOf(shard.group) : undefined;
+    const isHeld = shard instanceof NativeShard && shard.heldSince !== null;
     const observer =
-      keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core) : null;
+      keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
     shard.observer = observer;
     const report = (key: unknown, parts: string) => {
       const where = { keyspace: shard.keyspace, shard: replica.name };
@@ -459,9 +463,16 @@ export class LocalKeyspaces implements KeyspacesPort {
   /** Passes a keyspace's policy and settings to its local shards. */
   private configureShards(name: string): void {
     const { policy, settings } = this.directory?.keyspaces.get(name) ?? {};
+    const heldSince = settings?.hold?.since ?? null;
+    if (heldSince !== null) this.holds.watch();
     for (const shard of this.byName.get(name)?.shards.values() ?? []) {
       shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
-      if (settings?.ordered && shard instanceof NativeShard) shard.indexBuilder.enable();
+      if (!(shard instanceof NativeShard)) continue;
+      if (settings?.ordered) shard.indexBuilder.enable();
+      if (shard.heldSince === heldSince) continue;
+      shard.hold(heldSince);
+      const replica = this.core.host.replica(shard.group);
+      if (replica?.machine === shard) this.observe(replica, shard);
     }
   }
 

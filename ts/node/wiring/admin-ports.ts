@@ -241,6 +241,10 @@ export class NodeAdminPorts implements AdminPorts {
     await (await this.service()).commandOnKeyspace(keyspace, argument, SHARD_COMMAND_CALL);
   }
 
+  spreadHolds(): Promise<void> {
+    return this.keyspaces.holds.spread(this.unreachable());
+  }
+
   restoreMarker(keyspace: string): string | undefined {
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
     const module = builtIn ? findBuiltInModule(builtIn) : this.keyspaces.get(keyspace).module;

@@ -121,8 +121,8 @@ type HeadCommand =
   /** See `clearDead`. */
   | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
   | { readonly type: "pause"; readonly isPaused: boolean }
-  /** Does only what precedes every command. */
-  | { readonly type: "expire" }
+  /** Does only what precedes every command. `skipsRestore` also ends a restore's hold. */
+  | { readonly type: "expire"; readonly skipsRestore?: true }
   | { readonly type: "create archive" }
   | Move
   | PagingCommand;
@@ -187,6 +187,7 @@ export const queueModule: ValuePerKey<
   builtInVersion: 1,
   generatesCalls: true,
   restoreMarker: RESTORE_KEY,
+  whileRestoring: heldQueue,
   command(before, size, key, command, context) {
     const { now } = context;
     if (command.type === "discard") {
@@ -223,6 +224,29 @@ export const queueModule: ValuePerKey<
     return isUnused(saved as QueueState) ? "current" : undefined;
   },
 };
+
+/** The module that leases no jobs, unless `skipMissing` has given up on this restore. */
+function heldQueue(since: number): typeof queueModule {
+  const isHeld = (key: QueueKey, value: QueueValue | undefined) =>
+    key === HEAD_KEY && (value as QueueState | undefined)?.skippedRestore !== since;
+  return {
+    ...queueModule,
+    command(before, size, key, command, context) {
+      if (command.type === "work" && isHeld(key, before)) {
+        const outcome = queueModule.command(before, size, key, { ...command, want: 0 }, context);
+        Object.assign(outcome[0] as WorkResult, { wait: POLL_MS_MAX });
+        return outcome;
+      }
+      const outcome = queueModule.command(before, size, key, command, context);
+      if ("skipsRestore" in command) (outcome[2] as QueueState).skippedRestore = since;
+      return outcome;
+    },
+    query: (value, size, key, query, context) =>
+      query === "wait" && isHeld(key, value)
+        ? [POLL_MS_MAX, 1]
+        : queueModule.query(value, size, key, query, context),
+  };
+}
 
 /** Whether the head exists only because the queue was opened. */
 function isUnused({ next, isPaused }: QueueState): boolean {

@@ -98,6 +98,8 @@ export interface ArchiveState {
  */
 export interface QueueState {
   readonly entries: Entries;
+  /** The start time of the last restore that `skipMissing` gave up on. */
+  skippedRestore?: number;
   /** The number of the next job. */
   next: number;
   /**

@@ -122,6 +122,7 @@ export class QueueStore extends QueueConnection {
     if (await this.archive.isRestoring()) {
       await this.keyspace.command(RESTORE_KEY, { type: "finish restore" });
     }
+    await this.command({ type: "expire", skipsRestore: true });
     return this.pager.skipMissing();
   }
 

@@ -59,7 +59,7 @@ export interface LeadershipContext {
   readonly incarnation: number;
   readonly callers: Callers;
   readonly sendResults: SendResults;
-  readonly shard: HostedShard & { load: number };
+  readonly shard: HostedShard & { load: number; readonly heldSince: number | null };
   readonly keys: KeyCache;
   readonly heap: CacheEvictor;
   readonly limiter: ProposalLimiter;
@@ -173,6 +173,7 @@ export class Leadership {
       now: () => this.clock.now(),
       logged: () => this.bytesLogged,
       isHookBehind: () => this.queues.hookQueue.blocksExpiry,
+      isHeld: () => shard.heldSince !== null,
       write: (sections, taken) => this.proposeExpired(sections, taken),
       fireAlarms: (found, taken) => this.alarms.begin(found, taken),
     });
@@ -250,6 +251,11 @@ export class Leadership {
   /** Schedules an expiry scan. */
   scheduleExpiryScan(): void {
     this.scanner.expect(0);
+  }
+
+  /** Fires the alarms that a restore has held. */
+  releaseAlarms(): void {
+    this.scanner.wake();
   }
 
   /** Proposes the deletion of expired keys. */

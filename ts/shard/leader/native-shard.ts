@@ -113,6 +113,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private currentObserver: ShardObserver | null = null;
   /** Unused: commands on native shards need not be deterministic. */
   check: CommandCheck | null = null;
+  /** When the restore that holds the keyspace began, or `null`. */
+  heldSince: number | null = null;
+  /** The module as it was bound, and the variant of it that runs. */
+  private boundModule: ValuePerKey;
   module: ValuePerKey;
   private readonly engine: NativeEngine;
   private readonly runner: CommandRunner;
@@ -146,6 +150,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.hashOf = options.hashOf;
     this.keyspace = keyspace;
     this.group = group;
+    this.boundModule = module;
     this.module = module;
     this.engine = engine;
     this.runner = new CommandRunner(keyspace, module);
@@ -265,7 +270,18 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return { index: state.index, next: () => state.next(), close: () => undefined };
   }
 
-  replaceModule(module: ValuePerKey): void {
+  /** Holds the alarms and the work that the module hands out, or releases them with `null`. */
+  hold(since: number | null): void {
+    this.heldSince = since;
+    this.replaceModule(this.boundModule);
+    if (since !== null) return;
+    this.leadership.releaseAlarms();
+    this.subscriptions.notifyAll();
+  }
+
+  replaceModule(bound: ValuePerKey): void {
+    const module = (this.heldSince !== null && bound.whileRestoring?.(this.heldSince)) || bound;
+    this.boundModule = bound;
     this.module = module;
     this.runner.module = module;
     this.alarmRunner.module = alarmModule(module);

@@ -93,6 +93,11 @@ export interface ValuePerKey<
    * command `{ type: "discard" }` on every key.
    */
   readonly restoreMarker?: string | undefined;
+  /**
+   * @internal For modules that hand out work: the variant that runs while a restore, begun at
+   * `since`, holds the keyspace.
+   */
+  whileRestoring?(since: number): ValuePerKey<Value, Key, Command, Ret, Query, QueryRet>;
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */

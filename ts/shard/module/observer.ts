@@ -46,6 +46,8 @@ export interface ShardObserver {
    * command, expiry and alarm callbacks are not called; they only select the events to deliver.
    */
   readonly effect?: ((call: HookCall) => unknown) | undefined;
+  /** Whether `effect` must not be called yet. The events stay pending for the next observer. */
+  readonly isHeld?: boolean;
   /** This node's in-flight `effect` calls by key. Preserves order when a key changes shards. */
   readonly hookCallsInFlight?: Map<unknown, Promise<unknown>>;
   /** A query ran on an existing key. Must not throw. */

@@ -1,6 +1,6 @@
 /** The CLI command registry. */
 import type { CliCommand } from "./command.ts";
-import { backup, restore } from "./commands/backup.ts";
+import { abandonRestore, backup, restore } from "./commands/backup.ts";
 import { ca } from "./commands/ca.ts";
 import { dashboard } from "./commands/dashboard.ts";
 import { command, get, keys, query } from "./commands/data.ts";
@@ -31,7 +31,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, split, merge],
   Data: [keys, get, query, command, queue, exportData, importData],
-  "Backup and recovery": [backup, restore, recover],
+  "Backup and recovery": [backup, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],
 };

@@ -86,6 +86,9 @@ export class RemoteCluster implements BackupSource {
         // Older releases omit the list.
         return begun.keyspaces ?? [];
       },
+      hold: (keyspaces, by) => this.call("restore/hold", { keyspaces, by }),
+      release: (keyspaces, by) =>
+        this.call("restore/release", { keyspaces, by }, this.cleanupSignal()),
       mark: async ({ name, number }, step) => {
         await this.call("restore/mark", { keyspace: name, number, step });
       },

@@ -45,6 +45,7 @@ function createScanner(...slices: Buffer[]) {
     now: () => Date.now(),
     logged: () => log.bytes,
     hasExpiryHook: () => false,
+    isHeld: () => false,
     isHookBehind: () => false,
     write: (sections, whenTaken) => {
       written.push(sections.length);

@@ -1,5 +1,6 @@
 /** Triggers TTL expiry and due alarms, in the background and on reads. */
 import { RaftKVError } from "../../../base/errors.ts";
+import { onClockJump } from "../../../base/flow/clock-jumps.ts";
 import { Slice, scheduler, UNBLOCKED_SLICE_MS } from "../../../base/flow/scheduler.ts";
 import type { ExpiryLimits, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { type Expiry, expiryAfterQuery } from "../../module/expiry.ts";
@@ -43,6 +44,8 @@ export interface ExpiryScannerContext {
   hasExpiryHook(): boolean;
   /** Whether more hook events would cause commands to be refused. */
   isHookBehind(): boolean;
+  /** Whether a restore holds the alarms. */
+  isHeld(): boolean;
   /** Proposes these sections as an entry and calls back once it is applied. */
   write(sections: Uint8Array, onApplied: () => void): void;
   /** Fires the keys' due alarms and calls back once they are applied, or after a delay. */
@@ -77,6 +80,7 @@ export class ExpiryScanner {
   private loggedBefore = 0;
   /** Incremented on reset to invalidate pending callbacks. */
   private epoch = 0;
+  private unlisten: (() => void) | undefined;
 
   constructor(context: ExpiryScannerContext) {
     this.context = context;
@@ -95,7 +99,13 @@ export class ExpiryScanner {
   /** Starts scanning when this node becomes leader. */
   start(): void {
     this.isStarted = true;
+    this.unlisten ??= onClockJump(() => this.wake());
     this.expect(0);
+  }
+
+  /** Polls now if a poll is scheduled. */
+  wake(): void {
+    if (this.timer !== undefined) this.wait(0, 0);
   }
 
   /** Restarts after proposals may have been lost. */
@@ -107,6 +117,8 @@ export class ExpiryScanner {
 
   /** Stops scanning when this node steps down. */
   stop(): void {
+    this.unlisten?.();
+    this.unlisten = undefined;
     clearTimeout(this.timer);
     this.timer = undefined;
     this.next = Number.POSITIVE_INFINITY;
@@ -116,9 +128,9 @@ export class ExpiryScanner {
   }
 
   /** Schedules the next poll. The delay is capped because the clock may jump forward. */
-  private wait(least: number = EXPIRY_POLL_MS_MIN): void {
+  private wait(least: number = EXPIRY_POLL_MS_MIN, most: number = EXPIRY_POLL_MS_MAX): void {
     const left = this.next - this.context.engine.timeOfDay() - this.ahead;
-    const time = Math.min(Math.max(left, least), EXPIRY_POLL_MS_MAX);
+    const time = Math.min(Math.max(left, least), most);
     const at = performance.now() + time;
     if (this.timer !== undefined && this.timerAt <= at) return;
     clearTimeout(this.timer);
@@ -153,7 +165,9 @@ export class ExpiryScanner {
       const found = await engine.collectDue(group, now, context.hasExpiryHook(), portion);
       if (epoch !== this.epoch) return;
       const end = HEAD_BYTES + found.readUInt32LE(12);
-      const [hasExpired, hasDueAlarms] = [found.readUInt32LE(0) > 0, found.length > end];
+      const hasExpired = found.readUInt32LE(0) > 0;
+      const hasHeldAlarms = found.length > end && context.isHeld();
+      const hasDueAlarms = found.length > end && !hasHeldAlarms;
       if (hasExpired || hasDueAlarms) {
         let left = Number(hasExpired) + Number(hasDueAlarms);
         const onApplied = () => {
@@ -168,11 +182,11 @@ export class ExpiryScanner {
         return;
       }
       this.isPolling = false;
-      const next = found.readDoubleLE(4) || Number.POSITIVE_INFINITY;
+      const next = hasHeldAlarms ? 0 : found.readDoubleLE(4) || Number.POSITIVE_INFINITY;
       this.next = Math.min(this.next, next);
       // The engine tracks the next expiry only to within a few seconds.
       const isCoarse = this.next <= now && !this.areAlarms;
-      const least = isCoarse ? EXPIRY_POLL_MS_MAX : EXPIRY_POLL_MS_MIN;
+      const least = isCoarse || hasHeldAlarms ? EXPIRY_POLL_MS_MAX : EXPIRY_POLL_MS_MIN;
       if (this.next < Number.POSITIVE_INFINITY) this.wait(least);
     } catch (error) {
       if (epoch !== this.epoch || isOver(error)) return;

@@ -119,7 +119,9 @@ export class HookRetryQueue {
     if (!this.fills(1)) return null;
     const message =
       `${this.waiting} calls of the keyspace's hook are pending (${this.retainedBytes} bytes), so its backlog is full. ` +
-      'Check the "warning" events for hook failures, and retry once the hook catches up';
+      (this.context.observer()?.isHeld
+        ? "The hook waits for a restore or an import: see `npx raft-kv status`"
+        : 'Check the "warning" events for hook failures, and retry once the hook catches up');
     return new Refusal("COMMAND_FAILED", message);
   }
 
@@ -166,6 +168,7 @@ export class HookRetryQueue {
   private advance(): void {
     if (this.isBehind && !this.mayRead) this.readPage(0, 0);
     while ((this.isBehind || this.unread > 0) && this.mayRead) if (!this.read()) return;
+    if (this.context.observer()?.isHeld) return;
     while (
       this.running < HOOK_CALLS_IN_FLIGHT_MAX &&
       this.allowed > 0 &&

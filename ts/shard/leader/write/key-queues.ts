@@ -424,8 +424,10 @@ export class KeyQueues {
   /** Delivers pending hook events up to log index `upTo`. */
   deliverHookEvents(observer: ShardObserver, upTo: number): void {
     const { engine, group } = this.context;
-    if (observer.effect === undefined) deliverPending(engine, group, this.mark, observer, upTo);
-    else if (upTo < Number.POSITIVE_INFINITY) this.hookQueue.announce(1);
+    if (observer.effect === undefined) {
+      this.hookQueue.stop();
+      deliverPending(engine, group, this.mark, observer, upTo);
+    } else if (upTo < Number.POSITIVE_INFINITY) this.hookQueue.announce(1);
     else this.hookQueue.begin();
   }
 

@@ -1,4 +1,4 @@
-/** `raft-kv backup DIR`, `raft-kv restore DIR` */
+/** `raft-kv backup DIR`, `raft-kv restore DIR`, `raft-kv abandon-restore` */
 import { readManifest, verifyBackup } from "../../../admin/backup-file/reader.ts";
 import { restoreBackup } from "../../../admin/backup-file/restore.ts";
 import { saveBackup } from "../../../admin/backup-file/save.ts";
@@ -121,9 +121,29 @@ export const restore: CliCommand = {
   },
 };
 
+export const abandonRestore: CliCommand = {
+  name: "abandon-restore",
+  parameters: "",
+  summary: "resume work after an interrupted restore",
+  details:
+    "Jobs, schedules, alarms and hooks wait while their keyspace is restored or imported. If that " +
+    "was interrupted, running it again completes the data and resumes them. This command resumes " +
+    "them with the data that is there.",
+  async run({ server, screen, json, confirm }) {
+    await confirm("Resume jobs, schedules, alarms and hooks, although their data may be missing?");
+    const view = await server.call<{ keyspaces: string[] }>("restore/abandon", {});
+    const { keyspaces } = view;
+    if (json) screen.json(view);
+    else if (keyspaces.length === 0) screen.line("no restore or import is unfinished");
+    else screen.line(`resumed ${keyspaces.join(", ")}`);
+    return EXIT.good;
+  },
+};
+
 function suggestOverwrite(error: unknown): never {
   if (!(error instanceof RaftKVError) || error.code !== "RESTORE_CONFLICT") throw error;
-  throw new CallFailed(error.code, `${error.message}: --overwrite`, error.action, error.outcome);
+  const message = error.message.replace("overwrite such keys", "$&: --overwrite");
+  throw new CallFailed(error.code, message, error.action, error.outcome);
 }
 
 const STEPS: Readonly<Record<BackupProgress["step"], string>> = {

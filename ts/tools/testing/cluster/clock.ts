@@ -1,5 +1,6 @@
 /** The adjustable clock of a test cluster. */
 import { RaftKVError } from "../../../base/errors.ts";
+import { announceClockJump } from "../../../base/flow/clock-jumps.ts";
 import { describeInput } from "../../../base/validation.ts";
 import type { TestableEngine } from "../../../replica/addon/engine.ts";
 import { readLong, toEventBuffer } from "../../../replica/addon/event-buffer.ts";
@@ -62,6 +63,7 @@ export class TestClock {
         this.engines.delete(engine);
       }
     }
+    announceClockJump();
   }
 
   /** Patches an engine to use this clock. Events that it pushes must also go through `restamp`. */

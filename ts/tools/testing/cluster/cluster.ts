@@ -45,6 +45,7 @@ export class TestCluster implements AsyncDisposable {
 
   /**
    * Immediately advances `context.now` on all nodes. The clock keeps running from the new time.
+   * Schedules, delayed jobs and alarms that have become due start at once.
    *
    * @param milliseconds - A non-negative whole number.
    * @throws `INVALID_ARGUMENT` for any other value.

@@ -1,0 +1,22 @@
+/** The status problem of an unfinished restore or import. */
+import type { DirectoryState } from "../../cluster/directory/state.ts";
+import { ABANDON_ADVICE } from "../backup-file/common.ts";
+
+/** How many keyspaces a message names. */
+const NAMES_MAX = 5;
+
+/** Describes the keyspaces that a restore or an import holds, with the remedy. */
+export function describeHolds(directory: DirectoryState | undefined): string[] {
+  const keyspaces = [...(directory?.keyspaces.values() ?? [])];
+  return (["restore", "import"] as const).flatMap((by) => {
+    const held = keyspaces.filter(({ settings }) => settings.hold?.by === by);
+    const since = held[0]?.settings.hold?.since;
+    if (since === undefined) return [];
+    const names = held.slice(0, NAMES_MAX).map(({ name }) => name);
+    if (held.length > NAMES_MAX) names.push(`${held.length - NAMES_MAX} more`);
+    return [
+      `the jobs, schedules, alarms and hooks of ${names.join(", ")} wait for the ${by} that began at ` +
+        `${new Date(since).toISOString()}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
+    ];
+  });
+}
