@@ -7,7 +7,7 @@ import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
 import type { KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
 import { fromJson, toJson } from "./json.ts";
-import { findKeyspace } from "./lookup.ts";
+import { withKeyspace } from "./lookup.ts";
 import type { AdminPorts, KeyPrefix } from "./ports.ts";
 import type { Json } from "./types.ts";
 
@@ -41,7 +41,7 @@ export async function browse(
   name: string,
   { prefix = "", cursor }: BrowseOptions,
 ): Promise<BrowsedPage> {
-  const keyspace = findKeyspace(ports, name);
+  const keyspace = await withKeyspace(ports, name, (found) => found);
   const select = keyspace.settings.ordered ? list : scan;
   const { keys, ...page } = await select(ports, keyspace, parsePrefix(prefix), cursor);
   const entries: BrowsedKey[] = [];
@@ -55,8 +55,7 @@ export async function browse(
 
 /** Reads one key with a longer preview. Returns `null` if it does not exist. */
 export function inspectKey(ports: AdminPorts, name: string, key: Json): Promise<BrowsedKey | null> {
-  findKeyspace(ports, name);
-  return readEntry(ports, name, fromJson(key) as Key, IN_DETAIL);
+  return withKeyspace(ports, name, () => readEntry(ports, name, fromJson(key) as Key, IN_DETAIL));
 }
 
 async function readEntry(

@@ -2,14 +2,14 @@
 import type { Key } from "../base/codec/key.ts";
 import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
 import { fromJson, toJson } from "./json.ts";
-import { findKeyspace } from "./lookup.ts";
+import { withKeyspace } from "./lookup.ts";
 import type { AdminPorts } from "./ports.ts";
 import type { Json, KeysView, StoredValue } from "./types.ts";
 
 /** Reads a stored value without calling the module. */
 export async function get(ports: AdminPorts, keyspace: string, key: Json): Promise<StoredValue> {
-  findKeyspace(ports, keyspace);
-  const { value, size, shard } = await ports.value(keyspace, fromJson(key) as Key);
+  const read = () => ports.value(keyspace, fromJson(key) as Key);
+  const { value, size, shard } = await withKeyspace(ports, keyspace, read);
   const found = value !== undefined;
   return { found, value: found ? toJson(value) : null, size, shard };
 }
@@ -22,8 +22,10 @@ export async function command(
   argument: Json | undefined,
   id?: string,
 ): Promise<Json> {
-  findKeyspace(ports, keyspace);
-  return toJson(await ports.command(keyspace, fromJson(key) as Key, fromJson(argument), id));
+  const [ownKey, arg] = [fromJson(key) as Key, fromJson(argument)];
+  return toJson(
+    await withKeyspace(ports, keyspace, () => ports.command(keyspace, ownKey, arg, id)),
+  );
 }
 
 /** Runs the module's query on a key. */
@@ -33,8 +35,8 @@ export async function query(
   key: Json,
   argument: Json | undefined,
 ): Promise<Json> {
-  findKeyspace(ports, keyspace);
-  return toJson(await ports.query(keyspace, fromJson(key) as Key, fromJson(argument)));
+  const [ownKey, arg] = [fromJson(key) as Key, fromJson(argument)];
+  return toJson(await withKeyspace(ports, keyspace, () => ports.query(keyspace, ownKey, arg)));
 }
 
 /** Pagination options of `admin.keys`. */
@@ -51,7 +53,7 @@ export async function keys(
   keyspace: string,
   { from = 0, limit = KEYS_PAGE }: KeysOptions = {},
 ): Promise<KeysView> {
-  findKeyspace(ports, keyspace);
+  await withKeyspace(ports, keyspace, () => undefined);
   const found: Json[] = [];
   let next = from;
   while (found.length < limit && next < HASH_END) {

@@ -70,6 +70,15 @@ export function findKeyspace(ports: AdminPorts, name: string): KeyspaceEntry {
   throw notFound("NO_SUCH_KEYSPACE", "keyspace", name, [...keyspaces.keys()]);
 }
 
+/** Uses a keyspace, even one that another node has just created. @throws As `findKeyspace` */
+export function withKeyspace<T>(
+  ports: AdminPorts,
+  name: string,
+  use: (keyspace: KeyspaceEntry) => T | Promise<T>,
+): Promise<T> {
+  return ports.afterLookup(name, () => use(findKeyspace(ports, name)));
+}
+
 /**
  * Finds a keyspace only if it is still the same registration.
  *

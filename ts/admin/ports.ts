@@ -74,6 +74,8 @@ export interface AdminPorts {
   readonly hasDirectory: boolean;
   /** @throws `NOT_ACTIVE` until `RaftKV.init` has finished, as the directory may be stale */
   checkInitialized(): void;
+  /** Runs `proceed` once this node knows a keyspace, or that it does not exist. Keeps call order. */
+  afterLookup<T>(keyspace: string, proceed: () => T | Promise<T>): Promise<T>;
   /** Nodes that are unreachable from this one, and since when. */
   unreachable(): Map<number, Date>;
   /** Whether the node is affected by a partial network partition. */

@@ -59,6 +59,8 @@ export interface ClientContext {
   target(route: number): CallTarget;
   /** The error that storage failed with, if it did. */
   storageError(): RaftKVError | undefined;
+  /** The error for a client whose cluster has been replaced by another. */
+  clusterMismatch?(): RaftKVError | undefined;
   /** Reports a rejected command, a sign that this node's routing data may be stale. */
   missed(): void;
   /** The known reason why a route cannot be served, such as `MODULE_NOT_BOUND`. */

@@ -23,7 +23,7 @@ const MISS_BACKOFF_RESET_MS = 1_000;
 const STATE = encodeValue({ type: "state" });
 
 /** Fetches cluster metadata from other nodes, and installs it on this one. */
-export interface MetadataSource extends Pick<GroupFinder, "renew"> {
+export interface MetadataSource extends Pick<GroupFinder, "renew" | "fetchLatest" | "mismatch"> {
   /** Updates the fleet and the directory as far as other nodes are available. */
   refresh(): Promise<void>;
 }
@@ -33,6 +33,7 @@ export interface MetadataSource extends Pick<GroupFinder, "renew"> {
  * periodically, and soon after a call fails to find its group.
  */
 export class ClusterView implements GroupFinder {
+  readonly fetchLatest: GroupFinder["fetchLatest"];
   private readonly core: Core;
   private readonly source: MetadataSource;
   private isRefreshing = false;
@@ -51,7 +52,15 @@ export class ClusterView implements GroupFinder {
   ) {
     this.core = core;
     this.source = source;
+    this.fetchLatest = source.fetchLatest?.bind(source);
     this.refreshWithin(VIEW_REFRESH_MS);
+  }
+
+  get mismatch(): GroupFinder["mismatch"] {
+    const { mismatch } = this.source;
+    // The call that asks is about to fail, and the old cluster may be back.
+    if (mismatch !== undefined) this.missed();
+    return mismatch;
   }
 
   missed(): void {

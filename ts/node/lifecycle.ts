@@ -74,19 +74,21 @@ const PENDING_CALLS_POLL_MS = 5;
 
 /** Waits until all calls made through a node complete, or `close` ends them. */
 async function drainCalls(core: Core): Promise<void> {
-  const { controller, divergence, client, reads } = core;
+  const { controller, divergence, client, reads, lookups } = core;
   // These background tasks would keep making calls.
   controller.stop();
   divergence.stop();
-  while (core.isOpen && client.inFlight + reads.inFlight > 0) await pause(PENDING_CALLS_POLL_MS);
+  while (core.isOpen && client.inFlight + reads.inFlight + lookups.waiting > 0)
+    await pause(PENDING_CALLS_POLL_MS);
 }
 
 /** Closes a client after its calls in flight. Reads get little time, since watches never stop. */
 async function disconnect(core: Core): Promise<void> {
-  const { client, reads } = core;
+  const { client, reads, lookups } = core;
   const deadline = new Deadline(DEFAULT_CALL_MS);
   const isBusy = () =>
-    client.inFlight > 0 || (reads.inFlight > 0 && deadline.spent < DEFAULT_CALL.timeout);
+    client.inFlight + lookups.waiting > 0 ||
+    (reads.inFlight > 0 && deadline.spent < DEFAULT_CALL.timeout);
   while (isBusy() && !deadline.isOver()) await pause(PENDING_CALLS_POLL_MS);
   await core.close();
 }

@@ -132,6 +132,42 @@ it("fails during an outage, and finds the member again at another seed", async (
   expect(await counts.command("a", "add", PATIENT)).toBe(2);
 });
 
+it("is told to connect again while another cluster answers at its seeds", async () => {
+  const { member, seeds } = await startMembers(1);
+  const client = await newClient(seeds);
+  const counts = await openCounts(client);
+  await counts.command("a", "add");
+  await client.kv.atomic().query(counts, "a", "get").commit();
+  await member.close();
+  const rebuilt = await openNode({ dataDir: scratchDirectory(), listen: seeds[0] });
+  await openCounts(rebuilt);
+  const calls: (() => Promise<unknown>)[] = [
+    () => counts.command("a", "add", PATIENT),
+    () => counts.query("a", "get", PATIENT),
+    () => client.kv.query("other", "a", "get"),
+    () => client.kv.atomic().query(counts, "a", "get").commit(),
+    () => counts.commandOnAllKeys("add"),
+    () => counts.waitFor("a", "get", () => false),
+    () => collect(counts.keys()),
+    () => collect(counts.watch()),
+    () => openCounts(client),
+  ];
+  for (const call of calls) {
+    await expect(call(), String(call)).rejects.toMatchObject({
+      code: "CLUSTER_MISMATCH",
+      action: "fix",
+      message: expect.stringContaining("connect() again"),
+    });
+  }
+  await rebuilt.close();
+  await member.fleet.activate("a");
+  await openCounts(member);
+  await eventually("the client has recovered", () =>
+    counts.query("a", "get").then(Boolean, () => false),
+  );
+  expect(await counts.command("a", "add", PATIENT)).toBe(2);
+});
+
 it("follows a keyspace that is removed and created again", async () => {
   const { member, seeds } = await startMembers(1);
   const client = await newClient(seeds);

@@ -1,7 +1,7 @@
 /** The queue operations of the CLI and the dashboard. */
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
-import { findKeyspace } from "../lookup.ts";
+import { withKeyspace } from "../lookup.ts";
 import type { QueuePorts } from "../ports.ts";
 import type { Json } from "../types.ts";
 import { readStatus } from "./monitor.ts";
@@ -23,10 +23,13 @@ export interface JobsSelection {
 }
 
 /** The current status of one queue, or of all. */
-export function queueViews(ports: QueuePorts, keyspace: Json | undefined): Promise<QueueView[]> {
+export async function queueViews(
+  ports: QueuePorts,
+  keyspace: Json | undefined,
+): Promise<QueueView[]> {
   ports.checkInitialized();
   const { source } = ports.queues;
-  const names = keyspace === undefined ? source.names() : [findQueue(ports, keyspace)];
+  const names = keyspace === undefined ? source.names() : [await findQueue(ports, keyspace)];
   const views = names.map(async (name): Promise<QueueView> => {
     const view = await within(readStatus(source, name), STATUS_WAIT_MS, undefined);
     return view === ENDED ? { keyspace: name, status: null, error: "TIMEOUT" } : view;
@@ -39,7 +42,7 @@ export async function listJobs(
   ports: QueuePorts,
   { keyspace, state: wanted = "dead", limit = JOBS_PAGE_DEFAULT, cursor }: JobsSelection,
 ): Promise<JobsView<StoredJob>> {
-  const queue = ports.queues.source.open(findQueue(ports, keyspace));
+  const queue = ports.queues.source.open(await findQueue(ports, keyspace));
   const state = JOB_STATES.find((one) => one === wanted);
   if (state === undefined) throw invalidArgument(`state must be one of ${JOB_STATES.join(", ")}`);
   if (typeof limit !== "number" || !Number.isInteger(limit) || limit < 1 || limit > JOBS_PAGE_MAX) {
@@ -51,12 +54,12 @@ export async function listJobs(
 }
 
 /** Looks a job up by its id. */
-export function findJob(
+export async function findJob(
   ports: QueuePorts,
   keyspace: Json | undefined,
   id: Json | undefined,
 ): Promise<StoredJob | undefined> {
-  return ports.queues.source.open(findQueue(ports, keyspace)).get(requireString("id", id));
+  return ports.queues.source.open(await findQueue(ports, keyspace)).get(requireString("id", id));
 }
 
 /** Runs an operation that changes a queue. The monitor then reads its status again. */
@@ -65,7 +68,7 @@ export async function changeQueue<T>(
   keyspace: Json | undefined,
   change: (queue: ManagedQueue) => Promise<T>,
 ): Promise<T> {
-  const name = findQueue(ports, keyspace);
+  const name = await findQueue(ports, keyspace);
   try {
     return await change(ports.queues.source.open(name));
   } finally {
@@ -96,8 +99,8 @@ export function requireString(name: string, value: Json | undefined): string {
 }
 
 /** Another module would misread the queue's commands. @throws `NO_SUCH_KEYSPACE` */
-function findQueue(ports: QueuePorts, keyspace: Json | undefined): string {
-  const { name } = findKeyspace(ports, requireString("keyspace", keyspace));
+async function findQueue(ports: QueuePorts, keyspace: Json | undefined): Promise<string> {
+  const { name } = await withKeyspace(ports, requireString("keyspace", keyspace), (it) => it);
   if (ports.queues.source.names().includes(name)) return name;
   throw invalidArgument(`the keyspace ${name} is not a queue; name one opened with openQueue`);
 }

@@ -58,7 +58,7 @@ const LEADER_POLL_MS = 20;
 /** The read path's dependencies on the rest of the node. */
 export interface ReadsContext
   extends HintsContext,
-    Pick<ClientContext, "storageError" | "isRuined"> {
+    Pick<ClientContext, "storageError" | "clusterMismatch" | "isRuined"> {
   /** Reports an unanswered read, a sign that this node's routing data may be stale. */
   missed(): void;
   /** Whether this node is the group's preferred leader but does not lead it. */
@@ -323,7 +323,7 @@ export class Reads {
     const local = isStale ? this.host.replica(group) : undefined;
     if (local?.whole) return { result: local.machine.query(request) };
     // Without storage this node can neither lead nor learn the leader, so waiting cannot help.
-    const failure = this.context.storageError();
+    const failure = this.context.storageError() ?? this.context.clusterMismatch?.();
     if (failure !== undefined) throw withOutcome(failure, "not applied");
     // Do not blame other nodes if waiting for a quorum left them almost no time.
     return isTimeSpent ? "no leader" : attempt;

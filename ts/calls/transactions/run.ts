@@ -179,15 +179,36 @@ export class CallbackRun {
   }
 
   /** Runs a call on the transaction's view of its key. */
-  call({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
-    if (this.hasReturned) {
-      const message = "the transaction has ended. Await every call before the callback returns";
-      throw new RaftKVError("INVALID_ARGUMENT", message);
-    }
+  call(call: TransactionCall): Promise<unknown> {
+    this.checkRunning();
+    return this.start(call);
+  }
+
+  /** Like `call`, for a call that `prepare` starts once its keyspace is known. */
+  callLater(prepare: (start: CallbackRun["call"]) => Promise<unknown>): Promise<unknown> {
+    this.checkRunning();
+    const result = prepare((call) => this.start(call));
+    const settled = () => void this.unsettled.delete(result);
+    this.unsettled.add(result);
+    result.then(settled, settled);
+    return this.forCallback(result);
+  }
+
+  private checkRunning(): void {
+    if (!this.hasReturned) return;
+    const message = "the transaction has ended. Await every call before the callback returns";
+    throw new RaftKVError("INVALID_ARGUMENT", message);
+  }
+
+  private start({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
     const coordinator = this.ports.coordinator();
     const planned = this.plan.key(coordinator.engine, keyspace, key);
     const turn = this.tails.get(planned) ?? coordinator.afterCommands([planned], this.limit);
-    const result: Promise<unknown> = this.dryRun(turn, planned, operation).catch((error) => {
+    return this.forCallback(this.dryRun(turn, planned, operation));
+  }
+
+  private forCallback(call: Promise<unknown>): Promise<unknown> {
+    const result: Promise<unknown> = call.catch((error) => {
       // The callback need not handle this: it will run again, or the transaction fails with it.
       if (this.isOutdated || this.hasReturned) result.catch(() => undefined);
       throw error;

@@ -45,6 +45,8 @@ export interface FeedPorts {
   present(group: number, from: number, maxBytes: number, after: number): Promise<FeedPage | null>;
   /** The hash of an encoded key. @throws once the keyspace is gone */
   hashOf(key: Uint8Array): number;
+  /** Returns a promise if the keyspace may be too new for this process to know. */
+  lookUp?(): Promise<unknown> | undefined;
   /** Reports that the known groups may be out of date. */
   missed?(): void;
 }
@@ -215,6 +217,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     if (signal?.aborted === true) abort();
     if (signal !== undefined) onceAborted(signal, abort);
     try {
+      const lookup = this.ports.lookUp?.();
+      if (lookup !== undefined) await lookup;
       await (from === null ? this.begin() : this.findKeyspace());
       yield* this.currentRecords(isLeft);
       if (this.presentFrom < HASHES) return;

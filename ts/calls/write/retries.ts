@@ -341,6 +341,12 @@ export class RetryPolicy {
   }
 
   private retryLater(state: SlowRequest): void {
+    const mismatch = this.context.clusterMismatch?.();
+    if (mismatch !== undefined) {
+      this.lanes.setLeaderless(state, false);
+      this.withdraw(state, withOutcome(mismatch, outcomeOf(state)));
+      return;
+    }
     this.metrics.retried("no_leader", state.call.trace);
     const now = this.clock.now();
     this.bursts.prolong(state, now);

@@ -31,8 +31,11 @@ import { checkWait, type WaitOptions } from "../../config/options/wait-options.t
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
 import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
+import type { Gateway } from "../cluster-client.ts";
+import type { LookupLimit } from "../core/lookups.ts";
 import type { MergedPage } from "../keyspaces/listing.ts";
 import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
+import { keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
@@ -120,9 +123,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   ): Promise<QueryRet | undefined> {
     try {
       const plan = checkWait(condition, options);
-      this.find().checks?.queries.check(arg);
+      this.findIfKnown()?.checks?.queries.check(arg);
       const [ownKey, argument] = [copyKey(key), copyValue(arg)];
-      return waitFor((round) => this.queryForWait(round, ownKey, argument, plan.call), plan);
+      return this.afterLookup(plan.call, () => {
+        this.find().checks?.queries.check(argument);
+        return waitFor((round) => this.queryForWait(round, ownKey, argument, plan.call), plan);
+      });
     } catch (error) {
       return refuse(error);
     }
@@ -141,9 +147,10 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       : ask(call);
   }
 
-  private send(key: K, arg: Command, call: CallSettings): Promise<Ret> {
+  private send(key: K, arg: Command, call: CallSettings, isLookedUp = false): Promise<Ret> {
     try {
-      const local = this.find();
+      const local = isLookedUp ? this.find() : this.findIfKnown();
+      if (local === undefined) return this.sendLater(key, arg, call);
       const { number, checks } = local;
       checks?.commands.check(arg);
       const { client } = this.lifecycle.gateway().core;
@@ -156,10 +163,25 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     }
   }
 
-  private sendQuery(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
-    const { queries, checks } = this.find();
-    checks?.queries.check(arg);
-    return queries.query(key, arg, call) as Promise<QueryRet | undefined>;
+  private sendLater(key: K, arg: Command, call: CallSettings): Promise<Ret> {
+    const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Command];
+    return this.afterLookup(call, () => this.send(ownKey, argument, call, true));
+  }
+
+  private sendQuery(
+    key: K,
+    arg: Query,
+    call: CallSettings,
+    local = this.findIfKnown(),
+  ): Promise<QueryRet | undefined> {
+    if (local === undefined) return this.queryLater(key, arg, call);
+    local.checks?.queries.check(arg);
+    return local.queries.query(key, arg, call) as Promise<QueryRet | undefined>;
+  }
+
+  private queryLater(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
+    const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Query];
+    return this.afterLookup(call, () => this.sendQuery(ownKey, argument, call, this.find()));
   }
 
   private trace(key: unknown, argument: unknown): CallTrace {
@@ -179,7 +201,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       remedy: "Keys are in hash order: filter them, or leave the loop early.",
     });
     const service = await this.lifecycle.access();
-    this.find();
+    await this.findWithShards(DEFAULT_CALL);
     yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
   }
 
@@ -248,7 +270,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private async readPage(plan: ListPlan): Promise<MergedPage> {
     const service = await this.lifecycle.access();
-    const { checks } = this.find();
+    const { checks } = await this.findWithShards(plan.call);
     if (plan.query !== undefined) checks?.queries.check(plan.query);
     return service.list(this.name, plan);
   }
@@ -262,7 +284,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    *
    * @param options - Key filter, initial values, resume token and abort signal.
    * @returns An async iterable that can be consumed once.
-   * @throws `INVALID_OPTION`, `INVALID_KEY`, `NOT_ACTIVE` or `NO_SUCH_KEYSPACE`.
+   * @throws `INVALID_OPTION`, `INVALID_KEY` or `NOT_ACTIVE`; `NO_SUCH_KEYSPACE` during iteration.
    * @example
    * ```ts
    * for await (const { key, before, after } of counters.watch({ keys: ["sales"] })) {
@@ -273,14 +295,16 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   watch<Value = unknown>(options: WatchOptions<K> = {}): Watch<K, Value> {
     const plan = checkWatchOptions(options, this.name);
     try {
-      this.find();
+      this.findIfKnown();
     } catch (error) {
       if (mayThrow()) throw error;
       // Fail asynchronously: a retry loop that only awaits the watch would starve the event loop.
       return new Watch(failingPorts(this.name, error), plan);
     }
     const { core, keyspaces } = this.lifecycle.gateway();
-    return new Watch(feedPorts(core, keyspaces, this.name), plan);
+    const call = { ...DEFAULT_CALL, signal: plan.signal };
+    const lookUp = () => (this.findIfKnown() ? undefined : this.findWithShards(call));
+    return new Watch({ ...feedPorts(core, keyspaces, this.name), lookUp }, plan);
   }
 
   /**
@@ -291,7 +315,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    */
   async shards(): Promise<ShardInformation[]> {
     const service = await this.lifecycle.access();
-    this.find();
+    await this.findWithShards(DEFAULT_CALL);
     return service.shards(this.name);
   }
 
@@ -314,8 +338,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<void> {
     const argument = copyValue(arg);
     const service = await this.lifecycle.access();
-    this.find().checks?.commands.check(argument);
     const call = resolveCallOptions(options);
+    const local = this.findIfKnown() ?? (await this.findWithShards(call));
+    local.checks?.commands.check(argument);
     await service.commandOnKeyspace(this.name, argument, call);
   }
 
@@ -363,16 +388,52 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     return { name, number, rank, generatesCalls: module?.generatesCalls };
   }
 
-  /** Resolves the keyspace on the active node, or throws if it cannot be called. */
-  private find(): LocalKeyspace {
+  /** @internal Whether `planCall` can be used without `afterShardLookup`. */
+  hasKnownShards(): boolean {
+    if (this.findIfKnown() === undefined) return false;
+    return routesLookup(this.lifecycle.gateway(), this.name).isKnown();
+  }
+
+  /** @internal Runs `proceed` once this process knows the keyspace's shards, or that there are none. */
+  afterShardLookup<T>(limit: LookupLimit, proceed: () => T | Promise<T>): Promise<T> {
+    const gateway = this.initializedGateway();
+    return gateway.core.lookups.after(routesLookup(gateway, this.name), limit, proceed);
+  }
+
+  private afterLookup<T>(call: CallSettings, proceed: () => Promise<T>): Promise<T> {
+    const gateway = this.initializedGateway();
+    return gateway.core.lookups.after(keyspaceLookup(gateway, this.name), limitOf(call), proceed);
+  }
+
+  private findWithShards(call: CallSettings): Promise<LocalKeyspace> {
+    return this.afterShardLookup(limitOf(call), () => this.find());
+  }
+
+  /** Like `find`, but returns `undefined` if the keyspace must be looked up first. */
+  private findIfKnown(): LocalKeyspace | undefined {
+    const cached = this.cached();
+    if (cached !== undefined) return cached;
+    return keyspaceLookup(this.initializedGateway(), this.name).isKnown() ? this.find() : undefined;
+  }
+
+  private cached(): LocalKeyspace | undefined {
+    const { local, owner } = this;
     const { keyspaces } = this.lifecycle.gateway();
-    if (this.local !== undefined && this.owner === keyspaces && this.local.number >= 0) {
-      return this.local;
-    }
+    return local !== undefined && owner === keyspaces && local.number >= 0 ? local : undefined;
+  }
+
+  private initializedGateway(): Gateway {
+    const gateway = this.lifecycle.gateway();
     checkKeyspaceName(this.name);
-    if (!keyspaces.isJoined) {
-      throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
-    }
+    if (gateway.keyspaces.isJoined) return gateway;
+    throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
+  }
+
+  /** Resolves the keyspace in the local metadata, or throws if it cannot be called. */
+  private find(): LocalKeyspace {
+    const cached = this.cached();
+    if (cached !== undefined) return cached;
+    const { keyspaces } = this.initializedGateway();
     this.lifecycle.remote()?.checkCallable(this.name);
     const local = keyspaces.get(this.name);
     if (local.number < 0) {

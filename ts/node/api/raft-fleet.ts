@@ -1,4 +1,5 @@
 /** The `RaftFleet` API. */
+
 import { randomUUID } from "node:crypto";
 import type { AdminFunctions } from "../../admin/admin.ts";
 import { dashboardUrl } from "../../admin/dashboard/url.ts";
@@ -55,6 +56,7 @@ import type { DataHook, DataModule } from "../../replica/machine/data-module.ts"
 import { Refusal } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
 import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
+import { allGroupsLookup, BRIEF_LOOKUP, groupLookup, limitOf } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { NativeGroup } from "../native-group.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
@@ -92,6 +94,18 @@ function checkNoShardName(core: Core, name: string): void {
   if (keyspace === undefined || !core.keyspaces?.isRegistered(keyspace)) return;
   const message = `the group name ${name} is reserved for a shard of the keyspace ${keyspace}`;
   throw new RaftKVError("ALREADY_ADDED", message, { group: name, keyspace });
+}
+
+/** Runs `proceed` once this process knows the group, or that it does not exist. */
+function afterLookup<T>(
+  core: Core,
+  name: string,
+  call: CallSettings,
+  proceed: () => T | Promise<T>,
+): T | Promise<T> {
+  checkGroupName(name);
+  if (core.group(name) !== undefined) return proceed();
+  return core.lookups.after(groupLookup(core, name), limitOf(call), proceed);
 }
 
 /**
@@ -292,8 +306,7 @@ export class RaftFleetFunctions {
       isHandler: true,
     });
     const core = await this.coreAfterYield();
-    checkGroupName(name);
-    findGroup(core, name);
+    await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
     await core.fleetCommand({ type: "removeGroup", name });
     // Affects later activations only. Until then, the fleet relies on this node's module.
     this.lifecycle.unbindModule(groupModule(name));
@@ -311,7 +324,7 @@ export class RaftFleetFunctions {
    */
   async setConsensusGroupOptions(name: string, options: GroupOptions): Promise<void> {
     const core = await this.coreAfterYield();
-    const group = findGroup(core, name);
+    const group = await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
     const changed = checkGroupOptions(options, group);
     checkOneVersion(core.fleet);
     checkGroupOptionsSupported(core, changed);
@@ -325,6 +338,7 @@ export class RaftFleetFunctions {
    */
   async consensusGroups(): Promise<Record<string, number>> {
     const core = await this.coreAfterYield();
+    await core.lookups.after(allGroupsLookup(core), BRIEF_LOOKUP, () => undefined);
     const groups = core.fleet.groups
       .values()
       .filter((group) => group.state === "active" && isApplicationGroup(group));
@@ -379,6 +393,19 @@ export class RaftFleetFunctions {
       // Copy before the first await, since the caller may mutate the argument.
       const argument = isPrimitive(arg) ? arg : copyValue(arg);
       const core = await this.gatewayAfterYield();
+      return afterLookup(core, group, call, () => this.submit(core, group, argument, call));
+    } catch (error) {
+      return this.lifecycle.refuseCommand(error);
+    }
+  }
+
+  private submit(
+    core: Core,
+    group: string,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<unknown> {
+    try {
       const found = findGroup(core, group);
       if (call.id !== undefined && !isNativeGroup(found)) throw idempotencyUnavailable({ group });
       if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
@@ -412,7 +439,7 @@ export class RaftFleetFunctions {
     const request = encodeValue(arg);
     const core = await this.gatewayAfterYield();
     if (call.signal?.aborted) throw callError("ABORTED", "not applied", { group });
-    const found = findGroup(core, group);
+    const found = await afterLookup(core, group, call, () => findGroup(core, group));
     if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
     const result = await readGroup(core, found, request, call);
     if (result instanceof Refusal) throw queryError(result, { group });
@@ -441,8 +468,7 @@ export class RaftFleetFunctions {
    */
   async whereisLeader(group: string): Promise<string | null> {
     const core = await this.coreAfterYield();
-    checkGroupName(group);
-    const found = core.group(group);
+    const found = await afterLookup(core, group, OWN_CALL, () => core.group(group));
     if (found === undefined) {
       const { directory } = this.lifecycle.gateway().keyspaces;
       if (directory !== undefined && wasShardName(directory, group)) return null;

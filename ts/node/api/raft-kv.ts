@@ -8,7 +8,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
 import { checkArguments } from "../../base/validation.ts";
-import { inTurn, refuse } from "../../calls/call.ts";
+import { DEFAULT_CALL, inTurn, refuse } from "../../calls/call.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
 import { Schedules } from "../../calls/schedules/schedules.ts";
@@ -43,6 +43,12 @@ import {
 } from "../../config/options/raft-options.ts";
 import type { LeaderHook, PlainModule, ValuePerKey } from "../../shard/module/module.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
+import {
+  allKeyspacesLookup,
+  BRIEF_LOOKUP,
+  limitOf,
+  routesLookup,
+} from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { checkClientBinding } from "../remote/client/client-keyspaces.ts";
@@ -288,7 +294,12 @@ export class RaftKVFunctions {
    * @returns Their names, sorted.
    */
   async listKeyspaces(): Promise<string[]> {
-    return (await this.currentAccess()).names();
+    const access = await this.currentAccess();
+    if (this.lifecycle.isClient) return access.names();
+    const gateway = this.lifecycle.gateway();
+    return gateway.core.lookups.after(allKeyspacesLookup(gateway), BRIEF_LOOKUP, () =>
+      access.names(),
+    );
   }
 
   /**
@@ -301,7 +312,7 @@ export class RaftKVFunctions {
   async getKeyspacePolicy(name: string): Promise<SplitMergePolicy | null> {
     const service = await this.currentAccess();
     checkKeyspaceName(name);
-    return service.policy(name);
+    return this.afterLookup(name, () => service.policy(name));
   }
 
   /**
@@ -450,7 +461,7 @@ export class RaftKVFunctions {
       throw new RaftKVError("INVALID_ARGUMENT", "the third argument must be a function");
     }
     let accumulated = initial;
-    for (const name of service.shardNames(keyspace)) {
+    for (const name of await this.afterLookup(keyspace, () => service.shardNames(keyspace))) {
       try {
         accumulated = reducer(name, accumulated);
       } catch (cause) {
@@ -554,6 +565,11 @@ export class RaftKVFunctions {
     const access = await this.lifecycle.access();
     await this.lifecycle.remote()?.catchUp();
     return access;
+  }
+
+  private afterLookup<T>(keyspace: string, read: () => T): Promise<T> {
+    const gateway = this.lifecycle.gateway();
+    return gateway.core.lookups.after(routesLookup(gateway, keyspace), limitOf(DEFAULT_CALL), read);
   }
 
   private async openOnClient(

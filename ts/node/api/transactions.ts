@@ -1,10 +1,10 @@
 /** The API of transactions across keys. */
 
 import { copyKey, type Key } from "../../base/codec/key.ts";
-import { encodeValue } from "../../base/codec/value.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeInput } from "../../base/validation.ts";
-import { refuse } from "../../calls/call.ts";
+import { DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
 import {
   AtomicRun,
   type CallbackRun,
@@ -52,7 +52,7 @@ export interface TransactionHost extends TransactionPorts {
  */
 export class AtomicOperation<Results extends unknown[] = []> {
   private readonly host: TransactionHost;
-  private readonly calls: TransactionCall[] = [];
+  private readonly calls: (TransactionCall | LateCall)[] = [];
   /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
   private invalid: { readonly error: unknown } | undefined;
 
@@ -106,8 +106,14 @@ export class AtomicOperation<Results extends unknown[] = []> {
     try {
       const settings = resolveTransactionOptions(options);
       if (this.invalid !== undefined) throw this.invalid.error;
-      const run = new AtomicRun(this.host, settings, [...this.calls]);
-      return this.host.lifecycle.delays.follow(run.run()) as Promise<Results>;
+      const { host } = this;
+      const calls = [...this.calls];
+      const run = () => new AtomicRun(host, settings, calls.map(planned)).run();
+      const lookups = calls
+        .filter(isLate)
+        .map(({ handle }) => handle.afterShardLookup(settings, () => {}));
+      const result = lookups.length === 0 ? run() : Promise.all(lookups).then(run);
+      return host.lifecycle.delays.follow(result) as Promise<Results>;
     } catch (error) {
       return refuse(error);
     }
@@ -178,11 +184,29 @@ export class Transaction {
 
   private call(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): Promise<never> {
     try {
-      return this.run.call(captureCall(this.host, keyspace, key, isCommand, arg)) as Promise<never>;
+      const call = captureCall(this.host, keyspace, key, isCommand, arg);
+      if (!isLate(call)) return this.run.call(call) as Promise<never>;
+      return this.run.callLater((start) =>
+        call.handle.afterShardLookup({ timeout: DEFAULT_CALL_MS }, () => start(call.plan())),
+      ) as Promise<never>;
     } catch (error) {
       return refuse(error);
     }
   }
+}
+
+/** A call on a keyspace that must be looked up first. */
+interface LateCall {
+  readonly handle: Keyspace<unknown, unknown, unknown, unknown, unknown>;
+  plan(): TransactionCall;
+}
+
+function isLate(call: TransactionCall | LateCall): call is LateCall {
+  return "handle" in call;
+}
+
+function planned(call: TransactionCall | LateCall): TransactionCall {
+  return isLate(call) ? call.plan() : call;
 }
 
 /** Validates a call and copies its key and argument. */
@@ -192,15 +216,15 @@ function captureCall(
   key: unknown,
   isCommand: boolean,
   arg: unknown,
-): TransactionCall {
+): TransactionCall | LateCall {
   const handle = typeof keyspace === "string" ? host.keyspace(keyspace) : keyspace;
   if (!(handle instanceof Keyspace)) {
     const message = `a transaction's call starts with a keyspace from openKeyspace or its name, not ${describeInput(keyspace)}`;
     throw new RaftKVError("INVALID_ARGUMENT", message);
   }
-  return {
-    keyspace: handle.planCall(host.lifecycle, isCommand, arg),
-    key: copyKey(key as Key),
-    operation: [isCommand, encodeValue(arg)],
-  };
+  const planCall = (argument: unknown) => handle.planCall(host.lifecycle, isCommand, argument);
+  const known = handle.hasKnownShards() ? planCall(arg) : undefined;
+  const copy = { key: copyKey(key as Key), operation: [isCommand, encodeValue(arg)] } as const;
+  if (known !== undefined) return { keyspace: known, ...copy };
+  return { handle, plan: () => ({ keyspace: planCall(decodeValue(copy.operation[1])), ...copy }) };
 }

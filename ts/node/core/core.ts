@@ -1,4 +1,5 @@
 /** The composition root of an active node. */
+
 import { ConflictChecks } from "../../admin/backup/conflicts.ts";
 import { CutParticipant } from "../../admin/backup/cut-participant.ts";
 import { BackupScans } from "../../admin/backup/scans.ts";
@@ -89,6 +90,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
 import { ClusterFeatures } from "./cluster-features.ts";
+import { Lookups } from "./lookups.ts";
 import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";
 import { routeUnavailableError, targetOf } from "./routes.ts";
 import { nodeDetails } from "./system-dump.ts";
@@ -108,6 +110,7 @@ export class Core implements NodeContext, HostListener {
   readonly calls: NodeRpc;
   /** Reads from local and remote leaders. */
   readonly reads: Reads;
+  readonly lookups: Lookups = new Lookups();
   readonly groups: LocalGroups;
   readonly cluster: ClusterMember;
   readonly controller: ClusterController;
@@ -177,6 +180,7 @@ export class Core implements NodeContext, HostListener {
     const members = (group: number) => holdersOf(this.fleet, group);
     const known = {
       storageError: () => this.storageFailure,
+      clusterMismatch: () => this.view?.mismatch,
       missed: () => this.view?.missed(),
       isRuined: (group: number) => isBeyondRepair(this, group),
     };
@@ -269,7 +273,7 @@ export class Core implements NodeContext, HostListener {
       missed: () => this.view?.missed(),
     });
     const { host, calls, reads, client, features } = this;
-    const absence = (keyspace: number) => this.keyspaces?.absence(keyspace);
+    const absence = (keyspace: number) => this.view?.mismatch ?? this.keyspaces?.absence(keyspace);
     this.transactionRouter = new TransactionRouter({
       engine,
       host,
@@ -356,6 +360,7 @@ export class Core implements NodeContext, HostListener {
   /** Installs a fleet state fetched from a peer, for a node without a fleet replica. */
   readFleet(image: Uint8Array): void {
     this.localFleet.read(image);
+    this.lookups.metadataChanged();
   }
 
   /** Acts on the fleet's state only after joining, because it may be stale until then. */
@@ -366,6 +371,9 @@ export class Core implements NodeContext, HostListener {
     this.features.fleetChanged();
     this.controller.fleetChanged(this.localFleet.follow());
     this.onMetadataChange?.();
+    // The same batch of events may have changed the directory, whose routes the lookups need first.
+    if (this.lookups.waiting > 0) this.keyspaces?.directoryChanged();
+    this.lookups.metadataChanged();
   }
 
   /** Lets background loops stop. @throws `CLOSED` once `close` has been called */
@@ -420,7 +428,8 @@ export class Core implements NodeContext, HostListener {
     return (await this.queryFleet({ type: "nodes" })) as readonly FleetNode[];
   }
 
-  private async queryFleet(query: FleetQuery): Promise<unknown> {
+  /** Queries the fleet linearizably. */
+  async queryFleet(query: FleetQuery): Promise<unknown> {
     const result = await this.reads.read(FLEET_GROUP, encodeValue(query), OWN_CALL, {});
     if (result instanceof Refusal) throw new RaftKVError("INTERNAL", result.message);
     return resultValue(result);

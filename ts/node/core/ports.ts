@@ -12,6 +12,8 @@ export interface KeyspacesPort {
   absence(route: number): RaftKVError | undefined;
   /** Whether the local directory state lists this keyspace. */
   isRegistered(keyspace: string): boolean;
+  /** Updates the routes from the local directory state. Idempotent. */
+  directoryChanged(): void;
   /** Recreates a keyspace if it depends on the lost in-memory group with this token. */
   renew(keyspace: string, token: string): Promise<boolean>;
   /** Called after a replica is attached and before it opens. */
@@ -36,6 +38,10 @@ export interface GroupFinder {
   outdated(): void;
   /** Fetches the current state of the directory, given its group id. */
   renew(directory: number, call: CallSettings): Promise<void>;
+  /** For a client, which may not read the directory: has a member look a keyspace up. */
+  fetchLatest?: ((keyspace: string) => Promise<unknown>) | undefined;
+  /** Set while only another cluster answers at the seeds. */
+  readonly mismatch?: RaftKVError | undefined;
   /** Stops refreshing. */
   close(): void;
 }

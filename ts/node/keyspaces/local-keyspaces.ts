@@ -400,6 +400,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     for (const number of durations.keys()) if (!numbers.has(number)) durations.delete(number);
     this.onDirectoryChange?.();
     this.core.onMetadataChange?.();
+    this.core.lookups.metadataChanged();
   }
 
   private follow({ name, number, shards }: KeyspaceEntry): void {

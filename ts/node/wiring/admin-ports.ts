@@ -39,6 +39,7 @@ import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
 
 /** A command with megabytes of entries may take long on a busy disk. */
@@ -129,6 +130,13 @@ export class NodeAdminPorts implements AdminPorts {
     const message =
       "this node does not know the keyspaces yet: RaftKV.init() has not finished or was not called";
     throw new RaftKVError("NOT_ACTIVE", message, { outcome: "not applied" });
+  }
+
+  async afterLookup<T>(keyspace: string, proceed: () => T | Promise<T>): Promise<T> {
+    const { core, keyspaces } = this;
+    if (!keyspaces.isJoined) return proceed();
+    const lookup = routesLookup({ core, keyspaces }, keyspace);
+    return core.lookups.after(lookup, limitOf(OWN_CALL), proceed);
   }
 
   unreachable(): Map<number, Date> {

@@ -208,6 +208,8 @@ class NodeFeeds {
       ? reads.read(group, request, READ_CALL, {}, checkExists)
       : once()
     ).catch(() => null);
+    const mismatch = this.core.view?.mismatch;
+    if (mismatch !== undefined) throw mismatch;
     if (result instanceof Refusal && result.code === "REJECTED") {
       const message =
         "this keyspace uses the legacy format and cannot be watched yet. It migrates automatically " +

@@ -1,14 +1,16 @@
 /** Streams a keyspace's changes as server-sent events, for clients in other languages. */
+
 import type { Route } from "../../admin/http/route.ts";
 import { fromJson, toJson } from "../../admin/json.ts";
 import type { Json } from "../../admin/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { checkNames, invalidOption } from "../../base/validation.ts";
-import { asError } from "../../calls/call.ts";
+import { asError, DEFAULT_CALL } from "../../calls/call.ts";
 import { Watch } from "../../calls/watch/watch.ts";
 import { checkKeyspaceName } from "../../config/options/checks.ts";
 import { checkWatchOptions } from "../../config/options/watch-options.ts";
 import type { Gateway } from "../cluster-client.ts";
+import { keyspaceLookup, limitOf } from "../keyspaces/name-lookups.ts";
 import { feedPorts } from "./feed-ports.ts";
 
 /** Keep-alive interval, since proxies close idle streams. */
@@ -21,7 +23,7 @@ export function watchRoutes(gateway: () => Gateway): Route[] {
       method: "GET",
       path: "/v1/watch",
       access: "data",
-      answer: ({ query, signal, lastEvent }) => {
+      answer: async ({ query, signal, lastEvent }) => {
         const { core, keyspaces } = gateway();
         const name = query.get("keyspace");
         checkKeyspaceName(name);
@@ -36,7 +38,8 @@ export function watchRoutes(gateway: () => Gateway): Route[] {
         const plan = checkWatchOptions(options, name);
         const ports = feedPorts(core, keyspaces, name);
         // Report a missing keyspace as an HTTP error, before the stream starts.
-        ports.groups();
+        const lookup = keyspaceLookup({ core, keyspaces }, name);
+        await core.lookups.after(lookup, limitOf(DEFAULT_CALL), () => ports.groups());
         const changes = new Watch(ports, plan);
         return {
           type: "text/event-stream",

@@ -50,7 +50,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   /** Prepares calls on a keyspace, which need not exist yet. */
   async bind(name: string, module: ValuePerKey): Promise<void> {
-    await this.catchUp();
+    await this.routes.retry(() => this.routes.fetchLatest(name), DEFAULT_CALL_MS);
     this.checkCallable(name);
     this.useValidators(name, module);
   }
@@ -62,7 +62,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   async catchUp(call: CallSettings = DEFAULT_CALL): Promise<void> {
     const { routes } = this;
-    const fetching = routes.retry(() => routes.fetch(), totalTimeoutMs(call));
+    const fetching = routes.retry(() => routes.fetchLatest(null), totalTimeoutMs(call));
     if ((await within(fetching, undefined, call.signal)) === ENDED)
       throw callError("ABORTED", "not applied", {});
   }
@@ -74,7 +74,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
   checkCallable(keyspace: string): void {
     const { core } = this;
     if (this.entry(keyspace) === undefined) {
-      core.reads.missed();
+      if (this.routes.mismatch !== undefined) throw this.routes.mismatch;
       return;
     }
     this.checkMembers(keyspace);
@@ -89,6 +89,8 @@ export class ClientKeyspaces extends KeyspaceAccess {
   /** A client is ready while it is connected to a member. */
   readiness(): Readiness {
     const { fleet, controller } = this.core;
+    const { mismatch } = this.routes;
+    if (mismatch !== undefined) return { ready: false, reasons: [mismatch.message] };
     const ready = [...fleet.nodes.keys()].some((member) => controller.isReachable(member));
     return { ready, reasons: ready ? [] : ["no member of the cluster is reachable"] };
   }

@@ -13,6 +13,7 @@ import {
   PROBE_CALL,
   ROUTES_CALL,
   ROUTES_CHANGED_CALL,
+  type RoutesLookup,
   type RoutesReply,
   type RoutesVersion,
 } from "./route-server.ts";
@@ -37,6 +38,8 @@ const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
  * that a partitioned one cannot keep it out of date, and returns to the seeds if none answers.
  */
 export class RouteClient implements MetadataSource {
+  /** Not final: the old cluster may only be down, with one of the seeds in another. */
+  mismatch: RaftKVError | undefined;
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private readonly known: { fleet?: RoutesVersion; directory?: RoutesVersion } = {};
@@ -74,11 +77,16 @@ export class RouteClient implements MetadataSource {
     await this.fetch();
   }
 
+  /** Fetches routes that include a keyspace if it exists, or all keyspaces for `null`. */
+  fetchLatest(keyspace: string | null): Promise<number> {
+    return this.fetch({ find: keyspace });
+  }
+
   /** Fetches the routes from a responsive member, and returns its id. @throws `NO_LEADER` */
-  async fetch(): Promise<number> {
+  async fetch(wanted: RoutesLookup = {}): Promise<number> {
     for (const member of this.members()) {
       try {
-        await this.fetchFrom(member);
+        await this.fetchFrom(member, wanted);
         return member;
       } catch {
         this.core.checkOpen();
@@ -88,12 +96,13 @@ export class RouteClient implements MetadataSource {
   }
 
   /** Makes the routes at least as new as one member's. */
-  async fetchFrom(member: number): Promise<void> {
+  async fetchFrom(member: number, wanted: RoutesLookup = {}): Promise<void> {
     const { core, keyspaces, known } = this;
     const sent = { ...known };
-    const request: RpcMessage = { type: ROUTES_CALL, ...sent };
+    const request: RpcMessage = { type: ROUTES_CALL, ...sent, ...wanted };
     const reply = await core.calls.call(member, request, MEMBER_TIMEOUT_MS).catch(ifStarting);
     core.checkOpen();
+    this.mismatch = undefined;
     const { fleet, directory } = reply as RoutesReply;
     // The reply is relative to contents that a concurrent request has replaced.
     const isReplaced = (part: keyof RoutesReply) => known[part]?.digest !== sent[part]?.digest;
@@ -130,7 +139,9 @@ export class RouteClient implements MetadataSource {
 
   private async fetchFromSeeds(): Promise<number> {
     const { core } = this;
-    const { node, cluster, address } = await this.probeSeeds();
+    const { node, cluster, address } = await this.probeSeeds().catch((error) => {
+      throw this.explain(asError(error));
+    });
     core.checkOpen();
     // From here on, the engine rejects members of any other cluster.
     if (core.engine.identity().cluster === 0) await core.engine.setCluster(cluster);
@@ -146,6 +157,20 @@ export class RouteClient implements MetadataSource {
         "set the member's advertise option to an address that clients can reach";
       throw new RaftKVError("NO_LEADER", message, { cause, outcome: "not applied" });
     }
+  }
+
+  /** Once connected, a rejection by the seeds means that the cluster was rebuilt. */
+  private explain(cause: RaftKVError): RaftKVError {
+    const { core } = this;
+    if (cause.code !== "CLUSTER_MISMATCH" || core.fleet.nodes.size === 0) return cause;
+    if (this.mismatch !== undefined) return this.mismatch;
+    const message =
+      "this client's cluster is gone, and its seeds now belong to another, as after a rebuild. " +
+      `Close the client and call connect() again (${cause.message})`;
+    this.mismatch = new RaftKVError("CLUSTER_MISMATCH", message, { cause });
+    core.emitWarning(this.mismatch);
+    core.client.leaderAppeared();
+    return this.mismatch;
   }
 
   /** Calls all seeds concurrently, and returns the first reply. */

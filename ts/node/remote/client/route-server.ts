@@ -1,7 +1,9 @@
 /** The member's side of client routing. */
+
 import { createHash } from "node:crypto";
 import { encodeValue } from "../../../base/codec/value.ts";
 import { RaftKVError } from "../../../base/errors.ts";
+import { callError } from "../../../calls/call.ts";
 import { isEstablished } from "../../../calls/read/reads.ts";
 import type { RpcMessage } from "../../../calls/rpc/node-rpc.ts";
 import { DIRECTORY_NAME, type DirectoryState } from "../../../cluster/directory/state.ts";
@@ -11,6 +13,7 @@ import type { StateVersion } from "../../../replica/host/known-state.ts";
 import type { Core } from "../../core/core.ts";
 import type { KeyspaceAccess } from "../../keyspaces/keyspace-access.ts";
 import type { LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
+import { allKeyspacesLookup, BRIEF_LOOKUP, routesLookup } from "../../keyspaces/name-lookups.ts";
 
 /** Succeeds once a member can serve clients. */
 export const PROBE_CALL = "probeForClient";
@@ -27,6 +30,12 @@ const NOTIFY_TIMEOUT_MS = 1_000;
 export interface RoutesVersion extends StateVersion {
   /** A hash of the contents. Most log entries, such as statistics, leave it unchanged. */
   readonly digest: string;
+}
+
+/** The optional part of a request, which release 0.2.0 ignores. */
+export interface RoutesLookup {
+  /** A keyspace that the reply must include if it exists, or `null` for all keyspaces. */
+  readonly find?: string | null;
 }
 
 /** An update of a client's copy. */
@@ -86,6 +95,7 @@ export class RouteServer {
   private async routes(known: RpcMessage, client: number): Promise<RoutesReply> {
     const { core, keyspaces } = this;
     this.checkServing();
+    if (known.find !== undefined) await this.lookUp(known.find);
     if (this.subscribers.size === 0) this.outline = this.currentOutline();
     this.subscribers.add(client);
     const placement = this.encode(core.fleet, fleetForClients);
@@ -96,6 +106,17 @@ export class RouteServer {
       this.update(directoryGroup, ranges, keyspaces.directoryVersion, Object(known.directory)),
     ]);
     return { fleet, directory };
+  }
+
+  /** Fails if this member cannot catch up, so that the client asks another. */
+  private lookUp(keyspace: unknown): Promise<void> {
+    const { core, keyspaces } = this;
+    if (keyspace !== null) checkKeyspaceName(keyspace);
+    const node = { core, keyspaces };
+    const lookup = keyspace === null ? allKeyspacesLookup(node) : routesLookup(node, keyspace);
+    return core.lookups.after(lookup, BRIEF_LOOKUP, (isCurrent) => {
+      if (!isCurrent) throw callError("NO_LEADER", "not applied", {});
+    });
   }
 
   private async update(
