@@ -21,9 +21,9 @@ export class KeyCache implements KeyHolder {
   private readonly shard: Shard;
   private readonly index: KeyIndex;
   private readonly callers: Pick<Callers, "openFrom" | "evicted">;
-  /** Gives 8% more forwarded writes on 1,000 hot keys. */
+  /** Speeds up forwarded writes on hot keys. */
   private readonly recent = new RecentEntries();
-  // A Set would cost 5% of the time of a command on a new key.
+  // A Set would slow down commands on new keys.
   private readonly keys: CachedKey[] = [];
   private readonly heap: CacheEvictor;
   /** The length of the prefix of `keys` that `tidy` has yet to examine. */

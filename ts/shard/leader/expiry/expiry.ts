@@ -58,9 +58,9 @@ export interface ExpiryScannerContext {
  * before the next one is collected. Expired keys are never readable, so deletion may lag or wait
  * for a backlogged hook.
  *
- * Each batch queues behind application commands, so its size grows with the insert rate. That
- * leaves 0.9% of the expired keys after a flood instead of 78%. The next due time is read from the
- * engine on election and updated on each commit.
+ * Each batch queues behind application commands, so its size grows with the insert rate. Otherwise
+ * deletion would fall behind in a flood. The next due time is read from the engine on election and
+ * updated on each commit.
  */
 export class ExpiryScanner {
   private readonly context: ExpiryScannerContext;
