@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (f92398d683f16897) by `npm run build`. Private.
+// Generated from crates/addon/src (66014b412b304d75) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -258,11 +258,8 @@ export declare class NativeEngine {
   rebuildShard(group: number, index: number): Promise<boolean>
   /** Stops waiting for the leader's snapshot. Safe to call on a closed engine. */
   endRebuild(group: number): void
-  /**
-   * Raises the data directory's format so that releases without transactions refuse to open it.
-   * `group` is any open group.
-   */
-  allowTransactions(group: number): Promise<void>
+  /** Raises the data directory's format so that releases below a feature level refuse to open it. */
+  requireFeatureLevel(level: number): Promise<void>
   /**
    * Replies to a "run" event. `outcome` is 0 if all commands completed, 1 if none ran, or 2 if
    * some may have taken effect. Returns whether the sender is still waiting.
@@ -571,8 +568,6 @@ export interface NativeShardStatus {
   keys: number
   /** The total size of those keys, in the application's unit. */
   size: number
-  /** Whether releases without the eviction fence cannot read the state. */
-  isExtended: boolean
   /** The hash below which all keys are in the ordered index; 0 without an index. */
   indexedBelow: number
 }

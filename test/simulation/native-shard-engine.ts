@@ -292,7 +292,7 @@ export class NativeShardEngine extends EngineCore {
     return null;
   }
 
-  async allowTransactions(): Promise<void> {}
+  async requireFeatureLevel(): Promise<void> {}
 
   async scrub(): Promise<boolean> {
     return true;

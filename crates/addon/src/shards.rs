@@ -21,14 +21,13 @@ use crate::{
 
 #[napi]
 impl NativeEngine {
-    /// Raises the data directory's format so that releases without transactions refuse to open it.
-    /// `group` is any open group.
+    /// Raises the data directory's format so that releases below a feature level refuse to open it.
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
-    pub fn allow_transactions<'env>(&self, env: &'env Env, group: f64) -> Result<Object<'env>> {
-        let (engine, group) = (self.delivery.engine()?, id("group", group)?);
+    pub fn require_feature_level<'env>(&self, env: &'env Env, level: f64) -> Result<Object<'env>> {
+        let (engine, level) = (self.delivery.engine()?, id("level", level)?);
         let handle = engine.clone();
         promise(env, &engine, async move {
-            handle.allow_transactions(group).await
+            handle.require_feature_level(level).await
         })
     }
 
@@ -304,8 +303,6 @@ pub struct NativeShardStatus {
     pub keys: f64,
     /// The total size of those keys, in the application's unit.
     pub size: f64,
-    /// Whether releases without the eviction fence cannot read the state.
-    pub is_extended: bool,
     /// The hash below which all keys are in the ordered index; 0 without an index.
     pub indexed_below: u32,
 }
@@ -327,7 +324,6 @@ impl From<NativeShardInfo> for NativeShardStatus {
             time: info.now_ms as f64,
             keys: info.keys as f64,
             size: info.size,
-            is_extended: info.is_extended,
             indexed_below: info.indexed_below.unwrap_or(0),
         }
     }

@@ -40,7 +40,7 @@ pub enum EngineError {
     /// A client and a member do not accept each other's credentials.
     #[error("{0}")]
     CredentialsRefused(String),
-    /// A client dialled a member whose release has no support for clients.
+    /// The releases of this node and its peer are too far apart.
     #[error("{0}")]
     MemberTooOld(String),
     /// The listen address is in use.

@@ -198,7 +198,7 @@ async fn unreachable_holder_is_excluded_after_one_stall() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_of_an_older_release_is_reported() {
+async fn leader_that_rejects_the_request_is_reported() {
     let (cluster, _, follower) = start(7).await;
     let unknown = &cluster.router.unknown_method;
     unknown.store(READ_LEASES.into(), Ordering::SeqCst);

@@ -20,7 +20,8 @@ use crate::running::Running;
 use crate::simulated::SimulatedDisk;
 use crate::statistics::{Backlog, Counters, JournalStatistics};
 use crate::store::{
-    BatchStore, DirectoryLock, MarkerFiles, MemoryStore, SnapshotStore, WITH_CHUNKS, open_directory,
+    BatchStore, DirectoryLock, MarkerFiles, MemoryStore, SnapshotStore, format_of_level,
+    open_directory,
 };
 use crate::writing::Shared;
 
@@ -164,10 +165,13 @@ impl Journal {
             .submit(done, |log_index| log_index.save_identity(identity));
     }
 
-    /// Raises the directory format, so that releases that cannot read native shards refuse to open
-    /// it.
-    pub fn raise_format(&self) -> Result<(), JournalError> {
-        self.0.shared.raise_format(WITH_CHUNKS)
+    /// Raises the directory format, so that releases below a feature level refuse to open it.
+    /// Blocks on the disk.
+    pub fn require_feature_level(&self, level: u32) -> Result<(), JournalError> {
+        let unknown = || JournalError::failed(format!("this release has no feature level {level}"));
+        let format = format_of_level(level).ok_or_else(unknown)?;
+        let lock = self.0.shared.lock.lock();
+        lock.as_ref().map_or(Ok(()), |it| it.raise_format(format))
     }
 
     /// The groups that have a descriptor and were not removed, in order.

@@ -58,7 +58,7 @@ pub use amount::Amount;
 pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
-    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, FormatLevel, Mutation, Origin, Outcome,
+    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, Mutation, Origin, Outcome,
     RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step, TransactionStep,
     Transfer, Writes, put_chunk,
 };

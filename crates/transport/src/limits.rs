@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-/// Oldest supported protocol version.
-pub const PROTOCOL_MIN: u32 = 1;
+/// Oldest supported protocol version. Releases up to directory format 5 speak only version 1.
+pub const PROTOCOL_MIN: u32 = 2;
 
 /// Newest supported protocol version.
 pub const PROTOCOL_MAX: u32 = 2;
-
-/// The version that added clients. They require it, because an older node would treat them as
-/// members. It changed nothing between members.
-pub const CLIENT_PROTOCOL_MIN: u32 = 2;
 
 /// Size up to which items are batched into one frame.
 pub const FRAME_BYTES_MAX: usize = 128 * 1024;

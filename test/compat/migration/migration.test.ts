@@ -2,9 +2,8 @@
  * Data directories of earlier releases open without loss. Legacy shards migrate automatically,
  * after which changes to the application's code no longer affect stored values.
  */
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { gunzipSync } from "node:zlib";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
@@ -12,19 +11,13 @@ import { setLegacyShards } from "../../integration/node/support/legacy-shards.ts
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
 import { eventually, shardNames, sleep } from "../../integration/node/support/waiting.ts";
 import { COUNT, contents, LARGE, LAYERED, sum, values } from "./program.mjs";
+import { unpackSample } from "./samples.mjs";
 
 afterEach(() => setLegacyShards(false));
 
 /** Unpacks the sample data directory that `write-directory.mjs` wrote in this format. */
 function storedDirectory(format: number): string {
-  const directory = scratchDirectory();
-  const packed = readFileSync(join(import.meta.dirname, `format-${format}.json.gz`));
-  const files = JSON.parse(gunzipSync(packed).toString()) as Record<string, string>;
-  for (const [name, content] of Object.entries(files)) {
-    mkdirSync(dirname(join(directory, name)), { recursive: true });
-    writeFileSync(join(directory, name), Buffer.from(content, "base64"));
-  }
-  return directory;
+  return unpackSample(`format-${format}.json.gz`, scratchDirectory());
 }
 
 async function open(dataDir: string, code: ValuePerKey = values): Promise<RaftKVNode> {
@@ -65,7 +58,7 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   await checkContents(node);
   await waitForMigration(node, ["values", "counts"]);
   // Earlier releases refuse it from now on.
-  expect(readFileSync(join(directory, "format"), "utf8")).toBe("4\n");
+  expect(readFileSync(join(directory, "format"), "utf8")).toBe("7\n");
   await checkContents(node);
   await checkTotals(node);
   await node.close();

@@ -49,3 +49,9 @@ export const LARGE = "large ".repeat(20_000);
  * snapshot then deletes key 0.
  */
 export const LAYERED = 10;
+
+/** In the cluster samples, the keyspace "split" maps each integer below this to itself. */
+export const SPLIT_KEYS = 200;
+
+/** The addresses of the cluster samples' nodes. Their ports are below those of other tests. */
+export const ADDRESSES = ["127.0.0.1:9471", "127.0.0.1:9472", "127.0.0.1:9473"];

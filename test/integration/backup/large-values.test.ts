@@ -1,6 +1,5 @@
 /** A value that exceeds every limit on messages and log entries is saved, moved and restored. */
 import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
@@ -28,7 +27,6 @@ const growing: ValuePerKey<Map<number, string>, number, number | null, null, nul
 test("a value of 68 MiB survives a merge, a split, a backup and a restore across nodes", async () => {
   const ownerDir = scratchDirectory();
   const dataDirs = [":memory:", ownerDir];
-  const format = () => Number(readFileSync(join(ownerDir, "format"), "utf8"));
   const options = { admin: { port: 0 }, durability: "buffered" } as const;
   const { nodes } = await startCluster(2, options, () => dataDirs.shift() as string);
   await waitForActiveNodes(nodes, 2);
@@ -48,10 +46,7 @@ test("a value of 68 MiB survives a merge, a split, a backup and a restore across
   for (let batch = 0; batch < MEBIBYTES; batch++) await keyspace.command(key, batch, PATIENT);
   const digest = await keyspace.query(key, null, PATIENT);
 
-  expect(format()).toBeLessThan(6);
   await admin.merge(shard);
-  // The merge has logged fragments, which older releases cannot read.
-  expect(format()).toBe(6);
   expect(await keyspace.query(key, null, PATIENT)).toBe(digest);
   await admin.split("large_0");
   expect(await admin.shards("large")).toMatchObject([{ keys: 1 }, { keys: 1 }]);

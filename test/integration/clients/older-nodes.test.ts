@@ -30,25 +30,6 @@ it("an older node can join until a client has written", async () => {
   expect(coreOf(member).fleet.nodes.size).toBe(2);
 });
 
-it("every member refuses an older node once one shard is fenced", async () => {
-  const { nodes, member, seeds } = await startMembers(2);
-  const module = {
-    command: () => [1, 1, 1, 1] as [number, number, number, number],
-    query: () => [1, 1] as [number, number],
-  };
-  await member.kv.openKeyspace("single", module, null, ONE_SHARD, { replicas: 1 });
-  const { kv } = await newClient(seeds);
-  await kv.command("single", "key", null);
-  for (const seed of seeds) {
-    await expect(joinAsOlder(seed)).rejects.toMatchObject({
-      code: "CLUSTER_MISMATCH",
-      message: expect.stringContaining("give it the version that the other nodes have"),
-    });
-  }
-  for (const node of nodes) expect(coreOf(node).fleet.nodes.size).toBe(2);
-  expect(await kv.command("single", "key", null)).toBe(1);
-});
-
 it("members and clients cannot enable transactions while an older node is in the cluster", async () => {
   const { member, seeds } = await startMembers(1);
   await joinAsOlder(seeds[0]!, "supportsTransactions");

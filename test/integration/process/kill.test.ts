@@ -8,7 +8,7 @@
  * To repeat seed 1 with 500 kills per load:
  * `RAFT_KV_TEST_KILLS=500 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/kill.test.ts`
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
 import { seeded } from "../node/support/random.ts";
@@ -79,6 +79,14 @@ it(`evicted keys survive kills, seed ${SEED}`, { timeout: KILLS * 200_000 }, asy
   const random = seeded(SEED);
   const directory = scratchDirectory();
   let done = 0;
+  // An incremental snapshot keeps the files below it.
+  let filesPerGroupMax = 0;
+  const countSnapshotFiles = () => {
+    const names = readdirSync(join(directory, "snapshots")).filter((it) => it.endsWith("shot"));
+    const groups = names.map((name) => name.split("-")[0]);
+    const counts = groups.map((group) => groups.filter((it) => it === group).length);
+    filesPerGroupMax = Math.max(filesPerGroupMax, ...counts);
+  };
   // Each child verifies the previous one's data.
   for (let kill = 0; kill <= KILLS; kill++) {
     const child = start("changes-much.mjs", [directory, `${done}`]);
@@ -89,6 +97,7 @@ it(`evicted keys survive kills, seed ${SEED}`, { timeout: KILLS * 200_000 }, asy
     const end = await child.ended;
     expect([end.signal, end.errors]).toEqual(["SIGKILL", ""]);
     done = Number(end.output.trim().split("\n").at(-1));
+    countSnapshotFiles();
   }
-  expect(readFileSync(join(directory, "format"), "utf8")).toBe("5\n");
+  expect(filesPerGroupMax).toBeGreaterThan(1);
 });

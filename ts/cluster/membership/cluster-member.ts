@@ -34,7 +34,6 @@ import {
 } from "./joining.ts";
 import { Departure } from "./leaving.ts";
 import { peerPortWarnings, peerTlsConfig, watchCertificate } from "./peer-security.ts";
-import { ReleaseCheck } from "./release-check.ts";
 
 /** Delay before restarting a group that stopped on an error. */
 const GROUP_RESTART_MS = 500;
@@ -97,7 +96,6 @@ export class ClusterMember {
   private lost: FleetState["lost"] | undefined;
   private readonly awaitingFleet = new Waiters<void>();
   readonly leaving: Departure;
-  private readonly releases: ReleaseCheck;
   private unwatch: (() => void) | undefined;
 
   constructor(core: NodeContext, groups: LocalGroups, context: ClusterContext) {
@@ -128,7 +126,6 @@ export class ClusterMember {
       askOthers: () => context.askOthers(),
       unreachableNodes: () => context.unreachableNodes(),
     });
-    this.releases = new ReleaseCheck(core);
     this.cluster = core.engine.identity().cluster;
     this.fleetStored = core.engine.storedGroups().some(({ group }) => group === FLEET_GROUP);
     const anyone = { fromAnyone: true };
@@ -517,7 +514,7 @@ export class ClusterMember {
         outcome: "not applied",
       });
     }
-    await Promise.all([this.checkAddress(node), this.releases.check(node)]);
+    await this.checkAddress(node);
     await core.fleetCommand({ type: "joinNode", node, now: Date.now() });
     return { cluster: this.cluster, addresses: this.known() };
   }

@@ -11,7 +11,7 @@ import {
   featureLevelOf,
   nodesBelow,
 } from "../../cluster/placement/feature-level.ts";
-import { FLEET_GROUP, type FleetNode } from "../../cluster/placement/state.ts";
+import type { FleetNode } from "../../cluster/placement/state.ts";
 
 /** Asks a member to enable a level for a client. Base-level members neither read nor return one. */
 const ENABLE_CALL = "enableTransactions";
@@ -40,7 +40,8 @@ export class ClusterFeatures {
   private readonly ports: ClusterFeaturesPorts;
   /** The level that the fleet has confirmed, although the local copy may not show it yet. */
   private confirmed = 0;
-  private isFormatRaised = false;
+  /** The level that the data directory's format requires. */
+  private recorded = BASE_FEATURE_LEVEL;
   private readonly enabling = new Map<number, Promise<void>>();
   private lowest: { readonly nodes: unknown; readonly level: number } | undefined;
 
@@ -106,10 +107,11 @@ export class ClusterFeatures {
    */
   fleetChanged(): void {
     const { core } = this;
-    if (this.isFormatRaised || core.fleet.transactionsEnabled !== true) return;
-    this.isFormatRaised = true;
-    core.engine.allowTransactions(FLEET_GROUP).catch((error: unknown) => {
-      this.isFormatRaised = false;
+    const level = enabledFeatureLevel(core.fleet);
+    if (level <= this.recorded) return;
+    this.recorded = level;
+    core.engine.requireFeatureLevel(level).catch((error: unknown) => {
+      this.recorded = BASE_FEATURE_LEVEL;
       if (core.isOpen) core.warn("could not raise the data directory's format", error);
     });
   }

@@ -237,7 +237,6 @@ type AsyncName = {
 const ASYNC_METHODS: Readonly<Record<Exclude<AsyncName, keyof OpenEngine>, true>> = {
   addLearner: true,
   addToRebuild: true,
-  allowTransactions: true,
   bindGroup: true,
   breakGroup: true,
   callAddress: true,
@@ -256,6 +255,7 @@ const ASYNC_METHODS: Readonly<Record<Exclude<AsyncName, keyof OpenEngine>, true>
   rebuildShard: true,
   recoverGroup: true,
   removeGroup: true,
+  requireFeatureLevel: true,
   scrub: true,
   setCluster: true,
   setDurabilityOverrides: true,

@@ -18,7 +18,6 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   changes: 0,
   applied: 0,
   time: 0,
-  isExtended: false,
   indexedBelow: 0,
 };
 

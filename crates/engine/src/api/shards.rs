@@ -297,11 +297,10 @@ impl Engine {
         checksum.transpose().map_err(|_| unreadable(group))
     }
 
-    /// Raises the data directory's format so that releases without transactions refuse to open it.
-    /// `group` is any open group.
-    pub async fn allow_transactions(&self, group: u32) -> Result<(), EngineError> {
-        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
-        let raised = world::blocking(move || open.replica.log.allow_transactions());
+    /// Raises the data directory's format so that releases below a feature level refuse to open it.
+    pub async fn require_feature_level(&self, level: u32) -> Result<(), EngineError> {
+        let journal = self.0.journal.clone();
+        let raised = world::blocking(move || journal.require_feature_level(level));
         Ok(raised.await.map_err(|_| EngineError::Closed)??)
     }
 

@@ -23,7 +23,6 @@ use crate::entries::entry_layout::{STORED_HEADER_BYTES, first_batch};
 use crate::entries::frames::{ENTRY_HEADER_BYTES, RECORD_HASH_OFFSET, Record, Route, word};
 
 /// Location of the predecessor's batch number (0 for none) in a proposal's reserved header space.
-/// Older nodes ignore it.
 const FOLLOWS: Range<usize> = 8..16;
 
 /// The batch number of the entry's predecessor from the same sender, or 0.

@@ -31,9 +31,6 @@ const DEMAND_LENGTH: Duration = Duration::from_secs(2);
 /// Delay before asking again after a refusal whose reason is unlikely to pass soon.
 const REFUSAL_DELAY: Duration = Duration::from_millis(500);
 
-/// Delay before asking a leader of an older release again.
-const UNSUPPORTED_DELAY: Duration = Duration::from_secs(5);
-
 /// A refusal, and when to ask that term's leader again.
 #[derive(Clone, Copy)]
 struct Retry {
@@ -245,7 +242,6 @@ impl LeaseRenewer {
                 let delay = match obstacle {
                     LeaseObstacle::Pending if !demand.is_granted => return,
                     LeaseObstacle::Pending => RENEWAL_INTERVAL,
-                    LeaseObstacle::Unsupported => UNSUPPORTED_DELAY,
                     _ => REFUSAL_DELAY,
                 };
                 demand.retry = Some(Retry {

@@ -23,8 +23,6 @@ use crate::raft::{
     LogStore, MemberRecord, Raft, RaftClientFactory, Removal, Replica, ReplicaParts, StateMachine,
     Vote, durable,
 };
-use crate::shards::descriptor::is_native;
-use crate::world::blocking;
 
 pub(super) fn check_group_number(group: u32) -> Result<(), EngineError> {
     if group == 0 || group > i32::MAX as u32 {
@@ -61,11 +59,6 @@ pub(crate) async fn create(
                 let nobody = MemberRecord::new(Vote::new(0, 0), None);
                 let saved = durable(|done| log.save_vote(nobody.encode(), done)).await;
                 saved.map_err(|error| EngineError::StorageFailed(error.to_string()))?;
-            }
-            if is_native(&descriptor) {
-                let journal = shared.journal.clone();
-                let raised = blocking(move || journal.raise_format()).await;
-                raised.map_err(|error| EngineError::StorageFailed(error.to_string()))??;
             }
             save_descriptor(&log, descriptor).await?;
             shared.returned.lock().remove(&id);

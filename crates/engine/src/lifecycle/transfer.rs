@@ -47,12 +47,11 @@ impl Fitness {
         }
     }
 
-    /// Adjusts for whether each node has a slow quorum. Older releases do not report this, and
-    /// would transfer leadership back.
-    fn with_latency(self, its: Option<bool>, own: bool) -> Self {
+    /// Adjusts for whether each node has a slow quorum.
+    fn with_latency(self, its: bool, own: bool) -> Self {
         match (self, its, own) {
-            (_, Some(true), false) => Self::NotReady,
-            (Self::Ready, Some(true) | None, true) => Self::NetworkNoBetter,
+            (_, true, false) => Self::NotReady,
+            (Self::Ready, true, true) => Self::NetworkNoBetter,
             _ => self,
         }
     }
@@ -196,10 +195,7 @@ pub(crate) async fn check_could_lead(
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => {
             let disk = DiskState::from_wire(answer.get(2).copied());
             let fitness = Fitness::of(answer.get(1) != Some(&1), disk, *shared.disk.lock());
-            Ok(fitness.with_latency(
-                answer.get(3).map(|it| *it == 1),
-                shared.has_slow_quorum(replica),
-            ))
+            Ok(fitness.with_latency(answer.get(3) == Some(&1), shared.has_slow_quorum(replica)))
         }
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::EventLoopStalled as u8)) => {
             Err(EngineError::TimedOut(format!(
@@ -239,10 +235,9 @@ mod tests {
 
     #[test]
     fn slow_quorum_matters_only_relative_to_the_leader() {
-        let candidates =
-            |own| [Some(false), Some(true), None].map(|its| Ready.with_latency(its, own));
-        assert_eq!(candidates(false), [Ready, NotReady, Ready]);
-        assert_eq!(candidates(true), [Ready, NetworkNoBetter, NetworkNoBetter]);
+        let candidates = |own| [false, true].map(|its| Ready.with_latency(its, own));
+        assert_eq!(candidates(false), [Ready, NotReady]);
+        assert_eq!(candidates(true), [Ready, NetworkNoBetter]);
     }
 
     #[test]

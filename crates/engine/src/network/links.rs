@@ -32,23 +32,22 @@ pub(crate) mod method {
     /// Liveness of quiescent groups. Body: tag, list version, optional list.
     pub(crate) const QUIESCENT_GROUPS: u32 = 5;
     /// Asks whether the receiver could lead. Body: group, sender-stalled flag. Response bytes:
-    /// readiness, then apply lag, disk state and slow quorum, which older releases omit.
+    /// readiness, apply lag, disk state and slow quorum.
     pub(crate) const COULD_LEAD: u32 = 6;
     /// Requests a removal notice if the sender is no longer a member. Body: group.
     pub(crate) const CHECK_MEMBERSHIP: u32 = 7;
     /// Requests the log status for an in-doubt replica. Body: group.
     pub(crate) const LOG_STATUS: u32 = 8;
-    /// Requests the leader's applied index (0 from non-leaders). Body: group. Older releases reject
-    /// it.
+    /// Requests the leader's applied index (0 from non-leaders). Body: group.
     pub(crate) const PROGRESS: u32 = 9;
     /// Requests a snapshot to replace a damaged one. Body: group, minimum index. Response: status,
-    /// snapshot number, metadata. Older releases reject it.
+    /// snapshot number, metadata.
     pub(crate) const SNAPSHOT_OFFER: u32 = 10;
     /// Reads an offered snapshot. Body: group, snapshot number, position. Response: status, piece.
     pub(crate) const SNAPSHOT_PIECE: u32 = 11;
-    /// Requests and releases read leases; see `lease_messages.rs`. Older releases reject it.
+    /// Requests and releases read leases; see `lease_messages.rs`.
     pub(crate) const READ_LEASES: u32 = 12;
-    /// Reads stored values from a leader; see `incoming/value_reads.rs`. Older releases reject it.
+    /// Reads stored values from a leader; see `incoming/value_reads.rs`.
     pub(crate) const VALUES: u32 = 13;
 }
 

@@ -73,6 +73,7 @@ fn call_error(error: CallError) -> EngineError {
                 EngineError::OtherCluster(refusal.to_string())
             }
             RefusalReason::LostNode => EngineError::NodeLost(refusal.to_string()),
+            RefusalReason::NoCommonVersion => EngineError::MemberTooOld(refusal.to_string()),
             _ => EngineError::NotSent(refusal.to_string()),
         },
         error if error.outcome_unknown() => EngineError::TimedOut(error.to_string()),
@@ -89,12 +90,7 @@ fn client_call_error(address: &str, error: CallError) -> EngineError {
         RefusalReason::Tls => EngineError::CredentialsRefused(format!(
             "this client's credentials do not match those of the member at {address}: set secret \
              to the members' clientSecret or secret, set tls if they use certificates, or set \
-             neither if they use neither. Members of older releases ignore RAFT_KV_CLIENT_SECRET \
-             and must be upgraded first"
-        )),
-        RefusalReason::NoCommonVersion => EngineError::MemberTooOld(format!(
-            "the member at {address} runs a release of raft-kv that does not support this client: \
-             upgrade all members first"
+             neither if they use neither"
         )),
         RefusalReason::TooManyClients => {
             EngineError::Overloaded(format!("{address}: {}", refusal.text))

@@ -15,7 +15,7 @@ pub(crate) enum DiskState {
 }
 
 impl DiskState {
-    /// Decodes a peer's state. Older releases send none.
+    /// Decodes a peer's state.
     pub(crate) fn from_wire(number: Option<u8>) -> Self {
         match number {
             None | Some(0) => Self::Healthy,

@@ -1,6 +1,6 @@
 //! The status that a native shard reports.
 
-use raft_kv_state::{FormatLevel, Shard, Transfer};
+use raft_kv_state::{Shard, Transfer};
 
 /// A summary of a native shard's state.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,8 +27,6 @@ pub struct NativeShardInfo {
     pub keys: u64,
     /// The sum of their sizes, in the user's unit.
     pub size: f64,
-    /// Whether the state needs more than [`FormatLevel::Base`].
-    pub is_extended: bool,
     /// See [`Shard::indexed_below`].
     pub indexed_below: Option<u32>,
 }
@@ -50,7 +48,6 @@ impl NativeShardInfo {
             now_ms: shard.now_ms(),
             keys: tally.keys,
             size: tally.size().get(),
-            is_extended: shard.format_level() > FormatLevel::Base,
             indexed_below: shard.indexed_below(),
         }
     }

@@ -13,7 +13,7 @@ use crate::format::{RecordPointer, SnapshotInfo};
 use crate::index::{GroupState, Parked};
 use crate::limits::UNWRITTEN_BYTES_MAX;
 use crate::running::Running;
-use crate::store::{OpenSnapshot, RecordReader, WITH_EXTENDED_SHARDS, WITH_TRANSACTIONS};
+use crate::store::{OpenSnapshot, RecordReader};
 
 use handle::GroupHandle;
 pub use snapshot_writer::SnapshotFileWriter;
@@ -197,17 +197,6 @@ impl GroupLog {
             what,
             format!("batch {}", pointer.batch),
         ))
-    }
-
-    /// Raises the directory format for a shard's fragments or eviction fence, so that releases that
-    /// cannot read them refuse to open it. Blocks on the disk.
-    pub fn allow_extended_shards(&self) -> Result<(), JournalError> {
-        self.handle.shared().raise_format(WITH_EXTENDED_SHARDS)
-    }
-
-    /// Like [`Self::allow_extended_shards`], for transactions and the ordered index.
-    pub fn allow_transactions(&self) -> Result<(), JournalError> {
-        self.handle.shared().raise_format(WITH_TRANSACTIONS)
     }
 
     /// Appends entries at `first_index`, replacing any from that index on. The log may start at any

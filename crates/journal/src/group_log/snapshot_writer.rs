@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::handle::GroupHandle;
 use crate::error::{Completion, JournalError};
 use crate::format::{SnapshotInfo, SnapshotName};
-use crate::store::{SnapshotFileReader, UnfinishedSnapshot, WITH_LAYERS};
+use crate::store::{SnapshotFileReader, UnfinishedSnapshot};
 
 /// Writes a snapshot piece by piece. Dropping it unfinished deletes the file, or leaves that to the
 /// next open if the journal has closed.
@@ -58,10 +58,8 @@ impl SnapshotFileWriter {
 
     /// Makes this an incremental snapshot on top of `below`, whose files are kept. `below` must
     /// still be current when this snapshot is finished.
-    pub fn set_base(&mut self, below: &SnapshotInfo) -> Result<(), JournalError> {
-        self.handle.shared().raise_format(WITH_LAYERS)?;
+    pub fn set_base(&mut self, below: &SnapshotInfo) {
         self.below = below.layers().collect();
-        Ok(())
     }
 
     /// Bytes of the pieces so far.

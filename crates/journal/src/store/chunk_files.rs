@@ -12,7 +12,6 @@ use parking_lot::Mutex;
 use crate::error::JournalError;
 use crate::limits::CHUNK_FILE_BYTES;
 
-use super::directory_format::{self, INITIAL_FORMAT, WITH_CHUNKS};
 use super::file_cache::{CachedFile, FileCache};
 use super::files::{make_folder, read_at, sync_directory};
 use super::held_file::HeldFile;
@@ -66,14 +65,11 @@ impl ChunkPointer {
 /// file's number is at most the oldest stored batch. A batch lies in one file unless it was
 /// rewritten.
 ///
-/// Format 2 directories get no chunk files, which keeps a downgrade possible.
-///
 /// Running out of file descriptors is not fatal: reads use the [`FileCache`], and chunks are stored
 /// in sled while no file can be created.
 pub(super) struct ChunkFiles {
-    directory: PathBuf,
     folder: PathBuf,
-    /// Whether the format allows chunk files and the folder exists.
+    /// Whether the folder exists.
     is_prepared: AtomicBool,
     /// Each file and its size, by file number.
     files: Mutex<BTreeMap<u64, (Arc<CachedFile>, u64)>>,
@@ -132,7 +128,6 @@ impl ChunkFiles {
             }
         }
         Ok(ChunkFiles {
-            directory: directory.to_path_buf(),
             folder,
             is_prepared: AtomicBool::default(),
             files: Mutex::new(files),
@@ -144,10 +139,11 @@ impl ChunkFiles {
         self.folder.join(number.to_string())
     }
 
-    /// Creates the next file. Returns `None` if the directory format forbids chunk files.
-    fn begin(&self, batch: u64) -> Result<Option<ActiveFile>, JournalError> {
-        if !self.is_prepared.load(Ordering::Relaxed) && !self.prepare()? {
-            return Ok(None);
+    /// Creates the next file.
+    fn begin(&self, batch: u64) -> Result<ActiveFile, JournalError> {
+        if !self.is_prepared.load(Ordering::Relaxed) {
+            make_folder(&self.folder)?;
+            self.is_prepared.store(true, Ordering::Relaxed);
         }
         let after = self.files.lock().keys().last().map_or(0, |last| last + 1);
         let number = batch.max(after);
@@ -159,24 +155,13 @@ impl ChunkFiles {
         let file = Arc::new(HeldFile::new(file));
         let reader = cached(path, &file);
         self.files.lock().insert(number, (reader, 0));
-        Ok(Some(ActiveFile {
+        Ok(ActiveFile {
             file,
             number,
             bytes: 0,
             batch,
             is_synced: true,
-        }))
-    }
-
-    /// Creates the folder. Returns false if the directory must stay readable by format 2 releases.
-    fn prepare(&self) -> Result<bool, JournalError> {
-        if directory_format::read(&self.directory)? <= Some(INITIAL_FORMAT) {
-            return Ok(false);
-        }
-        directory_format::raise(&self.directory, WITH_CHUNKS)?;
-        make_folder(&self.folder)?;
-        self.is_prepared.store(true, Ordering::Relaxed);
-        Ok(true)
+        })
     }
 
     /// Appends a chunk, or returns `None` if it must be stored in sled. The chunks of a batch must
@@ -197,7 +182,7 @@ impl ChunkFiles {
                 let begun = self.begin(batch).inspect_err(|error| {
                     tracing::warn!(%error, "cannot create a chunk file; log writes will be slower");
                 });
-                let Ok(Some(next)) = begun else {
+                let Ok(next) = begun else {
                     return Ok(None);
                 };
                 active.insert(next)

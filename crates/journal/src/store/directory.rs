@@ -8,7 +8,7 @@ use crate::error::JournalError;
 use crate::format::SnapshotName;
 use crate::store::BatchStore;
 
-use super::directory_format::{self, INITIAL_FORMAT, WITHOUT_STAGING};
+use super::directory_format::{self, BASE_FORMAT, WITHOUT_STAGING};
 use super::files::{evict_page_cache, sync_directory};
 use super::mark_file::MarkFile;
 use super::permissions;
@@ -144,7 +144,9 @@ fn open_store(directory: &Path, size: StagingSize) -> Result<DirectoryStore, Jou
     let format = directory_format::read(directory)?;
     let mark = directory.join("acknowledged");
     let staging = directory.join("front");
-    if format >= Some(INITIAL_FORMAT) {
+    if format > Some(WITHOUT_STAGING) {
+        // First, because recovery may already write what an older release cannot read.
+        directory_format::raise(directory, BASE_FORMAT)?;
         let log_store = SledStore::open(directory, MarkFile::open(&mark)?)?;
         return StagedStore::open(log_store, DiskFile::open(&staging)?, size);
     }
@@ -155,7 +157,7 @@ fn open_store(directory: &Path, size: StagingSize) -> Result<DirectoryStore, Jou
     };
     let store = StagedStore::create(log_store, DiskFile::create(&staging)?, size)?;
     sync_directory(directory)?;
-    directory_format::write(directory, INITIAL_FORMAT)?;
+    directory_format::write(directory, BASE_FORMAT)?;
     if let Some(parent) = directory
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())

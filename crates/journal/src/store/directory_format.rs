@@ -5,32 +5,24 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use parking_lot::Mutex;
-
 use crate::error::JournalError;
 
 use super::files::{rename, sync_directory};
 
-/// The newest directory format. The crate's README lists what each version added.
-const DIRECTORY_FORMAT_VERSION: u32 = 7;
+/// The newest directory format. `docs/internals/formats.md` lists what each version added.
+const DIRECTORY_FORMAT_VERSION: u32 = 8;
 
 /// Has no staging file.
 pub(super) const WITHOUT_STAGING: u32 = 1;
 
-/// The format of new directories, which older releases can still open.
-pub(super) const INITIAL_FORMAT: u32 = 2;
+/// The format that a directory gets when it is opened.
+pub(super) const BASE_FORMAT: u32 = 7;
 
-/// Adds native shards and chunk files.
-pub(crate) const WITH_CHUNKS: u32 = 4;
-
-/// Adds incremental snapshots.
-pub(crate) const WITH_LAYERS: u32 = 5;
-
-/// Adds fragments and the eviction fence to the entries and snapshots of native shards.
-pub(crate) const WITH_EXTENDED_SHARDS: u32 = 6;
-
-/// Adds transactions and the ordered index to them.
-pub(crate) const WITH_TRANSACTIONS: u32 = 7;
+/// The format that keeps out releases below a feature level, if this release has that level.
+pub(crate) fn format_of_level(level: u32) -> Option<u32> {
+    let format = BASE_FORMAT.checked_add(level.checked_sub(1)?)?;
+    (format <= DIRECTORY_FORMAT_VERSION).then_some(format)
+}
 
 /// Returns `None` if the directory is not initialised.
 pub(super) fn read(directory: &Path) -> Result<Option<u32>, JournalError> {
@@ -66,8 +58,6 @@ pub(super) fn write(directory: &Path, format: u32) -> Result<(), JournalError> {
 
 /// Raises the format to at least `format`, locking out older releases.
 pub(super) fn raise(directory: &Path, format: u32) -> Result<(), JournalError> {
-    static RAISING: Mutex<()> = Mutex::new(());
-    let _one_at_a_time = RAISING.lock();
     if read(directory)? >= Some(format) {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Marker files that affect the next open. Older releases ignore them.
+//! Marker files that affect the next open.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -23,9 +23,7 @@ use crate::error::JournalError;
 use crate::format::Retired;
 
 pub(crate) use directory::{DirectoryLock, open_directory};
-pub(crate) use directory_format::{
-    WITH_CHUNKS, WITH_EXTENDED_SHARDS, WITH_LAYERS, WITH_TRANSACTIONS,
-};
+pub(crate) use directory_format::format_of_level;
 pub(crate) use markers::MarkerFiles;
 pub(crate) use memory::MemoryStore;
 pub(crate) use record_reader::RecordReader;

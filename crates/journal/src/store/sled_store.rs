@@ -384,14 +384,12 @@ fn size_on_disk(file: &Metadata) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::directory_format;
 
     const LARGE: [u8; 5000] = [7; 5000];
 
     fn create(directory: &Path) -> SledStore {
         fs::create_dir(directory).unwrap();
         let mark = MarkFile::create(&directory.join("acknowledged")).unwrap();
-        directory_format::raise(directory, directory_format::WITH_CHUNKS).unwrap();
         SledStore::open(directory, mark).unwrap()
     }
 

@@ -30,29 +30,8 @@ fn check(journal: &Journal, entries: u64, bytes: usize) {
     }
 }
 
-/// Opens a journal and raises its format to allow chunk files.
 fn open(options: &JournalOptions) -> Journal {
-    let journal = Journal::open(options.clone()).unwrap();
-    journal.raise_format().unwrap();
-    journal
-}
-
-#[test]
-fn format_2_directories_have_no_chunk_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let format = folder.path().join("data/format");
-    let state = || (fs::read_to_string(&format).unwrap(), files(&folder).len());
-    let journal = Journal::open(in_folder(&folder)).unwrap();
-    append_durably(&journal, 1, 0, 1, 100_000);
-    journal.close().unwrap();
-    assert_eq!(state(), ("2\n".into(), 0));
-    // Format 3 is raised to 4 by the first large chunk.
-    fs::write(&format, "3\n").unwrap();
-    let journal = Journal::open(in_folder(&folder)).unwrap();
-    check(&journal, 1, 100_000);
-    append_durably(&journal, 1, 1, 1, 100_000);
-    assert_eq!(state(), ("4\n".into(), 1));
-    check(&journal, 2, 100_000);
+    Journal::open(options.clone()).unwrap()
 }
 
 #[test]

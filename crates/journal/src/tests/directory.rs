@@ -44,12 +44,12 @@ fn a_closed_directory_can_be_reopened_immediately() {
 fn another_format_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     drop(Journal::open(in_folder(&folder)).unwrap());
-    for found in [0, 8] {
+    for found in [0, 9] {
         std::fs::write(folder.path().join("data/format"), format!("{found}\n")).unwrap();
         let refused = Journal::open(in_folder(&folder)).map(drop);
         let Err(JournalError::FormatVersion {
             found: reported,
-            supported: 7,
+            supported: 8,
         }) = refused
         else {
             panic!("{refused:?}");
@@ -78,27 +78,36 @@ fn a_format_1_directory_gains_a_staging_file() {
         append_durably(&journal, 1, index, 1, 10);
         journal.close().unwrap();
         let format = std::fs::read_to_string(data.join("format")).unwrap();
-        assert_eq!(format, "2\n", "older programs refuse it");
+        assert_eq!(format, "7\n", "older programs refuse it");
     }
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(journal.group(1).state().next_index, 5);
 }
 
 #[test]
-fn a_raised_format_is_kept() {
+fn opening_raises_an_older_format_and_keeps_that_of_a_feature_level() {
     let folder = tempfile::tempdir().unwrap();
-    let format = || std::fs::read_to_string(folder.path().join("data/format")).unwrap();
+    let path = folder.path().join("data/format");
+    let format = || std::fs::read_to_string(&path).unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     append_durably(&journal, 1, 0, 3, 10);
-    assert_eq!(format(), "2\n");
-    for _ in 0..2 {
-        journal.raise_format().unwrap();
-        assert_eq!(format(), "4\n");
+    assert_eq!(format(), "7\n");
+    journal.close().unwrap();
+
+    std::fs::write(&path, "2\n").unwrap();
+    let journal = Journal::open(in_folder(&folder)).unwrap();
+    assert_eq!(format(), "7\n");
+    for level in [0, 3, u32::MAX] {
+        assert!(journal.require_feature_level(level).is_err());
+    }
+    for level in [2, 1] {
+        journal.require_feature_level(level).unwrap();
+        assert_eq!(format(), "8\n");
     }
     journal.close().unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(journal.group(1).state().next_index, 3);
-    assert_eq!(format(), "4\n");
+    assert_eq!(format(), "8\n");
 }
 
 #[test]

@@ -187,7 +187,7 @@ fn write_layer(
     piece: &'static str,
 ) -> Result<(), JournalError> {
     let mut writer = log.begin_snapshot()?;
-    writer.set_base(below)?;
+    writer.set_base(below);
     writer.write(piece.as_bytes())?;
     durable(|done| writer.finish(Bytes::from(piece), done))
 }
@@ -207,11 +207,7 @@ fn layers_are_kept_until_a_full_snapshot_or_group_removal() {
     [1, 2].iter().for_each(|id| layered(&journal.group(*id)));
     let current = journal.group(1).state().snapshot.unwrap();
     assert_eq!(journal.statistics().snapshot_bytes, 6);
-    // Requesting an older format does not lower it.
-    journal.raise_format().unwrap();
     journal.close().unwrap();
-    let format = std::fs::read_to_string(folder.path().join("data/format"));
-    assert_eq!(format.unwrap(), "5\n");
 
     let journal = Journal::open(in_folder(&folder)).unwrap();
     let log = journal.group(1);

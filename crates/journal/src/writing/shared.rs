@@ -57,12 +57,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Raises the format of the directory, if there is one.
-    pub(crate) fn raise_format(&self, format: u32) -> Result<(), JournalError> {
-        let lock = self.lock.lock();
-        lock.as_ref().map_or(Ok(()), |it| it.raise_format(format))
-    }
-
     /// Applies a change and calls `done` once it is durable. Returns whether it was accepted.
     pub(crate) fn submit(
         &self,

@@ -142,20 +142,7 @@ const HOOK: u64 = 31;
 const HOOK_DELIVERED: u64 = 33;
 const FRAGMENT: u64 = 37;
 const STAMPS: u64 = 39;
-/// This kind and all higher ones need [`FormatLevel::Transactional`].
-const FIRST_TRANSACTIONAL: u64 = 41;
 const INDEX_KEYS: u64 = 61;
-
-/// What a release must understand to read an entry or snapshot. Each level includes the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FormatLevel {
-    /// Readable by every release with native shards.
-    Base,
-    /// Fragments and the eviction fence: directory format 6.
-    Extended,
-    /// Transactions and the ordered index: directory format 7.
-    Transactional,
-}
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -193,23 +180,6 @@ impl<'a> Entry<'a> {
     pub fn verify(bytes: &'a [u8]) -> Result<(), EntryError> {
         let (entry, reader) = Self::read_header(bytes)?;
         Self::read_sections(Validator::new(&entry.sessions)?, reader, drop)
-    }
-
-    /// The oldest format that can hold an encoded entry.
-    #[must_use]
-    pub fn format_level(bytes: &'a [u8]) -> FormatLevel {
-        let levels = Self::raw_sections(bytes).map(|(kind, content)| match kind {
-            FIRST_TRANSACTIONAL.. => FormatLevel::Transactional,
-            FRAGMENT | STAMPS => FormatLevel::Extended,
-            step::OPEN => match Step::read(kind, &mut Reader::new(content)) {
-                Ok(Some(Step::Open { certificate, .. })) if certificate.fence.is_some() => {
-                    FormatLevel::Extended
-                }
-                _ => FormatLevel::Base,
-            },
-            _ => FormatLevel::Base,
-        });
-        levels.max().unwrap_or(FormatLevel::Base)
     }
 
     /// Whether an encoded entry has a [`Section::IndexKeys`].

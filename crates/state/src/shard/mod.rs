@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
-use crate::entry::{Entry, EntryError, FormatLevel, Origin, Section};
+use crate::entry::{Entry, EntryError, Origin, Section};
 use crate::limits::PREFETCH_KEYS;
 use crate::sessions::{IdempotencyLookup, RequestStatus, Sessions};
 use crate::table::{DamageFlag, Lookup, Table};
@@ -207,18 +207,6 @@ impl Shard {
         self.sessions.apply_marks(&entry.sessions, self.now_ms);
         self.sessions
             .admit_stamps(&entry.sessions, stamps, self.now_ms)
-    }
-
-    /// The oldest format that can hold a snapshot of the state.
-    #[must_use]
-    pub fn format_level(&self) -> FormatLevel {
-        if self.table.ordered.is_some() || self.has_transactions() {
-            FormatLevel::Transactional
-        } else if self.sessions.is_fenced() || !self.fragments.is_empty() {
-            FormatLevel::Extended
-        } else {
-            FormatLevel::Base
-        }
     }
 
     /// Returns the answer to give instead of executing a command, or `None` if it may run. `before`

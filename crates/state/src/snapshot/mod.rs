@@ -21,7 +21,7 @@ use raft_kv_routing::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::encoding::{put_bytes, put_varint};
-use crate::entry::{FormatLevel, put_range};
+use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
 use crate::shard::{DirtyKeys, HookCursor, Shard};
 use crate::table::{MergedScan, Record, Scan, SnapshotItems, Table, Unreadable};
@@ -167,12 +167,6 @@ impl Snapshot {
     #[must_use]
     pub fn is_incremental(&self) -> bool {
         self.since.is_some()
-    }
-
-    /// See [`Shard::format_level`].
-    #[must_use]
-    pub fn format_level(&self) -> FormatLevel {
-        self.shard.format_level()
     }
 
     /// Builds an index while the pieces are written.

@@ -7,8 +7,8 @@ use raft_kv_routing::{HashRange, KeyspaceHasher};
 use crate::limits::SESSIONS_MAX;
 use crate::sessions::{CLIENT_IDLE_MS, CLIENT_SESSIONS_MAX, FIRST_CLIENT_NODE as CLIENT};
 use crate::{
-    Amount, Answer, Change, Command, Effect, Entry, FormatLevel, Mutation, Outcome, Reply, Section,
-    SessionMark, Shard, StampRange, Step, Transfer,
+    Amount, Answer, Change, Command, Effect, Entry, Mutation, Outcome, Reply, Section, SessionMark,
+    Shard, StampRange, Step, Transfer,
 };
 
 use super::application::{KEYS, KEYSPACE};
@@ -184,14 +184,7 @@ fn the_fence_stays_off_until_enabled_and_then_covers_earlier_evictions() {
     crowd(&mut shard, 1, SESSIONS_MAX / 2, None);
     assert!(shard.apply(1, &first.encode()).unwrap().needs_fence);
     crowd(&mut shard, 1, SESSIONS_MAX, None);
-    assert_eq!(shard.format_level(), FormatLevel::Base);
-    assert_eq!(Entry::format_level(&first.encode()), FormatLevel::Base);
     REQUEST.send(&mut shard);
-    assert_eq!(shard.format_level(), FormatLevel::Extended);
-    assert_eq!(
-        Entry::format_level(&REQUEST.encode()),
-        FormatLevel::Extended
-    );
     assert_eq!(
         first.send(&mut shard),
         Some(Answer::BadStamp { current: 1 })

@@ -10,8 +10,8 @@ use raft_kv_routing::{HASH_SPACE, HashRange};
 use crate::shard::LIST_SKIPPED_KEYS_MAX;
 use crate::table::{Record, Value};
 use crate::{
-    Amount, ApplyResult, Direction, Entry, FormatLevel, ListQuery, NonBlockingScan, Reply, Section,
-    Shard, Snapshot, SnapshotLoader, Step, Transfer, Unreadable, ordered_key,
+    Amount, ApplyResult, Direction, Entry, ListQuery, NonBlockingScan, Reply, Section, Shard,
+    Snapshot, SnapshotLoader, Step, Transfer, Unreadable, ordered_key,
 };
 
 use super::application::KEYSPACE;
@@ -349,13 +349,10 @@ fn only_an_index_of_existing_keys_asks_for_a_snapshot() {
 }
 
 #[test]
-fn the_index_raises_the_format_level_and_counts_in_the_checksum() {
+fn the_index_counts_in_the_checksum() {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
-    assert_eq!(shard.format_level(), FormatLevel::Base);
     let before = Snapshot::of(&shard).state_checksum();
     index_step(&mut shard);
-    assert_eq!(shard.format_level(), FormatLevel::Transactional);
-    assert_eq!(Entry::format_level(&index_entry()), shard.format_level());
     assert_ne!(Snapshot::of(&shard).state_checksum(), before);
 }
 

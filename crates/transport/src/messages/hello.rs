@@ -4,11 +4,17 @@ use std::sync::Arc;
 
 use super::wire;
 use crate::error::{Refusal, RefusalReason};
-use crate::limits::{
-    ADDRESS_BYTES_MAX, CLIENT_PROTOCOL_MIN, CLUSTER_NAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN,
-};
-use crate::names::{NodeName, is_client, is_same_cluster_name};
+use crate::limits::{ADDRESS_BYTES_MAX, CLUSTER_NAME_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
+use crate::names::{NodeName, is_same_cluster_name};
 use crate::options::Identity;
+
+/// What to do about a peer below [`PROTOCOL_MIN`].
+const UPGRADE_ADVICE: &str = "The older node predates raft-kv 0.2.0 with directory format 7 (the \
+    0.2.0 that exports `connect`). Either upgrade every node to that release first, or stop all \
+    nodes and start them with the new one. See docs/operations/upgrades.md";
+
+/// How the frozen releases of protocol 1 end their refusal, which has no advice.
+const PROTOCOL_1_REFUSAL_END: &str = " 1 to 1";
 
 /// A peer's identity, as stated in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,11 +58,7 @@ impl LocalIdentity {
             node: self.identity.node,
             incarnation: self.identity.incarnation,
             instance: self.instance,
-            protocol_min: if is_client(self.identity.node) {
-                CLIENT_PROTOCOL_MIN
-            } else {
-                PROTOCOL_MIN
-            },
+            protocol_min: PROTOCOL_MIN,
             protocol_max: PROTOCOL_MAX,
             format_version: self.format_version,
             address: self.address.clone(),
@@ -78,10 +80,13 @@ impl LocalIdentity {
         let them = format!("{} at {}", NodeName(hello.node), hello.address);
         let us = format!("{} at {}", NodeName(own.node), self.address);
         let protocol = common_protocol(hello).ok_or_else(|| {
-            let text = format!(
+            let mut text = format!(
                 "{them} speaks protocol {} to {}, {us} {PROTOCOL_MIN} to {PROTOCOL_MAX}",
                 hello.protocol_min, hello.protocol_max
             );
+            if hello.protocol_max < PROTOCOL_MIN {
+                text = format!("{text}. {UPGRADE_ADVICE}");
+            }
             Refusal::ours(RefusalReason::NoCommonVersion, text)
         })?;
         if !is_same_cluster_name(&hello.cluster_name, &own.cluster_name) {
@@ -163,9 +168,14 @@ pub(crate) fn refusal_to_wire(refusal: &Refusal) -> wire::Refusal {
 }
 
 pub(crate) fn refusal_from_wire(refusal: wire::Refusal) -> Refusal {
+    let reason = RefusalReason::from_number(refusal.reason);
+    let mut text = crate::error::truncate_text(&refusal.text).to_owned();
+    if reason == RefusalReason::NoCommonVersion && text.ends_with(PROTOCOL_1_REFUSAL_END) {
+        text = format!("{text}. {UPGRADE_ADVICE}");
+    }
     Refusal {
-        reason: RefusalReason::from_number(refusal.reason),
-        text: crate::error::truncate_text(&refusal.text).to_owned(),
+        reason,
+        text,
         by_this_node: false,
     }
 }

@@ -318,12 +318,6 @@ async fn a_server_that_violates_the_protocol_is_disconnected() {
     }
 }
 
-#[test]
-fn only_clients_exclude_the_first_protocol_version() {
-    assert_eq!(local_identity(2).hello(1).protocol_min, 1);
-    assert!(local_identity(FIRST_CLIENT_NODE).hello(1).protocol_min > 1);
-}
-
 #[tokio::test]
 async fn a_refusal_sent_by_a_client_is_not_reported() {
     let (transport, handler) = node();

@@ -35,11 +35,9 @@ function holdIndexSteps(): { release(): void } {
 
 it("indexes an existing keyspace while it is written, and shows the progress", async () => {
   const dataDir = scratchDirectory();
-  const format = () => Number(readFileSync(join(dataDir, "format"), "utf8"));
   const node = await openNode({ ...QUICK, dataDir, durability: "buffered" });
   const map = await node.kv.openKeyspace("map", mapModule, null, ONE_SHARD);
   await fill(map, range(0, 6_000));
-  expect(format()).toBeLessThan(7);
   expect(coreOf(node).features.isEnabled()).toBe(false);
 
   const steps = holdIndexSteps();
@@ -59,7 +57,6 @@ it("indexes an existing keyspace while it is written, and shows the progress", a
   expect(events.at(-1)).toEqual({ keyspace: "map", progress: 1 });
   expect((await node.fleet.admin.status()).indexing).toEqual({});
   expect(await keysOf(map, { limit: 1_000 })).toEqual(range(500, 6_500));
-  expect(format()).toBe(7);
 });
 
 it("a cursor survives splits, merges and a restart without the option", async () => {
@@ -188,9 +185,11 @@ it("a client can order a built-in keyspace", async () => {
   expect(await kv.list("schedules")).toEqual({ entries: [] });
 });
 
-it("a member without an ordered shard also gets directory format 7", async () => {
+it("a member raises its directory's format when a feature level is enabled", async () => {
   const dataDir = scratchDirectory();
+  const format = () => readFileSync(join(dataDir, "format"), "utf8");
   const node = await openNode({ ...QUICK, dataDir });
-  await coreOf(node).features.require();
-  await eventually("format 7", () => readFileSync(join(dataDir, "format"), "utf8") === "7\n");
+  expect(format()).toBe("7\n");
+  await coreOf(node).features.require(2);
+  await eventually("format 8", () => format() === "8\n");
 });

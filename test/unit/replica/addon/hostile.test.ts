@@ -35,7 +35,7 @@ const METHODS = [
     "hostReady",
   ],
   ...["snapshotPiece", "finishSnapshot", "failSnapshot", "resumeTimeFrom", "damaged", "scrub"],
-  ...["allowReadLeases", "requestReadLease", "readLease", "allowTransactions", "listShard"],
+  ...["allowReadLeases", "requestReadLease", "readLease", "requireFeatureLevel", "listShard"],
 ] as const satisfies readonly (keyof NativeEngine)[];
 
 let engine: NativeEngine;

@@ -1,6 +1,4 @@
 /** Exactly-once on a real node whose shard hears from more senders than it can remember. */
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { Writer, writeKey } from "../../../../ts/base/codec/index.ts";
 import { FIRST_CLIENT_NODE } from "../../../../ts/base/limits.ts";
@@ -91,8 +89,7 @@ async function start() {
     );
     return () => client.refused(request, COMMAND_REFUSAL.notLeader, true);
   };
-  const format = () => Number(readFileSync(join(dataDir, "format"), "utf8"));
-  return { keyspace, core, crowd, evictOwnSession, loseReply, format };
+  return { keyspace, core, crowd, evictOwnSession, loseReply };
 }
 
 it("a retry does not run again after its session was evicted, and later commands work", async () => {
@@ -168,13 +165,11 @@ it.each(["kept", "gone"])(
 );
 
 it("thousands of simultaneous clients are served without evicting a member", async () => {
-  const { keyspace, crowd, loseReply, format } = await start();
+  const { keyspace, crowd, loseReply } = await start();
   const lost = loseReply();
   const call = keyspace.command("key", "a", PATIENT);
   const retry = await lost;
-  expect(format()).toBe(4);
   expect(new Set(await crowd(FIRST_CLIENT_NODE, 2_500))).toEqual(new Set([""]));
-  expect(format()).toBe(6);
   retry();
   expect(await call).toBe("a");
 });
@@ -195,8 +190,8 @@ it("a full table of clients evicts the oldest, whose retry is refused", async ()
   expect(await keyspace.command("other", "c")).toBe("abc");
 });
 
-it("clients are refused and the format is unchanged while a member lacks the fence", async () => {
-  const { core, crowd, evictOwnSession, format } = await start();
+it("clients are refused while a member lacks the fence", async () => {
+  const { core, crowd, evictOwnSession } = await start();
   const [current] = core.fleet.nodes.values();
   const { fencesSessions: _, ...older } = current ?? expect.unreachable();
   await core.fleetCommand({ type: "joinNode", now: Date.now(), node: older });
@@ -204,7 +199,6 @@ it("clients are refused and the format is unchanged while a member lacks the fen
   await evictOwnSession();
   const [refusal] = await crowd(FIRST_CLIENT_NODE, 1);
   expect(refusal).toMatchObject({ message: expect.stringContaining("Upgrade all nodes") });
-  expect(format()).toBe(4);
 });
 
 it("a leader forgets idle senders, but neither busy ones nor itself", () => {

@@ -22,7 +22,6 @@ use crate::raft::snapshot::shard_files::{KeyPlacement, is_damage, read_state, wr
 use crate::raft::snapshot::tracker::stored_meta;
 use crate::raft::snapshot::upload::{Part, UploadReceiver};
 use crate::raft::storage::codec::encode_snapshot_meta;
-use crate::raft::storage::format::allow_format;
 use crate::raft::types::{SnapshotMeta, TypeConfig};
 use crate::shards::NativeShard;
 use crate::world;
@@ -316,7 +315,6 @@ async fn load_shard(replica: &Arc<Replica>, meta: &SnapshotMeta) -> io::Result<(
                 KeyPlacement::Lazy
             };
             let (state, _reservation) = read_state(&owner, shard, stored, keys)?;
-            allow_format(&owner.log, state.format_level()).map_err(io_error)?;
             shard.restore(index, number, state);
             Ok(())
         });

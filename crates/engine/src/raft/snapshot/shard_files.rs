@@ -15,7 +15,6 @@ use raft_kv_state::{
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::failures::journal_error;
-use crate::raft::storage::format::allow_format;
 use crate::shards::{Memory, NativeShard, Reservation};
 
 /// Gives the state crate random access to a snapshot layer.
@@ -59,10 +58,9 @@ pub(in crate::raft) fn write_state(
     below: Option<SnapshotInfo>,
 ) -> Result<SnapshotFileWriter, JournalError> {
     let mut snapshot = snapshot.indexed();
-    allow_format(&replica.log, snapshot.format_level())?;
     let mut writer = replica.log.begin_snapshot()?;
     if let Some(below) = below.filter(|_| snapshot.is_incremental()) {
-        writer.set_base(&below)?;
+        writer.set_base(&below);
     }
     let failed = |error: Unreadable| JournalError::Failed {
         what: error.to_string(),

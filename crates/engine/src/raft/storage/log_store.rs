@@ -14,7 +14,6 @@ use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use raft_kv_journal::{Completion, GroupLog, JournalError};
-use raft_kv_state::FormatLevel;
 use tokio::sync::oneshot;
 
 use crate::entries::LastEntries;
@@ -24,7 +23,6 @@ use crate::raft::ids::log_id_out;
 use crate::raft::replica::Replica;
 use crate::raft::storage::codec::{decode_entry, decode_log_id, encode_entry, encode_log_id};
 use crate::raft::storage::entry_stubs::read_stubs;
-use crate::raft::storage::format::allow_format;
 use crate::raft::storage::member_record::MemberRecord;
 use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote};
 use crate::world::{ReadLeaseGuard, blocking};
@@ -187,8 +185,6 @@ pub(crate) struct LogStore {
     /// Whether no vote has been saved since the group opened.
     is_vote_old: bool,
     last_entries: LastEntries,
-    /// The shard entries that the directory format is known to allow.
-    format: FormatLevel,
 }
 
 impl LogStore {
@@ -199,7 +195,6 @@ impl LogStore {
             replica,
             is_vote_old: true,
             last_entries: LastEntries::default(),
-            format: FormatLevel::Base,
         }
     }
 
@@ -308,17 +303,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let (replica, last_entries) = (&self.replica, &mut self.last_entries);
         let mut has_members = false;
-        let mut format = self.format;
         let entries = entries.map(|mut entry| {
             replica.caught_up_with(&entry.log_id);
             mark_keys(replica, &entry);
             match &mut entry.payload {
                 // A native shard's commands were ordered before they were executed.
-                Payload::Normal(commands) if replica.shard.is_some() => {
-                    if format < FormatLevel::Transactional {
-                        format = format.max(raft_kv_state::Entry::format_level(&commands.entry()));
-                    }
-                }
+                Payload::Normal(_) if replica.shard.is_some() => {}
                 Payload::Normal(commands) => last_entries.append(&mut commands.0),
                 Payload::Membership(membership) => {
                     has_members = true;
@@ -329,13 +319,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             encode_entry(entry)
         });
         let entries = entries.collect();
-        if format > self.format {
-            let log = self.log.clone();
-            blocking(move || allow_format(&log, format))
-                .await?
-                .map_err(io_error)?;
-            self.format = format;
-        }
         let done = move |result: Result<(), JournalError>| {
             callback.io_completed(result.map_err(io_error));
         };

@@ -3,6 +3,5 @@
 pub(crate) mod codec;
 pub(super) mod compaction;
 pub(super) mod entry_stubs;
-pub(super) mod format;
 pub(super) mod log_store;
 pub(super) mod member_record;
