@@ -344,6 +344,8 @@ export abstract class EngineCore {
       const { term, body } = log[index - 1]!;
       if (open.shard !== null) {
         if (body !== null) this.apply(id, open, index, body);
+        else if (group.leader === this.node && term === group.term)
+          this.push(events.passedBy(id, index));
       } else if (body === null) this.push(events.passedBy(id, index));
       else this.push(eventFrames.entry(id, index, term, body));
       this.pushDue(open);

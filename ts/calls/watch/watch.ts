@@ -39,10 +39,10 @@ export interface FeedPorts {
   /** The current end of a group's feed, or `null` if no replica responds. */
   head(group: number): Promise<FeedBatch | null>;
   /**
-   * Reads about `maxBytes` of keys from hash `from`, if possible as of index `after` or later.
-   * Returns `null` if the group does not own the hash or no replica responds.
+   * Reads about `maxBytes` of keys from hash `from`. Returns `null` if the group does not own the
+   * hash or no replica responds.
    */
-  present(group: number, from: number, maxBytes: number, after: number): Promise<FeedPage | null>;
+  present(group: number, from: number, maxBytes: number): Promise<FeedPage | null>;
   /** The hash of an encoded key. @throws once the keyspace is gone */
   hashOf(key: Uint8Array): number;
   /** Returns a promise if the keyspace may be too new for this process to know. */
@@ -348,7 +348,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       let found: { group: number; page: FeedPage } | undefined;
       for (const group of this.groups(start)) {
         const after = this.cursors.get(group)?.after ?? 0;
-        const page = await this.ports.present(group, start, pageBytes, after);
+        const page = await this.ports.present(group, start, pageBytes);
         // A page from a replica that lags behind the cursor would leave a gap.
         if (page === null || page.index < after) continue;
         found = { group, page };

@@ -30,6 +30,9 @@ const READ_CALL: CallSettings = { ...OWN_CALL, timeout: 2_000, retry: 1, retryIn
 /** Requests only the current end of a feed. */
 const HEAD: ShardRead = shardRead.feed({ after: -1, known: 0, bytes: 0 });
 
+/** `null` if the leader has no such data, and `undefined` if no leader answered. */
+type LeaderReply = Uint8Array | null | undefined;
+
 const feeds = new WeakMap<Core, NodeFeeds>();
 
 /** The ports for watching a keyspace on a node. */
@@ -69,13 +72,16 @@ export function failingPorts(keyspace: string, reason: unknown): FeedPorts {
  * Reads change feeds from local replicas, or from the leader if the local replica is missing or
  * lagging (after a restart, or on a slow disk). A lagging replica would present old values and
  * changes as current, and then drop its readers' history when it installs a snapshot.
+ *
+ * A replica can also be ahead of what the leader's queries return. Its changes are therefore held
+ * back until the leader has shown the same position, or cannot be reached.
  */
 class NodeFeeds {
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private readonly tails: Tails;
   /** Requests for feed heads made in the current microtask, by group. */
-  private readonly heads = new Map<number, Promise<Uint8Array | null>>();
+  private readonly heads = new Map<number, Promise<LeaderReply>>();
 
   constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
@@ -103,7 +109,7 @@ class NodeFeeds {
       groups: (hash) => this.groups(keyspace, hash),
       head: (group) => this.head(group),
       hashOf: (key) => this.core.engine.hashKey(this.entry(keyspace).number, key)?.hash ?? 0,
-      present: (group, from, maxBytes, after) => this.present(group, from, maxBytes, after),
+      present: (group, from, maxBytes) => this.present(group, from, maxBytes),
     };
   }
 
@@ -144,25 +150,21 @@ class NodeFeeds {
     return readBatch(await asked) ?? local;
   }
 
-  private async present(
-    group: number,
-    from: number,
-    maxBytes: number,
-    after: number,
-  ): Promise<FeedPage | null> {
+  /** Whether the leader's queries could still miss a change of a batch from the local replica. */
+  private async isAheadOfLeader(group: number, batch: FeedBatch): Promise<boolean> {
+    const head = readBatch(await this.readFromLeader(group, HEAD, true));
+    return head !== null && head.next < batch.indexAt(batch.length - 1);
+  }
+
+  /** Only the leader has the latest values. Without one, those of the local replica will do. */
+  private async present(group: number, from: number, maxBytes: number): Promise<FeedPage | null> {
     await scheduler.yieldIfDue();
+    const read = shardRead.present(from, maxBytes);
+    const remote = await this.readFromLeader(group, read, !this.hasReplica(group));
+    if (remote !== undefined) return remote && readPage(remote);
     const page = this.core.engine.currentRecords(group, from, NO_EXPIRY_FILTER, maxBytes, false);
     const bytes = page instanceof Promise ? await within(page, DISK_WAIT_MS, undefined) : page;
-    if (bytes !== ENDED) {
-      const local = bytes && readPage(bytes);
-      if (local === null ? this.isCaughtUp(group) : local.index >= after) return local;
-    }
-    const remote = await this.readFromLeader(
-      group,
-      shardRead.present(from, maxBytes),
-      !this.hasReplica(group),
-    );
-    return remote && readPage(remote);
+    return bytes === ENDED ? null : bytes && readPage(bytes);
   }
 
   private async changes(
@@ -173,7 +175,11 @@ class NodeFeeds {
     const { after, known, bytes, unwanted } = wanted;
     const local = readBatch(this.core.engine.changes(group, after, known, bytes, unwanted));
     const isUsable = local !== null && !local.isGone;
-    if (isUsable && (local.length > 0 || this.isCaughtUp(group))) return local;
+    if (isUsable) {
+      const isEmpty = local.length === 0;
+      if (isEmpty ? this.isCaughtUp(group) : !(await this.isAheadOfLeader(group, local)))
+        return local;
+    }
     // Another replica may be further ahead, or retain a longer history.
     const { waits } = this.core.reads;
     notification?.listen(waits, group);
@@ -182,17 +188,15 @@ class NodeFeeds {
     return remote === null || (remote.isGone && isUsable) ? local : remote;
   }
 
-  /**
-   * Reads from the leader, through an election if `waits`. Returns `null` without a leader or data.
-   */
+  /** Reads from the leader, through an election if `waits`. */
   private async readFromLeader(
     group: number,
     read: ShardRead,
     waits: boolean,
     notification?: EntryNotification,
-  ): Promise<Uint8Array | null> {
+  ): Promise<LeaderReply> {
     const { fleet, reads } = this.core;
-    if (isGroupDeleted(fleet, group)) return null;
+    if (isGroupDeleted(fleet, group)) return undefined;
     const request = encodeValue(read);
     const once = async () => {
       const until = reads.clock.now() + READ_CALL.timeout;
@@ -216,13 +220,13 @@ class NodeFeeds {
         "once all nodes run this release";
       throw new RaftKVError("SHARD_BUSY", message);
     }
-    if (!(result instanceof EncodedResult)) return null;
+    if (!(result instanceof EncodedResult)) return undefined;
     const { bytes, tells } = decodeValue(result.bytes) as FeedReply;
     if (notification !== undefined) notification.isPromised = tells === true;
     return bytes;
   }
 }
 
-function readBatch(bytes: Uint8Array | null): FeedBatch | null {
-  return bytes && new FeedBatch(bytes);
+function readBatch(bytes: LeaderReply): FeedBatch | null {
+  return bytes ? new FeedBatch(bytes) : null;
 }

@@ -109,6 +109,8 @@ export class Replica {
   private readonly command = new CurrentCommand();
   /** The number of commands passed to the machine. */
   private commands = 0;
+  /** The last index whose state this leader has shown straight from the engine. */
+  private exposed = 0;
   private awaitsPreamble = false;
   private isWhole = true;
   /** The value of `applied` when the last snapshot was installed. */
@@ -156,12 +158,18 @@ export class Replica {
   }
 
   /**
-   * Whether a linearizable read may be served immediately. A lease is not enough: another node may
-   * have answered its callers from a committed entry that this host has not applied yet.
+   * Whether a linearizable read may be served immediately. A lease is not enough: another node or
+   * a scan may have shown a committed entry that this host has not applied yet.
    */
   canRead(): boolean {
-    const { leases, leaseSlot } = this;
-    return this.leading && leases.holds(leaseSlot) && leases.missing(leaseSlot, this.applied) <= 0;
+    const { leases, leaseSlot, applied } = this;
+    if (!this.leading || applied < this.exposed) return false;
+    return leases.holds(leaseSlot) && leases.missing(leaseSlot, applied) <= 0;
+  }
+
+  /** See `ReadGate.expose`. */
+  expose(index: number): void {
+    if (this.leading && index > this.exposed) this.exposed = index;
   }
 
   /**
@@ -169,10 +177,10 @@ export class Replica {
    * applied or, without a lease, after a quorum check. Rejects if leadership is not confirmed.
    */
   readable(): Promise<void> {
-    const { leases, leaseSlot } = this;
+    const { leases, leaseSlot, applied } = this;
     if (leases.holds(leaseSlot)) {
-      const missing = leases.missing(leaseSlot, this.applied);
-      return missing <= 0 ? Promise.resolve() : this.applyWaiters.wait(this.applied + missing);
+      const shown = Math.max(applied + leases.missing(leaseSlot, applied), this.exposed);
+      return shown <= applied ? Promise.resolve() : this.applyWaiters.wait(shown);
     }
     return this.confirmed();
   }

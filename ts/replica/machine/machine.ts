@@ -174,6 +174,11 @@ export interface ChecksumPass {
 /** Decides whether this node may currently serve linearizable reads without a quorum check. */
 export interface ReadGate {
   canRead(): boolean;
+  /**
+   * Holds back later reads until the runtime has processed the log up to `index`. To be called
+   * before showing state from the engine, which can be ahead of the runtime's cached keys.
+   */
+  expose(index: number): void;
 }
 
 /**

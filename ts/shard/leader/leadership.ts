@@ -123,6 +123,7 @@ export class Leadership {
     const { engine, group, node, runner, alarmRunner, time, shard, keys, callers } = context;
     this.queues = new KeyQueues({
       observer: () => shard.observer,
+      expose: (index) => shard.gate?.expose(index),
       engine,
       group,
       node,

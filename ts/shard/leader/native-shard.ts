@@ -553,6 +553,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const refusal = this.outside(from);
     if (refusal !== null) return refusal;
     const reading = this.engine.readShard(this.group, from, this.now);
+    this.gate?.expose(this.applied);
     return reading === null ? beingMoved() : new BackupReader(reading, from);
   }
 

@@ -44,6 +44,7 @@ it("the retry queue skips no event when another leader has delivered the first o
           bytes,
         ),
     },
+    expose: () => undefined,
     ...{ group: 1, mark: told, observer: () => ({ effect }) as ShardObserver },
   });
   effects.begin();
@@ -64,6 +65,7 @@ it("the retry queue does not double-count events that it read before their notif
         page(pendingEvents, from, Math.min(bytes, 100)),
     },
     mark: { deliveredUpTo: 0, markDelivered: () => undefined },
+    expose: () => undefined,
     ...{ group: 1, observer: () => ({ effect }) as ShardObserver },
   });
   effects.begin();

@@ -65,6 +65,7 @@ function createQueues(written: string[], results: string[], crowd = new Proposal
       failed: ignore,
       expiry: () => null,
       scheduleDue: ignore,
+      expose: ignore,
     },
   });
   return { lines, key, workedOff };

@@ -38,10 +38,17 @@ export interface DeliveryProgress {
   markDelivered(index: number): void;
 }
 
+/** Where a shard's pending events are read. */
+export interface HookEventSource {
+  readonly engine: Pick<NativeEngine, "pendingHookEvents">;
+  readonly group: number;
+  /** See `ReadGate.expose`. */
+  expose(index: number): void;
+}
+
 /** Delivers pending events up to log index `upTo`, without retries. */
 export function deliverPending(
-  engine: Pick<NativeEngine, "pendingHookEvents">,
-  group: number,
+  { engine, group, expose }: HookEventSource,
   mark: DeliveryProgress,
   observer: ShardObserver,
   upTo: number,
@@ -54,6 +61,7 @@ export function deliverPending(
       from++;
       const { before, sizeBefore, key, argument, ret, left, sizeAfter, index } = it;
       if (index > upTo) return;
+      expose(index);
       try {
         if (it.hasEnded) observer.expired?.(before, sizeBefore, key);
         else if (it.alarm !== null)

@@ -4,10 +4,14 @@ import { Backoff } from "../../../base/flow/backoff.ts";
 import { Batcher } from "../../../base/flow/batcher.ts";
 import { Budget } from "../../../base/flow/budget.ts";
 import { HOOK_SLICE_MS, scheduler } from "../../../base/flow/scheduler.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import { type DeliveryProgress, type HookEvent, HookEventPage } from "./pending-events.ts";
+import {
+  type DeliveryProgress,
+  type HookEvent,
+  HookEventPage,
+  type HookEventSource,
+} from "./pending-events.ts";
 
 /** Concurrent calls of an `untilDone` hook. */
 const HOOK_CALLS_IN_FLIGHT_MAX = 64;
@@ -27,9 +31,7 @@ export const HOOK_BACKOFF: Backoff = new Backoff(100, 60_000);
 const READ_BYTES: number = 256 * 1024;
 
 /** The dependencies of `HookRetryQueue`. */
-export interface HookRetryQueueContext {
-  readonly engine: Pick<NativeEngine, "pendingHookEvents">;
-  readonly group: number;
+export interface HookRetryQueueContext extends HookEventSource {
   readonly mark: DeliveryProgress;
   observer(): ShardObserver | null;
 }
@@ -238,6 +240,7 @@ export class HookRetryQueue {
     if (page === null) return false;
     const calls = [...page.calls((key) => shouldPreload(this.byKey.get(keyIdentity(key))))];
     this.spend(this.readTime, startedAt);
+    this.context.expose(calls.at(-1)?.index ?? 0);
     const bytes = Math.ceil(page.length / calls.length);
     this.unread -= calls.length;
     this.open += calls.length;

@@ -52,6 +52,8 @@ import { checkListRead, isListed, type ListedShard, readIndexed, readList } from
 import type { Subscriptions } from "./subscriptions.ts";
 
 const writer = new Writer(256);
+/** The reads that show a caller the engine's state instead of the cached keys. */
+const SCANS: ReadonlySet<ShardRead["type"]> = new Set(["keys", "list", "present", "statistics"]);
 /** The offset of the resume index in the engine's change feed reply. */
 const NEXT_ENTRY_AT = 1;
 
@@ -67,6 +69,8 @@ export interface LockedKeys {
 /** The shard that is read. */
 export interface ReadShard extends HostedShard, ListedShard {
   readonly info: NativeShardInfo;
+  /** The last index that the engine has applied. */
+  readonly applied: number;
   readonly rangeCopy: RangeCopy;
   readonly lookup: KeyLookup;
   readonly heap: Pick<CacheEvictor, "calls">;
@@ -124,9 +128,10 @@ function refusalOf(shard: ReadShard, thrown: unknown): Refusal {
   return new Refusal(code, `the request cannot be read: ${describeThrown(thrown)}`);
 }
 
-function resultOf({ heap }: ReadShard, { type }: ShardRead, reply: unknown): Result {
+function resultOf(shard: ReadShard, { type }: ShardRead, reply: unknown): Result {
   if (reply instanceof Refusal) return reply;
-  if (type === "answer") heap.calls++;
+  if (type === "answer") shard.heap.calls++;
+  else if (SCANS.has(type)) shard.gate?.expose(shard.applied);
   if (isPrimitive(reply)) return reply as Result;
   return new EncodedResult(type === "answer" ? encodePooled(reply) : encodeValue(reply));
 }
@@ -203,6 +208,9 @@ function readFeed(
   // Older releases do not accept partial entries.
   const { after, known = -1, bytes: most = FEED_BATCH_BYTES, unwanted, waiting } = read;
   const bytes = engine.changes(shard.group, after, known, most, unwanted);
+  // The feed can be an entry ahead of `shard.applied`, and the reply echoes an `after` beyond it.
+  const head = after < 0 ? bytes : engine.changes(shard.group, -1, 0, 0);
+  if (head !== null) shard.gate?.expose(head.readDoubleLE(NEXT_ENTRY_AT));
   // A reader that gets a full page asks again without a notification.
   if (waiting === undefined || bytes === null || bytes.length >= most) return feed(bytes);
   shard.notifyOfEntry(waiting, bytes.readDoubleLE(NEXT_ENTRY_AT));

@@ -67,6 +67,8 @@ export interface KeyQueuesContext
   readonly node: number;
   /** Whether the shard has replicas on other nodes. */
   readonly isReplicated: () => boolean;
+  /** See `ReadGate.expose`. */
+  expose(index: number): void;
   /** Reports a committed expiry or alarm time. */
   scheduleDue(due: number, isAlarm: boolean): void;
   /** Reports a committed batch. */
@@ -173,6 +175,7 @@ export class KeyQueues {
       group,
       mark: this.mark,
       observer: context.observer,
+      expose: context.expose,
     });
     this.executor = new Executor({
       refresh,
@@ -423,10 +426,9 @@ export class KeyQueues {
 
   /** Delivers pending hook events up to log index `upTo`. */
   deliverHookEvents(observer: ShardObserver, upTo: number): void {
-    const { engine, group } = this.context;
     if (observer.effect === undefined) {
       this.hookQueue.stop();
-      deliverPending(engine, group, this.mark, observer, upTo);
+      deliverPending(this.context, this.mark, observer, upTo);
     } else if (upTo < Number.POSITIVE_INFINITY) this.hookQueue.announce(1);
     else this.hookQueue.begin();
   }

@@ -1,0 +1,149 @@
+/** Once any read path has shown a write, every read that starts later shows it too. */
+import { afterAll, beforeAll, expect, it } from "vitest";
+import { openStore, type Store, type ValuePerKey } from "../../../../ts/index.ts";
+import type { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../../ts/tools/testing/index.ts";
+import { replicaOf } from "../support/internals.ts";
+import { rolesOf } from "../support/local-reads.ts";
+import { collect } from "../support/waiting.ts";
+
+const HOUR_MS = 3_600_000;
+const ONE_SHARD = { maxShards: 1 };
+/** Ends a wait for the engines, which have their own threads. */
+const BLOCKS_MAX = 5_000;
+
+/** Reads whether a key exists. */
+type Path = (store: Store, key: string) => Promise<boolean>;
+
+const PATHS: Record<string, Path> = {
+  get: async (store, key) => (await store.get(key)) !== undefined,
+  // A signal keeps a forwarded read away from the leader's engine.
+  "get by the leader's runtime": async (store, key) =>
+    (await store.get(key, { signal: new AbortController().signal })) !== undefined,
+  list: async (store, key) => (await store.list({ start: key })).entries[0]?.key === key,
+  keys: async (store, key) => (await collect(store.keys())).includes(key),
+  atomic: async (store, key) => !(await store.atomic().check(key, undefined).commit()).ok,
+  transaction: (store, key) => store.transaction(async (tx) => (await tx.get(key)) !== undefined),
+  "the initial values of a watch": async (store, key) => {
+    // A key that they lack arrives as a change.
+    for await (const { isPresent } of store.watch({ keys: [key], present: true })) return isPresent;
+    return false;
+  },
+};
+
+let cluster: TestCluster;
+let nodes: Record<"leader" | "follower", TestNode>;
+const stores = new Map<TestNode, Store>();
+let written = 0;
+
+beforeAll(async () => {
+  const options = { balancingInterval: HOUR_MS, heartbeatInterval: 20, electionTimeout: 2_000 };
+  cluster = await createTestCluster({ options });
+  for (const node of cluster.nodes)
+    stores.set(node, await openStore({ kv: node.kv, name: "s", ordered: true, policy: ONE_SHARD }));
+  nodes = await rolesOf(cluster, "s");
+  await storeOn("leader").increment("old");
+});
+afterAll(() => cluster.close());
+
+function storeOn(role: keyof typeof nodes): Store {
+  return stores.get(nodes[role]) as Store;
+}
+
+/** The paths that miss a key, on each node. They all start now. */
+async function pathsThatMiss(key: string): Promise<string[]> {
+  const reads = (["leader", "follower"] as const).flatMap((role) =>
+    Object.entries(PATHS).map(async ([name, shows]) =>
+      (await shows(storeOn(role), key)) ? [] : [`${name} on the ${role}`],
+    ),
+  );
+  return (await Promise.all(reads)).flat();
+}
+
+/** Lets a command be proposed, without an event-loop turn. */
+async function propose(): Promise<void> {
+  for (let ticks = 0; ticks < 50; ticks++) await null;
+}
+
+/** Blocks the event loop of all nodes until a node's engine has applied more changes. */
+function blockUntilChanged(node: TestNode, shard: string, before: number): void {
+  const cell = new Int32Array(new SharedArrayBuffer(4));
+  for (let left = BLOCKS_MAX; left > 0 && replicaOf(node, shard).changes <= before; left--)
+    Atomics.wait(cell, 0, 0, 1);
+}
+
+/** Creates a key that a node's engine has, while the leader's cache still says that it is absent. */
+async function createUnnoticed(node: TestNode, key: string): Promise<{ done: Promise<void> }> {
+  const leader = storeOn("leader");
+  await leader.get(key);
+  const { changes } = replicaOf(nodes.leader, "s_0");
+  const done = leader.set(key, 1);
+  void leader.get(key);
+  await propose();
+  blockUntilChanged(node, "s_0", changes);
+  return { done };
+}
+
+const ROLES = ["leader", "follower"] as const;
+const FIRSTS = ROLES.flatMap((role) => Object.keys(PATHS).map((name) => [name, role] as const));
+
+it.each(FIRSTS)("no path misses what %s on the %s has shown", async (name, role) => {
+  const key = `key ${++written}`;
+  const { done } = await createUnnoticed(nodes[role], key);
+  const shows = () => (PATHS[name] as Path)(storeOn(role), key);
+  expect((await shows()) || (await done.then(shows))).toBe(true);
+  expect(await pathsThatMiss(key)).toEqual([]);
+  await done;
+});
+
+it.each(ROLES)("no path misses a change that a watch on the %s has shown", async (role) => {
+  const key = `key ${++written}`;
+  const earlier = storeOn(role).watch({ keys: [key, "old"], present: true });
+  for await (const _old of earlier) break;
+  const { done } = await createUnnoticed(nodes[role], key);
+  for await (const _change of storeOn(role).watch({ keys: [key], from: earlier.token })) {
+    expect(await pathsThatMiss(key)).toEqual([]);
+    break;
+  }
+  await done;
+});
+
+it("no path misses an acknowledged write", async () => {
+  for (let round = 0; round < 5; round++) {
+    const key = `key ${++written}`;
+    await storeOn("leader").set(key, 1);
+    expect(await pathsThatMiss(key)).toEqual([]);
+  }
+});
+
+it.each([false, true])("a hook's query sees its command, untilDone: %s", async (untilDone) => {
+  const name = `hooked-${untilDone}`;
+  const register: ValuePerKey<number, string, number, null, null, number> = {
+    command: (_before, _size, _key, value) => [null, 1, value, 1],
+    query: (value) => [value, 1],
+  };
+  let found: { readonly query: Promise<unknown> } | undefined;
+  for (const { kv } of cluster.nodes) {
+    const onCommandCommitted = (_before: unknown, _size: number, key: string) => {
+      found ??= { query: kv.query(name, key, null) };
+    };
+    await kv.openKeyspace(name, register, { untilDone, onCommandCommitted }, ONE_SHARD);
+  }
+  const { leader } = await rolesOf(cluster, name);
+  const { changes } = replicaOf(leader, `${name}_0`);
+  const done = leader.kv.command(name, "key", 1);
+  void leader.kv.query(name, "key", null);
+  await propose();
+  blockUntilChanged(leader, `${name}_0`, changes);
+  const shard = replicaOf(leader, `${name}_0`).machine as NativeShard;
+  // Setting a hook makes it read the pending events, which include those not yet reported.
+  const { observer } = shard;
+  shard.observer = observer;
+  await done;
+  await expect.poll(() => found).toBeDefined();
+  expect(await found?.query).toBe(1);
+});
