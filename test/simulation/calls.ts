@@ -157,9 +157,7 @@ export class Calls {
     try {
       const found = (await keyspace.query(key, "get")) ?? [];
       this.queries++;
-      checkVisible(key, before, found);
-      // An observed write counts as acknowledged.
-      for (const id of found) this.acknowledge(key, id);
+      this.observed(key, before, found);
       return found;
     } catch (error) {
       this.recordFailure(error);
@@ -167,6 +165,12 @@ export class Calls {
     } finally {
       this.slowest = Math.max(this.slowest, this.time.now - begun);
     }
+  }
+
+  /** Checks a read against the commands known before it. What it shows counts as acknowledged. */
+  observed(key: string, before: ReadonlySet<string>, found: Ids): void {
+    checkVisible(key, before, found);
+    for (const id of found) this.acknowledge(key, id);
   }
 
   /** Marks the pending calls of a crashed process as having an unknown outcome. */

@@ -275,13 +275,10 @@ class Simulation {
     const module = randomWorkload.module(
       bulkWorkload.module(ttlWorkload.module(alarms.module(mutatingModule()))),
     );
-    return kv.openKeyspace(
-      KEYSPACE,
-      { ...module, copies: this.copies },
-      hook,
-      FEW,
-      randomWorkload.options,
-    );
+    return kv.openKeyspace(KEYSPACE, { ...module, copies: this.copies }, hook, FEW, {
+      ...randomWorkload.options,
+      ...(this.tasks.hasListings && { ordered: true }),
+    });
   }
 
   private crash(node: SimulatedNode, away: number): void {

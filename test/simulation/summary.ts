@@ -12,7 +12,8 @@ export type TaskKind =
   | "schedules"
   | "workers"
   | "parts"
-  | "transactions";
+  | "transactions"
+  | "listings";
 
 export interface RunOptions {
   /** Milliseconds of virtual time with clients and faults. */

@@ -15,6 +15,7 @@ import type { RunOptions, TaskKind } from "../summary.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 import { Backups, RESTORED, restoredModule } from "./backups.ts";
+import { ListingTasks } from "./listings.ts";
 import { Operator } from "./operator.ts";
 import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
@@ -94,6 +95,7 @@ export class BackgroundTasks {
       workers: isNative ? [this.workers.late] : [],
       parts: this.parts.flatMap((part) => part.all()),
       transactions: isNative ? this.transactions.all() : [],
+      listings: isNative ? new ListingTasks(tasks, calls, keys).all() : [],
     };
     const drawn = (Object.keys(kinds) as TaskKind[]).filter(() => tasks.chance.chance(CHOSEN));
     this.kinds = options.tasks ?? drawn;
@@ -112,6 +114,11 @@ export class BackgroundTasks {
 
   private get hasTransactions(): boolean {
     return this.run.options.isNative === true && this.kinds.includes("transactions");
+  }
+
+  /** Whether the main keyspace needs an ordered index. */
+  get hasListings(): boolean {
+    return this.kinds.includes("listings");
   }
 
   /** Counts by task and outcome. */

@@ -18,6 +18,8 @@ const LEFT: readonly string[] = ["NOT_ACTIVE", "CLOSED"];
 /** A node, which may be down. */
 export interface AnyNode {
   readonly name: string;
+  /** The node and its incarnation. */
+  readonly process: string;
   readonly owner: Owner;
   readonly lifecycle: NodeLifecycle | undefined;
   readonly keyspace: IdKeyspace | undefined;
@@ -27,6 +29,7 @@ export interface AnyNode {
 /** The process that runs a task. */
 export interface TaskProcess {
   readonly name: string;
+  readonly process: string;
   readonly owner: Owner;
   readonly lifecycle: NodeLifecycle;
   readonly fleet: RaftFleetFunctions;
@@ -84,9 +87,10 @@ export class TaskRunner {
     const { time } = this.world;
     const node = this.chance.pick(nodes.filter(({ keyspace }) => keyspace !== undefined));
     if (node?.lifecycle === undefined || node.fleet === undefined) return false;
-    const { name, owner, lifecycle, fleet } = node;
+    const { name, process, owner, lifecycle, fleet } = node;
     const site = {
       name,
+      process,
       owner,
       lifecycle,
       fleet,
