@@ -1,6 +1,6 @@
 /** Escaping of untrusted text for display. */
 import { expect, test } from "vitest";
-import { escapeControls, toPrintableJson } from "../../../ts/admin/escape.ts";
+import { escapeControls, toPrintableJson } from "../../../ts/base/escape.ts";
 import { ODD_KEYS, UNSAFE_CHARACTERS } from "./support/odd-names.ts";
 
 /** Control characters, bidirectional controls, line separators and lone surrogates. */

@@ -1,7 +1,7 @@
 /** The dashboard in a real Chromium. Skipped if none is installed. */
 import type { Page } from "playwright-core";
 import { describe, expect, test } from "vitest";
-import { escapeControls } from "../../../ts/admin/escape.ts";
+import { escapeControls } from "../../../ts/base/escape.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { ODD_KEYSPACES, ODD_NAMES } from "../admin/support/odd-names.ts";
 import { mapModule } from "../node/support/modules.ts";

@@ -1,11 +1,11 @@
 /** The record format of exports and imports: one JSON object per key. Field names are a format. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { toPrintableJson } from "../../base/escape.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { type Alarms, parseAlarms } from "../../shard/module/alarms.ts";
 import { isAmount } from "../../shard/module/command.ts";
 import { validateTimestamp } from "../../shard/module/expiry.ts";
-import { toPrintableJson } from "../escape.ts";
 import type { Json } from "../types.ts";
 import { fromExactJson, toExactJson } from "./exact-json.ts";
 

@@ -1,6 +1,6 @@
 /** Confirmation prompts. */
 import { createInterface } from "node:readline/promises";
-import { escapeControls } from "../../admin/escape.ts";
+import { escapeControls } from "../../base/escape.ts";
 
 /** The user declined, or there is no terminal to prompt on. */
 export class NotConfirmed extends Error {}

@@ -1,5 +1,5 @@
 /** Progress display for long-running commands. */
-import { escapeControls } from "../../admin/escape.ts";
+import { escapeControls } from "../../base/escape.ts";
 import { type Screen, truncate } from "./screen.ts";
 
 const WIDTH = 30;

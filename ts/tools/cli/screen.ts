@@ -1,6 +1,6 @@
 /** Terminal output. */
 import type { WriteStream } from "node:tty";
-import { escapeControls, toPrintableJson } from "../../admin/escape.ts";
+import { escapeControls, toPrintableJson } from "../../base/escape.ts";
 
 const COLOURS = { red: 31, green: 32, yellow: 33, cyan: 36, dim: 2, bold: 1 } as const;
 /** Used if the terminal does not report its width. */

@@ -2,7 +2,7 @@
  * DOM helpers. They skip unchanged content, to preserve focus and screen reader position, and
  * escape control characters in untrusted text.
  */
-import { escapeControls } from "../../escape.ts";
+import { escapeControls } from "../../../base/escape.ts";
 
 /** Properties of a new element. */
 export interface ElementOptions {

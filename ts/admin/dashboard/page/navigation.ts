@@ -1,5 +1,5 @@
 /** Switches between the pages. */
-import { escapeControls } from "../../escape.ts";
+import { escapeControls } from "../../../base/escape.ts";
 import type { View } from "../types.ts";
 import { byId, markCurrent, setText } from "./dom.ts";
 import { count } from "./format.ts";

@@ -1,5 +1,5 @@
 /** The queue view. */
-import { escapeControls } from "../../escape.ts";
+import { escapeControls } from "../../../base/escape.ts";
 import {
   JOB_STATES,
   type JobState,

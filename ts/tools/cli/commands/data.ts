@@ -1,7 +1,7 @@
 /** `raft-kv keys`, `get`, `query` and `command`: keys and values as JSON. */
 
-import { escapeControls, toPrintableJson } from "../../../admin/escape.ts";
 import type { Json, KeysView, StoredValue } from "../../../admin/types.ts";
+import { escapeControls, toPrintableJson } from "../../../base/escape.ts";
 import { VALUE_NESTING_MAX } from "../../../base/limits.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import { withOutcome } from "../connection.ts";

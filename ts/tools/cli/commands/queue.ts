@@ -1,5 +1,5 @@
 /** `raft-kv queue`: inspects and manages job queues. */
-import { toPrintableJson } from "../../../admin/escape.ts";
+
 import {
   JOB_STATES,
   type JobsChanged,
@@ -7,6 +7,7 @@ import {
   type JobView,
   type QueueView,
 } from "../../../admin/queues/types.ts";
+import { toPrintableJson } from "../../../base/escape.ts";
 import { nearestName } from "../../../base/suggestions.ts";
 import { type CliCommand, EXIT, type ExitCode, type Invocation, UsageError } from "../command.ts";
 import { withOutcome } from "../connection.ts";

@@ -1,7 +1,7 @@
 /** `raft-kv sysdump` */
 import { writeFileSync } from "node:fs";
-import { toPrintableJson } from "../../../admin/escape.ts";
 import type { Json } from "../../../admin/types.ts";
+import { toPrintableJson } from "../../../base/escape.ts";
 import { type CliCommand, EXIT } from "../command.ts";
 import { CallFailed } from "../connection.ts";
 import { bytes } from "../format.ts";
