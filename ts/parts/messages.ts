@@ -1,6 +1,8 @@
 /** Publish/subscribe between processes, used by the socket.io adapter. */
+
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
+import { escapeControls } from "../base/escape.ts";
 import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../node/core-api.ts";
 import { type PartOptions, withKv } from "./part.ts";
 import { unknownRequest } from "./unknown-request.ts";
@@ -196,5 +198,6 @@ function isClosed(error: unknown): boolean {
 function warn(error: unknown): void {
   // Loss is expected when the application has closed the node.
   if (isClosed(error)) return;
-  process.emitWarning(`Messages did not reach the other processes: ${error}`, "RaftKV");
+  const message = `Messages did not reach the other processes: ${error}`;
+  process.emitWarning(escapeControls(message), "RaftKV");
 }

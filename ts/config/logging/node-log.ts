@@ -1,5 +1,6 @@
 /** A node's log output. */
 import { isPromise } from "node:util/types";
+import { escapeControls } from "../../base/escape.ts";
 import type { LogFields } from "../../replica/host/engine-log.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "../options/logger.ts";
@@ -25,12 +26,12 @@ function isPino(logger: object): logger is Record<LogLevel, Pino["info"]> & Pino
   return typeof (logger as Partial<Pino>).bindings === "function";
 }
 
-/** Formats a message and its fields as one string. */
+/** Formats a message and its fields as one line. Both may quote what a visitor typed. */
 function formatMessage(message: string, fields: LogFields): string {
   const { component, ...rest } = fields;
   const begin = component === undefined ? message : `${component}: ${message}`;
   const named = Object.entries(rest).map(([name, value]) => ` ${name}=${formatValue(value)}`);
-  return begin + named.join("");
+  return escapeControls(begin + named.join(""));
 }
 
 function formatValue(value: unknown): string {
@@ -71,9 +72,14 @@ export class NodeLog {
     const { logger } = this;
     if (logger === null) return;
     const failed = (error: unknown) =>
-      this.recent.add("warn", `the application's logger threw: ${describeThrown(error)}`);
+      this.recent.add(
+        "warn",
+        escapeControls(`the application's logger threw: ${describeThrown(error)}`),
+      );
     try {
-      const given: unknown = isPino(logger) ? logger[level](fields, message) : logger[level](text);
+      const given: unknown = isPino(logger)
+        ? logger[level](fields, escapeControls(message))
+        : logger[level](text);
       if (isPromise(given)) given.catch(failed);
     } catch (error) {
       failed(error);

@@ -38,6 +38,16 @@ test("a console-like logger receives one string", () => {
   expect(lines).toEqual([`info ${TEXT}`]);
 });
 
+test("application text cannot add a line or control the terminal", () => {
+  const { logger, lines } = collecting();
+  const typed = "ada\u001b[2J\n\u202eforged";
+  new NodeLog(logger, "info").write("warn", typed, { key: "\u009b" });
+  const write = (line: string) => lines.push(JSON.parse(line).msg);
+  new NodeLog(pino({}, { write }), "info").write("warn", typed);
+  const escaped = "ada\\u001b[2J\\n\\u202eforged";
+  expect(lines).toEqual([`warn ${escaped} key=\\u009b`, escaped]);
+});
+
 test("pino receives structured fields", () => {
   const lines: Record<string, unknown>[] = [];
   const write = (chunk: Buffer, _encoding: string, done: () => void) => {
