@@ -1,6 +1,6 @@
 apiVersion: v1
 kind: Service
-metadata: { name: raft-kv }
+metadata: { name: my-service-raft-kv }
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # nodes find each other before they are ready
@@ -11,7 +11,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: my-service }
 spec:
-  serviceName: raft-kv
+  serviceName: my-service-raft-kv
   replicas: 3
   podManagementPolicy: Parallel # pods need each other to become ready
   selector: { matchLabels: { app: my-service } }
@@ -42,15 +42,16 @@ spec:
               valueFrom:
                 { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - { name: RAFT_KV_LISTEN, value: "0.0.0.0:4400" }
-            - { name: RAFT_KV_ADVERTISE, value: "$(POD).raft-kv:4400" }
+            - { name: RAFT_KV_ADVERTISE, value: "$(POD).my-service-raft-kv:4400" }
             - name: RAFT_KV_SEEDS
-              value: my-service-0.raft-kv:4400,my-service-1.raft-kv:4400,my-service-2.raft-kv:4400
+              value: my-service-0.my-service-raft-kv:4400,my-service-1.my-service-raft-kv:4400,my-service-2.my-service-raft-kv:4400
             - { name: RAFT_KV_DATA_DIR, value: /data }
             - { name: RAFT_KV_ADMIN_LISTEN, value: "0.0.0.0:4480" } # for probes, metrics and operators
             - name: RAFT_KV_SECRET # for both ports
-              valueFrom: { secretKeyRef: { name: raft-kv, key: secret } }
+              valueFrom: { secretKeyRef: { name: my-service-raft-kv, key: secret } }
             - name: RAFT_KV_ADMIN_READ_TOKEN # for Prometheus
-              valueFrom: { secretKeyRef: { name: raft-kv, key: read-token, optional: true } }
+              valueFrom:
+                { secretKeyRef: { name: my-service-raft-kv, key: read-token, optional: true } }
           livenessProbe: { httpGet: { path: /livez, port: 4480, scheme: HTTPS }, periodSeconds: 10 }
           readinessProbe:
             { httpGet: { path: /readyz, port: 4480, scheme: HTTPS }, periodSeconds: 5 }

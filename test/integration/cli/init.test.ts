@@ -75,6 +75,14 @@ test("generates the deployment guide's Kubernetes manifest, with a valid name", 
   expect(documents.flatMap(({ errors }) => errors)).toEqual([]);
   // The image does not run as root, so it can write to a new volume only through this group.
   expect(documents[1]!.toJS().spec.template.spec.securityContext.fsGroup).toBe(1000);
+  // Services share a namespace, so every object, including the secret, carries the service's name.
+  const readme = readFileSync(join(folder, "README.md"), "utf8");
+  const secret = /create secret generic (\S+)/.exec(readme)![1];
+  expect(manifest).toContain(`secretKeyRef: { name: ${secret}, key: secret }`);
+  const names = documents.map((document) => document.toJS().metadata.name);
+  for (const name of [secret, ...names]) expect(name).toMatch(/^app-1st-shop-example/);
+  expect(documents[1]!.toJS().spec.serviceName).toBe(names[0]);
+  expect(manifest).toContain(`"$(POD).${names[0]}:4400"`);
 });
 
 test("the generated test passes", async () => {

@@ -12,8 +12,8 @@ const PARTS = ["sessions", "limits", "locks", "queue", "schedules"];
 const LISTED_FILES_MAX = 3;
 /** Valid npm package names. */
 const PACKAGE_NAME = /^[a-z0-9][a-z0-9._-]{0,213}$/;
-/** The placeholder name in the templates. */
-const TEMPLATE_NAME = "my-service";
+/** The placeholder name in the templates. With the suffix, it names Kubernetes objects. */
+const TEMPLATE_NAME = /my-service(-raft-kv)?/g;
 /** Kubernetes appends a revision hash, and the result must fit a 63-character label. */
 const STATEFUL_SET_NAME_LENGTH_MAX = 52;
 
@@ -83,8 +83,9 @@ function renderTemplates(name: string, language: Language, parts: readonly strin
   return Object.fromEntries(
     files.map(([file, template]) => {
       const lines = template.split("\n").filter((line) => !isOmitted(line));
-      const ownName = file === "kubernetes.yaml" ? kubernetesName(name) : name;
-      return [file, lines.join("\n").replaceAll(TEMPLATE_NAME, ownName)];
+      const ownName = (_: string, suffix = "") =>
+        (suffix !== "" || file === "kubernetes.yaml" ? kubernetesName(name) : name) + suffix;
+      return [file, lines.join("\n").replace(TEMPLATE_NAME, ownName)];
     }),
   );
 }
