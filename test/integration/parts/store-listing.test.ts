@@ -1,6 +1,14 @@
 /** The plain store's `list` and `entries`, and when it becomes ordered. */
 import { expect, expectTypeOf, it, onTestFinished } from "vitest";
-import { connect, type Key, openStore, type RaftKVFunctions } from "../../../ts/index.ts";
+import { ANSWER_BYTES_MAX } from "../../../ts/base/limits.ts";
+import {
+  connect,
+  type Key,
+  openStore,
+  type RaftKVError,
+  type RaftKVFunctions,
+  type ValuePerKey,
+} from "../../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 
@@ -52,7 +60,11 @@ it("indexes the existing keys on the first valid listing, and not before", async
   ]);
   expect(all).toEqual(numbers.map((it) => ({ key: ["n", it], value: it })));
   expect(page.entries).toEqual([{ key: "other", value: 1 }]);
-  expectTypeOf(all[0]!).toEqualTypeOf<{ readonly key: readonly Key[]; readonly value: number }>();
+  expectTypeOf(all[0]!).toEqualTypeOf<{
+    readonly key: readonly Key[];
+    readonly value: number;
+    readonly error?: RaftKVError;
+  }>();
   expectTypeOf(page.entries[0]!.key).toEqualTypeOf<Key>();
 });
 
@@ -76,6 +88,27 @@ it("lets a client order a member's store", async () => {
   onTestFinished(() => client.close());
   const store = await openStore({ kv: client.kv });
   expect(await collect(store.entries())).toEqual([{ key: "k", value: 1 }]);
+});
+
+it("a client lists the neighbours of an answer that is too large to be sent", async () => {
+  const [listen] = (await freeAddresses(1)) as [string];
+  const { kv } = await openNode({ listen });
+  const lengths: ValuePerKey<number, string, number, null, "text", string> = {
+    command: (_value, _size, _key, length) => [null, 1, length, 1],
+    query: (length) => ["x".repeat(length), 1],
+  };
+  const texts = await kv.openKeyspace("texts", lengths, null, { maxShards: 1 }, { ordered: true });
+  for (const [key, length] of Object.entries({ a: 1, b: ANSWER_BYTES_MAX + 1, c: 2 }))
+    await texts.command(key, length);
+  const client = await connect({ seeds: [listen], logger: null });
+  onTestFinished(() => client.close());
+  for (const reverse of [false, true]) {
+    const { entries } = await client.kv.list("texts", { query: "text", reverse });
+    const [a, b, c] = reverse ? entries.reverse() : entries;
+    expect([a, b?.key, c]).toEqual([{ key: "a", value: "x" }, "b", { key: "c", value: "xx" }]);
+    expect(b?.error?.code).toBe("QUERY_FAILED");
+    expect(() => b?.value).toThrow("can be sent to another node");
+  }
 });
 
 it("lists the longest keys of every type, written before or after the index", async () => {

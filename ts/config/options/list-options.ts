@@ -34,6 +34,8 @@ export interface ListOptions extends CallOptions {
 export interface ListEntry<K, Value> {
   readonly key: K;
   readonly value: Value;
+  /** Set if the answer exceeds the 60 MiB that a node can send. Reading `value` then throws it. */
+  readonly error?: RaftKVError;
 }
 
 /** One page of an ordered listing. */

@@ -44,6 +44,8 @@ interface Collected {
   readonly entries: ListedEntry[];
   /** The ranges that may have more keys. */
   streams: Stream[];
+  /** The errors of the entries that are too large to be sent, by ordered key. */
+  readonly oversized: Map<string, RaftKVError>;
   bytes: number;
 }
 
@@ -67,7 +69,7 @@ export class Listing {
     const { reverse, limit } = plan;
     const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
     const compare = (a: string, b: string) => (a === b ? 0 : isBefore(a, b) ? -1 : 1);
-    const collected: Collected = { entries: [], streams: [], bytes: 0 };
+    const collected: Collected = { entries: [], streams: [], oversized: new Map(), bytes: 0 };
     const { entries } = collected;
     const resume = reverse ? plan.upper : plan.lower;
     let wanted = rangesOf(keyspace).map(({ start, end }) => ({
@@ -100,7 +102,7 @@ export class Listing {
     const hasMore = entries.length > final || nearest !== undefined;
     const last = entries[final - 1]?.[0] as string;
     return {
-      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry)),
+      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry, collected)),
       resume: hasMore ? (reverse ? last : `${last}\0`) : null,
     };
   }
@@ -123,13 +125,29 @@ export class Listing {
         needsFirst,
       };
       const read = { type: "list", start, end, lower, upper, reverse, query, ...budget } as const;
-      const bytes = await this.ask(keyspace, start, read, call);
+      let tooLarge: RaftKVError | undefined;
+      const bytes = await this.ask(keyspace, start, read, call).catch((error: unknown) => {
+        // Only a first entry can exceed the budget. Queries that throw fail in `entryOf` instead.
+        const isTooLarge = error instanceof RaftKVError && error.code === "QUERY_FAILED";
+        if (!isTooLarge || !needsFirst) throw error;
+        tooLarge = error;
+        return this.ask(keyspace, start, { ...read, query: undefined, limit: 1 }, call);
+      });
       const reply = decodeValue(bytes) as ListReply | IndexedReply;
       if (reply.type === "indexed") {
         building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
         if (building.deadline.isOver()) throw stillBuilding(keyspace.name);
         await pause(pollDelayMs(INDEX_POLL_MS, building.since), call.signal);
         continue;
+      }
+      if (tooLarge !== undefined) {
+        const first = reverse ? upper.slice(0, -1) : lower;
+        // The key was deleted between the two requests.
+        if (reply.entries[0]?.[0] !== first) {
+          needsFirst = false;
+          continue;
+        }
+        collected.oversized.set(first, tooLarge);
       }
       collected.bytes += bytes.length;
       collected.entries.push(...reply.entries);
@@ -220,8 +238,20 @@ function shareOf(limit: number, hashes: number): number {
 
 function entryOf(
   { name }: KeyspaceEntry,
-  [, key, answer]: ListedEntry,
+  [ordered, key, answer]: ListedEntry,
+  { oversized }: Collected,
 ): ListEntry<unknown, unknown> {
+  const error = oversized.get(ordered);
+  if (error !== undefined) {
+    return {
+      key,
+      error,
+      // `undefined` would pass for the key's value.
+      get value(): never {
+        throw error;
+      },
+    };
+  }
   const result = unpackAnswer(answer);
   if (result instanceof Refusal) throw queryError(result, { keyspace: name });
   return { key, value: resultValue(result) };
