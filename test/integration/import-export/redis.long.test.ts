@@ -1,4 +1,7 @@
 /** `raft-kv import --from-redis` against a real `redis-server`, which must be on the PATH. */
+import { once } from "node:events";
+import type { AddressInfo } from "node:net";
+import { createServer } from "node:tls";
 import { createClient } from "@redis/client";
 import { expect, onTestFinished, test } from "vitest";
 import { openStore } from "../../../ts/index.ts";
@@ -46,7 +49,7 @@ test("strings, hashes, lists, sets and sorted sets arrive with their TTLs", asyn
     call("SET", "k".repeat(2_000), "value"),
   ]);
   expect(await run("import", "--from-redis", url)).toMatchObject({
-    ...{ code: 0, errors: "" },
+    ...{ code: 3, errors: "" },
     output: expect.stringMatching(
       /^10 records for store: 10 created\n(skipped 1 Redis key: .+\n){2}$/,
     ),
@@ -76,8 +79,8 @@ test("strings, hashes, lists, sets and sorted sets arrive with their TTLs", asyn
   ]);
 
   await call("SET", "count", "43");
-  expect(await json(run("import", "--from-redis", url, "--json"))).toMatchObject({
-    ...{ records: 10, unchanged: 9, kept: 1 },
+  expect(JSON.parse((await run("import", "--from-redis", url, "--json")).output)).toMatchObject({
+    ...{ records: 10, unchanged: 9, kept: 1, isPartial: true },
     skipped: { "type stream": 1, "key too long": 1 },
   });
   expect(await store.get("count")).toBe("42");
@@ -116,16 +119,80 @@ test("an older or restricted server needs neither PEXPIRETIME nor MEMORY nor INF
   expect(await store.ttl("lasting")).toBe(Number.POSITIVE_INFINITY);
 });
 
-test("a node of a Redis Cluster is copied with a warning", async () => {
+/** Adds a user who may not run INFO, and returns the URL for that user. */
+async function asReader({ url, call }: Awaited<ReturnType<typeof startRedis>>): Promise<string> {
+  await call("ACL", "SETUSER", "reader", "on", `>${PASSWORD}`, "~*", "+@read", "+select");
+  return url.replace("//:", "//reader:");
+}
+
+test("a node of a Redis Cluster is a partial copy, unless it has every slot", async () => {
   const [bus] = (await freeAddresses(1)) as [string];
   const settings = ["--cluster-enabled", "yes", "--cluster-port", bus.split(":")[1]!];
-  const { url, call } = await startRedis(...settings);
-  await call("CLUSTER", "ADDSLOTSRANGE", "0", "16383");
-  await expect.poll(() => call("SET", "key", "value").catch(String)).toBe("OK");
+  const redis = await startRedis(...settings, "--cluster-require-full-coverage", "no");
+  const { url, call } = redis;
+  const { run } = await startNode();
+  await call("CLUSTER", "ADDSLOTSRANGE", "1", "16383");
+  await expect
+    .poll(() => call("SET", "key", "value").catch(String), { timeout: 20_000 })
+    .toBe("OK");
+  for (const from of [url, await asReader(redis)]) {
+    expect(await run("import", "--from-redis", from)).toMatchObject({
+      code: 3,
+      output: expect.stringContaining("1 record for store"),
+      errors: expect.stringContaining("import from each primary"),
+    });
+  }
+  await call("CLUSTER", "ADDSLOTS", "0");
+  expect(await run("import", "--from-redis", url)).toMatchObject({ code: 0, errors: "" });
+});
+
+test("a replica is a partial copy until it is known to be in sync", async () => {
+  const primary = await startRedis("--repl-diskless-sync-delay", "0");
+  const replica = await startRedis("--replicaof", "127.0.0.1", new URL(primary.url).port);
+  const { run } = await startNode();
+  const copy = (url: string) => run("import", "--from-redis", url);
+  const partial = (text: string) => ({ code: 3, errors: expect.stringContaining(text) });
+  await primary.call("SET", "key", "value");
+  expect(await copy(replica.url)).toMatchObject(partial("that is out of sync"));
+  await replica.call("CONFIG", "SET", "masterauth", PASSWORD);
+  await replica.server.line((line) => line.includes("Finished with success"));
+  expect(await copy(replica.url)).toMatchObject({ code: 0, errors: "" });
+  expect(await copy(await asReader(replica))).toMatchObject(partial("may be out of sync"));
+});
+
+test("an import that finds nothing names the databases with keys", async () => {
+  const redis = await startRedis();
+  const { run } = await startNode();
+  await redis.call("SET", "key", "value");
+  for (const url of [redis.url, await asReader(redis)]) {
+    const { errors } = await run("import", "--from-redis", url.replace(/\/2$/, ""));
+    expect(errors).toContain("has no keys. Databases with keys: 2.");
+  }
+});
+
+test("a value that is too large is skipped and named", async () => {
+  const { url, call } = await startRedis();
+  await call("SETRANGE", "events", String(34 * 2 ** 20), "x");
+  await call("SET", "key", "value");
   expect(await (await startNode()).run("import", "--from-redis", url)).toMatchObject({
-    output: "1 record for store: 1 created\n",
-    errors: expect.stringContaining("import from each primary"),
+    code: 3,
+    output: expect.stringMatching(/1 created\n.*"events" is too large/),
   });
+});
+
+test("a TLS handshake names the server", async () => {
+  const names: string[] = [];
+  const server = createServer({
+    SNICallback(name, done) {
+      names.push(name);
+      done(new Error("no certificate"));
+    },
+  });
+  await once(server.listen(0, "localhost"), "listening");
+  onTestFinished(() => void server.close());
+  const { port } = server.address() as AddressInfo;
+  await (await startNode()).run("import", "--from-redis", `rediss://localhost:${port}`);
+  expect(names).toEqual(["localhost"]);
 });
 
 test("failures name their cause, never the password, and write nothing", async () => {

@@ -1,4 +1,5 @@
 /** A connection to Redis through `@redis/client`, an optional peer dependency. */
+import { isIP } from "node:net";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, withinDeadline } from "../../base/flow/deadline.ts";
 
@@ -14,7 +15,7 @@ interface Client {
   readonly isOpen: boolean;
   on(event: "error", listener: () => void): unknown;
   connect(): Promise<unknown>;
-  sendCommand(command: RedisCommand): Promise<unknown>;
+  sendCommand(command: RedisCommand, options: object): Promise<unknown>;
   destroy(): void;
 }
 
@@ -62,14 +63,20 @@ export class RedisConnection {
     this.name = `${url.protocol}//${url.host}${url.pathname}`;
     this.password = percentDecode(url.password) || fallbackPassword;
     const username = percentDecode(url.username);
+    // Hosted services choose the database by this name, which Node.js does not send by itself.
+    const hasServerName = url.protocol === "rediss:" && !isIP(url.hostname.replace(/[[\]]/g, ""));
     this.client = library.createClient({
       url: this.name,
       ...(username !== "" && { username }),
       ...(this.password !== "" && { password: this.password }),
       RESP: 2,
       // A scan cannot continue on another server, so a lost connection ends the import.
-      socket: { reconnectStrategy: false, connectTimeout: CONNECT_TIMEOUT_MS },
-      commandOptions: { typeMapping: { [library.RESP_TYPES.BLOB_STRING]: Buffer }, timeout: 0 },
+      socket: {
+        reconnectStrategy: false,
+        connectTimeout: CONNECT_TIMEOUT_MS,
+        ...(hasServerName && { tls: true, servername: url.hostname }),
+      },
+      commandOptions: { timeout: 0 },
     });
     // The calls that an error affects reject with it.
     this.client.on("error", () => undefined);
@@ -86,7 +93,11 @@ export class RedisConnection {
   pipeline(commands: readonly RedisCommand[]): Promise<unknown[]> {
     const returnReply = (error: unknown) =>
       error instanceof this.library.ErrorReply ? error : Promise.reject(error);
-    const replies = commands.map((command) => this.client.sendCommand(command).catch(returnReply));
+    // Early releases of version 5 ignore a type mapping in the client's options.
+    const options = { typeMapping: { [this.library.RESP_TYPES.BLOB_STRING]: Buffer } };
+    const replies = commands.map((command) =>
+      this.client.sendCommand(command, options).catch(returnReply),
+    );
     return this.waitFor(Promise.all(replies), REPLY_TIMEOUT_MS);
   }
 

@@ -1,9 +1,11 @@
 /** Reads the keys of a Redis database as records for the store. */
 import { isUtf8 } from "node:buffer";
-import { RaftKVError } from "../../base/errors.ts";
+import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { describeKey } from "../../shard/module/describe.ts";
 import type { ImportSource, RecordSink } from "./import.ts";
 import { SIZE_DEFAULT } from "./record.ts";
 import type { RedisCommand, RedisConnection } from "./redis-connection.ts";
+import { findGaps } from "./redis-server.ts";
 
 /** The page size of `SCAN`. */
 const SCAN_KEYS = 1_000;
@@ -13,6 +15,12 @@ const PIPELINE_BYTES_MAX: number = 4 * 1024 * 1024;
 const VALUE_BYTES_ASSUMED: number = 64 * 1024;
 /** Replies of `PTTL` and `PEXPIRETIME`. */
 const [NO_TTL, NO_KEY] = [-1, -2];
+
+/** Why a key is skipped, by the code with which the import refuses it. */
+const SKIP_REASONS: Partial<Record<ErrorCode, (key: string | Buffer) => string>> = {
+  INVALID_KEY: () => "key too long",
+  INVALID_ARGUMENT: (key) => `the value of ${describeKey(key)} is too large; split it in Redis`,
+};
 
 /** How the values of one Redis type are read and converted. */
 interface RedisType {
@@ -64,8 +72,8 @@ interface TypedKey {
 export class RedisSource implements ImportSource {
   /** The number of keys that were not copied, by their type or another reason. */
   readonly skipped: Map<string, number> = new Map();
-  /** Whether the server is one node of a Redis Cluster, and so has only some of its keys. */
-  isClusterNode = false;
+  /** Why the server may lack some of the database's keys, each with its remedy. */
+  readonly gaps: Set<string> = new Set();
   private readonly redis: RedisConnection;
   private readonly options: RedisOptions;
   private keysScanned = 0;
@@ -97,14 +105,15 @@ export class RedisSource implements ImportSource {
         yield;
       }
     } while (cursor !== "0");
+    // A replica may have lost its primary during the scan.
+    for (const gap of await findGaps(this.redis)) this.gaps.add(gap);
   }
 
   /** The server may refuse any of these commands. */
   private async inspectServer(): Promise<void> {
-    const commands = [["DBSIZE"], ["INFO", "cluster"], ["PEXPIRETIME", ""]];
-    const [size, info, expiry] = await this.redis.pipeline(commands);
+    for (const gap of await findGaps(this.redis)) this.gaps.add(gap);
+    const [size, expiry] = await this.redis.pipeline([["DBSIZE"], ["PEXPIRETIME", ""]]);
     this.keysTotal = typeof size === "number" ? size : 0;
-    this.isClusterNode = String(info).includes("cluster_enabled:1");
     this.hasExpiryTimes = typeof expiry === "number" || /^(Error: )?MOVED/.test(String(expiry));
   }
 
@@ -156,8 +165,9 @@ export class RedisSource implements ImportSource {
       try {
         sink({ key: textOrBytes(key), value, ends, alarms: null, size: SIZE_DEFAULT });
       } catch (error) {
-        if (!(error instanceof RaftKVError) || error.code !== "INVALID_KEY") throw error;
-        this.skip("key too long");
+        const reason = error instanceof RaftKVError ? SKIP_REASONS[error.code] : undefined;
+        if (reason === undefined) throw error;
+        this.skip(reason(textOrBytes(key)));
       }
     }
   }

@@ -10,6 +10,7 @@ import {
 import { JsonLinesSource } from "../../../admin/import-export/json-lines.ts";
 import { RedisSource } from "../../../admin/import-export/redis.ts";
 import { parseRedisUrl, RedisConnection } from "../../../admin/import-export/redis-connection.ts";
+import { databasesWithKeys } from "../../../admin/import-export/redis-server.ts";
 import { readVariable } from "../../../base/environment.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
 import { count, pluralize } from "../format.ts";
@@ -22,6 +23,8 @@ interface ImportReport extends ImportCounts {
   readonly keyspace: string;
   /** Redis keys that were not copied, by reason. */
   readonly skipped?: Readonly<Record<string, number>>;
+  /** Whether keys were skipped, or the Redis server may have only some of them. */
+  readonly isPartial?: boolean;
 }
 
 export const importData: CliCommand = {
@@ -34,7 +37,8 @@ export const importData: CliCommand = {
     "kept unless --overwrite is set, so an interrupted import can be repeated. The import stops " +
     `at the first invalid line. The keyspace ${STORE_NAME} is created if it is missing.\n\n` +
     "--from-redis copies strings, hashes, lists, sets and sorted sets with their TTLs into a " +
-    "store. It needs the package @redis/client. The password can be in RAFT_KV_REDIS_PASSWORD.",
+    "store. It needs the package @redis/client. The password can be in RAFT_KV_REDIS_PASSWORD. " +
+    "Exits with 3 if it may have copied only part of the database.",
   options: {
     keyspace: { type: "string", help: `NAME: the keyspace to write to (${STORE_NAME})` },
     create: { type: "boolean", help: "create the keyspace as a store if it is missing" },
@@ -50,7 +54,7 @@ export const importData: CliCommand = {
     const report = await (options["from-redis"] === undefined ? fromLines : fromRedis)(invocation);
     if (json) screen.json(report);
     else show(screen, report, options["dry-run"] === true);
-    return EXIT.good;
+    return report.isPartial ? EXIT.degraded : EXIT.good;
   },
 };
 
@@ -101,14 +105,22 @@ async function fromRedis(invocation: Invocation): Promise<ImportReport> {
     const match = options.match as string | undefined;
     const source = new RedisSource(redis, { match, integers: options.integers === true });
     const report = await load(invocation, source, redis.name);
-    if (source.isClusterNode) {
-      const warning = `${redis.name} is one node of a Redis Cluster: import from each primary`;
-      errors.line(errors.paint(warning, "yellow"));
-    }
-    return { ...report, skipped: Object.fromEntries(source.skipped) };
+    const { gaps, skipped } = source;
+    const warn = (text: string) => errors.line(errors.paint(text, "yellow"));
+    for (const gap of gaps) warn(`the import may be incomplete. ${redis.name} ${gap}`);
+    if (report.records === 0 && skipped.size === 0) warn(await explainNoKeys(redis, match));
+    const isPartial = gaps.size > 0 || skipped.size > 0;
+    return { ...report, skipped: Object.fromEntries(skipped), isPartial };
   } finally {
     redis.close();
   }
+}
+
+async function explainNoKeys(redis: RedisConnection, match: string | undefined): Promise<string> {
+  const found = `${redis.name} has no keys${match === undefined ? "" : ` that match ${match}`}`;
+  const numbers = await databasesWithKeys(redis);
+  if (numbers.length === 0) return found;
+  return `${found}. Databases with keys: ${numbers.join(", ")}. End the URL with /NUMBER to choose one`;
 }
 
 async function load(
