@@ -103,15 +103,19 @@ function decoded(name: string): string {
 }
 
 async function bodyOf(request: IncomingMessage): Promise<unknown> {
-  let text = "";
-  for await (const part of request.setEncoding("utf8")) {
-    text += part;
-    if (text.length > BODY_LENGTH_MAX) throw new BadRequest("the body is too long");
+  const parts: Buffer[] = [];
+  let length = 0;
+  for await (const part of request) {
+    parts.push(part);
+    length += part.length;
+    if (length > BODY_LENGTH_MAX) throw new BadRequest("the body is too long");
   }
   try {
+    // Without `fatal`, different names in another encoding could become the same key.
+    const text = new TextDecoder("utf-8", { fatal: true }).decode(Buffer.concat(parts));
     return text === "" ? undefined : JSON.parse(text);
   } catch {
-    throw new BadRequest("the body is not valid JSON");
+    throw new BadRequest("the body is not valid JSON in UTF-8");
   }
 }
 

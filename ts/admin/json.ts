@@ -7,8 +7,8 @@
  * cycles, and also repeated references and sparse arrays once the expansion budget is spent.
  */
 import { kindOf, objectKind } from "../base/codec/kind.ts";
-import { RaftKVError } from "../base/errors.ts";
 import { VALUE_NESTING_MAX } from "../base/limits.ts";
+import { invalidInput, parseTime } from "./input.ts";
 import type { Json } from "./types.ts";
 
 /** Approximate budget per value for expanding repeated references and array holes. */
@@ -70,9 +70,9 @@ export function fromExtendedJson(json: Json, decodeFirst: TagDecoder): unknown {
 function read(json: Json | undefined, ancestors: Set<object>, decodeFirst?: TagDecoder): unknown {
   if (typeof json !== "object" || json === null) return json;
   if (ancestors.has(json))
-    throw invalidArgument("a circular structure is not valid JSON: pass a copy without the cycle");
+    throw invalidInput("a circular structure is not valid JSON: pass a copy without the cycle");
   if (ancestors.size >= NESTING_MAX) {
-    throw invalidArgument(
+    throw invalidInput(
       `the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`,
     );
   }
@@ -91,7 +91,7 @@ function readParts(
   const kind = objectKind(json);
   if (kind !== "plain") {
     const form = TAG_SYNTAX.get(`$${kind}`) ?? "plain objects, arrays and strings";
-    throw invalidArgument(`${kindOf(json)} is not valid JSON: write ${form}`);
+    throw invalidInput(`${kindOf(json)} is not valid JSON: write ${form}`);
   }
   const entries = Object.entries(json) as [string, Json][];
   const [only] = entries;
@@ -182,7 +182,7 @@ function decodeTag(tag: string, json: Json, readPart: (part: Json) => unknown): 
         return new Uint8Array(Buffer.from(json, "base64"));
       break;
     case "$date":
-      if (typeof json === "string" && isDate(json)) return new Date(json);
+      if (typeof json === "string") return decodeDate(json);
       break;
     case "$number":
       if (json === "NaN" || json === "Infinity" || json === "-Infinity" || json === "-0") {
@@ -204,7 +204,7 @@ function decodeTag(tag: string, json: Json, readPart: (part: Json) => unknown): 
       break;
   }
   const form = TAG_SYNTAX.get(tag) ?? `an object with such a name as ${TAG_SYNTAX.get("$object")}`;
-  throw invalidArgument(`the JSON {${JSON.stringify(tag)}: ...} cannot be read: write ${form}`);
+  throw invalidInput(`the JSON {${JSON.stringify(tag)}: ...} cannot be read: write ${form}`);
 }
 
 /** Accepts both alphabets and line breaks. `Buffer` would silently skip invalid characters. */
@@ -213,12 +213,15 @@ export function isBase64(text: string): boolean {
   return !/[^\w+/-]/.test(digits) && digits.length % 4 !== 1;
 }
 
-function isDate(text: string): boolean {
-  return text === "invalid" || !Number.isNaN(Date.parse(text));
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+/** A date without a time is midnight in UTC, as in JavaScript. */
+function decodeDate(text: string): Date {
+  if (text === "invalid") return new Date(Number.NaN);
+  const time = parseTime(text) ?? parseTime(`${text}T00:00Z`);
+  if (time !== undefined) return new Date(time);
+  throw invalidInput(
+    `the date ${JSON.stringify(text.slice(0, 80))} is ambiguous or does not exist: write ` +
+      `${TAG_SYNTAX.get("$date")}, with a time zone`,
+  );
 }
 
 function isPairs(json: Json): json is readonly (readonly [Json, Json])[] {

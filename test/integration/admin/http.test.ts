@@ -9,6 +9,25 @@ import { newNode } from "../node/support/nodes.ts";
 import { openWith, post, sendRequest, type TestResponse, TOKEN } from "./support/requests.ts";
 
 describe("admin operations over HTTP", () => {
+  test("refuse text and numbers that would become another key", async () => {
+    const node = await openWith({});
+    const headers = { "content-type": "application/json" };
+    const set = (key: string, encoding: BufferEncoding) => {
+      const body = Buffer.from(`{"keyspace":"kv","key":${key},"argument":{"set":1}}`, encoding);
+      return sendRequest(node, "/v1/command", { method: "POST", headers, body });
+    };
+    const refused = [
+      [await set('"Müller"', "latin1"), "body is not UTF-8 (byte 26 is 0xfc)"],
+      [await set("9007199254740993", "utf8"), "at character 24, the number 9007199254740993"],
+      [await sendRequest(node, "/v1/watch?keyspace=kv&keys=[%22M%FCller%22]"), "not UTF-8"],
+    ] as const;
+    for (const [{ status, json }, message] of refused) {
+      expect([status, json().error.message]).toEqual([400, expect.stringContaining(message)]);
+    }
+    await set('"Möller"', "utf8");
+    expect((await node.fleet.admin.keys("kv")).keys).toEqual(["Möller"]);
+  });
+
   test("reject invalid backup requests with typed errors", async () => {
     const node = await openWith({});
     const code = async (path: string, body: unknown) => {

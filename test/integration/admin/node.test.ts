@@ -139,7 +139,10 @@ describe("keys and values as JSON", () => {
     const cyclic: unknown[] = [];
     cyclic.push(cyclic);
     const refused = [
-      ...["25.11.2026", "soon"].map(($date) => [{ $date }, "ISO 8601"]),
+      ...["25.11.2026", "04.03.2026", "Nov 25 2026", "2026-02-30", "soon"].map(($date) => [
+        { $date },
+        "ISO 8601",
+      ]),
       ...["!!", "A", "AQ==AQ=="].map(($bytes) => [{ $bytes }, "base64"]),
       [{ $object: [[{}, 1]] }, "[name,value]"],
       [new Date(), '{"$date":'],
@@ -152,12 +155,7 @@ describe("keys and values as JSON", () => {
       expect((await expectCode(() => put(set), "INVALID_ARGUMENT")).message).toContain(advice);
     }
     await expectCode(() => fleet.admin.get("kv", cyclic as Json), "INVALID_ARGUMENT");
-    const dates = [
-      "2026-11-25",
-      "Nov 25 2026",
-      "2026-11-25 00:30+01:00",
-      "Wed, 25 Nov 2026 00:00:00 GMT",
-    ];
+    const dates = ["2026-11-25", "2026-11-25 00:30+01:00", "Wed, 25 Nov 2026 00:00:00 GMT"];
     const read = [
       ...[...dates, "+275760-09-13T00:00:00.000Z", "invalid"].map(($date) => [
         { $date },

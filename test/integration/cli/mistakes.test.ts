@@ -198,6 +198,7 @@ test("JSON that would be altered in transit is rejected", async () => {
     [["get", "counts", "1234567890123456789"], '{"$bigint":"1234567890123456789"}'],
     [["get", "counts", '["9007199254740995",0.9007199254740995,9007199254740993]'], "993 would"],
     [["get", "counts", "12e45678"], "a quoted string"],
+    [["get", "counts", "M\ufffdller"], "argument 2 is not UTF-8"],
     [["query", "counts", "k", "[".repeat(10_000) + "]".repeat(10_000)], "nested"],
   ] as const;
   for (const [args, advice] of cases) {

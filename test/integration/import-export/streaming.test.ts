@@ -1,4 +1,5 @@
 /** Order, backpressure and interrupted scans, on real nodes behind delayed or failing calls. */
+import { Readable } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
@@ -6,6 +7,7 @@ import { findDestination } from "../../../ts/admin/import-export/destination.ts"
 import { exportLines } from "../../../ts/admin/import-export/export.ts";
 import { importRecords } from "../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
+import { MUTATION_BYTES_MAX } from "../../../ts/base/limits.ts";
 import { openStore, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
 import { setLegacyShards } from "../node/support/legacy-shards.ts";
@@ -99,6 +101,22 @@ test("a keyspace with its own module is held while it is imported, and not after
   await expect(load([{ key: "b", value: 1 }, { value: "no key" }])).rejects.toThrow();
   expect(await problems()).toBe("");
   expect(during).toEqual(Array(2).fill(expect.stringContaining("store wait for the import")));
+});
+
+test("only a Map outside a store may exceed what one command can write", async () => {
+  const text = "x".repeat(MUTATION_BYTES_MAX / 64);
+  const map = { $map: Array.from({ length: 65 }, (_, at) => [at, text]) };
+  const { source, target } = transfersOf(await openNode());
+  const rules = { create: false, mustBeStore: false };
+  const { keyspace } = findDestination(await source.describe(), "store", rules);
+  const check = (value: unknown, isStore: boolean) => {
+    const lines = Readable.from([Buffer.from(linesOf([{ key: 1, value }]))]);
+    const options = { overwrite: false, isDryRun: true, onProgress: () => undefined };
+    return importRecords(new JsonLinesSource(lines, "in"), target, { keyspace, isStore }, options);
+  };
+  await expect(check(text.repeat(65), false)).rejects.toThrow(/line 1: .* limit is 33 MiB/);
+  await expect(check(map, true)).rejects.toThrow("limit is 33 MiB");
+  expect(await check(map, false)).toMatchObject({ records: 1 });
 });
 
 test("an import reads only a few chunks ahead of the cluster", async () => {

@@ -2,11 +2,11 @@
  * Exposes `RaftFleet.admin` as `POST /v1/NAME`, with named arguments in a JSON object. Read-only
  * operations also accept `GET /v1/NAME?argument=value`.
  */
-import { RaftKVError } from "../../base/errors.ts";
 import { COMMAND_ID_LENGTH_MAX } from "../../base/limits.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { describeInput } from "../../base/validation.ts";
 import type { AdminFunctions } from "../admin.ts";
+import { invalidInput } from "../input.ts";
 import type { Json, RecoverOptions } from "../types.ts";
 import type { Access, AdminRequest, Route } from "./route.ts";
 
@@ -163,7 +163,7 @@ export function routesOf<Target>(
 function fromQuery({ query }: AdminRequest): Arguments {
   for (const [name, value] of query) {
     if (value !== query.get(name))
-      throw invalidArgument(`${describeInput(name)} is repeated: pass one value`);
+      throw invalidInput(`${describeInput(name)} is repeated: pass one value`);
   }
   return Object.fromEntries(query);
 }
@@ -172,7 +172,7 @@ function fromQuery({ query }: AdminRequest): Arguments {
 function fromBody({ query, body }: AdminRequest): Arguments {
   for (const [name, value] of query) {
     if (value === body[name] || value === JSON.stringify(body[name])) continue;
-    throw invalidArgument(
+    throw invalidInput(
       `POST takes its arguments in the JSON body: remove ${describeInput(name)} from the URL`,
     );
   }
@@ -185,7 +185,7 @@ function checkNames({ name, parameters: takes }: Operation<never>, args: Argumen
     const near = nearestName(one, takes);
     const list = takes.length === 0 ? "It takes none." : `It takes ${takes.join(", ")}.`;
     const hint = near === null ? list : `Did you mean ${near}?`;
-    throw invalidArgument(`${name} takes no argument ${JSON.stringify(one.slice(0, 60))}. ${hint}`);
+    throw invalidInput(`${name} takes no argument ${JSON.stringify(one.slice(0, 60))}. ${hint}`);
   }
 }
 
@@ -194,7 +194,7 @@ function idOf({ idempotencyKeys: [header, ...others] = [] }: AdminRequest): stri
   if (header === undefined) return undefined;
   const id = /^"(.*)"$/.exec(header)?.[1]?.replace(/\\(["\\])/g, "$1") ?? header;
   if (others.length === 0 && id !== "" && id.length <= COMMAND_ID_LENGTH_MAX) return id;
-  throw invalidArgument(
+  throw invalidInput(
     `send one Idempotency-Key header, with 1 to ${COMMAND_ID_LENGTH_MAX} characters`,
   );
 }
@@ -207,14 +207,10 @@ function numberOf(value: Json | undefined): number | undefined {
 
 function flagOf(name: string, value: Json | undefined): boolean | undefined {
   if (value === undefined || typeof value === "boolean") return value;
-  throw invalidArgument(`${name} must be true or false`);
+  throw invalidInput(`${name} must be true or false`);
 }
 
 function required(name: string, value: Json | undefined): Json {
   if (value !== undefined) return value;
-  throw invalidArgument(`${name} is missing`);
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw invalidInput(`${name} is missing`);
 }

@@ -5,6 +5,7 @@ import type { AddressInfo } from "node:net";
 import { RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
 import type { AdminSettings } from "../../config/options/admin-settings.ts";
+import { decodeText, invalidInput, parseJson, parseRequestUrl } from "../input.ts";
 import type { Json } from "../types.ts";
 import { checkAccess, checkContentType } from "./auth.ts";
 import { Connections } from "./connections.ts";
@@ -127,7 +128,7 @@ export class AdminServer {
     response.on("error", () => undefined);
     const releaseConnection = this.connections.hold(request.socket);
     try {
-      const url = new URL(request.url ?? "/", "http://admin");
+      const url = parseRequestUrl(request.url ?? "/");
       const route = this.find(request, url.pathname);
       checkAccess(request, route, this.settings);
       if (route === undefined) {
@@ -225,27 +226,17 @@ async function readBody(
   request.setTimeout(ADMIN_IDLE_MS);
   for await (const part of request as AsyncIterable<Buffer>) {
     bytes += part.length;
-    if (bytes > bytesMax) throw invalidBody(`is longer than ${bytesMax} bytes`);
+    if (bytes > bytesMax) throw invalidInput(`the request body is longer than ${bytesMax} bytes`);
     parts.push(part);
   }
   request.setTimeout(0);
-  const text = Buffer.concat(parts).toString("utf8");
+  const text = decodeText(Buffer.concat(parts), "the request body");
   if (text.trim() === "") return {};
-  let body: unknown;
-  try {
-    body = JSON.parse(text);
-  } catch (cause) {
-    throw invalidBody(`is not valid JSON: ${cause instanceof Error ? cause.message : cause}`);
-  }
+  const body = parseJson(text, (reason) => `the request body is not valid JSON: ${reason}`);
   if (typeof body !== "object" || body === null || Array.isArray(body)) {
-    throw invalidBody("is not a JSON object");
+    throw invalidInput("the request body is not a JSON object");
   }
   return body as { readonly [name: string]: Json };
-}
-
-function invalidBody(problem: string): RaftKVError {
-  const message = `the request body ${problem}`;
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }
 
 /** Recent Node.js versions exit on `listen` without permission. @throws `INVALID_OPTION` */

@@ -22,8 +22,8 @@ const NEW_STORE = {
 /** The keyspace that an import writes to. It may not exist yet. */
 export interface Destination {
   readonly keyspace: KeyspaceDescription;
-  /** Whether the store's limit on key size applies. */
-  readonly limitsKeys: boolean;
+  /** Whether the store's limits on keys and values apply. */
+  readonly isStore: boolean;
 }
 
 /** What an import requires of its keyspace. */
@@ -41,8 +41,7 @@ export function findDestination(
 ): Destination {
   const existing = keyspaces.find((keyspace) => keyspace.name === name);
   if (existing === undefined) {
-    if (create || name === STORE_NAME)
-      return { keyspace: { name, ...NEW_STORE }, limitsKeys: true };
+    if (create || name === STORE_NAME) return { keyspace: { name, ...NEW_STORE }, isStore: true };
     const message =
       `there is no keyspace ${name}: start the application that opens it, or pass --create to ` +
       `create it as a store.${hintFor(name, keyspaces)}`;
@@ -55,5 +54,5 @@ export function findDestination(
     const message = `keyspace ${name} is not a store: choose another --keyspace`;
     throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
   }
-  return { keyspace: describeKeyspace(existing), limitsKeys: isStore };
+  return { keyspace: describeKeyspace(existing), isStore };
 }

@@ -1,5 +1,6 @@
 /** Writes a stream of records into a keyspace, as backup entries through the restore interface. */
 
+import { ChunkedEncoding } from "../../base/codec/chunked.ts";
 import {
   type Key,
   type KeyIdentity,
@@ -11,16 +12,21 @@ import { checkKeySize } from "../../base/codec/store-key.ts";
 import { encodeBorrowed } from "../../base/codec/value.ts";
 import { writeBytes } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { BACKUP_PIECE_BYTES } from "../../base/limits.ts";
+import {
+  BACKUP_PIECE_BYTES,
+  CHUNKED_MAP_ENTRIES_MIN,
+  MUTATION_BYTES_MAX,
+} from "../../base/limits.ts";
 import { encodeExpiryField, withAlarms } from "../../shard/module/alarms.ts";
 import { ALARM } from "../../shard/module/expiry.ts";
 import { writeBackupEntryHeader } from "../../shard/protocol/entry-codec.ts";
 import type { EntryChunk, RestoreTarget, TargetKeyspace } from "../backup-file/ports.ts";
 import { sendChunks } from "../backup-file/send-chunks.ts";
+import { invalidInput } from "../input.ts";
 import type { Destination } from "./destination.ts";
 import type { DataRecord } from "./record.ts";
 
-/** Accepts a record. @throws `INVALID_KEY` or `DATA_CLONE`, and then ignores the record */
+/** Accepts a record. Ignores it if it throws `INVALID_KEY`, `INVALID_ARGUMENT` or `DATA_CLONE`. */
 export type RecordSink = (record: DataRecord) => void;
 
 /** A stream of records. */
@@ -64,7 +70,7 @@ interface ImportChunk extends EntryChunk {
 export async function importRecords(
   source: ImportSource,
   target: RestoreTarget,
-  { keyspace, limitsKeys }: Destination,
+  { keyspace, isStore }: Destination,
   { overwrite, isDryRun, onProgress }: ImportOptions,
 ): Promise<ImportCounts> {
   const counts: ImportCounts = {
@@ -102,7 +108,7 @@ export async function importRecords(
     onProgress(counts.records);
   };
   try {
-    await sendChunks(chunksOf(source, limitsKeys), send, { mustFollow: sharesKey });
+    await sendChunks(chunksOf(source, isStore), send, { mustFollow: sharesKey });
     const known = await registration;
     if (known?.needsMarks) await target.mark(known, "finish");
     if (held) await target.release([held], "import");
@@ -121,13 +127,10 @@ export async function importRecords(
 
 async function* chunksOf(
   source: ImportSource,
-  limitsKeys: boolean,
+  isStore: boolean,
 ): AsyncGenerator<ImportChunk, void, undefined> {
-  const builder = new ChunkBuilder();
-  const sink = (record: DataRecord) => {
-    if (limitsKeys) checkKeySize(record.key as Key);
-    builder.add(record);
-  };
+  const builder = new ChunkBuilder(isStore);
+  const sink = (record: DataRecord) => builder.add(record);
   try {
     for await (const _ of source.readInto(sink)) yield* builder.full.splice(0);
   } catch (error) {
@@ -143,14 +146,21 @@ class ChunkBuilder {
   private readonly encodedKey = new Writer();
   private writer = new Writer();
   private keys = new Set<KeyIdentity>();
+  private readonly isStore: boolean;
+
+  constructor(isStore: boolean) {
+    this.isStore = isStore;
+  }
 
   add({ key, value, ends: requested, alarms, size }: DataRecord): void {
-    const { encodedKey } = this;
+    const { encodedKey, isStore } = this;
+    if (isStore) checkKeySize(key as Key);
     encodedKey.reset();
     writeKey(encodedKey, key);
     const identity = keyIdentity(key as Key);
     const ends = Math.min(requested, ALARM - 1);
     const encoded = encodeBorrowed(value);
+    if (encoded.length > MUTATION_BYTES_MAX) checkLargeValue(value, encoded.length, isStore);
     const stored = alarms === null ? encoded : withAlarms(encoded, ends, alarms);
     const isFull = this.writer.length + encodedKey.length + stored.length > BACKUP_PIECE_BYTES;
     if (isFull || this.keys.has(identity)) this.cut();
@@ -175,6 +185,22 @@ class ChunkBuilder {
     this.writer = new Writer();
     this.keys = new Set();
   }
+}
+
+/**
+ * Accepts only what commands could have written: a value that exceeds their limit through its large
+ * Maps. A store has no such values, because it reads and writes each one whole.
+ */
+function checkLargeValue(value: unknown, bytes: number, isStore: boolean): void {
+  if (!isStore) {
+    const rest = new Writer();
+    new ChunkedEncoding().writeRest(rest, value, ({ size }) => size >= CHUNKED_MAP_ENTRIES_MIN);
+    if (rest.length <= MUTATION_BYTES_MAX) return;
+  }
+  const limit = `${MUTATION_BYTES_MAX / 2 ** 20} MiB`;
+  throw invalidInput(
+    `the value takes ${bytes} bytes, and the limit is ${limit}: split it across several keys`,
+  );
 }
 
 function sharesKey(chunk: ImportChunk, earlier: ImportChunk): boolean {

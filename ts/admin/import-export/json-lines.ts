@@ -1,12 +1,15 @@
 /** Reads records from a JSON Lines stream. */
-import { constants, isUtf8 } from "node:buffer";
+import { constants } from "node:buffer";
 import { RaftKVError } from "../../base/errors.ts";
+import { decodeText } from "../input.ts";
 import type { ImportSource, RecordSink } from "./import.ts";
-import { parseRecord } from "./record.ts";
+import { checkRecordStart, parseRecord } from "./record.ts";
 
 const LINE_FEED = 0x0a;
 /** A line must fit in a string. */
 const LINE_BYTES_MAX: number = constants.MAX_STRING_LENGTH;
+/** The beginning of a longer line is checked before the rest is read. */
+const LINE_START_BYTES: number = 256 * 1024;
 
 /**
  * An import source for UTF-8 text, or UTF-16 text with a byte order mark. It accepts CRLF and blank
@@ -43,7 +46,11 @@ export class JsonLinesSource implements ImportSource {
         start = end + 1;
       }
       pending.push(bytes.subarray(start));
+      const wasShort = pendingBytes <= LINE_START_BYTES;
       pendingBytes += bytes.length - start;
+      if (wasShort && pendingBytes > LINE_START_BYTES) {
+        this.atLine(() => checkRecordStart(Buffer.concat(pending).toString().trim()));
+      }
       if (pendingBytes > LINE_BYTES_MAX) throw this.tooLong();
       yield;
     }
@@ -52,17 +59,23 @@ export class JsonLinesSource implements ImportSource {
 
   private take(bytes: Buffer, sink: RecordSink): void {
     if (bytes.length > LINE_BYTES_MAX) throw this.tooLong();
-    if (!isUtf8(bytes)) throw this.invalid("the text is not UTF-8: convert or decompress it first");
-    // This also drops a CR, and byte order marks, which concatenated files have on any line.
-    const text = bytes.toString().trim();
-    try {
+    this.atLine(() => {
+      // This also drops a CR, and byte order marks, which concatenated files have on any line.
+      const text = decodeText(bytes, "the text").trim();
       if (text !== "") sink(parseRecord(text, Date.now()));
+    });
+    this.line++;
+  }
+
+  /** Adds the position to the errors of `read`. */
+  private atLine(read: () => void): void {
+    try {
+      read();
     } catch (error) {
       if (!(error instanceof RaftKVError)) throw error;
       const isEncoding = error.code === "DATA_CORRUPTED";
       throw this.invalid(isEncoding ? "$encoded is damaged: export the key again" : error.message);
     }
-    this.line++;
   }
 
   /** Converts UTF-16, which is what `>` writes in Windows PowerShell. */

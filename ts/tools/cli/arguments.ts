@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { parseArgs } from "node:util";
+import { REPLACEMENT_CHARACTER } from "../../admin/input.ts";
 import { readVariable } from "../../base/environment.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { normalizePem } from "../../replica/addon/pem.ts";
@@ -41,6 +42,7 @@ export interface ParsedArguments {
 
 /** Parses a command's arguments. @throws UsageError */
 export function readArguments(command: CliCommand, words: readonly string[]): ParsedArguments {
+  checkEncoding(words);
   const known = { ...commonOptionsOf(command), ...command.options };
   const options = Object.fromEntries(
     Object.entries(known).map(([name, { type, isList: multiple = false }]) => {
@@ -67,6 +69,16 @@ export function readArguments(command: CliCommand, words: readonly string[]): Pa
     checkNotEmpty(command, given);
   }
   return { positionals: given, options: values };
+}
+
+/** Node.js has already replaced invalid bytes, so different words may have become equal. */
+function checkEncoding(words: readonly string[]): void {
+  const at = words.findIndex((word) => word.includes(REPLACEMENT_CHARACTER));
+  if (at < 0) return;
+  throw new UsageError(
+    `argument ${at + 1} is not UTF-8: set the terminal or script to UTF-8. In JSON, write the ` +
+      "replacement character itself as \\ufffd",
+  );
 }
 
 function unmarked<T>(word: T): T | string {

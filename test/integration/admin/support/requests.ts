@@ -54,7 +54,7 @@ export interface TestResponse {
 export interface TestRequest {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: string;
+  readonly body?: string | Buffer;
   readonly tls?: Readonly<Record<string, unknown>>;
   /** Receives the response's socket. */
   readonly seen?: (socket: TLSSocket) => void;

@@ -143,3 +143,20 @@ describe.each([1, 7, 1000])("in parts of %i bytes", (step) => {
 test("an empty stream has no records", async () => {
   expect(await valuesOf(Buffer.alloc(0), 1)).toEqual([]);
 });
+
+test.each([
+  ["[", "jq -c"],
+  ['{"records":[', 'unknown field "records"'],
+  ['{"key":1,"value":1}\r', "CR alone"],
+])("a long line that begins with %s is refused before it is read", async (start, message) => {
+  let parts = 0;
+  async function* input() {
+    yield Buffer.from(start);
+    while (++parts < 100) yield Buffer.from('{"key":1,"value":1},'.repeat(3_000));
+  }
+  const reading = async () => {
+    for await (const _ of new JsonLinesSource(input(), "input").readInto(() => undefined));
+  };
+  await expect(reading()).rejects.toThrow(message);
+  expect(parts).toBeLessThan(10);
+});

@@ -1,5 +1,6 @@
 /** `raft-kv keys`, `get`, `query` and `command`: keys and values as JSON. */
 
+import { parseJson } from "../../../admin/input.ts";
 import type { Json, KeysView, StoredValue } from "../../../admin/types.ts";
 import { escapeControls, toPrintableJson } from "../../../base/escape.ts";
 import { VALUE_NESTING_MAX } from "../../../base/limits.ts";
@@ -17,7 +18,6 @@ const AS_JSON =
 /** Enough for any value (a `$map` takes three JSON levels), yet safe to serialize. */
 const JSON_NESTING_MAX = 4 * VALUE_NESTING_MAX;
 
-const BYTE_ORDER_MARK = /^\uFEFF/;
 /** Any object, array or string, also truncated or in the single quotes that cmd.exe passes on. */
 const JSON_LIKE_ARGUMENT = /^\s*['‘]?(?:[{"“]|\[(?![\w ]+\] *\w))/;
 /** Keys are never objects, so `{user}:1` is a string, and so are `[::1]` and `[eu]:1`. */
@@ -26,47 +26,30 @@ const JSON_LIKE_KEY =
 
 /** Parses JSON, or treats a plain word as a string. @throws UsageError */
 function wordAsJson(word: string, looksLikeJson: RegExp): Json {
+  const explain = (reason: string) =>
+    `${word.slice(0, 60)} looks like JSON but is invalid (${reason}). Quote it for the shell, ` +
+    `as '{"limit":2}', or pass a string in double quotes, as '"[text]"'`;
   let json: Json;
   try {
-    json = JSON.parse(word.replace(BYTE_ORDER_MARK, "")) as Json;
+    json = parseJson(word, explain);
   } catch (error) {
-    if (!looksLikeJson.test(word)) return word;
-    throw new UsageError(
-      `${escapeControls(word.slice(0, 60))} looks like JSON but is invalid (${escapeControls((error as Error).message)}). ` +
-        `Quote it for the shell, as '{"limit":2}', or pass a string in double quotes, as '"[text]"'`,
-    );
+    const { cause, message } = error as Error;
+    if (cause instanceof SyntaxError && !looksLikeJson.test(word)) return word;
+    throw new UsageError(escapeControls(message));
   }
-  checkSendable(json, 0);
-  checkExact(word);
+  checkNesting(json, 0);
   return json;
 }
 
-/** A long id would be rounded, and so name another key. */
-function checkExact(json: string): void {
-  for (const [token] of json.matchAll(/"(?:[^"\\]|\\.)*"|[-+.\deE]+/g)) {
-    const number = Number(token);
-    if (!/^-?\d+$/.test(token) || String(number) === token) continue;
-    if (Number.isFinite(number) && BigInt(number) === BigInt(token)) continue;
-    throw new UsageError(
-      `${token} would be rounded: write {"$bigint":"${token}"}, or a quoted string, as '"${token}"'`,
-    );
-  }
-}
-
-/** `JSON.stringify` turns infinite numbers into `null` and overflows the stack on deep nesting. */
-function checkSendable(json: Json, depth: number): void {
-  if (typeof json === "number" && !Number.isFinite(json)) {
-    throw new UsageError(
-      `a number is too large: write {"$number":"Infinity"}, or a quoted string, as '"1e999"'`,
-    );
-  }
+/** `JSON.stringify` overflows the stack on deep nesting. */
+function checkNesting(json: Json, depth: number): void {
   if (typeof json !== "object" || json === null) return;
   if (depth >= JSON_NESTING_MAX) {
     throw new UsageError(
       `the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`,
     );
   }
-  for (const part of Object.values(json)) checkSendable(part, depth + 1);
+  for (const part of Object.values(json)) checkNesting(part, depth + 1);
 }
 
 /** Builds a command or query request. An omitted argument reaches the module as `undefined`. */
