@@ -199,3 +199,30 @@ it("passes a lost, unreleased lock to the next local waiter", async () => {
   expect([first?.signal.aborted, second?.signal.aborted]).toEqual([true, true]);
   await last?.release();
 });
+
+it.each([
+  ["run", true, true],
+  ["acquire", false, true],
+  ["acquire", true, false],
+])("after %s with a read signal: %s, renews an overdue lease: %s", async (how, reads, renews) => {
+  const { kv } = await openNode();
+  const keyspace = await openPart("locks", lockModule, { kv });
+  const send = keyspace.command.bind(keyspace);
+  let renewals = 0;
+  // The lease stays valid, but the holder hears of no renewal.
+  vi.spyOn(keyspace, "command").mockImplementation(async (key, command) => {
+    if (command.type === "end") return send(key, command);
+    const result = await send(key, { ...command, lease: 3_600_000 });
+    if (command.type === "ask") return result;
+    renewals++;
+    throw new RaftKVError("OVERLOADED", "no answer", { outcome: "unknown" });
+  });
+  const hold = async (lock: Lock) => {
+    if (reads) expect(lock.signal.aborted).toBe(false);
+    if (renews) await eventually("renewals beyond the lease", () => renewals > 6);
+    else await sleep(1_000);
+    expect([lock.signal.aborted, renewals > 4]).toEqual([true, renews]);
+  };
+  const locks = new Locks(keyspace, 500);
+  await (how === "run" ? locks.run("till", hold) : hold(await locks.acquire("till")));
+});

@@ -80,6 +80,16 @@ it("dead-letters a job that keeps crashing its workers", () => {
   expect(queue.dead).toMatchObject([[1, `["killer",${START}]`, 0, queue.now, /died/]]);
 });
 
+it("counts a stall for a job whose handler was stopped", () => {
+  const queue = new QueueHarness();
+  queue.add("slow");
+  for (let stalls = 0; stalls < 5; stalls++) {
+    const [{ job, token }] = queue.take(1) as [TestJob];
+    queue.work({ ends: { ...NO_OUTCOMES, back: [[job, token, true]] } });
+  }
+  expect(queue.counts).toMatchObject({ waiting: 0, dead: 1 });
+});
+
 it("does not dead-letter jobs leased together with a poison job", () => {
   const queue = new QueueHarness();
   for (const name of ["a", "b", "killer", "c", "d"]) queue.add(name);

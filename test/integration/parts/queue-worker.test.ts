@@ -119,10 +119,78 @@ it.each([0, 1, 60, 124])("expires on time a lease acquired after %i ms", async (
   const leases = new WorkerLeases(LEASE, async () => undefined);
   await vi.advanceTimersByTimeAsync(after);
   const held = leases.add(1, 1, performance.now());
+  const job = new AbortController();
+  held.attach(job);
   await vi.advanceTimersByTimeAsync(LEASE_SAFE_RATIO * LEASE - 1);
-  expect(held.isLost).toBe(false);
+  expect(job.signal.aborted).toBe(false);
   await vi.advanceTimersByTimeAsync(2);
-  expect(held.isLost).toBe(true);
+  expect(job.signal.aborted).toBe(true);
+});
+
+it("renews an overdue lease until the queue reports it lost", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  let lost: number[] | undefined;
+  const renew = vi.fn(async () => lost);
+  const held = new WorkerLeases(LEASE, renew).add(1, 1, performance.now());
+  const isAbortedAfter = async (milliseconds: number) => {
+    await vi.advanceTimersByTimeAsync(milliseconds);
+    const job = new AbortController();
+    held.attach(job);
+    return job.signal.aborted;
+  };
+  expect(await isAbortedAfter(0.8 * LEASE)).toBe(true);
+  lost = [];
+  expect(await isAbortedAfter(3 * LEASE)).toBe(false);
+  lost = [1];
+  expect(await isAbortedAfter(LEASE)).toBe(true);
+  renew.mockClear();
+  await vi.advanceTimersByTimeAsync(LEASE);
+  expect(renew).not.toHaveBeenCalled();
+});
+
+it("starts one computing job per event-loop turn, so that leases are renewed", async () => {
+  const { near } = await start(() => undefined);
+  await near.addMany(Array.from({ length: 10 }, (_, at) => ({ data: `${at}` })));
+  let [inTurn, most] = [0, 0];
+  const compute = () => {
+    most = Math.max(most, ++inTurn);
+    setImmediate(() => {
+      inTurn = 0;
+    });
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    return sleep(50);
+  };
+  await using _ = near.work(compute, { concurrency: 10 });
+  await waitUntilDrained(near);
+  // The worker's own callback may run before the one that resets the count.
+  expect(most).toBeLessThanOrEqual(2);
+});
+
+it("renews a lease with each progress report", async () => {
+  const { near, far } = await start(({ type }, send) => (type === "renew" ? sleep(0) : send()));
+  await near.add("job");
+  const aborted: boolean[] = [];
+  await using _ = far.work(async ({ signal, updateProgress }) => {
+    for (const end = Date.now() + 1.2 * LEASE; Date.now() < end; ) await updateProgress(1);
+    aborted.push(signal.aborted);
+  });
+  await waitUntilDrained(near);
+  expect(aborted).toEqual([false]);
+});
+
+it("starts no prefetched job once another process has paused the queue", async () => {
+  const { near, far } = await start((_command, send) => send());
+  await near.addMany(Array.from({ length: 3_000 }, (_, at) => ({ data: `${at}` })));
+  let [isPaused, late] = [false, 0];
+  await using _ = far.work(async ({ data }) => {
+    if (isPaused) late++;
+    if (data !== "1500") return;
+    await near.pause();
+    isPaused = true;
+  });
+  await expect.poll(() => near.counts()).toMatchObject({ paused: true, active: 0 });
+  expect([late, (await near.counts()).waiting]).toEqual([0, 1_499]);
 });
 
 it("yields to the event loop when prefetched jobs turn out to be slow", async () => {

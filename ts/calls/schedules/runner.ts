@@ -168,10 +168,9 @@ export class Runner {
     const { signal } = lost;
     const closing = () => lost.abort(this.closing.signal.reason);
     onceAborted(this.closing.signal, closing);
-    const holding = this.keepLease(token, until, over.signal).then((isRefused) => {
+    const holding = this.keepLease(token, until, over.signal, () => {
       const message = `run ${token} of ${name} lost its lease and may be taken over by another process`;
       if (!over.signal.aborted) lost.abort(new RaftKVError("TIMEOUT", message));
-      return isRefused;
     });
     let isSignalUsed = false;
     const run = {
@@ -201,25 +200,39 @@ export class Runner {
     if (isRefused || !(isLost || isExcused)) await this.send({ type: "end", token, error });
   }
 
-  /** Renews the lease until the run ends or may be lost. Returns whether a renewal was refused. */
-  private async keepLease(token: number, first: number, over: AbortSignal): Promise<boolean> {
+  /**
+   * Renews the lease until the run ends or a renewal is refused, and returns whether one was. An
+   * overdue lease calls `abort` but may still be valid, and the callback may still be running.
+   */
+  private async keepLease(
+    token: number,
+    until: number,
+    over: AbortSignal,
+    abort: () => void,
+  ): Promise<boolean> {
     const { command, lease } = this.ports;
-    let until = first;
-    while (!over.aborted && performance.now() < until) {
-      // Only the node keeps the process alive.
-      await pause(Math.min(lease / RENEWALS, until - performance.now()), over, true);
+    // Only the node keeps the process alive.
+    let overdue = setTimeout(abort, until - performance.now()).unref();
+    let result: ScheduleResult | null | undefined;
+    while (result !== null && result?.run !== null) {
+      await pause(lease / RENEWALS, over, true);
       if (over.aborted) break;
       const requestedAt = performance.now();
       const renewing = command({ type: "renew", token, lease }).catch((error) =>
         isTerminal(error) ? null : undefined,
       );
-      const result = await Promise.race([renewing, pause(until - requestedAt, over, true)]);
-      if (result === null) break;
-      if (result === undefined) continue;
-      if (result.run === null) return true;
-      until = requestedAt + lease * LEASE_SAFE_RATIO;
+      const late = pause(lease * LEASE_SAFE_RATIO, over, true).then(() => undefined);
+      result = await Promise.race([renewing, late]);
+      if (!result?.run) continue;
+      clearTimeout(overdue);
+      overdue = setTimeout(
+        abort,
+        requestedAt + lease * LEASE_SAFE_RATIO - performance.now(),
+      ).unref();
     }
-    return false;
+    clearTimeout(overdue);
+    abort();
+    return result?.run === null;
   }
 }
 

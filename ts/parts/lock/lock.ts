@@ -30,13 +30,15 @@ export class Lock implements AsyncDisposable {
    */
   readonly token: number;
   /** Aborted before another process can acquire the lock, unless it was released first. */
-  readonly signal: AbortSignal;
+  declare readonly signal: AbortSignal;
   private readonly ports: LockPorts;
   private readonly lost = new AbortController();
   private readonly renewalTimer: NodeJS.Timeout;
   /** Stops delaying the node's `close()`. */
   private readonly done: () => void;
   private expiryTimer: NodeJS.Timeout | undefined;
+  private isSignalUsed = false;
+  private isReleaseCertain = false;
   private released: Promise<void> | undefined;
 
   /** @internal Created by `Locks`. @throws `CLOSED` */
@@ -45,7 +47,11 @@ export class Lock implements AsyncDisposable {
     this.ports = ports;
     this.key = ports.key;
     this.token = ports.token;
-    this.signal = this.lost.signal;
+    const get = (): AbortSignal => {
+      this.isSignalUsed = true;
+      return this.lost.signal;
+    };
+    Object.defineProperty(this, "signal", { get, enumerable: true, configurable: true });
     // Only the node keeps the process alive.
     this.renewalTimer = setInterval(() => this.renew(), ports.lease / RENEWALS).unref();
     this.extend(ports.askedAt);
@@ -68,7 +74,13 @@ export class Lock implements AsyncDisposable {
     await this.release();
   }
 
+  /** @internal Keeps renewing after the signal has aborted, because `release` will be called. */
+  renewUntilReleased(): void {
+    this.isReleaseCertain = true;
+  }
+
   private async renew(): Promise<void> {
+    if (this.isAbandoned) return this.lose();
     const askedAt = performance.now();
     try {
       if (await this.ports.renew()) this.extend(askedAt);
@@ -81,10 +93,21 @@ export class Lock implements AsyncDisposable {
 
   /** Extends the local deadline, measured from when the command was sent. */
   private extend(askedAt: number): void {
-    if (this.released !== undefined || this.signal.aborted) return;
+    if (this.released !== undefined || this.lost.signal.aborted) return;
     clearTimeout(this.expiryTimer);
     const left = askedAt + this.ports.lease * LEASE_SAFE_RATIO - performance.now();
-    this.expiryTimer = setTimeout(() => this.lose(), left).unref();
+    this.expiryTimer = setTimeout(() => this.markOverdue(), left).unref();
+  }
+
+  /** The lease may still be valid and its holder still at work, so renewals normally continue. */
+  private markOverdue(): void {
+    this.abortSignal();
+    if (this.isAbandoned) this.lose();
+  }
+
+  /** Whether the holder has been told to stop, and may therefore never call `release`. */
+  private get isAbandoned(): boolean {
+    return this.lost.signal.aborted && this.isSignalUsed && !this.isReleaseCertain;
   }
 
   private lose(): void {
@@ -95,6 +118,10 @@ export class Lock implements AsyncDisposable {
   private abort(): void {
     if (this.released !== undefined) return;
     this.stop();
+    this.abortSignal();
+  }
+
+  private abortSignal(): void {
     const message = `The lock ${JSON.stringify(this.key)} may now be held by another process. Stop the work that it protects.`;
     this.lost.abort(new RaftKVError("TIMEOUT", message));
   }

@@ -119,6 +119,7 @@ export class Locks {
   ): Promise<Result> {
     if (typeof work !== "function") throw invalidOption("The work", work, "a function");
     const lock = await this.acquire(key, options);
+    lock.renewUntilReleased();
     try {
       return await work(lock);
     } finally {

@@ -8,6 +8,7 @@ import type { QueueCounts } from "./head-queries.ts";
 import { type JobRecord, readRecord } from "./job.ts";
 import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
 import { QueueStore } from "./store.ts";
+import { PREFETCH_TIMEOUT_MS } from "./worker.ts";
 
 /** A job as stored in the queue. Fields that do not apply are absent. */
 export interface JobInfo<Data = unknown> {
@@ -66,6 +67,8 @@ export interface DeadJob<Data> {
 }
 
 const STATES: readonly JobState[] = ["waiting", "delayed", "active", "dead", "completed"];
+/** Leaves a margin for replies to workers that are still in flight. */
+const PAUSE_MS = 1.5 * PREFETCH_TIMEOUT_MS;
 const LIST_MAX = 1_000;
 const DEAD_MAX = 10_000;
 const CURSOR = /^([a-z]+):(\d{28})$/;
@@ -147,9 +150,12 @@ export class QueueAdmin<Data = unknown> {
     return { jobs: jobs.map((job) => toJobInfo(job)), ...next };
   }
 
-  /** Stops all workers from taking jobs until `resume`. Jobs already leased still run. */
+  /** Stops all workers from starting jobs until `resume`. Jobs that have started continue. */
   async pause(): Promise<void> {
     await this.store.command({ type: "pause", isPaused: true });
+    // A worker learns of the pause from its next command, but starts no job that it has held longer.
+    const counts = await this.store.query<QueueCounts>("counts");
+    if (counts?.active) await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
   }
 
   /** Resumes a paused queue for all processes. */

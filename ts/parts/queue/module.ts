@@ -53,6 +53,7 @@ import {
   type LeasedJob,
   lacksRoom,
   leaseJobs,
+  type Return,
   remove,
   renew,
   requeue,
@@ -70,8 +71,7 @@ export interface JobOutcomes {
     error: string,
     delay: number | null,
   ])[];
-  /** Jobs to requeue without counting an attempt. */
-  readonly back: readonly (readonly [job: number, token: number])[];
+  readonly back: readonly Return[];
 }
 
 /** The result of looking a batch's custom ids up in the archive. */
@@ -108,8 +108,10 @@ type HeadCommand =
     }
   /** Extends leases. Returns the tokens that were lost. */
   | { readonly type: "renew"; readonly tokens: readonly number[]; readonly lease: number }
+  /** Stores a job's progress. Returns whether it also extended the lease. */
   | {
       readonly type: "progress";
+      readonly lease?: number;
       readonly job: number;
       readonly token: number;
       readonly progress: JobRecord;
@@ -149,6 +151,7 @@ export interface WorkResult extends Assignment, PageTask {
   readonly token: number;
   readonly jobs: readonly LeasedJob[];
   readonly wait: number;
+  readonly isPaused?: boolean;
 }
 
 /**
@@ -277,16 +280,20 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       const { done, failed, back } = command.ends;
       for (const outcome of done) complete(state, outcome, now);
       for (const outcome of failed) fail(state, outcome, now);
-      for (const outcome of back) requeue(state, outcome);
+      for (const outcome of back) requeue(state, outcome, now);
       const [token, jobs] = leaseJobs(state, command.want, command.lease, now);
       const hasTask = command.canMaintain && assignTask(state, now);
       const tasks = { hasTask, ...pageTask(state, now) };
-      return { token, jobs, wait: pollDelay(state, now), ...tasks } satisfies WorkResult;
+      const { isPaused } = state;
+      return { token, jobs, wait: pollDelay(state, now), isPaused, ...tasks } satisfies WorkResult;
     }
     case "renew":
       return renew(state, command.tokens, now + command.lease);
-    case "progress":
-      return setProgress(state, command.job, command.token, command.progress);
+    case "progress": {
+      const { job, token, progress, lease } = command;
+      setProgress(state, job, token, progress);
+      return lease !== undefined && renew(state, [token], now + lease).length === 0;
+    }
     case "retry":
     case "remove":
       return editJob(state, command, now);

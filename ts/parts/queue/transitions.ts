@@ -43,6 +43,9 @@ export type Completion = readonly [
   kept?: readonly [duration: number, result: JobRecord],
 ];
 
+/** A job to requeue without counting an attempt. `isStalled`: its signal stopped its handler. */
+export type Return = readonly [job: number, token: number, isStalled?: true];
+
 /** A job leased to a worker. */
 export type LeasedJob = readonly [job: number, failures: number, record: JobRecord];
 
@@ -262,8 +265,16 @@ export function fail(
 }
 
 /** Requeues a job without counting an attempt. */
-export function requeue(state: QueueState, [job, token]: readonly [number, number]): void {
-  if (release(state, job, token)) makeReady(state, job);
+export function requeue(state: QueueState, [job, token, isStalled]: Return, now: number): void {
+  if (!release(state, job, token)) return;
+  if (!isStalled) {
+    makeReady(state, job);
+    return;
+  }
+  const [priority, failures, stalls, due = 0] = noteOf(state, job);
+  setNote(state, job, [priority, failures, stalls + 1, due]);
+  if (stalls + 1 < STALLS_MAX) makeReady(state, job);
+  else addDead(state, job, STALLED_ERROR, now);
 }
 
 /** Removes a job from its lease. Returns `false` if the token does not match. */
@@ -323,11 +334,7 @@ export function expireLeases(state: QueueState, now: number): void {
     if (job !== undefined && expired.has(entries.get(key))) lost.push(job);
   }
   for (const job of lost) {
-    release(state, job, entries.get(entryKey(KIND.token, job)) as number);
-    const [priority, failures, stalls, due = 0] = noteOf(state, job);
-    setNote(state, job, [priority, failures, stalls + 1, due]);
-    if (stalls + 1 < STALLS_MAX) makeReady(state, job);
-    else addDead(state, job, STALLED_ERROR, now);
+    requeue(state, [job, entries.get(entryKey(KIND.token, job)) as number, true], now);
   }
 }
 

@@ -20,8 +20,8 @@ export interface Job<Data = unknown> {
   /** Aborted before the job can be delivered to another process. */
   readonly signal: AbortSignal;
   /**
-   * Publishes the job's progress, which `Queue.get` returns while the job is active. A report that
-   * cannot be stored, for example during a failover, is dropped.
+   * Publishes the job's progress, which `Queue.get` returns while the job is active, and renews its
+   * lease. A report that cannot be stored, for example during a failover, is dropped.
    *
    * @param progress - Any storable value of up to 4 KiB, such as a percentage.
    * @throws `INVALID_OPTION` if it is larger, and `DATA_CLONE`.
@@ -30,27 +30,31 @@ export interface Job<Data = unknown> {
 }
 
 /** Stores a job's progress. Never rejects. */
-export type ProgressReporter = (job: number, token: number, progress: JobRecord) => Promise<void>;
+export type ProgressReporter = (job: number, held: JobLease, progress: JobRecord) => Promise<void>;
 
 /** Checks for renewal and expiry per lease period. */
 const CHECKS_PER_LEASE = 8;
 
-/** The lease on the jobs returned by one command. */
+/**
+ * The lease on the jobs returned by one command. Without a renewal it becomes overdue, which aborts
+ * the jobs' signals, but it is renewed until the queue says that it is lost: its handlers may still
+ * be running.
+ */
 export class JobLease {
   readonly token: number;
-  /** When the lease was requested and until when it is trusted, by `performance.now()`. */
-  readonly since: number;
+  /** When the jobs arrived, and when the lease becomes overdue, by `performance.now()`. */
+  readonly since: number = performance.now();
   until: number;
   isLost = false;
+  private isOverdue = false;
   /** The number of unfinished jobs. */
   private left: number;
   /** The controllers of the signals that handlers have accessed. */
   private readonly controllers = new Set<AbortController>();
 
-  constructor(token: number, jobs: number, since: number, until: number) {
+  constructor(token: number, jobs: number, until: number) {
     this.token = token;
     this.left = jobs;
-    this.since = since;
     this.until = until;
   }
 
@@ -61,13 +65,25 @@ export class JobLease {
   /** Marks the lease as lost and aborts its jobs' signals. */
   lose(): void {
     this.isLost = true;
+    this.markOverdue();
+  }
+
+  /** Aborts the jobs' signals. */
+  markOverdue(): void {
+    this.isOverdue = true;
     for (const controller of this.controllers) abort(controller);
     this.controllers.clear();
   }
 
-  /** Aborts the controller when the lease is lost. */
+  /** Records a renewal. */
+  extend(until: number): void {
+    this.until = Math.max(this.until, until);
+    this.isOverdue &&= this.isLost || this.until <= performance.now();
+  }
+
+  /** Aborts the controller when the lease is overdue or lost. */
   attach(controller: AbortController): void {
-    if (this.isLost) abort(controller);
+    if (this.isOverdue) abort(controller);
     else this.controllers.add(controller);
   }
 
@@ -96,14 +112,14 @@ export class WorkerLeases {
 
   /** Tracks a lease that was requested at `requestedAt`. */
   add(token: number, jobs: number, requestedAt: number): JobLease {
-    const held = new JobLease(
-      token,
-      jobs,
-      requestedAt,
-      requestedAt + this.lease * LEASE_SAFE_RATIO,
-    );
+    const held = new JobLease(token, jobs, requestedAt + this.lease * LEASE_SAFE_RATIO);
     this.all.push(held);
     return held;
+  }
+
+  /** Records a renewal that was requested at `requestedAt`. */
+  renewed(held: JobLease, requestedAt: number): void {
+    held.extend(requestedAt + this.lease * LEASE_SAFE_RATIO);
   }
 
   /** Stops the timers. */
@@ -117,11 +133,14 @@ export class WorkerLeases {
     for (const held of this.all) if (!held.isOver) held.lose();
   }
 
-  /** Marks expired leases as lost, and sets a timer if another expires before the next check. */
+  /** Marks overdue leases, and sets a timer if another is overdue before the next check. */
   private expire(now: number): void {
-    for (const held of this.all) if (now >= held.until && !held.isOver) held.lose();
     this.all = this.all.filter((held) => !held.isOver);
-    const left = this.all.reduce((least, { until }) => Math.min(least, until - now), this.lease);
+    let left = this.lease;
+    for (const held of this.all) {
+      if (now >= held.until) held.markOverdue();
+      else left = Math.min(left, held.until - now);
+    }
     clearTimeout(this.expiryTimer);
     if (left >= this.lease / CHECKS_PER_LEASE) return;
     this.expiryTimer = setTimeout(() => this.expire(performance.now()), Math.ceil(left)).unref();
@@ -135,7 +154,7 @@ export class WorkerLeases {
     const lost = await this.renew(old.map(({ token }) => token));
     for (const held of old) {
       if (lost?.includes(held.token)) held.lose();
-      else if (lost !== undefined) held.until = now + this.lease * LEASE_SAFE_RATIO;
+      else if (lost !== undefined) this.renewed(held, now);
     }
   }
 }
@@ -167,7 +186,7 @@ export class ActiveJob<Data> implements Job<Data> {
   /** A getter, so that handlers can destructure it. */
   get updateProgress(): (progress: unknown) => Promise<void> {
     return async (progress) =>
-      this.#report(this.#number, this.token, toRecord("progress", progress));
+      this.#report(this.#number, this.#held, toRecord("progress", progress));
   }
 
   /** Created lazily: most handlers never use it, and it costs more than the rest of the job. */
@@ -197,6 +216,6 @@ export class ActiveJob<Data> implements Job<Data> {
 
 function abort(controller: AbortController): void {
   controller.abort(
-    new RaftKVError("TIMEOUT", "The job's lease was lost, and another worker may now run it."),
+    new RaftKVError("TIMEOUT", "The job's lease was not renewed, and another worker may run it."),
   );
 }

@@ -38,8 +38,8 @@ export interface WorkerPorts {
 /** A worker prefetches as many jobs as it can run in this time. */
 const PREFETCH_MS = 10;
 const PREFETCH_MAX = 1_000;
-/** Prefetched jobs that have not started after this time are returned to the queue. */
-const PREFETCH_TIMEOUT_MS = 100;
+/** Leased jobs that have not started after this time are returned to the queue. */
+export const PREFETCH_TIMEOUT_MS = 100;
 /** The maximum number of commands in flight. More would make the batches smaller. */
 const IN_FLIGHT_MAX = 2;
 /** The size of the results that one command reports. The last one may exceed it. */
@@ -71,8 +71,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** False once the queue has reported that no job is available. */
   private expectsJobs = true;
   private wakes = 0;
-  /** When the pending flush was scheduled. */
-  private scheduledAt: number | undefined;
+  private isScheduled = false;
+  /** When the first job of this event-loop turn started. */
+  private startingSince: number | undefined;
   /** Cancels the wait for jobs. */
   private cancelIdle: (() => void) | undefined;
   private prefetchTimer: NodeJS.Timeout | undefined;
@@ -84,9 +85,13 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** Stops delaying the node's `close()`. */
   private readonly done: (() => void) | undefined;
   private isNodeClosing = false;
-  private readonly report: ProgressReporter = async (job, token, progress) => {
+  private readonly report: ProgressReporter = async (job, held, progress) => {
+    const requestedAt = performance.now();
+    const { lease } = this.ports;
+    const command = { type: "progress", job, token: held.token, progress, lease } as const;
     // Progress is advisory, so a failure to store it must not fail the job.
-    await this.ports.command({ type: "progress", job, token, progress }).catch(() => {});
+    const isRenewed = await this.ports.command<boolean | undefined>(command).catch(() => false);
+    if (isRenewed) this.leases.renewed(held, requestedAt);
   };
 
   /** @internal Created by `Queue.work`. */
@@ -151,10 +156,11 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 
   /** Schedules a flush for the end of this event-loop turn. */
   private schedule(): void {
-    if (this.scheduledAt !== undefined || this.isStopped) return;
-    this.scheduledAt = performance.now();
+    if (this.isScheduled || this.isStopped) return;
+    this.isScheduled = true;
     setImmediate(() => {
-      this.scheduledAt = undefined;
+      this.isScheduled = false;
+      this.startingSince = undefined;
       // Sent after the adds, the same command can lease their jobs, which saves two Raft rounds.
       this.ports.flushAdds();
       this.flush();
@@ -191,6 +197,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     this.requested -= want;
     if (result !== undefined) {
       if (result.jobs.length > 0) this.take(result, requestedAt);
+      if (result.isPaused) this.returnPrefetched();
       const maintenance = this.ports.maintain(result);
       if (maintenance !== undefined) void this.wakeAfter(maintenance);
       if (want > 0 && result.jobs.length < want && result.wait > 0 && wakes === this.wakes) {
@@ -226,10 +233,13 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
       const [, first] = this.prefetched[0] ?? [];
       if (first === undefined) return;
       const now = performance.now();
-      // Yield, or synchronous jobs would starve the event loop.
-      if (now - (this.scheduledAt ?? now) > PREFETCH_MS) return;
-      // If a handler blocked the event loop, the expiry timer has not fired yet.
+      // If a handler blocked the event loop, the timers that check this have not fired yet.
       if (now > first.until) this.returnPrefetched();
+      if (this.expirePrefetched(now)) return;
+      this.startingSince ??= now;
+      this.schedule();
+      // Yield, or handlers that compute would keep the event loop from renewing their leases.
+      if (now - this.startingSince > PREFETCH_MS) return;
       const next = this.prefetched.shift();
       if (next === undefined) return;
       if (next[1].isLost) continue;
@@ -271,7 +281,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   ): void {
     const { token } = job;
     const { done, failed, back } = this.outcomes;
-    // An aborted handler has neither succeeded nor failed. The job is redelivered after its lease.
+    // An aborted handler has neither succeeded nor failed.
     const wasStopped = ActiveJob.wasStopped(job);
     if (failure === undefined && !wasStopped) {
       const id = job.id === String(number) ? undefined : job.id;
@@ -280,7 +290,9 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     } else if (this.isNodeClosing) {
       // A failure during shutdown is often not the job's fault.
       back.push([number, token]);
-    } else if (failure !== undefined && !wasStopped) {
+    } else if (failure === undefined || wasStopped) {
+      back.push([number, token, true]);
+    } else {
       const { thrown } = failure;
       failed.push([
         number,
@@ -295,19 +307,19 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     if (this.prefetched.length === 0 || this.prefetchTimer !== undefined) return;
     this.prefetchTimer = setTimeout(() => {
       this.prefetchTimer = undefined;
-      this.expirePrefetched();
+      this.expirePrefetched(performance.now());
+      this.armPrefetchTimer();
     }, PREFETCH_TIMEOUT_MS / 2).unref();
   }
 
-  /** Returns prefetched jobs that have waited too long, so that other workers can run them. */
-  private expirePrefetched(): void {
+  /** Whether the prefetched jobs have waited too long. They are then left to other workers. */
+  private expirePrefetched(now: number): boolean {
     const [, oldest] = this.prefetched[0] ?? [];
-    if (oldest !== undefined && performance.now() - oldest.since > PREFETCH_TIMEOUT_MS) {
-      this.jobDurationMs = Math.max(this.jobDurationMs, PREFETCH_TIMEOUT_MS);
-      // Jobs requested by commands in flight would overtake the returned ones.
-      if (this.requested === 0) this.returnPrefetched();
-    }
-    this.armPrefetchTimer();
+    if (oldest === undefined || now - oldest.since <= PREFETCH_TIMEOUT_MS) return false;
+    this.jobDurationMs = Math.max(this.jobDurationMs, PREFETCH_TIMEOUT_MS);
+    // Jobs requested by commands in flight would overtake the returned ones.
+    if (this.requested === 0) this.returnPrefetched();
+    return true;
   }
 
   /** Returns all prefetched jobs to the queue. */
