@@ -12,3 +12,9 @@ export const POLICY = { maxShards: 2, maxKeysPerShard: 4 };
 export function waitingJob(at) {
   return { data: { at, text: TEXT }, ...(at % 10 === 0 && { id: `waiting ${at}` }) };
 }
+
+/** The data of a job in the blocked queue. Every second one refers to its date twice. */
+export function reminder(/** @type {number} */ at) {
+  const due = new Date(at);
+  return { due, again: at % 2 === 0 ? due : null, text: TEXT.repeat(4) };
+}

@@ -12,15 +12,15 @@ import type { Page } from "../../../ts/parts/queue/legacy/pages.ts";
 import { expectCode } from "../../integration/node/support/errors.ts";
 import { openNode, scratchDirectory } from "../../integration/node/support/nodes.ts";
 import { collect, eventually } from "../../integration/node/support/waiting.ts";
-import { EMPTY_COUNTS, settle } from "../../integration/parts/idle-queue.ts";
-import { POLICY, REMOVED, TEXT, WAITING, waitingJob } from "./jobs.mjs";
+import { EMPTY_COUNTS, listAll, settle } from "../../integration/parts/idle-queue.ts";
+import { POLICY, REMOVED, reminder, TEXT, WAITING, waitingJob } from "./jobs.mjs";
 
 const LEFT = Array.from({ length: WAITING }, (_, at) => at).filter((at) => !REMOVED.includes(at));
 
-/** Unpacks the data directory or the backup that `write-queue.mjs` wrote. */
-function unpack(folder: "data" | "backup"): string {
+/** Unpacks the data directory or the backup that an earlier release wrote. */
+function unpack(folder: "data" | "backup", sample = "paged-queue"): string {
   const directory = scratchDirectory();
-  const packed = readFileSync(join(import.meta.dirname, "paged-queue.json.br"));
+  const packed = readFileSync(join(import.meta.dirname, `${sample}.json.br`));
   const files = JSON.parse(brotliDecompressSync(packed).toString()) as Record<string, string>;
   for (const [name, content] of Object.entries(files)) {
     if (!name.startsWith(folder)) continue;
@@ -70,6 +70,18 @@ it("migrates a backup that is restored into an open queue", async () => {
   await queue.pause();
   await node.fleet.admin.restore(unpack("backup"), { overwrite: true });
   await checkJobs(node, queue);
+});
+
+it("unblocks a queue whose jobs kept its head from being chunked", async () => {
+  const { kv } = await openNode({ dataDir: unpack("data", "blocked-queue") });
+  const queue = await openQueue<ReturnType<typeof reminder> | string>("jobs", { kv });
+  const { id } = await queue.add("now", { keepResult: 60_000 });
+  await using _ = queue.work(({ data }) => data);
+  expect(await queue.waitForResult(id)).toBe("now");
+  const delayed = await listAll(queue, "delayed", 100);
+  expect(delayed.map(({ data }) => data)).toEqual(
+    Array.from({ length: 200 }, (_, at) => reminder(at)),
+  );
 });
 
 it("continues after losing the process before and after every step", async () => {

@@ -4,13 +4,13 @@
  * `dist` folder of a release that predates the queue's archive.
  */
 import { spawnSync } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { basename, join, resolve } from "node:path";
+import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { brotliCompressSync, constants } from "node:zlib";
 import { POLICY, REMOVED, WAITING, waitingJob } from "./jobs.mjs";
+import { writeSample } from "./sample.mjs";
 
 const [release = "", directory] = process.argv.slice(2);
 const CENTURY_MS = 3.2e12;
@@ -53,14 +53,7 @@ async function fill(folder) {
 if (directory === undefined) {
   const written = mkdtempSync(join(tmpdir(), "raft-kv-old-"));
   spawnSync(process.execPath, [import.meta.filename, release, written], { stdio: "inherit" });
-  const names = readdirSync(written, { recursive: true, encoding: "utf8" }).filter(
-    (name) =>
-      !["lock", "reserve"].includes(basename(name)) && statSync(join(written, name)).isFile(),
-  );
-  const files = names.sort().map((name) => [name, readFileSync(join(written, name), "base64")]);
-  const params = { [constants.BROTLI_PARAM_QUALITY]: 9, [constants.BROTLI_PARAM_LGWIN]: 24 };
-  const packed = brotliCompressSync(JSON.stringify(Object.fromEntries(files)), { params });
-  writeFileSync(join(import.meta.dirname, "paged-queue.json.br"), packed);
+  writeSample(written, "paged-queue.json.br");
   rmSync(written, { recursive: true });
 } else {
   await fill(directory);

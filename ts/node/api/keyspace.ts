@@ -374,6 +374,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     }
   }
 
+  /** @internal Enables a feature level for a part that needs it. @throws `UPGRADE_REQUIRED` */
+  async requireFeatureLevel(level: number): Promise<void> {
+    await this.lifecycle.gateway().core.features.require(level);
+  }
+
   /** @internal Validates a call in a transaction of `lifecycle`, and describes the keyspace. */
   planCall(lifecycle: NodeLifecycle, isCommand: boolean, arg: unknown): PlannedKeyspace {
     const { name } = this;

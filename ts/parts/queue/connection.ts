@@ -8,6 +8,7 @@ import {
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
 import type { QueueCommand, QueueQuery } from "./module.ts";
+import { PACKING_LEVEL } from "./packing.ts";
 
 /** A queue's keyspace. */
 export type QueueKeyspace = Keyspace<QueueKey, QueueCommand, unknown, QueueQuery, unknown>;
@@ -32,10 +33,15 @@ export const TERMINAL_CODES: ReadonlySet<string> = new Set([
   "NO_SUCH_KEYSPACE",
 ]);
 
+/** The pause after a failure to pack, which normally means that an older member remains. */
+const PACKING_RETRY_MS = 1_000;
+
 /** Typed access to the head and the other keys of a queue. */
 export class QueueConnection {
   readonly keyspace: QueueKeyspace;
   private readonly kv: Transactor;
+  private packing: Promise<void> | undefined;
+  private packAfter = 0;
 
   constructor(kv: Transactor, keyspace: QueueKeyspace) {
     this.kv = kv;
@@ -56,6 +62,25 @@ export class QueueConnection {
   async view(request: ViewRequest): Promise<HeadView | null | undefined> {
     const answer = await this.query<HeadView | readonly []>({ ...request, dead: 0 });
     return Array.isArray(answer) ? null : (answer as HeadView | undefined);
+  }
+
+  /** Packs the head's records if the cluster allows it. Never rejects: the head will ask again. */
+  async pack(): Promise<void> {
+    if (performance.now() < this.packAfter) return;
+    this.packing ??= this.packAll()
+      .catch(() => {
+        this.packAfter = performance.now() + PACKING_RETRY_MS;
+      })
+      .finally(() => {
+        this.packing = undefined;
+      });
+    await this.packing;
+  }
+
+  private async packAll(): Promise<void> {
+    await this.keyspace.requireFeatureLevel(PACKING_LEVEL);
+    // Ends because the first command stops the head from storing further objects.
+    while (await this.command<boolean>({ type: "pack" }));
   }
 
   /** Yields the entries of a range in key order. */

@@ -1,6 +1,6 @@
 /** Dead letters: jobs that failed permanently and stay until they are retried or removed. */
 
-import { bytesOf, type JobRecord } from "./job.ts";
+import { bytesOf, type JobRecord, unpackRecord } from "./job.ts";
 import { entryKey, KIND, noteOf, type QueueState } from "./state.ts";
 
 /** A dead job as returned by a query. `at` is the time of its last failure. */
@@ -47,7 +47,7 @@ export function listDead(state: QueueState, count: number): DeadRecord[] {
     const [, diedAt, error] = JSON.parse(entries.get(entryKey(KIND.grave, job)) as string);
     bytes += bytesOf(record);
     if (bytes > LIST_BYTES_MAX && found.length > 0) break;
-    found.push([job, record, noteOf(state, job)[1], diedAt, error]);
+    found.push([job, unpackRecord(record), noteOf(state, job)[1], diedAt, error]);
   }
   return found;
 }

@@ -12,6 +12,7 @@ import {
   jobsIn,
   type Segment,
   segmentBytes,
+  unpackSegment,
 } from "./segment.ts";
 import { entryKey, KIND, type QueueState } from "./state.ts";
 import { find, lacksRoom } from "./transitions.ts";
@@ -53,6 +54,7 @@ export interface HeadView {
   readonly hasDueJobs: boolean;
   readonly hasArchivedWaiting: boolean;
   readonly lacksRoom: boolean;
+  readonly hasObjects?: boolean | undefined;
   readonly idsVersion: number;
   readonly deadNext: number;
   readonly hasPages: boolean;
@@ -87,6 +89,7 @@ export function countsOf(state: QueueState, now: number): QueueCounts {
 export function viewOf(state: QueueState, request: ViewRequest, now: number): HeadView {
   const { archive, deadNext } = state;
   const delayed = archive?.floors.delayed ?? null;
+  const details = detailsOf(state, request, now);
   return {
     now,
     version: archive?.version ?? null,
@@ -98,8 +101,9 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
     idsVersion: archive?.idsVersion ?? 0,
     deadNext,
     page: pageNames(state, 1)[0],
-    segments: [],
-    ...detailsOf(state, request, now),
+    hasObjects: state.hasObjects,
+    ...details,
+    segments: details.segments?.map(unpackSegment) ?? [],
   };
 }
 

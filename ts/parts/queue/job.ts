@@ -1,6 +1,7 @@
 /** Job options, validation and encoding. */
 import { inspect, types } from "node:util";
 import { serialize } from "node:v8";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import {
   checkDuration,
   checkOptions,
@@ -51,7 +52,8 @@ interface Settings {
 
 /**
  * A job's stored data and settings. JSON-compatible data is stored as a string, which is cheaper
- * for commands than an object. Other data, such as dates and Maps, is stored unchanged.
+ * for commands than an object. Other data, such as dates and Maps, is stored unchanged,
+ * except in the head (`packing.ts`).
  */
 export type JobRecord = string | RichRecord;
 
@@ -170,7 +172,26 @@ function jsonOf(data: unknown, settings: Settings): string {
 
 /** Returns a record's approximate size. */
 export function bytesOf(record: JobRecord): number {
-  return typeof record === "string" ? Buffer.byteLength(record) : record.bytes;
+  if (typeof record !== "string") return record.bytes;
+  return isPacked(record)
+    ? Number(record.slice(1, record.indexOf(" ")))
+    : Buffer.byteLength(record);
+}
+
+/** Returns a record as a string: JSON, or `#`, its size, a space and its encoding in base64. */
+export function packRecord(record: JobRecord): string {
+  if (typeof record === "string") return record;
+  return `#${record.bytes} ${Buffer.from(encodeValue(record)).toString("base64")}`;
+}
+
+/** The inverse of `packRecord`. */
+export function unpackRecord(record: JobRecord): JobRecord {
+  if (typeof record !== "string" || !isPacked(record)) return record;
+  return decodeValue(Buffer.from(record.slice(record.indexOf(" ") + 1), "base64")) as RichRecord;
+}
+
+function isPacked(record: string): boolean {
+  return record[0] === "#";
 }
 
 /** Returns the total size of the jobs' records. */
@@ -186,7 +207,8 @@ export function stamp(record: JobRecord, at: number): JobRecord {
 }
 
 /** Decodes a record. */
-export function readRecord(record: JobRecord): JobContent {
+export function readRecord(stored: JobRecord): JobContent {
+  const record = unpackRecord(stored);
   if (typeof record !== "string") return record;
   const parsed = JSON.parse(record);
   return Array.isArray(parsed) ? { data: parsed[0], settings: NO_SETTINGS, at: parsed[1] } : parsed;
@@ -260,7 +282,7 @@ function estimateBytes(data: unknown): number {
     return serialize(data).length;
   } catch {
     // V8 rejects a few storable values.
-    return 0;
+    return encodeValue(data).length;
   }
 }
 

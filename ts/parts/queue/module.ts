@@ -36,6 +36,7 @@ import {
   pageTask,
   type WrittenPage,
 } from "./legacy/pages.ts";
+import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
 import { emptyQueue, pad, type QueueState, recordOf } from "./state.ts";
 import {
@@ -126,6 +127,8 @@ type HeadCommand =
   /** Does only what precedes every command. `skipsRestore` also ends a restore's hold. */
   | { readonly type: "expire"; readonly skipsRestore?: true }
   | { readonly type: "create archive" }
+  /** See `packRecords`. */
+  | { readonly type: "pack" }
   | Move
   | PagingCommand;
 
@@ -136,6 +139,8 @@ export type QueueCommand = HeadCommand | SideCommand | PageCommand | { readonly 
 export interface Assignment {
   /** Absent if the queue has no archive. */
   readonly hasTask?: boolean | undefined;
+  /** Whether the head's records should be packed. */
+  readonly hasObjects?: boolean | undefined;
 }
 
 /** The numbers of the added jobs, or `null` if the head is full or the id check is outdated. */
@@ -202,6 +207,7 @@ export const queueModule: ValuePerKey<
     if (key === HEAD_KEY) {
       const state = (before as QueueState | undefined) ?? emptyQueue(now);
       refreshTotals(state);
+      detectObjects(state);
       expireCompleted(state, now);
       expireLeases(state, now);
       const result = headCommand(state, command as HeadCommand, now);
@@ -274,6 +280,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
         numbers: addAll(state, command, now),
         isLarge: isLarge(state),
         hasTask: command.canMaintain && assignTask(state, now),
+        hasObjects: state.hasObjects,
         idsVersion: state.archive?.idsVersion,
       } satisfies AddResult;
     case "work": {
@@ -283,7 +290,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       for (const outcome of back) requeue(state, outcome, now);
       const [token, jobs] = leaseJobs(state, command.want, command.lease, now);
       const hasTask = command.canMaintain && assignTask(state, now);
-      const tasks = { hasTask, ...pageTask(state, now) };
+      const tasks = { hasTask, hasObjects: state.hasObjects, ...pageTask(state, now) };
       const { isPaused } = state;
       return { token, jobs, wait: pollDelay(state, now), isPaused, ...tasks } satisfies WorkResult;
     }
@@ -307,6 +314,8 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       return null;
     case "create archive":
       return createArchive(state);
+    case "pack":
+      return packRecords(state);
     case "move":
       return applyMove(state, command, now);
     case "remove from page":

@@ -1,7 +1,7 @@
 /** The form in which jobs leave the head: for the archive, or as the answer to a query. */
 import { deadJobs, graveOf } from "./dead-letters.ts";
 import { heapFind, heapItem, heapItems, jobOf, rankOf } from "./heap.ts";
-import { bytesOf, type JobRecord, PRIORITY_MAX } from "./job.ts";
+import { bytesOf, type JobRecord, PRIORITY_MAX, unpackRecord } from "./job.ts";
 import {
   entryKey,
   entryNumber,
@@ -44,13 +44,24 @@ export function itemOf({ rank, first }: Pick<Segment, "rank" | "first">): string
 
 /** Returns a segment's approximate size. */
 export function segmentBytes({ records, error = "", result = "" }: Segment): number {
-  const extra = bytesOf(error) + bytesOf(result);
+  const extra = Buffer.byteLength(error) + bytesOf(result);
   return records.reduce((sum: number, record) => sum + storedBytes(record), extra);
 }
 
 /** Returns the jobs of a segment from one index up to another. */
 export function slice(segment: Segment, from: number, to?: number): Segment {
   return { ...segment, first: segment.first + from, records: segment.records.slice(from, to) };
+}
+
+/** Prepares a segment for leaving the head. */
+export function unpackSegment(segment: Segment): Segment {
+  const { records, progress, result } = segment;
+  return {
+    ...segment,
+    records: records.map(unpackRecord),
+    ...(progress !== undefined && { progress: unpackRecord(progress) }),
+    ...(result !== undefined && { result: unpackRecord(result) }),
+  };
 }
 
 /** Describes a job in the head. */

@@ -147,6 +147,9 @@ export interface QueueState {
   tally?: ActiveTotals;
   /** The last suspected poison job that was leased; see `poison-jobs.ts`. */
   trial?: { readonly job: number; readonly token: number; readonly since: number };
+  /** Whether some records are objects, and whether new ones are packed; see `packing.ts`. */
+  hasObjects?: boolean;
+  isPacking?: true;
   isPaused: boolean;
   /** An add was rejected, and its retry takes precedence. */
   isFull: boolean;

@@ -137,7 +137,8 @@ export class QueueStore extends QueueConnection {
     return this.follow(result) ?? this.pager.perform(result);
   }
 
-  private follow({ hasTask }: Assignment): Promise<void> | undefined {
+  private follow({ hasTask, hasObjects }: Assignment): Promise<void> | undefined {
+    if (hasObjects) void this.pack();
     this.hasArchive = hasTask !== undefined;
     if (!this.hasArchive) void this.tryUpgrade();
     return hasTask ? this.archive.maintain() : undefined;

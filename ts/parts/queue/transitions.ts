@@ -18,8 +18,10 @@ import {
   readRecord,
   stamp,
   unpackJob,
+  unpackRecord,
 } from "./job.ts";
 import { BYTES_MAX, firstPaged, pageOf } from "./legacy/pages.ts";
+import { storeRecord } from "./packing.ts";
 import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
 import {
   DONE_MS,
@@ -97,7 +99,7 @@ export function insert(
 ): void {
   state.bytes += storedBytes(record);
   state.jobs++;
-  state.entries.set(entryKey(KIND.record, job), record);
+  storeRecord(state, entryKey(KIND.record, job), record);
   if (id === undefined) return;
   state.entries.set(id, job);
   state.bytes += idBytes(id);
@@ -130,7 +132,7 @@ export function leaseJobs(
     if (!admit(state, job, token, now)) continue;
     const record = entries.get(entryKey(KIND.record, job)) as JobRecord;
     entries.set(entryKey(KIND.token, job), token);
-    jobs.push([job, noteOf(state, job)[1], record]);
+    jobs.push([job, noteOf(state, job)[1], unpackRecord(record)]);
     bytes += storedBytes(record);
   }
   if (jobs.length === 0) return [0, jobs];
@@ -211,7 +213,7 @@ export function complete(state: QueueState, [job, token, id, kept]: Completion, 
     return;
   }
   const result = stamp(kept[1], now);
-  state.entries.set(entryKey(KIND.result, job), result);
+  storeRecord(state, entryKey(KIND.result, job), result);
   state.bytes += bytesOf(result);
   state.jobs--;
   heapInsert(state, "kept", now + kept[0], job);
@@ -240,7 +242,7 @@ export function setProgress(state: QueueState, job: number, token: number, value
   const { entries } = state;
   // An older release would not delete the entry.
   if (state.archive === undefined || entries.get(entryKey(KIND.token, job)) !== token) return;
-  entries.set(entryKey(KIND.progress, job), value);
+  storeRecord(state, entryKey(KIND.progress, job), value);
 }
 
 /**

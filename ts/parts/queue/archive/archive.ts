@@ -192,10 +192,11 @@ export class Archive {
 
   /** Commits a move with the commands on the other keys, unless a restore is in progress. */
   async move(
-    { version }: ArchiveView,
+    { version, hasObjects }: ArchiveView,
     move: Partial<Move>,
     commands: Parameters<QueueConnection["transact"]>[0],
   ): Promise<Step> {
+    if (hasObjects) await this.connection.pack();
     const guard: Write = [RESTORE_KEY, { type: "expect", restoredAt: undefined }];
     const head: Move = { type: "move", from: version, to: nextVersion(version), ...move };
     if (await this.connection.transact([guard, [HEAD_KEY, head], ...commands])) {

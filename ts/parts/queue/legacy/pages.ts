@@ -10,6 +10,7 @@
 import { activeBytes } from "../active-totals.ts";
 import { heapItem } from "../heap.ts";
 import { type JobRecord, PRIORITY_MAX } from "../job.ts";
+import { storeRecord } from "../packing.ts";
 import { entryKey, isFifoJob, KIND, type QueueState, storedBytes } from "../state.ts";
 
 /** A page's jobs, in number order. */
@@ -187,7 +188,7 @@ export function pageIn(state: QueueState, name: string, page: Page): boolean {
   if (nameOf(state, state.pageFrom) !== name || isOverfull(state)) return false;
   for (const [job, record] of page) {
     if (entries.delete(entryKey(KIND.gone, job))) continue;
-    entries.set(entryKey(KIND.record, job), record);
+    storeRecord(state, entryKey(KIND.record, job), record);
     state.bytes += storedBytes(record);
     state.paged--;
   }
