@@ -59,6 +59,8 @@ export class Registrations {
       throw error;
     }
     const number = this.numberOf([id]);
+    // A node that knew no registration has looked up the current one.
+    if (number === 0) return;
     if (number < latest) throw new Error(`${id} is acknowledged behind a call of ${latest}`);
     this.latest = Math.max(this.latest, number);
     const name = `${number}/${key}`;
@@ -91,7 +93,7 @@ export class Registrations {
 
   /** The one registration that these ids or keys name, 0 if they name none. */
   numberOf(ids: Ids): number {
-    const named = ids.filter((id) => id.includes("/"));
+    const named = ids.filter((id) => /^\d+\//.test(id));
     const numbers = [...new Set(named.map((id) => Number.parseInt(id, 10)))];
     if (numbers.length > 1) throw new Error(`registrations ${numbers} are seen together: ${ids}`);
     return numbers[0] ?? 0;

@@ -18,6 +18,8 @@ export class QueueTasks extends Part<Queue<string>> {
   readonly name = "queue";
   private readonly added = new Set<string>();
   private readonly notAdded = new Set<string>();
+  /** Jobs of transactions that may not have reached the head, where ids are compared. */
+  private readonly inInbox = new Set<string>();
   private readonly begun = new Set<string>();
   private readonly done = new Set<string>();
   private readonly workers = new Map<Owner, QueueWorker<string>>();
@@ -79,6 +81,7 @@ export class QueueTasks extends Part<Queue<string>> {
   private addAtomically(queue: Queue<string>, { kv }: TaskProcess): Promise<void> {
     const { data, ...options } = this.newJob();
     const operation = kv.atomic().command(...queue.addCommand(data, options));
+    this.inInbox.add(options.id);
     return this.record([options], () => operation.commit());
   }
 
@@ -104,7 +107,7 @@ export class QueueTasks extends Part<Queue<string>> {
 
   private async addAgain(queue: Queue<string>): Promise<void> {
     const id = this.tasks.chance.pick([...this.added]);
-    if (id === undefined || !(await queue.add(id, { id })).added) return;
+    if (id === undefined || this.inInbox.has(id) || !(await queue.add(id, { id })).added) return;
     // An id is remembered for an hour, by a clock that may jump.
     if (this.tasks.haveClocksAgreed) throw new Error(`${id} is added twice`);
   }
@@ -119,6 +122,7 @@ export class QueueTasks extends Part<Queue<string>> {
     const { id, data, signal } = job;
     if (data.trimEnd() !== id) this.time.fail(new Error(`${id} has the data of ${data.trimEnd()}`));
     this.begun.add(id);
+    this.inInbox.delete(id);
     await this.hold(site, id, job);
     if (this.tasks.isRunning && this.tasks.chance.chance(FAILED)) throw new Error("this job fails");
     if (!signal.aborted) this.done.add(id);
