@@ -91,7 +91,7 @@ export class Queries {
   /** The number of the next query to time. */
   private nextTimed = TIMED_EVERY;
   /** How many of the next local queries to check for slowness. */
-  private suspects = 0;
+  private queriesToTime = 0;
 
   constructor(host: Host, engine: NativeEngine, reads: Reads, keyspace: KeyspaceReplica) {
     this.host = host;
@@ -111,7 +111,7 @@ export class Queries {
   query(key: unknown, argument: unknown, call: CallSettings = DEFAULT_CALL): Promise<unknown> {
     this.asked++;
     return this.asked < this.nextTimed
-      ? this.ask(key, argument, call)
+      ? this.tryCache(key, argument, call)
       : this.timed(key, argument, call);
   }
 
@@ -121,8 +121,8 @@ export class Queries {
   private timed(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     const start = performance.now();
     const turn = scheduler.yieldIfDue(start);
-    if (turn === undefined || this.asked % TIMED_EVERY === 0) this.suspects ||= 1;
-    const answer = this.ask(key, argument, call);
+    if (turn === undefined || this.asked % TIMED_EVERY === 0) this.queriesToTime ||= 1;
+    const answer = this.tryCache(key, argument, call);
     if (turn !== undefined) {
       // Make every query yield now, or many concurrent callers would take long to pause.
       this.nextTimed = this.asked + 1;
@@ -134,7 +134,7 @@ export class Queries {
     return answer;
   }
 
-  private ask(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
+  private tryCache(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     if (call.signal?.aborted)
       return Promise.reject(callError("ABORTED", "not applied", this.target));
     try {
@@ -142,24 +142,24 @@ export class Queries {
       const entry = findEntry(this.keyspace.index, identity);
       if (entry !== undefined) {
         if (entry.shard.gate?.canRead()) {
-          return this.suspects === 0
+          return this.queriesToTime === 0
             ? this.answer(entry, argument, call)
             : this.answerTimed(entry, null, argument, call);
         }
         // Even a stale cached key identifies the group to ask, without a native call.
         if (call.consistency !== "stale") {
           const { hash, shard } = entry;
-          return this.seek(hash, requestOf(key, entry, argument), call, shard.group);
+          return this.queryLeader(hash, requestOf(key, entry, argument), call, shard.group);
         }
       } else {
         const known = this.keyspace.followers.index.get(identity);
         if (known?.reader?.isCurrent(known) && call.consistency !== "stale") {
-          return this.suspects === 0
+          return this.queriesToTime === 0
             ? this.answerLeased(known, known.reader, argument, call)
             : this.answerTimed(known, known.reader, argument, call);
         }
       }
-      return this.find(key, argument, call);
+      return this.routeByHash(key, argument, call);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -179,7 +179,7 @@ export class Queries {
     const read = { waiting: waits.node, ...shardRead.answer(key, hash, fingerprint, argument) };
     this.asked++;
     round.unlisten = waits.listen(this.keyspace.name, hash, round.wake);
-    return this.seek(hash, encodePooled(read), call, group);
+    return this.queryLeader(hash, encodePooled(read), call, group);
   }
 
   /** Leaves the encoded key in the writer. `null`: the keyspace has no routes. */
@@ -228,21 +228,21 @@ export class Queries {
     const { slow } = this.reads;
     const replica = this.host.replica(entry.shard.group);
     if (replica !== undefined && slow.holds(replica, call)) {
-      this.suspects = TIMED_EVERY;
+      this.queriesToTime = TIMED_EVERY;
       if (slow.wouldTimeOut(replica, call))
         return refuse(overloadError("local_query_delay", this.target));
       const own = copyValue(argument);
       return slow.take(replica, call, this.target, (isReadable) =>
         isReadable && findEntry(this.keyspace.index, entry.identity) === entry
           ? this.answer(entry, own, waited(call))
-          : this.ask(entry.key, own, waited(call)),
+          : this.tryCache(entry.key, own, waited(call)),
       );
     }
     const answer =
       reader === null
         ? this.answer(entry, argument, call)
         : this.answerLeased(entry as FollowerKey, reader, argument, call);
-    this.suspects = slow.ran(startedAt) ? TIMED_EVERY : Math.max(0, this.suspects - 1);
+    this.queriesToTime = slow.ran(startedAt) ? TIMED_EVERY : Math.max(0, this.queriesToTime - 1);
     return answer;
   }
 
@@ -274,13 +274,13 @@ export class Queries {
   ): Promise<unknown> {
     if (refusal.code !== "NOT_YET") return Promise.reject(queryError(refusal, this.target));
     const { key, hash, shard } = entry;
-    return this.seek(hash, requestOf(key, entry, argument), call, shard.group);
+    return this.queryLeader(hash, requestOf(key, entry, argument), call, shard.group);
   }
 
   /** Finds the key's shard by hash, locally first. Captures key and argument before any wait. */
-  private find(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
+  private routeByHash(key: unknown, argument: unknown, call: CallSettings): Promise<unknown> {
     const found = this.hashOf(key);
-    if (found === null) return this.findOnceRouted(key, argument, call);
+    if (found === null) return this.queryOnceRouted(key, argument, call);
     const { group, hash } = found;
     const shard = this.localShard(group, hash, call);
     if (shard !== undefined && this.keyspace.absence() === undefined) {
@@ -298,7 +298,7 @@ export class Queries {
     }
     return (
       this.askEngine(group, key, argument, call) ??
-      this.seek(hash, requestOf(key, found, argument), call, group)
+      this.queryLeader(hash, requestOf(key, found, argument), call, group)
     );
   }
 
@@ -325,7 +325,7 @@ export class Queries {
   ): Promise<unknown> {
     const argument = this.keyspace.valueQuery;
     const found = this.hashOf(key);
-    if (found === null) return this.findOnceRouted(key, argument, call);
+    if (found === null) return this.queryOnceRouted(key, argument, call);
     const attempts = new ReadAttempts();
     attempts.queuedMs = -spentMs;
     const request = requestOf(key, found, argument);
@@ -364,7 +364,7 @@ export class Queries {
   }
 
   /** Waits for the first shard of a keyspace that is being registered. */
-  private async findOnceRouted(
+  private async queryOnceRouted(
     key: unknown,
     argument: unknown,
     call: CallSettings,
@@ -380,11 +380,11 @@ export class Queries {
       } while (this.groupOf(0) === null);
     };
     await this.reads.counted(routed(), place);
-    return this.find(ownKey, ownArgument, call);
+    return this.routeByHash(ownKey, ownArgument, call);
   }
 
   /** Sends the query to the leader of group `first`, then follows the key if it moves. */
-  private seek(
+  private queryLeader(
     hash: number,
     request: Uint8Array,
     call: CallSettings,
