@@ -3,7 +3,7 @@
 import { RaftKVError } from "../base/errors.ts";
 import { checkOptions, invalidOption, validateInput } from "../base/validation.ts";
 import { catchHookRejection, reportHookFailure } from "../config/logging/hook-failures.ts";
-import type { Gateway } from "./cluster-client.ts";
+import type { Gateway } from "./keyspaces/local-keyspaces.ts";
 import type { Active } from "./lifecycle-states.ts";
 
 /** Time that `close` gives work to complete after its `finish` callback. */

@@ -3,9 +3,9 @@ import type { AdminServer } from "../admin/http/server.ts";
 import type { RaftKVError } from "../base/errors.ts";
 import { ENDED, within } from "../base/flow/deadline.ts";
 import { callError, DEFAULT_CALL_MS } from "../calls/call.ts";
-import type { Gateway } from "./cluster-client.ts";
 import type { Core } from "./core/core.ts";
 import type { KeyspaceService } from "./keyspaces/keyspace-service.ts";
+import type { Gateway } from "./keyspaces/local-keyspaces.ts";
 import type { SharedNode } from "./remote/shared/shared-node.ts";
 
 /** A node that has joined its cluster, with its services. */
@@ -55,7 +55,7 @@ export interface Open {
 /** The states after closing. */
 export type Ended =
   | { readonly name: "inactive" }
-  /** A client: the node has left its cluster, or was opened by `connect`. */
+  /** The node has left its cluster, and `client` serves the application's calls. */
   | { readonly name: "left"; readonly client: Gateway };
 
 /** The node is closing. */

@@ -6,24 +6,14 @@ import type { QueuePorts } from "../admin/ports.ts";
 import { QueueMonitor } from "../admin/queues/monitor.ts";
 import type { ManagedQueue } from "../admin/queues/ports.ts";
 import { RaftKVError } from "../base/errors.ts";
-import { Deadline, pause } from "../base/flow/deadline.ts";
+import { pause } from "../base/flow/deadline.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { checkOptions } from "../base/validation.ts";
-import {
-  asError,
-  type CallTarget,
-  callError,
-  DEFAULT_CALL,
-  DEFAULT_CALL_MS,
-  inTurn,
-  refuse,
-  withOutcome,
-} from "../calls/call.ts";
+import { asError, callError, inTurn, withOutcome } from "../calls/call.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
 import { RaftKVEventEmitter } from "../config/logging/events.ts";
 import type { AdminSettings } from "../config/options/admin-settings.ts";
 import { checkZone } from "../config/options/checks.ts";
-import type { ClientSettings } from "../config/options/client-options.ts";
 import {
   mergeNodeOptions,
   type NodeOptions,
@@ -32,19 +22,12 @@ import {
   withAbsoluteDataDir,
 } from "../config/options/node-options.ts";
 import { type EngineOpener, openEngine } from "../replica/addon/engine.ts";
-import { CloseDelays } from "./close-delays.ts";
-import {
-  type Connected,
-  connectClient,
-  type Gateway,
-  openClient,
-  startClusterView,
-} from "./cluster-client.ts";
+import { followCluster, openReplacement } from "./cluster-client.ts";
 import { Core } from "./core/core.ts";
 import { DiskSpaceWaiter } from "./disk-space.ts";
-import type { KeyspaceAccess } from "./keyspaces/keyspace-access.ts";
+import { Endpoint } from "./endpoint.ts";
 import { KeyspaceService } from "./keyspaces/keyspace-service.ts";
-import { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
+import { type Gateway, LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
 import { rejectOpensUntilInit } from "./keyspaces/open-handler.ts";
 import {
   type Activating,
@@ -56,10 +39,8 @@ import {
 } from "./lifecycle-states.ts";
 import { METRICS_QUEUE_WAIT_MS, type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
-import type { ClientKeyspaces } from "./remote/client/client-keyspaces.ts";
 import { RouteServer } from "./remote/client/route-server.ts";
 import { SharedNode } from "./remote/shared/shared-node.ts";
-import type { CallTrace } from "./traces.ts";
 import { NodeAdminPorts } from "./wiring/admin-ports.ts";
 import {
   type AdministeredNode,
@@ -82,22 +63,19 @@ async function drainCalls(core: Core): Promise<void> {
     await pause(PENDING_CALLS_POLL_MS);
 }
 
-/** Closes a client after its calls in flight. Reads get little time, since watches never stop. */
-async function disconnect(core: Core): Promise<void> {
-  const { client, reads, lookups } = core;
-  const deadline = new Deadline(DEFAULT_CALL_MS);
-  const isBusy = () =>
-    client.inFlight + lookups.waiting > 0 ||
-    (reads.inFlight > 0 && deadline.spent < DEFAULT_CALL.timeout);
-  while (isBusy() && !deadline.isOver()) await pause(PENDING_CALLS_POLL_MS);
-  await core.close();
-}
-
 /** Starts a member's keyspace service, and lets clients connect. */
 async function startService({ core, keyspaces }: Gateway): Promise<KeyspaceService> {
   const service = await KeyspaceService.start(core, keyspaces);
   if (core.sharedMember === undefined) new RouteServer(core, keyspaces, service);
   return service;
+}
+
+/** `RaftFleet.admin` for the node that `member` returns. */
+export function adminFunctions(member: () => NodeLifecycle): AdminFunctions {
+  return new AdminFunctions(
+    () => member().adminPorts(),
+    (options) => inTurn(() => member().coreToRecover().recovery.recover(options)),
+  );
 }
 
 /**
@@ -107,18 +85,14 @@ async function startService({ core, keyspaces }: Gateway): Promise<KeyspaceServi
  * After the node leaves a cluster that has other nodes, a client takes over without losing a call.
  * A node whose disk filled up reopens automatically.
  */
-export class NodeLifecycle implements AdministeredNode {
+export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** Set by the package's entry point, because queues are in a higher layer. */
   static openQueue: ((lifecycle: NodeLifecycle, name: string) => ManagedQueue) | undefined;
+  readonly isClient = false;
   readonly events: RaftKVEventEmitter;
-  readonly admin = new AdminFunctions(
-    () => this.adminPorts(),
-    (options) => inTurn(() => this.coreToRecover().recovery.recover(options)),
-  );
+  readonly admin: AdminFunctions = adminFunctions(() => this);
   /** Collects no data until it is first used. */
   readonly dashboard: Dashboard;
-  /** The work that `close` waits for. */
-  readonly delays = new CloseDelays();
   /** While set, the node is not ready, and clients open their keyspaces through other members. */
   isStarting = false;
   private readonly queues: QueueMonitor;
@@ -127,8 +101,6 @@ export class NodeLifecycle implements AdministeredNode {
   private options: NodeOptions;
   private state: State = { name: "inactive" };
   private settings: NodeSettings | undefined;
-  /** Set if `connect` created this lifecycle, which can then never become a member. */
-  private connected: Connected | undefined;
   private keepsProcessAlive = true;
   /** The number of `close` and `deactivate` calls so far. */
   private closeRequests = 0;
@@ -142,6 +114,7 @@ export class NodeLifecycle implements AdministeredNode {
    * group modules and settings of the application's lifecycle, its `owner`.
    */
   constructor(options: NodeOptions, open: EngineOpener = openEngine, owner?: NodeLifecycle) {
+    super();
     this.owner = owner;
     this.events = owner?.events ?? new RaftKVEventEmitter();
     this.modules = owner?.modules ?? new Map();
@@ -154,40 +127,9 @@ export class NodeLifecycle implements AdministeredNode {
     this.openEngine = open;
   }
 
-  /** Opens a client. See `connect`. */
-  static async connect(settings: ClientSettings): Promise<NodeLifecycle> {
-    const lifecycle = new NodeLifecycle({});
-    const client = await connectClient(settings, lifecycle.events, lifecycle.openEngine);
-    lifecycle.settings = settings;
-    lifecycle.connected = client;
-    lifecycle.state = { name: "left", client };
-    return lifecycle;
-  }
-
-  /** Whether `connect` created this lifecycle. */
-  get isClient(): boolean {
-    return this.connected !== undefined;
-  }
-
   /** The effective settings, or those that `activate` would use. */
   get current(): NodeSettings {
     return this.settings ?? resolveNodeOptions(this.options);
-  }
-
-  /** Rejects a command before it reaches the client, but still counts it in the metrics. */
-  refuseCommand(error: unknown): Promise<never> {
-    return this.gatewayIfAny()?.core.client.refuse(error) ?? refuse(error);
-  }
-
-  /** Creates a call's trace. */
-  trace(target: CallTarget, key: unknown, argument: unknown): CallTrace {
-    const node = this.gatewayIfAny()?.core.nodeName;
-    return {
-      ...(node === undefined ? {} : { node }),
-      ...target,
-      ...(this.current.traceArguments ? { key, argument } : {}),
-      attempts: 1,
-    };
   }
 
   /** Sets options for the next `activate`. */
@@ -202,7 +144,6 @@ export class NodeLifecycle implements AdministeredNode {
 
   /** Binds or replaces a module, for this and later activations. */
   bindModule(name: string, builder: (core: Core) => BuildMachine): void {
-    this.checkNotClient();
     this.modules.set(name, builder);
     const core = this.memberCore();
     core?.groups.bind(name, builder(core));
@@ -215,7 +156,6 @@ export class NodeLifecycle implements AdministeredNode {
 
   /** Opens the node. */
   async activate(zone: string, options: NodeOptions | undefined): Promise<void> {
-    this.checkNotClient();
     checkZone(zone);
     const settings = withAbsoluteDataDir(
       resolveNodeOptions(mergeNodeOptions(this.options, options)),
@@ -282,9 +222,7 @@ export class NodeLifecycle implements AdministeredNode {
       return this.closeAll();
     }
     if (state.name === "left") {
-      const { core } = state.client;
-      const close = () => (this.connected === undefined ? core.close() : disconnect(core));
-      await this.end(this.delays.before(state.client, close));
+      await this.end(this.delays.before(state.client, () => state.client.core.close()));
     } else if (state.name === "active") {
       await this.end(this.delays.before(state.active, () => this.shutDown(state.active)));
     }
@@ -293,17 +231,13 @@ export class NodeLifecycle implements AdministeredNode {
   /** Makes an open node keep the process alive. */
   ref(): void {
     this.keepsProcessAlive = true;
-    this.processHolder()?.engine.ref();
+    this.activeCore()?.engine.ref();
   }
 
   /** Lets the process exit although the node is open. */
   unref(): void {
     this.keepsProcessAlive = false;
-    this.processHolder()?.engine.unref();
-  }
-
-  private processHolder(): Core | undefined {
-    return this.state.name === "left" ? this.connected?.core : this.activeCore();
+    this.activeCore()?.engine.unref();
   }
 
   /** The active node, if there is one. */
@@ -325,11 +259,6 @@ export class NodeLifecycle implements AdministeredNode {
   /** The node or client that serves commands and queries. @throws `NOT_ACTIVE` */
   gateway(): Gateway {
     return this.gatewayIfAny() ?? this.active();
-  }
-
-  /** Whether the local directory has this keyspace. */
-  isRegistered(keyspace: string): boolean {
-    return this.gatewayIfAny()?.keyspaces.isRegistered(keyspace) === true;
   }
 
   /** The active node. @throws `NOT_ACTIVE` */
@@ -381,29 +310,14 @@ export class NodeLifecycle implements AdministeredNode {
     return service;
   }
 
-  /** The keyspace operations of a client from `connect`, or `undefined` on a node. @throws `CLOSED` */
-  remote(): ClientKeyspaces | undefined {
-    if (this.connected !== undefined) this.gateway();
-    return this.connected?.remote;
+  /** The operations on whole keyspaces. @throws `NOT_ACTIVE` before `init` */
+  access(): Promise<KeyspaceService> {
+    return this.service();
   }
 
-  /** The operations on whole keyspaces, of a node or a client. @throws `NOT_ACTIVE` before `init` */
-  access(): Promise<KeyspaceAccess> {
-    if (this.connected === undefined) return this.service();
-    return inTurn(async () => this.remote() as ClientKeyspaces);
-  }
-
-  /** Guards operations that only members offer. @throws `ACCESS_DENIED`, or `CLOSED` after `close` */
-  checkNotClient(): void {
-    if (this.connected === undefined) return;
-    if (this.state.name !== "left") {
-      const message = "the client is closed; call connect() for a new one";
-      throw new RaftKVError("CLOSED", message, { outcome: "not applied" });
-    }
-    const message =
-      "a client can only open keyspaces and use their data: run this operation on a member, " +
-      "or with `npx raft-kv`";
-    throw new RaftKVError("ACCESS_DENIED", message);
+  /** For operations that a client does not offer. */
+  member(): this {
+    return this;
   }
 
   /** The active node's metrics. @throws `NOT_ACTIVE` */
@@ -418,8 +332,6 @@ export class NodeLifecycle implements AdministeredNode {
   readiness(): Readiness {
     const core = this.activeCore();
     if (core !== undefined) return this.shared?.readiness() ?? readinessOf(core, this.isStarting);
-    if (this.connected !== undefined && this.state.name === "left")
-      return this.connected.remote.readiness();
     const { name } = this.state;
     return { ready: false, reasons: [`the node ${name === "left" ? "has" : "is"} ${name}`] };
   }
@@ -429,7 +341,6 @@ export class NodeLifecycle implements AdministeredNode {
    * them from the node's secret.
    */
   async serve(settings: AdminSettings): Promise<AdminServer> {
-    this.checkNotClient();
     const { secret } = this.current;
     if (secret === undefined || settings.tls !== undefined) {
       return AdminServer.listen(settings, adminRoutes(this));
@@ -442,7 +353,6 @@ export class NodeLifecycle implements AdministeredNode {
 
   /** Starts a dashboard-only server, which the caller must close. */
   async serveDashboard(settings: AdminSettings, hasData: boolean): Promise<AdminServer> {
-    this.checkNotClient();
     const server = await AdminServer.listen(settings, dashboardServerRoutes(this, hasData));
     // Start sampling now, so that the first visitor sees some history.
     this.dashboard.start();
@@ -455,7 +365,7 @@ export class NodeLifecycle implements AdministeredNode {
     return this.state.name === "active" ? (this.state.active.server?.address ?? null) : null;
   }
 
-  private gatewayIfAny(): Gateway | undefined {
+  protected gatewayIfAny(): Gateway | undefined {
     const { state } = this;
     if (state.name === "active") return state.active;
     const ended = state.name === "closing" ? state.next : state;
@@ -465,7 +375,6 @@ export class NodeLifecycle implements AdministeredNode {
   private active(): Active {
     const { state } = this;
     if (state.name === "active") return state.active;
-    this.checkNotClient();
     if (state.name === "activating" && state.failure !== undefined) {
       throw withOutcome(state.failure, "not applied");
     }
@@ -604,7 +513,7 @@ export class NodeLifecycle implements AdministeredNode {
     try {
       if (state.name === "activating") await this.cancel(state);
       const core = this.activeCore();
-      const begun = () => state.name === "active" && startClusterView(state.active);
+      const begun = () => state.name === "active" && followCluster(state.active);
       await core?.cluster.leaving.leave(begun).catch((error: unknown) => {
         if (state.name !== "activating") throw error;
         // The application deactivated during activation, so the node must not stay open.
@@ -621,7 +530,7 @@ export class NodeLifecycle implements AdministeredNode {
   /** Replaces a departed node with a client, without losing any call. */
   private async replaceWithClient(state: Open): Promise<void> {
     const { active } = state;
-    const client = await openClient(active, this.openEngine).catch((error: unknown) => {
+    const client = await openReplacement(active, this.openEngine).catch((error: unknown) => {
       active.core.warn("could not open a client for the cluster that this node has left", error);
       return undefined;
     });

@@ -1,7 +1,7 @@
 /** `connect`: access to a cluster from a process that is not a member. */
 
 import { type ClientOptions, resolveClientOptions } from "../../config/options/client-options.ts";
-import { NodeLifecycle } from "../lifecycle.ts";
+import { ClientConnection } from "../remote/client/connection.ts";
 import { Node } from "./node.ts";
 import type { RaftFleetFunctions } from "./raft-fleet.ts";
 import type { RaftKVFunctions } from "./raft-kv.ts";
@@ -41,5 +41,5 @@ export interface RaftKVClient extends AsyncDisposable {
  * ```
  */
 export async function connect(options: ClientOptions = {}): Promise<RaftKVClient> {
-  return new Node(await NodeLifecycle.connect(resolveClientOptions(options)));
+  return new Node(await ClientConnection.open(resolveClientOptions(options)));
 }

@@ -31,14 +31,18 @@ import { checkWait, type WaitOptions } from "../../config/options/wait-options.t
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
 import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
-import type { Gateway } from "../cluster-client.ts";
 import type { LookupLimit } from "../core/lookups.ts";
 import type { MergedPage } from "../keyspaces/listing.ts";
 import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
+import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import { keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
+import type { ClientConnection } from "../remote/client/connection.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
+
+/** The node or client that the API acts on. */
+export type NodeOrClient = NodeLifecycle | ClientConnection;
 
 const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
@@ -46,14 +50,14 @@ const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 export class Keyspace<K, Command, Ret, Query, QueryRet> {
   /** The keyspace's name. */
   readonly name: string;
-  private readonly lifecycle: NodeLifecycle;
+  private readonly endpoint: NodeOrClient;
   private local: LocalKeyspace | undefined;
   private owner: object | undefined;
 
   /** @internal Created by `openKeyspace`, `registerKeyspace` and `bindKeyspace`. */
-  constructor(name: string, lifecycle: NodeLifecycle) {
+  constructor(name: string, endpoint: NodeOrClient) {
     this.name = name;
-    this.lifecycle = lifecycle;
+    this.endpoint = endpoint;
   }
 
   /**
@@ -75,7 +79,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       if (!COMMAND_TRACES.hasSubscribers) return this.send(key, arg, call);
       return COMMAND_TRACES.run(this.trace(key, arg), call, (it) => this.send(key, arg, it));
     } catch (error) {
-      return this.lifecycle.refuseCommand(error);
+      return this.endpoint.refuseCommand(error);
     }
   }
 
@@ -153,13 +157,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       if (local === undefined) return this.sendLater(key, arg, call);
       const { number, checks } = local;
       checks?.commands.check(arg);
-      const { client } = this.lifecycle.gateway().core;
+      const { client } = this.endpoint.gateway().core;
       const known = local.cachedKey(key) ?? local.useKey(key);
       const made =
         known instanceof CachedKey ? client.local.command(number, known, arg, call) : null;
       return (made ?? client.command(number, key, arg, call, known)) as Promise<Ret>;
     } catch (error) {
-      return this.lifecycle.refuseCommand(error);
+      return this.endpoint.refuseCommand(error);
     }
   }
 
@@ -185,7 +189,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   }
 
   private trace(key: unknown, argument: unknown): CallTrace {
-    return this.lifecycle.trace({ keyspace: this.name }, key, argument);
+    return this.endpoint.trace({ keyspace: this.name }, key, argument);
   }
 
   /**
@@ -200,7 +204,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       count: 0,
       remedy: "Keys are in hash order: filter them, or leave the loop early.",
     });
-    const service = await this.lifecycle.access();
+    const service = await this.endpoint.access();
     await this.findWithShards(DEFAULT_CALL);
     yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
   }
@@ -269,7 +273,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   }
 
   private async readPage(plan: ListPlan): Promise<MergedPage> {
-    const service = await this.lifecycle.access();
+    const service = await this.endpoint.access();
     const { checks } = await this.findWithShards(plan.call);
     if (plan.query !== undefined) checks?.queries.check(plan.query);
     return service.list(this.name, plan);
@@ -301,7 +305,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       // Fail asynchronously: a retry loop that only awaits the watch would starve the event loop.
       return new Watch(failingPorts(this.name, error), plan);
     }
-    const { core, keyspaces } = this.lifecycle.gateway();
+    const { core, keyspaces } = this.endpoint.gateway();
     const call = { ...DEFAULT_CALL, signal: plan.signal };
     const lookUp = () => (this.findIfKnown() ? undefined : this.findWithShards(call));
     return new Watch({ ...feedPorts(core, keyspaces, this.name), lookUp }, plan);
@@ -314,7 +318,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * @throws `NO_SUCH_KEYSPACE`.
    */
   async shards(): Promise<ShardInformation[]> {
-    const service = await this.lifecycle.access();
+    const service = await this.endpoint.access();
     await this.findWithShards(DEFAULT_CALL);
     return service.shards(this.name);
   }
@@ -337,7 +341,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<void> {
     const argument = copyValue(arg);
-    const service = await this.lifecycle.access();
+    const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
     const local = this.findIfKnown() ?? (await this.findWithShards(call));
     local.checks?.commands.check(argument);
@@ -354,7 +358,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * @throws `CLOSED` if `close()` is already waiting. Do not start the work in that case.
    */
   delayClose(options: DelayCloseOptions = {}): () => void {
-    return this.lifecycle.delays.add(options);
+    return this.endpoint.delays.add(options);
   }
 
   /**
@@ -368,7 +372,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    */
   beforeClose<T>(call: PromiseLike<T>): Promise<T> {
     try {
-      return this.lifecycle.delays.follow(checkCall(call));
+      return this.endpoint.delays.follow(checkCall(call));
     } catch (error) {
       return refuse(error);
     }
@@ -376,19 +380,19 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   /** @internal Enables a feature level for a part that needs it. @throws `UPGRADE_REQUIRED` */
   async requireFeatureLevel(level: number): Promise<void> {
-    await this.lifecycle.gateway().core.features.require(level);
+    await this.endpoint.gateway().core.features.require(level);
   }
 
-  /** @internal Validates a call in a transaction of `lifecycle`, and describes the keyspace. */
-  planCall(lifecycle: NodeLifecycle, isCommand: boolean, arg: unknown): PlannedKeyspace {
+  /** @internal Validates a call in a transaction of `endpoint`, and describes the keyspace. */
+  planCall(endpoint: NodeOrClient, isCommand: boolean, arg: unknown): PlannedKeyspace {
     const { name } = this;
-    if (lifecycle !== this.lifecycle) {
+    if (endpoint !== this.endpoint) {
       const message = `keyspace ${name} was opened on another node or client. Start the transaction there, or open the keyspace here`;
       throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
     }
     const { number, checks, module } = this.find();
     checks?.[isCommand ? "commands" : "queries"].check(arg);
-    const settings = lifecycle.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
+    const settings = endpoint.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
     const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
     return { name, number, rank, generatesCalls: module?.generatesCalls };
   }
@@ -396,7 +400,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */
   hasKnownShards(): boolean {
     if (this.findIfKnown() === undefined) return false;
-    return routesLookup(this.lifecycle.gateway(), this.name).isKnown();
+    return routesLookup(this.endpoint.gateway(), this.name).isKnown();
   }
 
   /** @internal Runs `proceed` once this process knows the keyspace's shards, or that there are none. */
@@ -423,12 +427,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private cached(): LocalKeyspace | undefined {
     const { local, owner } = this;
-    const { keyspaces } = this.lifecycle.gateway();
+    const { keyspaces } = this.endpoint.gateway();
     return local !== undefined && owner === keyspaces && local.number >= 0 ? local : undefined;
   }
 
   private initializedGateway(): Gateway {
-    const gateway = this.lifecycle.gateway();
+    const gateway = this.endpoint.gateway();
     checkKeyspaceName(this.name);
     if (gateway.keyspaces.isJoined) return gateway;
     throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
@@ -439,7 +443,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     const cached = this.cached();
     if (cached !== undefined) return cached;
     const { keyspaces } = this.initializedGateway();
-    this.lifecycle.remote()?.checkCallable(this.name);
+    if (this.endpoint.isClient) this.endpoint.remote().checkCallable(this.name);
     const local = keyspaces.get(this.name);
     if (local.number < 0) {
       throw (

@@ -3,6 +3,7 @@
 import type { NodeOptions, NodeSettings } from "../../config/options/node-options.ts";
 import { NodeLifecycle } from "../lifecycle.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
+import type { NodeOrClient } from "./keyspace.ts";
 import { RaftFleetFunctions } from "./raft-fleet.ts";
 import { RaftKVFunctions } from "./raft-kv.ts";
 
@@ -30,20 +31,20 @@ export interface RaftKVNode extends AsyncDisposable {
   unref(): void;
 }
 
-/** Implements `RaftKVNode` on top of a `NodeLifecycle`. */
+/** Implements `RaftKVNode` and `RaftKVClient`. */
 export class Node implements RaftKVNode {
   readonly fleet: RaftFleetFunctions;
   readonly kv: RaftKVFunctions;
-  private readonly lifecycle: NodeLifecycle;
+  private readonly endpoint: NodeOrClient;
 
-  constructor(lifecycle: NodeLifecycle) {
-    this.lifecycle = lifecycle;
-    this.fleet = new RaftFleetFunctions(lifecycle);
-    this.kv = new RaftKVFunctions(lifecycle);
+  constructor(endpoint: NodeOrClient) {
+    this.endpoint = endpoint;
+    this.fleet = new RaftFleetFunctions(endpoint);
+    this.kv = new RaftKVFunctions(endpoint);
   }
 
   get options(): NodeSettings {
-    return this.lifecycle.current;
+    return this.endpoint.current;
   }
 
   metrics(options?: MetricsOptions): Promise<string> {
@@ -55,11 +56,11 @@ export class Node implements RaftKVNode {
   }
 
   ref(): void {
-    this.lifecycle.ref();
+    this.endpoint.ref();
   }
 
   unref(): void {
-    this.lifecycle.unref();
+    this.endpoint.unref();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

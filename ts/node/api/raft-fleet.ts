@@ -57,7 +57,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
 import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
 import { allGroupsLookup, BRIEF_LOOKUP, groupLookup, limitOf } from "../keyspaces/name-lookups.ts";
-import type { NodeLifecycle } from "../lifecycle.ts";
+import { adminFunctions, type NodeLifecycle } from "../lifecycle.ts";
 import { NativeGroup } from "../native-group.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
@@ -73,6 +73,7 @@ import {
   readGroup,
   waitForInitialNodes,
 } from "./application-groups.ts";
+import type { NodeOrClient } from "./keyspace.ts";
 
 /** A running admin server. */
 export interface RunningAdminServer {
@@ -117,13 +118,18 @@ function afterLookup<T>(
 export class RaftFleetFunctions {
   /** Administrative operations. Each is also a command of `npx raft-kv`. */
   readonly admin: AdminFunctions;
-  private readonly lifecycle: NodeLifecycle;
+  private readonly endpoint: NodeOrClient;
   /** Bound modules and hooks, by group name. */
   private readonly bound = new Map<string, { readonly module: unknown; readonly hook: unknown }>();
 
-  constructor(lifecycle: NodeLifecycle) {
-    this.lifecycle = lifecycle;
-    this.admin = lifecycle.admin;
+  constructor(endpoint: NodeOrClient) {
+    this.endpoint = endpoint;
+    this.admin = endpoint.isClient ? adminFunctions(() => endpoint.member()) : endpoint.admin;
+  }
+
+  /** @throws `ACCESS_DENIED` on a client */
+  private get lifecycle(): NodeLifecycle {
+    return this.endpoint.member();
   }
 
   /**
@@ -154,7 +160,7 @@ export class RaftFleetFunctions {
    * finish (see `Keyspace.delayClose`).
    */
   async close(): Promise<void> {
-    await inTurn(() => this.lifecycle.close());
+    await inTurn(() => this.endpoint.close());
   }
 
   /**
@@ -381,10 +387,10 @@ export class RaftFleetFunctions {
     try {
       const call = resolveCommandOptions(options);
       if (!COMMAND_TRACES.hasSubscribers) return this.send(group, arg, call);
-      const trace = this.lifecycle.trace({ group }, undefined, arg);
+      const trace = this.endpoint.trace({ group }, undefined, arg);
       return COMMAND_TRACES.run(trace, call, (traced) => this.send(group, arg, traced));
     } catch (error) {
-      return this.lifecycle.refuseCommand(error);
+      return this.endpoint.refuseCommand(error);
     }
   }
 
@@ -395,7 +401,7 @@ export class RaftFleetFunctions {
       const core = await this.gatewayAfterYield();
       return afterLookup(core, group, call, () => this.submit(core, group, argument, call));
     } catch (error) {
-      return this.lifecycle.refuseCommand(error);
+      return this.endpoint.refuseCommand(error);
     }
   }
 
@@ -412,7 +418,7 @@ export class RaftFleetFunctions {
       // Not awaited: from here the client counts failures, and waits for a replica in call order.
       return commandGroup(core, found, argument, call);
     } catch (error) {
-      return this.lifecycle.refuseCommand(error);
+      return this.endpoint.refuseCommand(error);
     }
   }
 
@@ -431,7 +437,7 @@ export class RaftFleetFunctions {
 
   private traced(group: string, arg: unknown, call: CallSettings): Promise<unknown> {
     if (!QUERY_TRACES.hasSubscribers) return this.sendQuery(group, arg, call);
-    const trace = this.lifecycle.trace({ group }, undefined, arg);
+    const trace = this.endpoint.trace({ group }, undefined, arg);
     return QUERY_TRACES.run(trace, call, (traced) => this.sendQuery(group, arg, traced));
   }
 
@@ -516,7 +522,7 @@ export class RaftFleetFunctions {
    */
   async readiness(): Promise<Readiness> {
     await scheduler.yieldIfDue();
-    return this.lifecycle.readiness();
+    return this.endpoint.readiness();
   }
 
   /** @internal Keeps the node unready until `startUp` succeeds. Used by `raft-kv serve`. */
@@ -564,7 +570,7 @@ export class RaftFleetFunctions {
 
   /** The `host:port` of the server started by the `admin` option, or `null`. */
   get adminAddress(): string | null {
-    return this.lifecycle.adminAddress;
+    return this.endpoint.isClient ? null : this.endpoint.adminAddress;
   }
 
   /**
@@ -605,7 +611,6 @@ export class RaftFleetFunctions {
   /** The core that serves commands and queries, even after this node has left the cluster. */
   private async gatewayAfterYield(): Promise<Core> {
     await scheduler.yieldIfDue();
-    this.lifecycle.checkNotClient();
     return this.lifecycle.gateway().core;
   }
 

@@ -50,8 +50,8 @@ import {
   routesLookup,
 } from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
-import type { NodeLifecycle } from "../lifecycle.ts";
-import { checkClientBinding } from "../remote/client/client-keyspaces.ts";
+import { ClientKeyspaces, checkClientBinding } from "../remote/client/client-keyspaces.ts";
+import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, Transaction } from "./transactions.ts";
@@ -77,13 +77,13 @@ export type GivenModule<Module, K, Calls, Plain> = (
  * with `ACCESS_DENIED`.
  */
 export class RaftKVFunctions {
-  private readonly lifecycle: NodeLifecycle;
+  private readonly endpoint: NodeOrClient;
   private readonly transactions: NodeTransactionHost;
   private readonly opened = new Map<string, Keyspace<Key, unknown, unknown, unknown, unknown>>();
 
-  constructor(lifecycle: NodeLifecycle) {
-    this.lifecycle = lifecycle;
-    this.transactions = new NodeTransactionHost(lifecycle, {
+  constructor(endpoint: NodeOrClient) {
+    this.endpoint = endpoint;
+    this.transactions = new NodeTransactionHost(endpoint, {
       keyspace: (name) => this.keyspace(name),
       openIds: () =>
         this.openKeyspace(
@@ -97,7 +97,7 @@ export class RaftKVFunctions {
 
   /** The node's events, such as `warning`, `split` and `leaderChange`. */
   get events(): RaftKVEventEmitter {
-    return this.lifecycle.events;
+    return this.endpoint.events;
   }
 
   /**
@@ -107,7 +107,8 @@ export class RaftKVFunctions {
    */
   async init(): Promise<void> {
     await scheduler.yieldIfDue();
-    if (this.lifecycle.remote() === undefined) await this.lifecycle.init();
+    if (this.endpoint.isClient) this.endpoint.gateway();
+    else await this.endpoint.init();
   }
 
   /**
@@ -129,23 +130,8 @@ export class RaftKVFunctions {
     policy: Policy,
     raftOptions?: RaftOptions,
   ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
-    if (this.lifecycle.isClient) {
-      await this.openOnClient("register", name, module, hook, policy, raftOptions);
-      return new Keyspace(name, this.lifecycle) as Calls &
-        Keyspace<K, Command, Ret, Query, QueryRet>;
-    }
-    const { service, fields } = await this.validateRegistration(
-      name,
-      module,
-      hook,
-      policy,
-      raftOptions,
-    );
-    // Registering an existing keyspace fails, and must not replace its running module.
-    await this.bind(name, module, hook, raftOptions, "stays");
-    await service.register(name, fields, raftOptions);
-    await this.bind(name, module, hook, raftOptions);
-    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+    await this.open("register", name, module, hook, policy, raftOptions);
+    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
 
   /**
@@ -185,21 +171,8 @@ export class RaftKVFunctions {
     policy: Policy,
     raftOptions?: RaftOptions,
   ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
-    if (this.lifecycle.isClient) {
-      await this.openOnClient("open", name, module, hook, policy, raftOptions);
-      return new Keyspace(name, this.lifecycle) as Calls &
-        Keyspace<K, Command, Ret, Query, QueryRet>;
-    }
-    const { service, fields } = await this.validateRegistration(
-      name,
-      module,
-      hook,
-      policy,
-      raftOptions,
-    );
-    await this.bind(name, module, hook, raftOptions);
-    await service.registerIfMissing(name, fields, raftOptions);
-    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+    await this.open("open", name, module, hook, policy, raftOptions);
+    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
 
   /**
@@ -222,17 +195,18 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     checkRaftOptions(options);
     await inTurn(async () => {
-      const remote = this.lifecycle.remote();
-      if (remote !== undefined) {
+      const { endpoint } = this;
+      if (endpoint.isClient) {
+        const remote = endpoint.remote();
         checkClientBinding(name, hook, options);
         return remote.bind(name, module as ValuePerKey);
       }
       // Before `init` there is no directory to ask.
-      if (this.hasOtherKind(name, module) && this.lifecycle.keyspaces().isJoined)
-        await (await this.lifecycle.service()).syncIfRemoved(name);
+      if (this.hasOtherKind(name, module) && endpoint.keyspaces().isJoined)
+        await (await endpoint.service()).syncIfRemoved(name);
       await this.bind(name, module, hook, options);
     });
-    return new Keyspace(name, this.lifecycle) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
 
   /**
@@ -246,10 +220,10 @@ export class RaftKVFunctions {
   async openSchedules(name: string, options: SchedulesOptions = {}): Promise<Schedules> {
     const { lease } = checkSchedulesOptions(options);
     const keyspace = await this.openKeyspace(name, scheduleModule, null, ONE_SHARD);
-    const { lifecycle } = this;
+    const { endpoint } = this;
     // For a client, the member that opened the keyspace has marked it.
-    if (!lifecycle.isClient) await markSchedules(lifecycle.adminPorts(), name);
-    const { nodeName, lines } = lifecycle.isClient ? lifecycle.gateway().core : lifecycle.core();
+    if (!endpoint.isClient) await markSchedules(endpoint.adminPorts(), name);
+    const { nodeName, lines } = endpoint.isClient ? endpoint.gateway().core : endpoint.core();
     return new Schedules({
       node: nodeName,
       lease,
@@ -259,7 +233,7 @@ export class RaftKVFunctions {
       names: () => keyspace.keys(),
       failed: (schedule, error) =>
         reportHookFailure(
-          { events: lifecycle.events, lines },
+          { events: endpoint.events, lines },
           `the work of schedule ${JSON.stringify(schedule)}`,
           error,
           { keyspace: name },
@@ -295,8 +269,8 @@ export class RaftKVFunctions {
    */
   async listKeyspaces(): Promise<string[]> {
     const access = await this.currentAccess();
-    if (this.lifecycle.isClient) return access.names();
-    const gateway = this.lifecycle.gateway();
+    if (this.endpoint.isClient) return access.names();
+    const gateway = this.endpoint.gateway();
     return gateway.core.lookups.after(allKeyspacesLookup(gateway), BRIEF_LOOKUP, () =>
       access.names(),
     );
@@ -431,11 +405,11 @@ export class RaftKVFunctions {
         const message = "transaction takes a function such as async (tx) => { ... }";
         throw new RaftKVError("INVALID_ARGUMENT", message);
       }
-      const { transactions: host, lifecycle } = this;
+      const { transactions: host, endpoint } = this;
       const run = new InteractiveRun(host, resolveTransactionOptions(options), (calls) =>
         callback(new Transaction(host, calls)),
       );
-      return lifecycle.delays.follow(run.run()) as Promise<Result>;
+      return endpoint.delays.follow(run.run()) as Promise<Result>;
     } catch (error) {
       return refuse(error);
     }
@@ -497,14 +471,14 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_SHARD`, or as `command`.
    */
   commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
-    return this.lifecycle.delays.follow(this.sendToShard(shard, arg, options));
+    return this.endpoint.delays.follow(this.sendToShard(shard, arg, options));
   }
 
   private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
     const argument = copyValue(arg);
-    const service = await this.lifecycle.access();
+    const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
-    if (this.lifecycle.isClient) await this.lifecycle.remote()?.catchUp(call);
+    if (this.endpoint.isClient) await this.endpoint.remote().catchUp(call);
     await service.commandOnAllKeys(shard, argument, call);
   }
 
@@ -554,25 +528,25 @@ export class RaftKVFunctions {
   private keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown> {
     const known = this.opened.get(name);
     if (known !== undefined) return known;
-    const keyspace = new Keyspace<Key, unknown, unknown, unknown, unknown>(name, this.lifecycle);
+    const keyspace = new Keyspace<Key, unknown, unknown, unknown, unknown>(name, this.endpoint);
     // Caching unknown names would let callers grow the map without bound.
-    if (this.lifecycle.isRegistered(name)) this.opened.set(name, keyspace);
+    if (this.endpoint.isRegistered(name)) this.opened.set(name, keyspace);
     return keyspace;
   }
 
   /** For answers that come from the directory, a client first refreshes its copy. */
   private async currentAccess(): Promise<KeyspaceAccess> {
-    const access = await this.lifecycle.access();
-    await this.lifecycle.remote()?.catchUp();
+    const access = await this.endpoint.access();
+    if (this.endpoint.isClient) await this.endpoint.remote().catchUp();
     return access;
   }
 
   private afterLookup<T>(keyspace: string, read: () => T): Promise<T> {
-    const gateway = this.lifecycle.gateway();
+    const gateway = this.endpoint.gateway();
     return gateway.core.lookups.after(routesLookup(gateway, keyspace), limitOf(DEFAULT_CALL), read);
   }
 
-  private async openOnClient(
+  private async open(
     mode: OpenRequest["mode"],
     name: string,
     module: unknown,
@@ -580,42 +554,39 @@ export class RaftKVFunctions {
     policy: Policy,
     raftOptions: RaftOptions | undefined,
   ): Promise<void> {
-    await scheduler.yieldIfDue();
+    const access = await this.endpoint.access();
     checkKeyspaceName(name);
     checkModule(module, hook);
     const fields = checkPolicy(policy);
     checkRaftOptions(raftOptions);
-    checkClientBinding(name, hook, raftOptions);
-    const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);
-    await this.lifecycle.remote()?.open(request, module as ValuePerKey);
+    if (access instanceof ClientKeyspaces) {
+      checkClientBinding(name, hook, raftOptions);
+      const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);
+      return access.open(request, module as ValuePerKey);
+    }
+    if (this.hasOtherKind(name, module)) await access.syncIfRemoved(name);
+    if (mode === "open") {
+      await this.bind(name, module, hook, raftOptions);
+      return access.registerIfMissing(name, fields, raftOptions);
+    }
+    // Registering an existing keyspace fails, and must not replace its running module.
+    await this.bind(name, module, hook, raftOptions, "stays");
+    await access.register(name, fields, raftOptions);
+    await this.bind(name, module, hook, raftOptions);
   }
 
   /** Throws while `close` is waiting, which would interrupt a keyspace change halfway. */
   private async serviceToChange() {
-    const service = await this.lifecycle.service();
-    this.lifecycle.core();
+    await scheduler.yieldIfDue();
+    const node = this.endpoint.member();
+    const service = await node.service();
+    node.core();
     return service;
-  }
-
-  private async validateRegistration(
-    name: string,
-    module: unknown,
-    hook: unknown,
-    policy: Policy,
-    raftOptions: RaftOptions | undefined,
-  ) {
-    const service = await this.lifecycle.service();
-    checkKeyspaceName(name);
-    checkModule(module, hook);
-    const fields = checkPolicy(policy);
-    checkRaftOptions(raftOptions);
-    if (this.hasOtherKind(name, module)) await service.syncIfRemoved(name);
-    return { service, fields };
   }
 
   /** A module of a different kind is rejected, unless the keyspace has been removed. */
   private hasOtherKind(name: string, module: unknown): boolean {
-    const bound = this.lifecycle.keyspaces().get(name).module;
+    const bound = this.endpoint.member().keyspaces().get(name).module;
     return bound !== undefined && bound.kind !== (module as ValuePerKey).kind;
   }
 
@@ -626,7 +597,7 @@ export class RaftKVFunctions {
     options: RaftOptions | undefined,
     former: "replaced" | "stays" = "replaced",
   ): Promise<void> {
-    const keyspaces = this.lifecycle.keyspaces();
+    const keyspaces = this.endpoint.member().keyspaces();
     const { checkDeterminism: isChecked = false, expiry = null, localReads } = options ?? {};
     if (localReads === true) checkModuleVersion(module as ValuePerKey);
     const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };

@@ -1,4 +1,5 @@
 /** Connects transactions to a node or client. */
+
 import type { Key } from "../../base/codec/key.ts";
 import type { Coordinator } from "../../calls/transactions/coordinator.ts";
 import {
@@ -9,8 +10,7 @@ import {
 import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
-import type { NodeLifecycle } from "../lifecycle.ts";
-import type { Keyspace } from "./keyspace.ts";
+import type { Keyspace, NodeOrClient } from "./keyspace.ts";
 import type { TransactionHost } from "./transactions.ts";
 
 /** The rank of the idempotency keys, above that of every other keyspace. */
@@ -24,13 +24,13 @@ export interface KeyspaceOpener {
 
 /** Follows the node's lifecycle, and opens the keyspace of idempotency keys on demand. */
 export class NodeTransactionHost implements TransactionHost {
-  readonly lifecycle: NodeLifecycle;
+  readonly endpoint: NodeOrClient;
   private readonly opener: KeyspaceOpener;
   /** Valid for one activation of the node. */
   private ids: { readonly core: object; readonly opened: Promise<void> } | undefined;
 
-  constructor(lifecycle: NodeLifecycle, opener: KeyspaceOpener) {
-    this.lifecycle = lifecycle;
+  constructor(endpoint: NodeOrClient, opener: KeyspaceOpener) {
+    this.endpoint = endpoint;
     this.opener = opener;
   }
 
@@ -39,24 +39,24 @@ export class NodeTransactionHost implements TransactionHost {
   }
 
   coordinator(): Coordinator {
-    return this.lifecycle.gateway().core.coordinator;
+    return this.endpoint.gateway().core.coordinator;
   }
 
   enable(): Promise<void> | undefined {
-    const { features } = this.lifecycle.gateway().core;
+    const { features } = this.endpoint.gateway().core;
     return features.isEnabled() ? undefined : features.require();
   }
 
   async openIds(): Promise<PlannedKeyspace> {
-    const { core } = this.lifecycle.gateway();
+    const { core } = this.endpoint.gateway();
     if (this.ids?.core === core) {
       await this.ids.opened;
       // An operator may have removed the keyspace.
-      if (!this.lifecycle.isRegistered(TRANSACTION_IDS_KEYSPACE)) this.ids = undefined;
+      if (!this.endpoint.isRegistered(TRANSACTION_IDS_KEYSPACE)) this.ids = undefined;
     }
     if (this.ids?.core !== core) this.ids = { core, opened: this.open() };
     await this.ids.opened;
-    const planned = this.keyspace(TRANSACTION_IDS_KEYSPACE).planCall(this.lifecycle, false, null);
+    const planned = this.keyspace(TRANSACTION_IDS_KEYSPACE).planCall(this.endpoint, false, null);
     return { ...planned, rank: IDS_RANK };
   }
 
@@ -67,16 +67,16 @@ export class NodeTransactionHost implements TransactionHost {
 
   /** Every member must host the module, or a coordinator's death could block its own recovery. */
   private async open(): Promise<void> {
-    const { lifecycle } = this;
+    const { endpoint } = this;
     const isHosted = () =>
-      lifecycle.gateway().keyspaces.directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE)?.settings
+      endpoint.gateway().keyspaces.directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE)?.settings
         .isHosted === true;
     try {
-      if (isHosted() && !lifecycle.isClient) return;
+      if (isHosted() && !endpoint.isClient) return;
       await this.opener.openIds();
       const builtIn = builtInIdOf(transactionIdsModule);
-      if (lifecycle.isClient || builtIn === undefined) return;
-      await (await lifecycle.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
+      if (endpoint.isClient || builtIn === undefined) return;
+      await (await endpoint.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
     } catch (error) {
       this.ids = undefined;
       throw error;

@@ -16,7 +16,7 @@ import {
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
 import type { RetOf } from "../../config/options/define-value.ts";
-import type { NodeLifecycle } from "../lifecycle.ts";
+import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 
 /** A keyspace in a transaction: its handle, or its name for untyped calls. */
@@ -41,7 +41,7 @@ export type CallResult<Space, Kind extends "command" | "query", Arg> = Space ext
 
 /** @internal A node's transactions, as the API sees them. */
 export interface TransactionHost extends TransactionPorts {
-  readonly lifecycle: NodeLifecycle;
+  readonly endpoint: NodeOrClient;
   /** The handle of a keyspace that is given by name. */
   keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown>;
 }
@@ -113,7 +113,7 @@ export class AtomicOperation<Results extends unknown[] = []> {
         .filter(isLate)
         .map(({ handle }) => handle.afterShardLookup(settings, () => {}));
       const result = lookups.length === 0 ? run() : Promise.all(lookups).then(run);
-      return host.lifecycle.delays.follow(result) as Promise<Results>;
+      return host.endpoint.delays.follow(result) as Promise<Results>;
     } catch (error) {
       return refuse(error);
     }
@@ -222,7 +222,7 @@ function captureCall(
     const message = `a transaction's call starts with a keyspace from openKeyspace or its name, not ${describeInput(keyspace)}`;
     throw new RaftKVError("INVALID_ARGUMENT", message);
   }
-  const planCall = (argument: unknown) => handle.planCall(host.lifecycle, isCommand, argument);
+  const planCall = (argument: unknown) => handle.planCall(host.endpoint, isCommand, argument);
   const known = handle.hasKnownShards() ? planCall(arg) : undefined;
   const copy = { key: copyKey(key as Key), operation: [isCommand, encodeValue(arg)] } as const;
   if (known !== undefined) return { keyspace: known, ...copy };

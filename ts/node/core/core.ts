@@ -91,7 +91,8 @@ import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
 import { ClusterFeatures } from "./cluster-features.ts";
 import { Lookups } from "./lookups.ts";
-import type { GroupFinder, KeyspacesPort, SharedMember } from "./ports.ts";
+import type { MetadataFeed } from "./metadata-feed.ts";
+import type { KeyspacesPort, SharedMember } from "./ports.ts";
 import { routeUnavailableError, targetOf } from "./routes.ts";
 import { nodeDetails } from "./system-dump.ts";
 
@@ -146,8 +147,8 @@ export class Core implements NodeContext, HostListener {
   sharedMember: SharedMember | undefined;
   /** Set by `LocalKeyspaces`. */
   keyspaces: KeyspacesPort | undefined;
-  /** Locates groups when this node is not in the fleet. */
-  view: GroupFinder | undefined;
+  /** Set if this process has no replicas of the fleet and the directory, or is losing them. */
+  feed: MetadataFeed | undefined;
   /** Called when the state of the fleet or the directory changes. */
   onMetadataChange: (() => void) | undefined;
   /** The fatal storage error, if any. The node writes nothing afterwards. */
@@ -180,8 +181,8 @@ export class Core implements NodeContext, HostListener {
     const members = (group: number) => holdersOf(this.fleet, group);
     const known = {
       storageError: () => this.storageFailure,
-      clusterMismatch: () => this.view?.mismatch,
-      missed: () => this.view?.missed(),
+      clusterMismatch: () => this.feed?.mismatch,
+      missed: () => this.feed?.missed(),
       isRuined: (group: number) => isBeyondRepair(this, group),
     };
     this.client = new Client(engine, {
@@ -223,7 +224,7 @@ export class Core implements NodeContext, HostListener {
         this.divergence.start();
       },
       isReachable: (node) => this.controller.isReachable(node),
-      askOthers: () => this.view?.missed(),
+      askOthers: () => this.feed?.missed(),
       unreachableNodes: () => this.controller.unreachableNodes(),
     });
     this.groupHooks = new GroupLifecycleHooks(this, this.groups.storedGroups());
@@ -270,10 +271,10 @@ export class Core implements NodeContext, HostListener {
       latestNodes: () => this.latestNodes(),
       latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
-      missed: () => this.view?.missed(),
+      missed: () => this.feed?.missed(),
     });
     const { host, calls, reads, client, features } = this;
-    const absence = (keyspace: number) => this.view?.mismatch ?? this.keyspaces?.absence(keyspace);
+    const absence = (keyspace: number) => this.feed?.mismatch ?? this.keyspaces?.absence(keyspace);
     this.transactionRouter = new TransactionRouter({
       engine,
       host,
@@ -478,7 +479,7 @@ export class Core implements NodeContext, HostListener {
     this.diskChecks.stop();
     this.readings.stop();
     this.spool.clear();
-    this.view?.close();
+    this.feed?.close();
     this.groups.close(closed);
     this.calls.close(closed);
     this.cluster.close(closed);
@@ -529,7 +530,7 @@ export class Core implements NodeContext, HostListener {
     this.cluster.invitations.update();
     if (state === "down") this.cluster.addresses.scheduleCleanup();
     if (state !== "up") this.reads.waits.wakeAll();
-    this.view?.missed();
+    this.feed?.missed();
   }
 
   streamRefused(node: number, reason: number, message: string): void {

@@ -1,7 +1,6 @@
 /** Interfaces through which `Core` calls the layers above it. */
 
 import type { RaftKVError } from "../../base/errors.ts";
-import type { CallSettings } from "../../calls/call.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 
 /** The node's keyspaces. Implemented by `LocalKeyspaces`. */
@@ -30,22 +29,6 @@ export interface KeyspacesPort {
   cacheHits(): number | null;
 }
 
-/** Locates groups for a node that is not in the fleet. Implemented by `ClusterView`. */
-export interface GroupFinder {
-  /** Reports that a request did not find its group at the expected nodes. */
-  missed(): void;
-  /** Reports that the metadata is known to have changed. */
-  outdated(): void;
-  /** Fetches the current state of the directory, given its group id. */
-  renew(directory: number, call: CallSettings): Promise<void>;
-  /** For a client, which may not read the directory: has a member look a keyspace up. */
-  fetchLatest?: ((keyspace: string) => Promise<unknown>) | undefined;
-  /** Set while only another cluster answers at the seeds. */
-  readonly mismatch?: RaftKVError | undefined;
-  /** Stops refreshing. */
-  close(): void;
-}
-
 /** The member of a shared node, as seen by the client in each of its processes. */
 export interface SharedMember {
   /** The member's node id. */
@@ -56,6 +39,4 @@ export interface SharedMember {
   announce(modules: readonly string[]): Promise<void>;
   /** Catches up with the fleet's committed commands. */
   syncFleet(): Promise<void>;
-  /** Catches up with the directory's committed commands. */
-  syncDirectory(): Promise<void>;
 }

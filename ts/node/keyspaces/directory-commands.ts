@@ -29,7 +29,7 @@ export async function commandDirectory(
   // Neither a leaving node nor a client will get a replica.
   const learning =
     core.cluster.isLeaving || core.sharedMember !== undefined
-      ? core.view?.renew(id, call)
+      ? core.feed?.source.syncDirectory(call)
       : syncDirectoryReplica(core, call);
   await learning?.catch(afterEffect);
   return reply;

@@ -91,7 +91,7 @@ export class KeyspaceService extends KeyspaceAccess {
     if (core.sharedMember !== undefined) {
       // The member opens the directory and runs the background tasks.
       await core.announce([DIRECTORY_NAME]);
-      await core.sharedMember.syncDirectory();
+      await core.feed?.source.syncDirectory(OWN_CALL);
       return new KeyspaceService(core, keyspaces, (core.group(DIRECTORY_NAME) as FleetGroup).id);
     }
     const replica = await keyspaces.openDirectory();

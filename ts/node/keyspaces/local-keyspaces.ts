@@ -51,6 +51,12 @@ export interface ShardSettings {
   readonly kept?: NativeShardSettings;
 }
 
+/** The node or client that serves the application's calls. */
+export interface Gateway {
+  readonly core: Core;
+  readonly keyspaces: LocalKeyspaces;
+}
+
 /** The longest that a read lease runs after its last renewal, rounded up. */
 const READ_LEASE_MS_MAX = 300;
 

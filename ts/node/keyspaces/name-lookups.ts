@@ -11,15 +11,10 @@ import { resultValue } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
 import type { Lookup, LookupLimit } from "../core/lookups.ts";
-import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
+import { type Gateway, keyspaceModule } from "./local-keyspaces.ts";
 
 /** For calls that the local metadata can answer well enough while the cluster has no quorum. */
 export const BRIEF_LOOKUP: LookupLimit = { timeout: 1_000 };
-
-interface Metadata {
-  readonly core: Core;
-  readonly keyspaces: LocalKeyspaces;
-}
 
 /** A lookup may take as long as its call. */
 export function limitOf(call: CallSettings): LookupLimit {
@@ -27,24 +22,27 @@ export function limitOf(call: CallSettings): LookupLimit {
 }
 
 /** Finds a keyspace. A client must also know that some member runs its module. */
-export function keyspaceLookup({ core, keyspaces }: Metadata, name: string): Lookup {
+export function keyspaceLookup({ core, keyspaces }: Gateway, name: string): Lookup {
+  const isClient = isClientNode(core.nodeId);
+  const query = { type: "keyspace", name } as const;
   const isServed = () =>
     keyspaces.get(name).module !== undefined || isBoundAnywhere(core.fleet, keyspaceModule(name));
   return {
     id: `keyspace ${name}`,
-    isKnown: () => keyspaces.isRegistered(name) && (!isClientNode(core.nodeId) || isServed()),
+    isKnown: () => keyspaces.isRegistered(name) && (!isClient || isServed()),
     isBehind: async () => {
-      if (core.view?.fetchLatest !== undefined)
-        return core.view.fetchLatest(name).then(() => false);
-      return refreshIf(core, (await queryDirectory(core, { type: "keyspace", name })) !== null);
+      if (!isClient) return refreshIf(core, (await queryDirectory(core, query)) !== null);
+      // A client may not read the directory, so a member does the lookup.
+      await core.feed?.source.syncDirectory(OWN_CALL, name);
+      return false;
     },
   };
 }
 
 /** Finds a keyspace and its first shard, for calls that cannot wait for routes later. */
-export function routesLookup(metadata: Metadata, name: string): Lookup {
-  const { core, keyspaces } = metadata;
-  const keyspace = keyspaceLookup(metadata, name);
+export function routesLookup(gateway: Gateway, name: string): Lookup {
+  const { core, keyspaces } = gateway;
+  const keyspace = keyspaceLookup(gateway, name);
   const hasShard = () => {
     const first = keyspaces.directory?.keyspaces.get(name)?.shards[0];
     return first !== undefined && first.group < core.fleet.nextGroup;
@@ -53,7 +51,7 @@ export function routesLookup(metadata: Metadata, name: string): Lookup {
 }
 
 /** Finds the names of all keyspaces. */
-export function allKeyspacesLookup({ core, keyspaces }: Metadata): Lookup {
+export function allKeyspacesLookup({ core, keyspaces }: Gateway): Lookup {
   const isBehind = async () => {
     const names = (await queryDirectory(core, { type: "keyspaces" })) as string[];
     return refreshIf(core, !names.every((name) => keyspaces.isRegistered(name)));
@@ -82,7 +80,7 @@ export function allGroupsLookup(core: Core): Lookup {
 
 /** Local replicas catch up by themselves. A process without them must fetch the metadata. */
 function refreshIf(core: Core, isBehind: boolean): boolean {
-  if (isBehind) core.view?.outdated();
+  if (isBehind) core.feed?.outdated();
   return isBehind;
 }
 

@@ -12,7 +12,7 @@ import { operationRoutes } from "../../admin/http/operations.ts";
 import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
 import type { QueuePorts } from "../../admin/ports.ts";
-import type { Gateway } from "../cluster-client.ts";
+import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
 import { watchRoutes } from "./watch-routes.ts";

@@ -212,7 +212,7 @@ class NodeFeeds {
       ? reads.read(group, request, READ_CALL, {}, checkExists)
       : once()
     ).catch(() => null);
-    const mismatch = this.core.view?.mismatch;
+    const mismatch = this.core.feed?.mismatch;
     if (mismatch !== undefined) throw mismatch;
     if (result instanceof Refusal && result.code === "REJECTED") {
       const message =

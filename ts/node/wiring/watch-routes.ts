@@ -9,7 +9,7 @@ import { asError, DEFAULT_CALL } from "../../calls/call.ts";
 import { Watch } from "../../calls/watch/watch.ts";
 import { checkKeyspaceName } from "../../config/options/checks.ts";
 import { checkWatchOptions } from "../../config/options/watch-options.ts";
-import type { Gateway } from "../cluster-client.ts";
+import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import { keyspaceLookup, limitOf } from "../keyspaces/name-lookups.ts";
 import { feedPorts } from "./feed-ports.ts";
 

@@ -24,7 +24,7 @@ export function cachedKeysOf(node: RaftKVNode, keyspace: string): unknown[] {
 
 /** Returns the private lifecycle object that backs a node's public API. */
 export function lifecycleOf(node: RaftKVNode): NodeLifecycle {
-  return (node.fleet as unknown as { lifecycle: NodeLifecycle }).lifecycle;
+  return (node.fleet as unknown as { endpoint: NodeLifecycle }).endpoint;
 }
 
 /** A node's replica of a group. */

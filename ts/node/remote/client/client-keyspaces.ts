@@ -50,7 +50,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   /** Prepares calls on a keyspace, which need not exist yet. */
   async bind(name: string, module: ValuePerKey): Promise<void> {
-    await this.routes.retry(() => this.routes.fetchLatest(name), DEFAULT_CALL_MS);
+    await this.catchUp(DEFAULT_CALL, name);
     this.checkCallable(name);
     this.useValidators(name, module);
   }
@@ -60,9 +60,9 @@ export class ClientKeyspaces extends KeyspaceAccess {
     return (await this.askMember(request, DEFAULT_CALL_MS)) as ShardInformation[];
   }
 
-  async catchUp(call: CallSettings = DEFAULT_CALL): Promise<void> {
+  async catchUp(call: CallSettings = DEFAULT_CALL, keyspace?: string): Promise<void> {
     const { routes } = this;
-    const fetching = routes.retry(() => routes.fetchLatest(null), totalTimeoutMs(call));
+    const fetching = routes.retry(() => routes.syncDirectory(call, keyspace), totalTimeoutMs(call));
     if ((await within(fetching, undefined, call.signal)) === ENDED)
       throw callError("ABORTED", "not applied", {});
   }

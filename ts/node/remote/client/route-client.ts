@@ -3,11 +3,11 @@
 import { type ErrorCode, RaftKVError } from "../../../base/errors.ts";
 import { Backoff } from "../../../base/flow/backoff.ts";
 import { Deadline, ENDED, pause, withinDeadline } from "../../../base/flow/deadline.ts";
-import { asError } from "../../../calls/call.ts";
+import { asError, type CallSettings } from "../../../calls/call.ts";
 import type { AddressReply, RpcMessage } from "../../../calls/rpc/node-rpc.ts";
 import { forEachSeed } from "../../../cluster/membership/joining.ts";
-import type { MetadataSource } from "../../cluster-view.ts";
 import type { Core } from "../../core/core.ts";
+import type { MetadataSource } from "../../core/metadata-feed.ts";
 import type { LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
 import {
   PROBE_CALL,
@@ -49,7 +49,7 @@ export class RouteClient implements MetadataSource {
   constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
     this.keyspaces = keyspaces;
-    core.calls.handle(ROUTES_CHANGED_CALL, () => core.view?.outdated());
+    core.calls.handle(ROUTES_CHANGED_CALL, () => core.feed?.outdated());
   }
 
   /**
@@ -73,13 +73,8 @@ export class RouteClient implements MetadataSource {
     await this.fetch().catch(() => undefined);
   }
 
-  async renew(): Promise<void> {
-    await this.fetch();
-  }
-
-  /** Fetches routes that include a keyspace if it exists, or all keyspaces for `null`. */
-  fetchLatest(keyspace: string | null): Promise<number> {
-    return this.fetch({ find: keyspace });
+  syncDirectory(_call: CallSettings, keyspace?: string): Promise<number> {
+    return this.fetch({ find: keyspace ?? null });
   }
 
   /** Fetches the routes from a responsive member, and returns its id. @throws `NO_LEADER` */

@@ -5,9 +5,9 @@ import { RaftKVError } from "../../../base/errors.ts";
 import { DIRECTORY_NAME } from "../../../cluster/directory/state.ts";
 import type { AdminSettings } from "../../../config/options/admin-settings.ts";
 import type { NodeSettings } from "../../../config/options/node-options.ts";
-import type { Gateway } from "../../cluster-client.ts";
 import type { Core } from "../../core/core.ts";
 import { findBuiltInModule } from "../../keyspaces/built-in-modules.ts";
+import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
 import type { MemberRecord, SharedFiles } from "./files.ts";
 import {
   type BoundModules,

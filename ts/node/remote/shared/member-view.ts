@@ -5,8 +5,8 @@ import { GROUP_WAIT_MS_MAX } from "../../../base/limits.ts";
 import { asError, callError } from "../../../calls/call.ts";
 import { RemoteGroups } from "../../../cluster/groups/remote-groups.ts";
 import { FLEET_GROUP, groupById, nodesWithoutFence } from "../../../cluster/placement/state.ts";
-import type { Gateway } from "../../cluster-client.ts";
-import type { GroupFinder } from "../../core/ports.ts";
+import type { MetadataSource } from "../../core/metadata-feed.ts";
+import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
 import type { MemberRecord } from "./files.ts";
 import {
   boundModules,
@@ -24,7 +24,7 @@ const FAST_PERIOD_MS = 500;
 const STATUS_TIMEOUT_MS = 5_000;
 
 /** Mirrors the member's fleet and directory state. It never goes back to an older state. */
-export class MemberView implements GroupFinder {
+export class MemberView implements MetadataSource {
   /** The member's node id, which is the same whichever process runs it. */
   node = 0;
   /** The latest reply. */
@@ -39,14 +39,11 @@ export class MemberView implements GroupFinder {
   private readonly fleetRoute: RemoteGroups;
   private answeredAt = Number.NEGATIVE_INFINITY;
   private fastUntil = 0;
-  private wake = new AbortController();
 
-  /** Polls until the client closes. */
   constructor(client: Gateway, record: () => MemberRecord) {
     this.client = client;
     this.record = record;
     this.fleetRoute = new RemoteGroups(client.core.engine, client.core.nodeId);
-    void this.poll();
   }
 
   /** Milliseconds since the member last answered. */
@@ -59,46 +56,28 @@ export class MemberView implements GroupFinder {
     return this.failure !== undefined || this.silenceMs > 2 * POLL_MS;
   }
 
-  missed(): void {
-    this.wake.abort();
+  get pollMs(): number {
+    return this.isSuspect || performance.now() < this.fastUntil ? FAST_POLL_MS : POLL_MS;
   }
 
-  outdated(): void {
-    this.wake.abort();
-  }
-
-  renew(): Promise<void> {
+  syncDirectory(): Promise<void> {
     if (!Number.isFinite(this.known.directory)) this.known.directory = 0;
     return this.sync("directory");
   }
 
-  close(): void {
-    this.wake.abort();
-  }
-
   /** Catches up with a group's committed commands, also across a takeover. @throws `NO_LEADER` */
   async sync(group: SystemGroup): Promise<void> {
-    for (const deadline = new Deadline(GROUP_WAIT_MS_MAX); !(await this.fetch(group)); ) {
+    for (const deadline = new Deadline(GROUP_WAIT_MS_MAX); !(await this.refresh(group)); ) {
       this.client.core.checkOpen();
       if (deadline.isOver()) throw callError("NO_LEADER", "not applied", {});
       await pause(FAST_POLL_MS);
     }
     this.fastUntil = performance.now() + FAST_PERIOD_MS;
-    this.missed();
-  }
-
-  private async poll(): Promise<void> {
-    while (this.client.core.isOpen) {
-      this.wake = new AbortController();
-      const isAnswered = await this.fetch();
-      await pause(FAST_POLL_MS, undefined, true);
-      if (isAnswered && performance.now() > this.fastUntil)
-        await pause(POLL_MS - FAST_POLL_MS, this.wake.signal, true);
-    }
+    this.client.core.feed?.outdated();
   }
 
   /** Resolves to whether the member answered. */
-  private async fetch(sync?: SystemGroup): Promise<boolean> {
+  async refresh(sync?: SystemGroup): Promise<boolean> {
     const { core } = this.client;
     try {
       if (this.isSuspect) await this.locate();

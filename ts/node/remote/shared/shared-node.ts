@@ -1,4 +1,5 @@
 /** The `shared` option: several processes on one data directory. */
+
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { RaftKVError } from "../../../base/errors.ts";
@@ -6,8 +7,9 @@ import { Deadline, pause } from "../../../base/flow/deadline.ts";
 import { asError, callError } from "../../../calls/call.ts";
 import { peerTlsConfig } from "../../../cluster/membership/peer-security.ts";
 import type { NodeSettings } from "../../../config/options/node-options.ts";
-import type { Gateway } from "../../cluster-client.ts";
+import { MetadataFeed } from "../../core/metadata-feed.ts";
 import type { SharedMember } from "../../core/ports.ts";
+import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
 import type { Readiness } from "../../readiness.ts";
 import { SharedFiles } from "./files.ts";
 import { LocalMember, type MemberLifecycle } from "./local-member.ts";
@@ -64,7 +66,7 @@ export class SharedNode implements SharedMember {
         : settings;
     this.member = new LocalMember(lifecycle, client, this.settings, files);
     this.view = new MemberView(client, () => (this.hasTriedLock ? this.member.record() : {}));
-    client.core.view = this.view;
+    client.core.feed = new MetadataFeed(client.core, this.view);
     client.core.sharedMember = this;
   }
 
@@ -111,7 +113,7 @@ export class SharedNode implements SharedMember {
       this.client.core.checkOpen();
       const missing = modules.find((module) => !view.status?.served.includes(module));
       if (missing === undefined) return;
-      view.missed();
+      this.client.core.feed?.outdated();
       // The member is binding it, which may have to wait for other nodes.
       if (!view.isSuspect && view.status?.bound.includes(missing)) deadline.renew();
       if (!deadline.isOver()) continue;
@@ -128,10 +130,6 @@ export class SharedNode implements SharedMember {
 
   syncFleet(): Promise<void> {
     return this.view.sync("fleet");
-  }
-
-  syncDirectory(): Promise<void> {
-    return this.view.renew();
   }
 
   /** The member's readiness. */
