@@ -6,6 +6,7 @@ import { RaftKVError } from "../base/errors.ts";
 import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
 import type { KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
+import { invalidInput, parseJson } from "./input.ts";
 import { fromJson, toJson } from "./json.ts";
 import { withKeyspace } from "./lookup.ts";
 import type { AdminPorts, KeyPrefix } from "./ports.ts";
@@ -89,7 +90,7 @@ async function scan(
 ): Promise<Selection> {
   let next = Number(cursor);
   if (!/^\d+$/.test(cursor) || next >= HASH_END) {
-    throw invalidArgument("the cursor is not valid for this keyspace: start from the first page");
+    throw invalidInput("the cursor is not valid for this keyspace: start from the first page");
   }
   const keys: Key[] = [];
   let scanned = 0;
@@ -128,15 +129,10 @@ function parsePrefix(text: string): KeyPrefix | undefined {
   if (!/^(?:["[]|\{\s*"\$)/.test(text)) return text;
   const forms =
     'write plain text, a string such as "[eu]", an array such as ["users"], or {"$bytes":"AQID"}';
-  let json: Json;
-  try {
-    json = JSON.parse(text) as Json;
-  } catch {
-    throw invalidArgument(`the prefix looks like JSON but is invalid: ${forms}`);
-  }
+  const json = parseJson(text, () => `the prefix looks like JSON but is invalid: ${forms}`);
   const prefix = fromJson(json);
   if (typeof prefix !== "string" && !Array.isArray(prefix) && !(prefix instanceof Uint8Array)) {
-    throw invalidArgument(`only strings, arrays and bytes have prefixes: ${forms}`);
+    throw invalidInput(`only strings, arrays and bytes have prefixes: ${forms}`);
   }
   // Rejects the elements that no key can have.
   encodeKey(prefix);
@@ -162,8 +158,4 @@ function encodeKey(key: unknown): Uint8Array {
   const writer = new Writer(64);
   writeKey(writer, key);
   return writer.copy();
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }

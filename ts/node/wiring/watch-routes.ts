@@ -1,9 +1,9 @@
 /** Streams a keyspace's changes as server-sent events, for clients in other languages. */
 
 import type { Route } from "../../admin/http/route.ts";
+import { parseJson } from "../../admin/input.ts";
 import { fromJson, toJson } from "../../admin/json.ts";
 import type { Json } from "../../admin/types.ts";
-import { RaftKVError } from "../../base/errors.ts";
 import { checkNames, invalidOption } from "../../base/validation.ts";
 import { asError, DEFAULT_CALL } from "../../calls/call.ts";
 import { Watch } from "../../calls/watch/watch.ts";
@@ -68,12 +68,8 @@ export function watchRoutes(gateway: () => Gateway): Route[] {
 }
 
 function keysIn(text: string): unknown {
-  try {
-    return fromJson(JSON.parse(text) as Json);
-  } catch (cause) {
-    const message = 'keys is not valid JSON: pass an array, such as keys=["a","b"]';
-    throw new RaftKVError("INVALID_ARGUMENT", message, { cause });
-  }
+  const explain = () => 'keys is not valid JSON: pass an array, such as keys=["a","b"]';
+  return fromJson(parseJson(text, explain));
 }
 
 function eventOf(type: string, data: Json, id?: string): string {
