@@ -9,7 +9,7 @@ import type { FleetGroup } from "../cluster/placement/group.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
-import { deploymentFindings } from "./diagnostics/deployment.ts";
+import { type DeploymentFindings, deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";
 import { missingCodeProblems } from "./diagnostics/missing-code.ts";
 import { rangeProblems } from "./diagnostics/range-mismatch.ts";
@@ -27,6 +27,7 @@ import type {
   KeyspaceView,
   NodeState,
   NodeView,
+  SchedulesView,
   StatusView,
   TopView,
   TransferView,
@@ -39,18 +40,60 @@ interface Survey {
   readonly memberships: Memberships;
 }
 
+/** The findings that are costly to collect and change slowly. */
+interface Inspection {
+  readonly schedules: SchedulesView;
+  readonly deployment: DeploymentFindings;
+  readonly mismatches: readonly string[];
+}
+
+/** The status, with the nodes and groups that it summarises. */
+export interface Overview {
+  readonly status: StatusView;
+  readonly nodes: readonly NodeView[];
+  readonly groups: readonly GroupView[];
+}
+
+/** How long a poll reuses the previous `Inspection`. */
+const INSPECTION_INTERVAL_MS = 5_000;
+
 /** Summarises the cluster's health. */
 export async function status(ports: AdminPorts): Promise<StatusView> {
-  const fleet = ports.fleet();
-  const [found, schedules, deployments] = await Promise.all([
-    survey(ports),
+  const found = survey(ports);
+  return overviewOf(ports, ...(await Promise.all([found, inspect(ports, found)]))).status;
+}
+
+/**
+ * Returns a function that collects the status cheaply enough to be called every second. It takes
+ * the nodes' word for which groups they lead, so that idle groups stay idle.
+ */
+export function overviewPoller(ports: AdminPorts): () => Promise<Overview> {
+  let last: { readonly inspection: Promise<Inspection>; readonly at: number } | undefined;
+  return async () => {
+    const [found, at] = [survey(ports, true), performance.now()];
+    if (last === undefined || at - last.at >= INSPECTION_INTERVAL_MS) {
+      last = { inspection: inspect(ports, found), at };
+    }
+    return overviewOf(ports, ...(await Promise.all([found, last.inspection])));
+  };
+}
+
+async function inspect(ports: AdminPorts, found: Promise<Survey>): Promise<Inspection> {
+  const [schedules, deployments, mismatches] = await Promise.all([
     schedulesView(ports.schedules),
-    ports.reports.deployments(fleet.nodes.keys()),
+    ports.reports.deployments(reachableNodes(ports)),
+    found.then(({ reports }) => rangeProblems(ports, leadersOf(reports))),
   ]);
   const deployment = deploymentFindings(deployments, (node) => ports.nameOf(node));
-  const mismatches = await rangeProblems(ports, leadersOf(found.reports));
+  return { schedules, deployment, mismatches };
+}
+
+function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): Overview {
+  const { schedules, deployment, mismatches } = inspection;
+  const fleet = ports.fleet();
   const nodes = nodeViews(ports, found);
-  const groups = groupViews(ports, found).filter(({ state }) => state !== "removing");
+  const allGroups = groupViews(ports, found);
+  const groups = allGroups.filter(({ state }) => state !== "removing");
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const problems = [
     ...storageProblems(ports),
@@ -68,7 +111,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
   const transactions = sumTransactions([...found.reports.values()].map((it) => it?.transactions));
   const sum = (of: "shards" | "keys" | "load") =>
     keyspaces.reduce((total, keyspace) => total + keyspace[of], 0);
-  return {
+  const status: StatusView = {
     clusterName: ports.clusterName,
     clusterId: fleet.clusterId,
     node: ports.nameOf(ports.node),
@@ -99,6 +142,7 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     ...(transactions && { transactions }),
     indexing: ports.hasDirectory ? indexProgress(ports.directory(), found.reports) : {},
   };
+  return { status, nodes, groups: allGroups };
 }
 
 function storageOf(nodes: readonly NodeView[]): NonNullable<StatusView["storage"]> {
@@ -198,8 +242,14 @@ export function transferViews(directory: DirectoryState): TransferView[] {
     }));
 }
 
-async function survey(ports: AdminPorts): Promise<Survey> {
-  const reports = await ports.reports.reports(ports.fleet().nodes.keys());
+function reachableNodes(ports: AdminPorts): number[] {
+  const gone = ports.unreachable();
+  return [...ports.fleet().nodes.keys()].filter((node) => !gone.has(node));
+}
+
+async function survey(ports: AdminPorts, isPassive = false): Promise<Survey> {
+  const nodes = isPassive ? reachableNodes(ports) : ports.fleet().nodes.keys();
+  const reports = await ports.reports.reports(nodes, isPassive);
   const answering = [...reports].flatMap(([node, report]) => (report === undefined ? [] : [node]));
   const fleetGroups = ports.fleet().groups.values();
   const memberships = await membershipsOf(ports.reports, fleetGroups, answering);
@@ -314,11 +364,15 @@ function reportedProblems(ports: AdminPorts, reports: ReportsByNode): string[] {
   );
 }
 
-function byName(a: { readonly name: string }, b: { readonly name: string }): number {
+/** Sorts by name in natural order: "kv_2" precedes "kv_10". */
+export function byName(a: { readonly name: string }, b: { readonly name: string }): number {
   return compare(a.name, b.name);
 }
 
-/** Natural sort order. */
+/** Created on first use, because loading the collation data costs time and megabytes of memory. */
+let collator: Intl.Collator | undefined;
+
 function compare(a: string, b: string): number {
-  return a.localeCompare(b, "en", { numeric: true });
+  collator ??= new Intl.Collator("en", { numeric: true });
+  return collator.compare(a, b);
 }

@@ -116,8 +116,9 @@ export class NodeReports {
   constructor(context: ReportsContext) {
     this.context = context;
     const { calls } = context;
-    calls.handle(CALL.report, () => this.report());
+    calls.handle(CALL.report, ({ isPassive }) => this.report(isPassive === true));
     calls.handle(CALL.deployment, () => context.deployment());
+    // Only dashboards on version 0.2 make these two calls.
     calls.handle(CALL.transactions, () => context.transactions());
     calls.handle(CALL.leads, async () => this.leads());
     calls.handle(CALL.quorums, ({ groups }) => this.quorums(groups as readonly number[]));
@@ -126,32 +127,20 @@ export class NodeReports {
     calls.handle(CALL.checksum, (message) => this.check(message as unknown as CheckedState));
   }
 
-  /** Fetches reports; `undefined` for a node that does not respond. */
-  reports(nodes: Iterable<number>): Promise<Map<number, NodeReport | undefined>> {
-    return this.callNodes(nodes, CALL.report, {}, () => this.report());
-  }
-
   /**
-   * Maps groups to the responding nodes that claim to lead them. The claims are not confirmed by a
-   * quorum, so no group is woken.
+   * Fetches reports; `undefined` for a node that does not respond. In a passive report, no quorum
+   * confirms the node's leadership, so no group is woken.
    */
-  async leaders(nodes: Iterable<number>): Promise<Map<number, number>> {
-    const answers = await this.callNodes(nodes, CALL.leads, {}, async () => this.leads());
-    const leaders = new Map<number, number>();
-    for (const [node, groups] of answers) {
-      for (const group of groups ?? []) leaders.set(group, node);
-    }
-    return leaders;
+  reports(
+    nodes: Iterable<number>,
+    isPassive = false,
+  ): Promise<Map<number, NodeReport | undefined>> {
+    return this.callNodes(nodes, CALL.report, { isPassive }, () => this.report(isPassive));
   }
 
   /** `undefined` for a node that does not answer, or runs an earlier release. No group is woken. */
   deployments(nodes: Iterable<number>): Promise<Map<number, DeploymentReport | undefined>> {
     return this.callNodes(nodes, CALL.deployment, {}, async () => this.context.deployment());
-  }
-
-  /** Like `deployments`, for the transaction counters. */
-  transactions(nodes: Iterable<number>): Promise<Map<number, TransactionsView | undefined>> {
-    return this.callNodes(nodes, CALL.transactions, {}, async () => this.context.transactions());
   }
 
   /** The voters of each group whose leader responds. */
@@ -238,7 +227,7 @@ export class NodeReports {
     return [...storedGroups()].filter((group) => host.replica(group)?.leading === true);
   }
 
-  private async report(): Promise<NodeReport> {
+  private async report(isPassive: boolean): Promise<NodeReport> {
     const { host, engine, storedGroups, keysBytesMax, electionTimeout } = this.context;
     const statistics = engine.statistics();
     const leads: number[] = [];
@@ -248,7 +237,8 @@ export class NodeReports {
       const what = engine.damaged(group);
       if (what !== null) damaged.set(group, what);
       const replica = host.replica(group);
-      if (replica === undefined || !(await isEstablished(replica, electionTimeout))) return;
+      if (!replica?.leading) return;
+      if (!isPassive && !(await isEstablished(replica, electionTimeout))) return;
       leads.push(group);
       const below = engine.shardInfo(group)?.indexedBelow ?? 0;
       if (below > 0) indexedBelow.set(group, below);

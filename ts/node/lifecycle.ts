@@ -122,7 +122,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
     const openQueue = (name: string) => NodeLifecycle.openQueue?.(this, name);
     this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
-    this.dashboard = new Dashboard(dashboardSource(active, this.events, this.queues));
+    this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
     this.options = options;
     this.openEngine = open;
   }

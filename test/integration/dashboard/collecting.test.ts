@@ -1,10 +1,5 @@
 /** The dashboard's history, event log and rates. */
-import { describe, expect, onTestFinished, test, vi } from "vitest";
-import {
-  DASHBOARD_LEADERS_MS,
-  Dashboard,
-  type DashboardNode,
-} from "../../../ts/admin/dashboard/dashboard.ts";
+import { describe, expect, test } from "vitest";
 import {
   DASHBOARD_EVENTS_MAX,
   DASHBOARD_REPEAT_MS,
@@ -20,7 +15,7 @@ import {
   DASHBOARD_RATE_SECONDS,
   RecentRates,
 } from "../../../ts/admin/dashboard/rates.ts";
-import { CELL_NUMBERS, type NodeState } from "../../../ts/admin/dashboard/types.ts";
+import { CELL_NUMBERS } from "../../../ts/admin/dashboard/types.ts";
 import {
   DASHBOARD_CELLS_MAX,
   DASHBOARD_CELLS_TOTAL_MAX,
@@ -208,25 +203,4 @@ describe("rates", () => {
     }
     expect(rates.get()).toMatchObject({ commandsPerSecond: 0, command: { p99: null } });
   });
-});
-
-test("keeps polling peers for leadership after the clock steps back", async () => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  const none = { buckets: [], counts: [] };
-  const idle = { at: 0, commands: 0, queries: 0, inFlight: 0, command: none, query: none };
-  const node: DashboardNode = {
-    state: async () => ({}) as NodeState,
-    sampled: () => [],
-    counters: () => idle,
-    refresh: vi.fn(),
-  };
-  const dashboard = new Dashboard({ node: () => node, follow: () => () => undefined });
-  const streamed = dashboard.open(new AbortController().signal)(async () => undefined);
-  expect(node.refresh).toHaveBeenCalledTimes(1);
-  vi.setSystemTime(Date.now() - 3_600_000);
-  await vi.advanceTimersByTimeAsync(DASHBOARD_LEADERS_MS);
-  expect(node.refresh).toHaveBeenCalledTimes(2);
-  dashboard.stop();
-  await streamed;
 });

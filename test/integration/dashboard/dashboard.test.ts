@@ -1,11 +1,12 @@
 /** The dashboard's assets, access control and stream on real nodes. */
 import { request } from "node:http";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { keysOf } from "../../../ts/admin/dashboard/page/cells.ts";
 import { HASHES } from "../../../ts/admin/dashboard/types.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { coreOf } from "../node/support/internals.ts";
 import { counterModule, mapModule } from "../node/support/modules.ts";
 import { newNode, openNode, QUICK } from "../node/support/nodes.ts";
 import { waitForPlacement } from "../node/support/placement.ts";
@@ -199,6 +200,31 @@ describe("the stream", () => {
     await node.fleet.activate("zone");
     await waitForView(address, ({ ready }) => ready);
     await close();
+  });
+
+  test("shows the problems and warnings of status, without confirming any leader", async () => {
+    const { nodes } = await startCluster(2);
+    await waitForActiveNodes(nodes, 2);
+    const [first] = nodes as [RaftKVNode];
+    for (const node of nodes) await node.kv.init();
+    await first.kv.openKeyspace("orders", counterModule, null, { maxShards: 1 });
+    const { address } = await first.fleet.dashboard({ port: 0 });
+    const { view } = await waitForView(address, ({ problems = [] }) =>
+      /^only node \S+ has the code of .*orders[^|]*$/.test(problems.join("|")),
+    );
+    const { healthy, problems, warnings } = await first.fleet.admin.status();
+    expect(view).toMatchObject({ healthy, problems, warnings });
+
+    // A confirmation would wake an idle group.
+    const core = coreOf(first);
+    const confirmed = vi.spyOn(
+      core.host.replica(core.fleet.groups.get("orders_0")!.id)!,
+      "confirmed",
+    );
+    await waitForView(address, ({ at }) => at > view.at + 2_000);
+    expect(confirmed).not.toHaveBeenCalled();
+    await first.fleet.admin.status();
+    expect(confirmed).toHaveBeenCalled();
   });
 
   test("shows a cluster's zones, leaders and lost nodes, from any node", async () => {

@@ -187,6 +187,8 @@ test("reports each problem once, and does not count moving groups", () => {
   };
   expect(problemsOf(broken)).toEqual(["x is unreachable.", "g has no leader."]);
   expect(healthOf(broken)).toEqual({ text: "2 problems", level: "bad" });
+  const listed: View = { ...broken, healthy: false, problems: ["group g has no leader"] };
+  expect(problemsOf(listed)).toEqual(["Problem: group g has no leader."]);
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };
   expect(warningsOf(open)).toEqual(["Warning: the port is open."]);
   expect([warningsOf(viewAt(1)), healthOf(open).level]).toEqual([[], "good"]);

@@ -10,8 +10,6 @@ import type { BoundaryChange, HistoryMessage, NodeState, Sample, View } from "./
 
 /** Refresh interval of the dashboard. */
 const DASHBOARD_INTERVAL_MS = 1_000;
-/** Interval for asking peers which groups they lead, while the dashboard is open. */
-export const DASHBOARD_LEADERS_MS = 5_000;
 
 /** The dashboard's access to the active node. */
 export interface DashboardNode {
@@ -20,8 +18,6 @@ export interface DashboardNode {
   /** Shard statistics, sampled every second even without viewers. */
   sampled(): KeyspaceSample[];
   counters(): Counters;
-  /** Refreshes remote leaders and schedules in the background, for a later `state()`. */
-  refresh(): void;
 }
 
 /** Supplies the node and its events. */
@@ -38,14 +34,12 @@ interface Collection {
   readonly happenings: EventLog;
   readonly timer: NodeJS.Timeout;
   readonly unsubscribe: () => void;
-  /** When peers were last polled, by `performance.now()`. */
-  refreshedAt: number;
   /** The latest view, serialized once for all viewers. */
   message: Promise<string> | undefined;
 }
 
 /**
- * Samples local state once a second, starting on first use. Peers are polled for leadership only
+ * Samples local state once a second, starting on first use. Peers are polled for the status only
  * while a viewer is connected. Quiescent groups are never woken.
  */
 export class Dashboard implements StreamSource {
@@ -72,7 +66,6 @@ export class Dashboard implements StreamSource {
       happenings,
       timer,
       unsubscribe: this.source.follow((event) => happenings.add(event)),
-      refreshedAt: Number.NEGATIVE_INFINITY,
       message: undefined,
     };
     this.collect();
@@ -96,7 +89,6 @@ export class Dashboard implements StreamSource {
   private async stream(send: SendPart, signal: AbortSignal): Promise<void> {
     const { collected } = this;
     if (collected === undefined) return;
-    this.refreshIfDue(collected);
     const past: HistoryMessage = { samples: collected.history.samples };
     await send(message("past", past));
     const isOpen = () => !signal.aborted && this.collected === collected;
@@ -126,14 +118,7 @@ export class Dashboard implements StreamSource {
     for (const mark of history.add(at, rates.get(), node.sampled()))
       happenings.add(inferEvent(mark));
     collected.message = undefined;
-    if (this.waiting.size > 0) this.refreshIfDue(collected);
     for (const wake of this.waiting) wake();
-  }
-
-  private refreshIfDue(collected: Collection): void {
-    if (performance.now() - collected.refreshedAt < DASHBOARD_LEADERS_MS) return;
-    collected.refreshedAt = performance.now();
-    this.source.node()?.refresh();
   }
 
   private next(signal: AbortSignal): Promise<void> {

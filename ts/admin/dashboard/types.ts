@@ -1,7 +1,7 @@
 /** The JSON messages sent to the dashboard page. Field names are wire format. */
 import type { ValuePreview } from "../browse-types.ts";
 import type { JobView, QueueView } from "../queues/types.ts";
-import type { SchedulesView, TransactionsView } from "../types.ts";
+import type { NodeView, SchedulesView, TransactionsView } from "../types.ts";
 
 /** The size of the hash space. */
 export const HASHES = 2 ** 27;
@@ -83,7 +83,7 @@ export interface NodeSummary {
   readonly name: string;
   readonly zone: string;
   readonly address: string | null;
-  readonly health: "active" | "probation" | "unreachable" | "leaving" | "drained" | "purged";
+  readonly health: NodeView["state"] | "probation";
   /** Groups in which it votes. */
   readonly voters: number;
   /** Groups that it leads, as far as the serving node knows. */
@@ -142,7 +142,8 @@ export interface NodeState {
   /** The serving node's readiness. */
   readonly ready: boolean;
   readonly reasons: readonly string[];
-  /** Problems of the cluster that nodes and groups do not show. Older nodes omit it. */
+  /** As in `status`. Version 0.2 omits it, and the problems that nodes and groups show. */
+  readonly healthy?: boolean;
   readonly problems?: readonly string[];
   /** Risks that do not affect health. Older releases omit them. */
   readonly warnings?: readonly string[];

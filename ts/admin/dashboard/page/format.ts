@@ -1,24 +1,12 @@
 /** Human-readable formatting. */
+import { compact as abbreviate, count, largestUnits, pluralize, shortName } from "../../format.ts";
 import { type GroupSummary, HASHES, type ValueText } from "../types.ts";
 
-/** An integer with thousands separators. */
-export function count(value: number): string {
-  return Math.round(value).toLocaleString("en-US");
-}
+export { count, pluralize, shortName };
 
-/** Compact notation: `12`, `34.5k`, `5.6M`. */
+/** Compact notation, with all digits below 10,000: `1,234`, `34.5k`. */
 export function compact(value: number): string {
-  const size = Math.abs(value);
-  if (size < 10) return trimmed(value);
-  if (size >= 999.5e6) return `${(value / 1e9).toFixed(1)}G`;
-  if (size >= 999.5e3) return `${(value / 1e6).toFixed(1)}M`;
-  if (size >= 9999.5) return `${(value / 1e3).toFixed(1)}k`;
-  return count(value);
-}
-
-/** A count with its noun: `1 shard`, `3 shards`. */
-export function pluralize(value: number, one: string): string {
-  return `${count(value)} ${one}${value === 1 ? "" : "s"}`;
+  return value >= 10 && value < 9999.5 ? count(value) : abbreviate(value);
 }
 
 /** A duration of seconds in the unit that fits, such as `250 µs`. */
@@ -31,15 +19,7 @@ export function duration(seconds: number): string {
 /** A span of milliseconds in its two largest units, such as `3 h 20 min`. */
 export function age(milliseconds: number): string {
   if (milliseconds < 1000) return `${Math.max(0, Math.floor(milliseconds))} ms`;
-  const seconds = Math.floor(milliseconds / 1000);
-  const parts = [
-    [Math.floor(seconds / 86_400), "d"],
-    [Math.floor(seconds / 3600) % 24, "h"],
-    [Math.floor(seconds / 60) % 60, "min"],
-    [seconds % 60, "s"],
-  ] as const;
-  const first = parts.findIndex(([value]) => value > 0);
-  const shown = parts.slice(first, first + 2).filter(([value]) => value > 0);
+  const shown = largestUnits(milliseconds / 1000);
   return shown.map(([value, unit]) => `${count(value)} ${unit}`).join(" ");
 }
 
@@ -88,11 +68,6 @@ export function percent(part: number): string {
 /** A hash in fixed-width hexadecimal. */
 export function hash(value: number): string {
   return value.toString(16).padStart(7, "0");
-}
-
-/** Strips the `node-` prefix. */
-export function shortName(node: string): string {
-  return node.replace(/^node-/, "");
 }
 
 /** A time axis label. */

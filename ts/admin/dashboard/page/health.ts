@@ -3,17 +3,17 @@ import type { View } from "../types.ts";
 import { pluralize, shortName } from "./format.ts";
 
 /** One message per problem. */
-export function problemsOf({ nodes, groups, reasons, problems = [] }: View): string[] {
-  const gone = nodes.filter(({ health }) => health === "unreachable");
-  const purged = nodes.filter(({ health }) => health === "purged");
+export function problemsOf({ nodes, groups, reasons, healthy, problems = [] }: View): string[] {
   const lost = groups.filter(({ state }) => state === "no leader");
+  const gone = nodes.filter(({ health }) => health === "unreachable" || health === "purged");
+  // The CLI may serve this page for a node that leaves these out of its problems.
+  const unlisted = [
+    ...gone.map(({ name, health }) => `${shortName(name)} is ${health}.`),
+    ...lost.map(({ name }) => `${name} has no leader.`),
+  ];
   return [
     ...problems.map((problem) => `Problem: ${problem}.`),
-    ...gone.map(({ name }) => `${shortName(name)} is unreachable.`),
-    ...purged.map(
-      ({ name }) => `${shortName(name)} was declared lost; its replicas are being replaced.`,
-    ),
-    ...lost.map(({ name }) => `${name} has no leader.`),
+    ...(healthy === undefined ? unlisted : []),
     ...reasons
       .filter((reason) => lost.length === 0 || !reason.includes("have no leader"))
       .map((reason) => `This node: ${reason}.`),

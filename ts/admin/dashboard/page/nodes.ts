@@ -9,6 +9,7 @@ const LEVELS: Readonly<Record<NodeSummary["health"], string>> = {
   active: "good",
   leaving: "warn",
   probation: "good",
+  draining: "warn",
   drained: "warn",
   unreachable: "bad",
   purged: "bad",

@@ -1,0 +1,37 @@
+/** Human-readable formatting that the CLI and the dashboard's page share. */
+
+/** An integer with thousands separators. */
+export function count(value: number): string {
+  return Math.round(value).toLocaleString("en-US");
+}
+
+/** Compact notation: `0.5`, `12`, `3.4k`, `5.6M`. */
+export function compact(value: number): string {
+  const size = Math.abs(value);
+  if (size >= 999.5e6) return `${(value / 1e9).toFixed(1)}G`;
+  if (size >= 999.5e3) return `${(value / 1e6).toFixed(1)}M`;
+  if (size >= 999.5) return `${(value / 1e3).toFixed(1)}k`;
+  return String(Number(value.toFixed(size < 10 ? 1 : 0)));
+}
+
+/** A count with its noun: `1 node`, `3 nodes`. */
+export function pluralize(value: number, one: string): string {
+  return `${count(value)} ${one}${value === 1 ? "" : "s"}`;
+}
+
+/** A duration in its two largest units, each with its amount. Empty below one second. */
+export function largestUnits(seconds: number): (readonly [number, "d" | "h" | "min" | "s"])[] {
+  const parts = [
+    [Math.floor(seconds / 86_400), "d"],
+    [Math.floor(seconds / 3600) % 24, "h"],
+    [Math.floor(seconds / 60) % 60, "min"],
+    [Math.floor(seconds) % 60, "s"],
+  ] as const;
+  const first = parts.findIndex(([value]) => value > 0);
+  return parts.slice(first, first + 2).filter(([value]) => value > 0);
+}
+
+/** Strips the `node-` prefix. Commands accept both forms. */
+export function shortName(node: string): string {
+  return node.replace(/^node-/, "");
+}
