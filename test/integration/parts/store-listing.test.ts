@@ -95,20 +95,21 @@ it("a client lists the neighbours of an answer that is too large to be sent", as
   const { kv } = await openNode({ listen });
   const lengths: ValuePerKey<number, string, number, null, "text", string> = {
     command: (_value, _size, _key, length) => [null, 1, length, 1],
-    query: (length) => ["x".repeat(length), 1],
+    query: (length) => ["漢".repeat(length), 1],
   };
   const texts = await kv.openKeyspace("texts", lengths, null, { maxShards: 1 }, { ordered: true });
-  for (const [key, length] of Object.entries({ a: 1, b: ANSWER_BYTES_MAX + 1, c: 2 }))
+  for (const [key, length] of Object.entries({ a: 1, b: ANSWER_BYTES_MAX / 3 + 1, c: 2 }))
     await texts.command(key, length);
   const client = await connect({ seeds: [listen], logger: null });
   onTestFinished(() => client.close());
   for (const reverse of [false, true]) {
     const { entries } = await client.kv.list("texts", { query: "text", reverse });
     const [a, b, c] = reverse ? entries.reverse() : entries;
-    expect([a, b?.key, c]).toEqual([{ key: "a", value: "x" }, "b", { key: "c", value: "xx" }]);
+    expect([a, b?.key, c]).toEqual([{ key: "a", value: "漢" }, "b", { key: "c", value: "漢漢" }]);
     expect(b?.error?.code).toBe("QUERY_FAILED");
     expect(() => b?.value).toThrow("can be sent to another node");
   }
+  await expect(client.kv.query("texts", "b", "text")).rejects.toThrow("can be sent to another");
 });
 
 it("lists the longest keys of every type, written before or after the index", async () => {

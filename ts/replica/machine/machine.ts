@@ -90,9 +90,14 @@ export class EncodedResult {
   }
 }
 
+/** A character takes up to three bytes, which decides whether a long text fits in a message. */
+const MEASURED_TEXT_LENGTH_MIN: number = 1024 * 1024;
+
 /** Estimates a result's encoded size. */
 export function estimateResultBytes(result: Result): number {
-  if (typeof result === "string") return result.length;
+  if (typeof result === "string") {
+    return result.length < MEASURED_TEXT_LENGTH_MIN ? result.length : Buffer.byteLength(result);
+  }
   return result instanceof EncodedResult ? result.bytes.length : 0;
 }
 
