@@ -1,0 +1,111 @@
+/** Clusters and backups that earlier releases wrote (`write-cluster.mjs`) open whole. */
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { VERSION } from "../../../ts/base/version.ts";
+import type { RaftKVNode } from "../../../ts/index.ts";
+import {
+  newNode,
+  openNode,
+  QUICK,
+  scratchDirectory,
+} from "../../integration/node/support/nodes.ts";
+import { eventually, shardNames } from "../../integration/node/support/waiting.ts";
+import { ADDRESSES, COUNT, contents, SPLIT_KEYS, sum, values } from "./program.mjs";
+import { unpackSample } from "./samples.mjs";
+
+const KEYSPACES = ["values", "counts", "split"];
+const PATIENT = { timeout: 5_000, retry: 20 };
+
+// The samples' addresses are fixed, so concurrent runs of this file take turns.
+const turn = createServer();
+beforeAll(async () => {
+  const listen = () => once(turn.listen(9470, "127.0.0.1"), "listening").then(Boolean, () => false);
+  await eventually("another run of this file to end", listen);
+});
+afterAll(() => void turn.close());
+
+async function start(sample: string, at: number): Promise<RaftKVNode> {
+  const dataDir = join(sample, `node-${at}`);
+  const node = newNode({
+    ...QUICK,
+    balancingInterval: 50,
+    dataDir,
+    listen: ADDRESSES[at]!,
+    seeds: ADDRESSES,
+  });
+  await node.fleet.activate(`zone-${at}`);
+  await node.kv.init();
+  return node;
+}
+
+async function bindModules({ kv, fleet }: RaftKVNode): Promise<void> {
+  for (const name of KEYSPACES) await kv.bindKeyspace(name, values);
+  await fleet.bindGroupModule("sum", sum);
+}
+
+async function checkKeyspaces({ kv }: RaftKVNode): Promise<void> {
+  const read = (keyspace: string, keys: readonly (typeof contents)[number][0][]) =>
+    Promise.all(keys.map((key) => kv.query(keyspace, key, null, PATIENT)));
+  const keys = contents.map(([key]) => key);
+  expect(await read("values", keys)).toEqual(contents.map(([, value]) => value));
+  expect(await read("counts", [0, 1, 2])).toEqual([COUNT, COUNT, COUNT]);
+  const integers = Array.from({ length: SPLIT_KEYS }, (_, key) => key);
+  expect(await read("split", integers)).toEqual(integers);
+}
+
+describe.each([
+  { release: "0.1.0", isMidSplit: true },
+  { release: "0.2.0-format-5", isMidSplit: true },
+  { release: "0.2.0-format-7", isMidSplit: false },
+])("release $release", ({ release, isMidSplit }) => {
+  const unpack = () => unpackSample(`cluster-${release}.json.br`, scratchDirectory());
+
+  it("upgrades by stopping all nodes, and serves before the last one returns", async () => {
+    const sample = unpack();
+    const [first, second] = await Promise.all([start(sample, 0), start(sample, 1)]);
+    const splits = async () =>
+      (await first.fleet.admin.status()).transfers.filter(({ kind }) => kind === "split").length;
+    await expect.poll(splits).toBe(Number(isMidSplit));
+    await Promise.all([first, second].map(bindModules));
+    await checkKeyspaces(first);
+    for (const { kv } of [first, second])
+      await kv.openKeyspace("new", values, null, { maxShards: 1 }, { ordered: true });
+    const added = second.kv.atomic().command("new", "a", { add: 1 });
+    expect(await added.command("new", "b", { add: 2 }).commit({ timeout: 20_000 })).toEqual([1, 2]);
+
+    const third = await start(sample, 2);
+    await bindModules(third);
+    await third.kv.bindKeyspace("new", values);
+    await eventually("the split, the migration and rebalancing to finish", async () => {
+      const { healthy, transfers } = await third.fleet.admin.status();
+      const names = (await Promise.all(KEYSPACES.map((name) => shardNames(third, name)))).flat();
+      const isNative = release !== "0.1.0" || names.every((name) => name.endsWith("b"));
+      const groups = await third.fleet.admin.groups();
+      const isReplicated = groups.every((it) => it.state === "ok" && it.members.length === 3);
+      return healthy && isReplicated && transfers.length === 0 && isNative;
+    });
+    const shards = await third.kv.shards("split");
+    expect(shards).toHaveLength(isMidSplit ? 2 : 1);
+    expect(shards.reduce((keys, shard) => keys + shard.keys, 0)).toBe(SPLIT_KEYS);
+    for (const { version } of await third.fleet.admin.nodes()) expect(version).toBe(VERSION);
+    const format = Number(readFileSync(join(sample, "node-2", "format"), "utf8"));
+    expect(format).toBeGreaterThanOrEqual(7);
+
+    // From here on, every quorum includes the node that returned last.
+    await first.close();
+    await checkKeyspaces(third);
+    expect(await third.fleet.command("sum", 4, PATIENT)).toBe(10);
+    expect(await third.kv.command("counts", 0, { add: 1 }, PATIENT)).toBe(COUNT + 1);
+  });
+
+  it("restores its backup", async () => {
+    const node = await openNode(QUICK);
+    for (const name of KEYSPACES) await node.kv.openKeyspace(name, values, null, { maxShards: 1 });
+    const { keys } = await node.fleet.admin.restore(join(unpack(), "backup"));
+    expect(keys).toBe(contents.length + 3 + SPLIT_KEYS);
+    await checkKeyspaces(node);
+  });
+});
