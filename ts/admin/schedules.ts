@@ -4,7 +4,6 @@ import type { Schedule } from "../calls/schedules/module.ts";
 import { readScheduleStatuses, type ScheduleStanding } from "../calls/schedules/status.ts";
 import { get, keys } from "./data.ts";
 import type { AdminPorts } from "./ports.ts";
-import { checkOneVersion } from "./versions.ts";
 
 /** The status of each schedule in a keyspace. */
 export async function schedules(ports: AdminPorts, keyspace: string): Promise<ScheduleStanding[]> {
@@ -31,8 +30,6 @@ export async function markSchedules(ports: AdminPorts, keyspace: string): Promis
   if (ports.directory().keyspaces.get(keyspace)?.settings.holds === "schedules") return;
   const options = { holds: "schedules" } as const;
   try {
-    // Older releases may not know the command. The last node to be upgraded sets the mark.
-    checkOneVersion(ports.fleet());
     await ports.directoryCommand({ type: "setKeyspaceOptions", name: keyspace, options });
   } catch {
     // Schedules work without the mark, and the next open retries.

@@ -142,7 +142,7 @@ export class RaftKVError extends Error {
   declare readonly group?: string;
   /** The node on which the failure occurred, if known. */
   declare readonly node?: string;
-  /** For `OVERLOADED`: the exhausted budget. Nodes of older releases do not report it. */
+  /** For `OVERLOADED`: the exhausted budget. */
   declare readonly budget?: BudgetName;
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {

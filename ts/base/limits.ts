@@ -47,7 +47,7 @@ export const LEADER_HINTS_MAX = 100_000;
 export const MUTATION_BYTES_MAX: number = 2 * ARGUMENT_BYTES_MAX + 1024 * 1024;
 /** Bytes of keys in one message of a range copy. A message holds 66 MiB. */
 export const COPIED_BYTES_MAX: number = MUTATION_BYTES_MAX + 1024 * 1024;
-/** A log entry of more bytes is replicated in fragments, which older releases cannot apply. */
+/** A log entry of more bytes is replicated in fragments. */
 export const UNFRAGMENTED_ENTRY_BYTES_MAX: number = 60 * 1024 * 1024;
 /** Size from which a value may be stored in chunks. */
 export const CHUNKED_VALUE_BYTES_MIN: number = 4 * 1024;

@@ -1,19 +1,16 @@
-/** Queues of earlier releases migrate with every job, and keep working in a mixed cluster. */
+/** Queues of earlier releases migrate with every job. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { brotliDecompressSync } from "node:zlib";
 import { expect, it, vi } from "vitest";
-import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
-import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue, type Queue } from "../../../ts/parts/index.ts";
 import { QueueConnection } from "../../../ts/parts/queue/connection.ts";
 import type { Page } from "../../../ts/parts/queue/legacy/pages.ts";
-import { expectCode } from "../../integration/node/support/errors.ts";
 import { openNode, scratchDirectory } from "../../integration/node/support/nodes.ts";
 import { collect, eventually } from "../../integration/node/support/waiting.ts";
 import { EMPTY_COUNTS, listAll, settle } from "../../integration/parts/idle-queue.ts";
-import { POLICY, REMOVED, reminder, TEXT, WAITING, waitingJob } from "./jobs.mjs";
+import { POLICY, REMOVED, reminder, WAITING, waitingJob } from "./jobs.mjs";
 
 const LEFT = Array.from({ length: WAITING }, (_, at) => at).filter((at) => !REMOVED.includes(at));
 
@@ -110,7 +107,7 @@ it("waits for a missing page until it is skipped", async () => {
   const [, name] = (await node.kv.query("jobs", "queue", "pages")) as string[];
   const page = (await node.kv.query("jobs", `page ${name}`, "page")) as Page;
   const lost = page.map(([, record]) => Number(/"at":(\d+)/.exec(record as string)![1]));
-  await node.kv.command("jobs", `page ${name}`, { type: "remove page", isUnknown: false });
+  await node.kv.command("jobs", `page ${name}`, { type: "remove page" });
   paused.mockRestore();
 
   const draining = drain(queue);
@@ -121,43 +118,4 @@ it("waits for a missing page until it is skipped", async () => {
   expect(await draining).toEqual(LEFT.filter((at) => !lost.includes(at)));
   const { id } = waitingJob(lost.find((at) => at % 10 === 0)!);
   expect(await queue.add(0, { id })).toEqual({ id, added: true });
-});
-
-it("pages while an older node is in the cluster, and migrates once it is upgraded", async () => {
-  const network = { listen: "127.0.0.1:0", durability: "buffered" } as const;
-  const node = await openNode({ ...network, dataDir: scratchDirectory() });
-  const seeds = (await node.fleet.admin.nodes()).map(({ address }) => address as string);
-  const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
-  const { description } = members;
-  using older = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
-    const { supportsTransactions: _, ...rest } = description.call(this);
-    return rest as JoiningNode;
-  });
-  const options = { ...network, seeds, dataDir: scratchDirectory() };
-  const second = await openNode(options);
-  const [queue] = (await Promise.all([node, second].map(open))) as [Queue];
-  const add = async (from: number) => {
-    await queue.addMany(Array.from({ length: 200 }, (_, at) => ({ data: [from + at, TEXT] })));
-  };
-  for (let from = 0; from < 2_000; from += 200) await add(from);
-  expect((await pageKeys(node)).length).toBeGreaterThan(3);
-  expect([await queue.remove("1000"), (await queue.counts()).waiting]).toEqual([true, 1_999]);
-  await expectCode(() => queue.get("1001"), "UPGRADE_REQUIRED");
-  await expectCode(() => queue.add(1, { keepResult: 1 }), "UPGRADE_REQUIRED");
-  const done: number[] = [];
-  await using _ = queue.work(async ({ data }) => {
-    if (done.push((data as [number])[0]) === 800) await queue.pause();
-  });
-  await expect.poll(() => queue.counts()).toMatchObject({ paused: true, active: 0 });
-
-  const addresses = (await node.fleet.admin.nodes()).map(({ address }) => address as string);
-  const listen = addresses.find((address) => !seeds.includes(address))!;
-  await second.close();
-  older.mockRestore();
-  await open(await openNode({ ...options, listen }));
-  await expect.poll(() => pageKeys(node)).toEqual([]);
-  await add(2_000);
-  await queue.resume();
-  await expect.poll(() => queue.counts()).toEqual(EMPTY_COUNTS);
-  expect(done).toEqual(Array.from({ length: 2_200 }, (_, at) => at).filter((at) => at !== 999));
 });

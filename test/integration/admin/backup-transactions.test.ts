@@ -283,17 +283,14 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   expect([losses, readdirSync(dirname(failing))]).toEqual([CUT_ATTEMPTS, []]);
 });
 
-test("a backup pauses nothing until transactions are enabled, and then starts over", async () => {
+test("a backup starts over with a cut if an older server has enabled transactions meanwhile", async () => {
   const node = await openBank(await openNode(ADMIN));
-  using steps = vi.spyOn(CutParticipant.prototype, "run");
-  await node.fleet.admin.backup(backupPath());
-  expect(steps).not.toHaveBeenCalled();
-
+  await save(node);
+  const remote = remoteOf(node.fleet);
+  const cluster = { ...(await remote.describe()), needsCut: false };
+  using _ = vi.spyOn(remote, "describe").mockResolvedValue(cluster);
   const directory = backupPath();
-  {
-    using _ = beforeEachRead((_reading, count) => (count === 0 ? save(node) : undefined));
-    await saveBackup(remoteOf(node.fleet), directory);
-  }
+  await saveBackup(remote, directory);
   expect(await restoredTransfers(directory)).toEqual(each(1));
 });
 

@@ -1,88 +1,69 @@
-/** Admission of a node whose release lacks a capability. */
+/** Feature levels in a cluster with a node of the base level. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
-import { createNode, openStore } from "../../../ts/index.ts";
+import { createNode, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { newClient, ONE_SHARD, startMembers } from "./members.ts";
 
-/** Starts a node that describes itself without a capability. */
-function joinAsOlder(seed: string, lacks: keyof JoiningNode = "fencesSessions"): Promise<unknown> {
+/** Starts a node that describes itself as 0.2.0 does. */
+async function joinAsOlder(seed: string): Promise<RaftKVNode> {
   const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
   const { description } = members;
+  const dataDir = scratchDirectory();
   const spy = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
-    const { [lacks]: _, ...older } = description.call(this);
-    return older as JoiningNode;
+    const own = description.call(this);
+    const { featureLevel: _, ...older } = own;
+    return own.zone === "older" ? { ...older, version: "0.2.0" } : own;
   });
-  const network = { listen: "127.0.0.1:0", seeds: [seed] };
-  const node = createNode({ ...QUICK, ...network, dataDir: scratchDirectory(), logger: null });
-  onTestFinished(() => node.close());
-  return node.fleet.activate("zone").finally(() => spy.mockRestore());
+  const node = createNode({
+    ...QUICK,
+    listen: "127.0.0.1:0",
+    seeds: [seed],
+    dataDir,
+    logger: null,
+  });
+  onTestFinished(() => node.close().finally(() => spy.mockRestore()));
+  await node.fleet.activate("older");
+  await node.kv.init();
+  return node;
 }
 
-it("an older node can join until a client has written", async () => {
+it("members enable transactions when they start", async () => {
   const { member, seeds } = await startMembers(1);
-  await member.kv.command("counts", "key", "add");
-  await joinAsOlder(seeds[0]!);
-  expect(coreOf(member).fleet.nodes.size).toBe(2);
+  for (const caller of [member, await newClient(seeds)])
+    expect(gatewayCoreOf(caller).fleet.transactionsEnabled).toBe(true);
 });
 
-it("members and clients cannot enable transactions while an older node is in the cluster", async () => {
+it("members and clients cannot enable a level while an older node is in the cluster", async () => {
   const { member, seeds } = await startMembers(1);
-  await joinAsOlder(seeds[0]!, "supportsTransactions");
-  const older = [...coreOf(member).fleet.nodes.values()].at(-1)!;
+  const { nodeName } = coreOf(await joinAsOlder(seeds[0]!));
   for (const caller of [member, await newClient(seeds)]) {
     const { features } = gatewayCoreOf(caller);
-    await expect(features.require()).rejects.toMatchObject({
+    await expect(features.require(FEATURE_LEVEL)).rejects.toMatchObject({
       code: "UPGRADE_REQUIRED",
       outcome: "not applied",
-      message: expect.stringContaining(older.name),
+      message: expect.stringContaining(nodeName),
     });
-    expect(features.isEnabled()).toBe(false);
+    expect(features.isSupported(FEATURE_LEVEL)).toBe(false);
   }
 });
 
-it("a store works beside an older node, except for transactions and listing", async () => {
+it("an application starts during a rolling upgrade, and only option changes wait", async () => {
   const { member, seeds } = await startMembers(1);
-  const store = await openStore({ kv: member.kv });
-  await store.set("k", 1);
-  await joinAsOlder(seeds[0]!, "supportsTransactions");
-  for (const call of [
-    () => store.list(),
-    () => store.atomic().set("k", 5).commit(),
-    () => store.transaction((tx) => tx.set("k", 5)),
-  ]) {
-    await expect(call()).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
-  }
-  expect(await store.increment("k")).toBe(2);
-});
-
-it("an older node is refused once a client has enabled transactions", async () => {
-  const { member, seeds } = await startMembers(1);
-  const { features } = gatewayCoreOf(await newClient(seeds));
-  expect(coreOf(member).features.isEnabled()).toBe(false);
-  await features.require();
-  expect(features.isEnabled()).toBe(true);
-  expect(gatewayCoreOf(await newClient(seeds)).features.isEnabled()).toBe(true);
-  await expect(joinAsOlder(seeds[0]!, "supportsTransactions")).rejects.toMatchObject({
-    code: "CLUSTER_MISMATCH",
+  await joinAsOlder(seeds[0]!);
+  const own = { durability: "buffered", ordered: true } as const;
+  await member.kv.openKeyspace("new", counterModule, null, ONE_SHARD, own);
+  expect(await member.kv.atomic().command("new", "k", "add").commit({ id: "a" })).toEqual([1]);
+  const store = await openStore({ kv: (await newClient(seeds)).kv });
+  expect(await store.increment("k")).toBe(1);
+  await expect(member.kv.setKeyspaceOptions("new", { replicas: 1 })).rejects.toMatchObject({
+    code: "INVALID_ARGUMENT",
+    message: expect.stringContaining("(0.2.0). Finish the upgrade first"),
   });
-});
-
-it("no keyspace becomes ordered while an older node is in the cluster", async () => {
-  const { member, seeds } = await startMembers(1);
-  await joinAsOlder(seeds[0]!, "supportsTransactions");
-  for (const { kv } of [member, await newClient(seeds)]) {
-    for (const name of ["counts", "new"]) {
-      const opening = kv.openKeyspace(name, counterModule, null, ONE_SHARD, { ordered: true });
-      await expect(opening).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
-    }
-    await expect(kv.list("counts")).rejects.toMatchObject({ code: "NOT_ORDERED" });
-    expect(await kv.listKeyspaces()).toEqual(["counts"]);
-  }
 });
 
 it("a client enables a feature level, and a node below it is then refused", async () => {
@@ -93,7 +74,7 @@ it("a client enables a feature level, and a node below it is then refused", asyn
   await features.require(FEATURE_LEVEL);
   expect(coreOf(member).features.isSupported(FEATURE_LEVEL + 1)).toBe(false);
   await expect.poll(() => coreOf(member).features.isEnabled(FEATURE_LEVEL)).toBe(true);
-  await expect(joinAsOlder(seeds[0]!, "featureLevel")).rejects.toMatchObject({
+  await expect(joinAsOlder(seeds[0]!)).rejects.toMatchObject({
     code: "CLUSTER_MISMATCH",
   });
 });

@@ -108,9 +108,3 @@ test("a crash causes a linear number of probes", async () => {
 test("all nodes of a large cluster learn of a partition", async () => {
   expect(await new World(MANY).run(FOUND_MS, oneWay)).toEqual(MANY.map(() => "2,3"));
 });
-
-test("ignores partitions while any node lacks the probe RPC", async () => {
-  const world = new World();
-  world.handlers.delete(4);
-  expect(await world.run(2 * FOUND_MS, oneWay)).toEqual(nobody);
-});

@@ -96,7 +96,6 @@ test("adopts the recovered one of two orphans, and records one rewind despite re
       [id, forced.length < 2 ? stray : null],
     ];
   }, "fsync");
-  for (const node of fleet.state.nodes.values()) Object.assign(node, { adoptsStrays: true });
   fleetCommand.mockImplementation((command) => fleet.send(command));
   const lostNodes = [fleet.state.nodes.get(holder!)?.name];
   await recovery.recover({ lostNodes, acceptDataLoss: true });

@@ -2,7 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
-import { BACKUP_CALL_MS, HASH_END, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
+import { BACKUP_CALL_MS, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import type { Host } from "../../replica/host/host.ts";
@@ -43,10 +43,7 @@ export class ConflictChecks {
       if (entries.length <= PLACED_ENTRY_BYTES_MAX) return await call({ entries });
       return await spool.withUpload(leader, entries, (upload) => call({ upload }));
     } catch (error) {
-      if (!(error instanceof RaftKVError)) throw error;
-      if (error.action === "reopen") return NOTHING_PLACED;
-      // An older release does not know the call. It detects conflicts when the entries are placed.
-      if (error.code === "INVALID_ARGUMENT") return { ...NOTHING_PLACED, end: HASH_END };
+      if (error instanceof RaftKVError && error.action === "reopen") return NOTHING_PLACED;
       throw error;
     }
   }

@@ -48,7 +48,7 @@ export interface OpenedScan {
   readonly index: number;
   /** Upper bound on the number of keys. */
   readonly keys: number;
-  /** Whether entries come in hash order. Older releases omit this. */
+  /** Whether entries come in hash order. Legacy shards omit this. */
   readonly isSorted?: boolean;
   /** Unix time in milliseconds. */
   readonly at: number;

@@ -226,13 +226,6 @@ export class ClusterTarget implements RestoreTarget {
       const command = { ...shardCommand.place(new Uint8Array(entries), rule.overwrite), ...rule };
       return (await ports.shardCommand(group, command)) as PlacedReply;
     }
-    const reason = await ports.spool.whyUnsupported(ports.fleet().nodes.values(), "reject");
-    if (reason !== null) {
-      throw new RaftKVError(
-        "INVALID_ARGUMENT",
-        `a value of ${length} bytes cannot be restored: ${reason}`,
-      );
-    }
     const leader = await ports.leader(group);
     if (leader === 0) return NOTHING_PLACED;
     const place = (id: string) =>

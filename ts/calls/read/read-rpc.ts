@@ -252,6 +252,7 @@ export class ReadCalls {
     const message = {
       type: READ_CALL,
       reads: new Rows(reads),
+      // A base-level leader defers nothing without this.
       mayPutOff: true,
       mayHurry,
       waitMs,

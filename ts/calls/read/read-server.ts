@@ -52,18 +52,17 @@ interface ReplyBudget {
  * @throws `INVALID_ARGUMENT` if the message is malformed, or has a read that `caller` may not make.
  */
 export function answerReads(host: Host, message: object, caller: number): Rows | Promise<Rows> {
-  const { reads, mayPutOff, mayHurry } = message as Readonly<Record<string, unknown>>;
+  const { reads, mayHurry } = message as Readonly<Record<string, unknown>>;
   if (!Array.isArray(reads) || !reads.every(isRead)) {
     throw new RaftKVError("INVALID_ARGUMENT", "malformed read request");
   }
   if (isClientNode(caller) && !reads.every((read) => isOpenToClient(host, read, caller))) {
     throw new RaftKVError("INVALID_ARGUMENT", "a client may only read the data of native shards");
   }
-  // Older releases would mistake a deferral for a not-leader reply.
-  const budget = { left: mayPutOff === true ? ANSWER_BYTES : Number.POSITIVE_INFINITY };
+  const budget = { left: ANSWER_BYTES };
   const answers = reads.map((read) => answerRead(host, read, budget));
   if (answers.every(Array.isArray)) return new Rows(answers);
-  const isHurried = mayPutOff === true && mayHurry === true;
+  const isHurried = mayHurry === true;
   return (isHurried ? deferStragglers(answers, budget) : Promise.all(answers)).then(
     (all) => new Rows(all),
   );

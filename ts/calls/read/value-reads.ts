@@ -16,7 +16,7 @@ const REQUESTS_IN_FLIGHT_MAX = 32;
 const REQUEST_TIMEOUT_MS = 250;
 /** How long a group's reads take the regular path after its leader has declined one. */
 const DECLINED_PAUSE_MS = 50;
-/** The same after a failed request. Older releases reject every request. */
+/** The same after a failed request. */
 const FAILED_PAUSE_MS = 2_000;
 /** Stands in place of a value's length in a response. */
 const DECLINED = -1;

@@ -44,7 +44,6 @@ export async function sendResults(
     { type: RESULTS_CALL, results },
     RESULTS_SEND_MS,
   );
-  // Older releases omit both fields.
   const { incarnation, acknowledged } = Object(reply) as Readonly<Record<string, unknown>>;
   return incarnation === to.incarnation && Number.isSafeInteger(acknowledged)
     ? Number(acknowledged)

@@ -60,6 +60,7 @@ export class Spool {
   constructor(calls: NodeRpc, node: number) {
     this.calls = calls;
     this.node = node;
+    // Base-level nodes ask this before they move a large value.
     calls.handle(CALL.probe, () => true);
     calls.handle(CALL.read, ({ id, offset }) =>
       this.get(String(id)).subarray(Number(offset), Number(offset) + CHUNK_BYTES),
@@ -137,28 +138,6 @@ export class Spool {
     } finally {
       this.release(node, id);
     }
-  }
-
-  /**
-   * Why spooled payloads must not be replicated yet, or `null`. They may become fragmented log
-   * entries, which releases without a spool cannot apply.
-   */
-  async whyUnsupported(
-    nodes: Iterable<{ readonly id: number; readonly name: string }>,
-    unreachable: "reject" | "ignore",
-  ): Promise<string | null> {
-    const reasons = Array.from(nodes, async ({ id, name }) => {
-      try {
-        if (id !== this.node) await this.call(id, { type: CALL.probe });
-        return null;
-      } catch (error) {
-        if (error instanceof RaftKVError && error.code === "INVALID_ARGUMENT")
-          return `node ${name} runs an older raft-kv. Finish the upgrade first`;
-        if (unreachable === "ignore") return null;
-        return `node ${name} is unreachable and may run an older raft-kv. Start or remove it first`;
-      }
-    });
-    return (await Promise.all(reasons)).find((reason) => reason !== null) ?? null;
   }
 
   /** Drops all payloads. */

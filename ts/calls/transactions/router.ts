@@ -42,7 +42,7 @@ const LEGACY: TransactionReply = {
   type: "rejected",
   code: "UPGRADE_REQUIRED",
   message:
-    "a keyspace of the transaction still has the format of an older raft-kv. It migrates automatically once all nodes run this release; try again then",
+    "a keyspace of the transaction still has the format of an older raft-kv. It migrates automatically once a node has opened it; try again then",
 };
 
 /** One attempt per call: finding another leader or owner is up to the caller. */

@@ -113,8 +113,7 @@ interface StallReport extends PeerNotice {
  *
  * Invariants:
  * - A single stall has no effect. Nor do stalls that all nodes share, or that leading causes.
- * - Leadership moves only to a peer that has agreed, so it does not bounce back. Older releases
- *   never agree.
+ * - Leadership moves only to a peer that has agreed, so it does not bounce back.
  * - Reports expire unless repeated. A healthy cluster sends no messages.
  */
 export class LeaderOffload {

@@ -1,5 +1,4 @@
 /** Detects partial network partitions. */
-import { RaftKVError } from "../../base/errors.ts";
 import { SYSTEM_VOTERS_MAX } from "../../base/limits.ts";
 import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { FLEET_GROUP, type FleetState } from "../placement/state.ts";
@@ -123,9 +122,7 @@ export class PartitionDetector {
       this.ask(helpers, missed, ends, 2 * PARTITION_POLL_MS),
       this.ask(listeners, [], ends, 2 * PARTITION_POLL_MS),
     ]);
-    const answers = replies.flatMap((byNode) => [...byNode.values()]);
-    // A node of an older release would transfer leadership straight back.
-    const reached = answers.includes("unknown") ? [] : (answers.flat() as number[]);
+    const reached = replies.flatMap((byNode) => [...byNode.values()].flat());
     this.reachedSince = new Map(reached.map((id) => [id, reachedSince.get(id) ?? now]));
     // Act locally last, so that the transferees already know about the partition.
     if (lasting.some((id) => reached.includes(id))) this.markPartitioned(ends);
@@ -139,17 +136,16 @@ export class PartitionDetector {
     return [...answers.keys()];
   }
 
-  /** Collects the replies. "unknown" marks a node that does not support this RPC. */
+  /** Collects the replies. */
   private async ask(nodes: number[], missed: number[], ends: number[], timeoutMs: number) {
     const { calls, reachable } = this.ports;
-    const answers = new Map<number, readonly number[] | "unknown">();
+    const answers = new Map<number, readonly number[]>();
     const one = async (node: number) => {
       try {
         const reached = await calls.call(node, { type: CALL, missed, ends }, timeoutMs);
         answers.set(node, reached as number[]);
-      } catch (error) {
-        const isUnknown = error instanceof RaftKVError && error.code === "INVALID_ARGUMENT";
-        if (isUnknown) answers.set(node, "unknown");
+      } catch {
+        // A node that does not answer reaches nobody.
       }
     };
     await Promise.all(nodes.filter(reachable).map(one));

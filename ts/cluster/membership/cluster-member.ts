@@ -17,7 +17,7 @@ import {
   validateJoinRequest,
 } from "../placement/admission.ts";
 import type { JoiningNode } from "../placement/commands.ts";
-import { FEATURE_LEVEL } from "../placement/feature-level.ts";
+import { BASE_LEVEL_FLAGS, FEATURE_LEVEL } from "../placement/feature-level.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts";
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError } from "./announce-modules.ts";
@@ -470,6 +470,8 @@ export class ClusterMember {
       await core.fleetCommand({ type: "foundCluster", clusterId, founder: core.nodeId });
     }
     await core.fleetCommand({ type: "joinNode", now: Date.now(), node: this.description() });
+    // Refused while the fleet lists a node at level 0. `ClusterFeatures` covers that case.
+    if (!core.fleet.transactionsEnabled) await core.fleetRequest({ type: "enableTransactions" });
     await this.discovery.registered();
   }
 
@@ -486,14 +488,7 @@ export class ClusterMember {
       version: VERSION,
       incarnation,
       modules: [...modules],
-      keepsShards: true,
-      endsLives: true,
-      knowsAlarms: true,
-      keepsInMemory: true,
-      adoptsStrays: true,
-      placesSafely: true,
-      fencesSessions: true,
-      supportsTransactions: true,
+      ...BASE_LEVEL_FLAGS,
       featureLevel: FEATURE_LEVEL,
       probationPeriod: settings.nodeProbationPeriod,
       ...(settings.dataDir === ":memory:" && { inMemory: true }),

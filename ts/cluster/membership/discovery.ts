@@ -30,7 +30,7 @@ const SEED_BACKOFF = new Backoff(1_000, 15_000);
 /** The RPC by which nodes discover their cluster and each other. */
 export const STATUS_CALL = "status";
 
-/** Status fields that are sent only within a cluster. Older releases omit them. */
+/** Status fields that are sent only within a cluster. */
 interface DiscoveryFields {
   /** Sent to a caller that is not in the fleet. */
   readonly gaps?: Gaps;

@@ -34,7 +34,7 @@ export interface SeedStatus {
   readonly cluster: number;
   /** The seed stores a fleet replica and is still rejoining its cluster. */
   readonly returns: boolean;
-  /** The caller is not in the seed's fleet. Older releases omit this field. */
+  /** The caller is not in the seed's fleet. */
   readonly lacksCaller?: boolean;
 }
 

@@ -6,6 +6,7 @@ import {
   ZONE_NAME_LENGTH_MAX,
 } from "../../base/limits.ts";
 import type { JoiningNode } from "./commands.ts";
+import { BASE_LEVEL_FLAGS } from "./feature-level.ts";
 
 /** Characters of a node's version. */
 const VERSION_LENGTH_MAX = 100;
@@ -40,10 +41,7 @@ export function validateJoinRequest(description: unknown, from: Applicant): stri
 /** Copies only the known fields of a description. */
 export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
   const { id, name, zone, address, version, incarnation, modules } = description;
-  const { keepsShards, endsLives, knowsAlarms, keepsInMemory, adoptsStrays, inMemory } =
-    description;
-  const { placesSafely, fencesSessions, supportsTransactions, probationPeriod = 0 } = description;
-  const { featureLevel = 0 } = description;
+  const { inMemory, featureLevel = 0, probationPeriod = 0 } = description;
   return {
     id,
     name,
@@ -52,15 +50,8 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
     version,
     incarnation,
     modules,
-    ...(keepsShards === true && { keepsShards }),
-    ...(endsLives === true && { endsLives }),
-    ...(knowsAlarms === true && { knowsAlarms }),
-    ...(keepsInMemory === true && { keepsInMemory }),
-    ...(adoptsStrays === true && { adoptsStrays }),
+    ...BASE_LEVEL_FLAGS,
     ...(inMemory === true && { inMemory }),
-    ...(placesSafely === true && { placesSafely }),
-    ...(fencesSessions === true && { fencesSessions }),
-    ...(supportsTransactions === true && { supportsTransactions }),
     ...(Number.isSafeInteger(featureLevel) && featureLevel > 0 && { featureLevel }),
     ...(Number.isSafeInteger(probationPeriod) && probationPeriod > 0 && { probationPeriod }),
   };

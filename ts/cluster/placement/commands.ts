@@ -16,13 +16,9 @@ export type JoiningNode = Pick<
   | "incarnation"
   | "modules"
   | "keepsShards"
-  | "endsLives"
-  | "knowsAlarms"
-  | "adoptsStrays"
   | "keepsInMemory"
   | "inMemory"
   | "placesSafely"
-  | "fencesSessions"
   | "supportsTransactions"
   | "featureLevel"
   | "probationPeriod"
@@ -45,14 +41,14 @@ export type FleetCommand =
   | PreferLeader
   | SetGroupOptions
   | RenewGroup
-  /** Records a forced recovery that may lose entries after index `to`. Older releases refuse it. */
+  /** Records a forced recovery that may lose entries after index `to`. */
   | {
       readonly type: "noteRewind";
       readonly group: number;
       readonly to: number;
       readonly gap?: Gap;
     }
-  /** Makes an orphan replica the only member of a lost group. All nodes must support it. */
+  /** Makes an orphan replica the only member of a lost group. */
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
   /** Enables transactions and ordered keyspaces for good. Refused unless all nodes support them. */
   | { readonly type: "enableTransactions" }
@@ -77,7 +73,7 @@ export type NodeCommand =
   /** The fleet's leader has reached the node. */
   | { readonly type: "markReachable"; readonly node: number; readonly now: number }
   | PurgeNode
-  /** The node has stayed reachable for its probation period. Older releases refuse the command. */
+  /** The node has stayed reachable for its probation period. */
   | { readonly type: "endProbation"; readonly node: number }
   /** Immediately removes nodes that an operator has declared permanently lost. */
   | { readonly type: "dropLostNodes"; readonly nodes: readonly number[] };
@@ -235,7 +231,7 @@ export interface FleetAnswers {
   nodes: readonly FleetNode[];
   groups: readonly FleetGroup[];
   group: FleetGroup | null;
-  /** An older leader answers with the whole state instead. */
+  /** Only base-level nodes ask this. */
   transactionsEnabled: boolean;
 }
 

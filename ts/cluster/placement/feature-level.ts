@@ -14,6 +14,21 @@ export const BASE_FEATURE_LEVEL = 1;
 /** The level of this release. */
 export const FEATURE_LEVEL = 2;
 
+/**
+ * Announced beside the level, because base-level nodes read these instead. Every node that passes
+ * the handshake has all of them.
+ */
+export const BASE_LEVEL_FLAGS = {
+  keepsShards: true,
+  endsLives: true,
+  knowsAlarms: true,
+  keepsInMemory: true,
+  adoptsStrays: true,
+  placesSafely: true,
+  fencesSessions: true,
+  supportsTransactions: true,
+} as const;
+
 /** What a node announces about its release. */
 export type Release = Pick<FleetNode, "featureLevel" | "supportsTransactions">;
 
@@ -22,9 +37,13 @@ export function featureLevelOf({ featureLevel, supportsTransactions }: Release):
   return supportsTransactions ? (featureLevel ?? BASE_FEATURE_LEVEL) : 0;
 }
 
-/** The nodes, reachable or not, that lack a level. */
-export function nodesBelow(nodes: Iterable<FleetNode>, level: number): FleetNode[] {
-  return [...nodes].filter((node) => featureLevelOf(node) < level);
+/**
+ * The nodes, reachable or not, that keep a level from being enabled. A node at level 0 cannot
+ * connect until it is upgraded, so it counts only where base-level replicas count it too.
+ */
+export function nodesBlocking(nodes: Iterable<FleetNode>, level: number): FleetNode[] {
+  const lowest = level > BASE_FEATURE_LEVEL ? BASE_FEATURE_LEVEL : 0;
+  return [...nodes].filter((it) => featureLevelOf(it) >= lowest && featureLevelOf(it) < level);
 }
 
 /** The level that the cluster relies on. Nodes below it cannot join. It never falls. */

@@ -95,16 +95,11 @@ function joinsOnProbation(state: FleetState, { id, probationPeriod }: JoiningNod
   return state.nodes.has(id) ? isOnProbation(state, id) : !isBeingFounded(state);
 }
 
-function refuseOldRelease(state: FleetState, joining: JoiningNode): Outcome {
-  return [{ ok: false, code: "CLUSTER_MISMATCH", message: olderReleaseMessage(joining) }, state];
-}
-
-/** Explains why a node of an older release cannot join. */
-export function olderReleaseMessage({ name, version }: JoiningNode): string {
-  return (
+function refuseOldRelease(state: FleetState, { name, version }: JoiningNode): Outcome {
+  const message =
     `${name} has an older raft-kv (${version}), which cannot read what this cluster stores by now: ` +
-    "give it the version that the other nodes have"
-  );
+    "give it the version that the other nodes have";
+  return [{ ok: false, code: "CLUSTER_MISMATCH", message }, state];
 }
 
 function joinNode(state: FleetState, joining: JoiningNode, now: number): FleetState {

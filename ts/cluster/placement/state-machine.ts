@@ -17,7 +17,7 @@ import type {
   RemoveGroup,
   SetGroupOptions,
 } from "./commands.ts";
-import { BASE_FEATURE_LEVEL, enabledFeatureLevel, nodesBelow } from "./feature-level.ts";
+import { BASE_FEATURE_LEVEL, enabledFeatureLevel, nodesBlocking } from "./feature-level.ts";
 import type { FleetGroup } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
@@ -132,7 +132,7 @@ function refuseUnknownCommand(state: FleetState): Outcome {
 
 /** An older node applies this command too, so the refusal must be the one that it computes. */
 function enableFeatureLevel(state: FleetState, level: number): Outcome {
-  if (nodesBelow(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
+  if (nodesBlocking(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
   if (level <= enabledFeatureLevel(state)) return [{ ok: true }, state];
   const raised = level > BASE_FEATURE_LEVEL && { featureLevel: level };
   return [{ ok: true }, { ...state, transactionsEnabled: true, ...raised }];

@@ -34,23 +34,12 @@ export interface FleetNode {
   readonly unreachableSince: number | null;
   /** An operator has asked to move voters off this node wherever possible. */
   readonly drained?: boolean;
-  /** Capability: native shards. Older releases omit the capabilities that they lack. */
-  readonly keepsShards?: true;
-  /** Capability: TTL expiry. */
-  readonly endsLives?: true;
-  /** Capability: key alarms. */
-  readonly knowsAlarms?: true;
-  /** Capability: the `adoptStray` command. */
-  readonly adoptsStrays?: true;
-  /** Capability: in-memory groups and per-group election timeouts. */
-  readonly keepsInMemory?: true;
   /** The node is diskless, and loses its data when its process exits. */
   readonly inMemory?: true;
-  /** Capability: the safe placement rules (`voters.ts`). */
+  /** One of `BASE_LEVEL_FLAGS`, like the next three. They decide how old log entries replay. */
+  readonly keepsShards?: true;
+  readonly keepsInMemory?: true;
   readonly placesSafely?: true;
-  /** Capability: the eviction fence of shard sessions. */
-  readonly fencesSessions?: true;
-  /** Capability: transactions and ordered keyspaces. */
   readonly supportsTransactions?: true;
   /** Read through `featureLevelOf`. */
   readonly featureLevel?: number;
@@ -147,31 +136,6 @@ export function nodesBlockingDrain(
 /** Whether a node is in the fleet and not marked unreachable. */
 export function isReachable(state: FleetState, node: number): boolean {
   return state.nodes.get(node)?.unreachableSince === null;
-}
-
-/** Whether all nodes support native shards. Any node may be assigned a replica. */
-export function supportsNativeShards({ nodes }: FleetState): boolean {
-  return [...nodes.values()].every(({ keepsShards }) => keepsShards === true);
-}
-
-/** Nodes that would serve expired values if they led a shard. */
-export function nodesWithoutTtl({ nodes }: FleetState): FleetNode[] {
-  return [...nodes.values()].filter(({ endsLives }) => endsLives !== true);
-}
-
-/** Nodes that could not decode values with alarms if they led a shard. */
-export function nodesWithoutAlarms({ nodes }: FleetState): FleetNode[] {
-  return [...nodes.values()].filter(({ knowsAlarms }) => knowsAlarms !== true);
-}
-
-/** Nodes that could not apply the log of a shard whose eviction fence is enabled. */
-export function nodesWithoutFence({ nodes }: FleetState): FleetNode[] {
-  return [...nodes.values()].filter(({ fencesSessions }) => fencesSessions !== true);
-}
-
-/** Nodes that do not support in-memory groups. */
-export function nodesWithoutMemoryGroups({ nodes }: FleetState): FleetNode[] {
-  return [...nodes.values()].filter(({ keepsInMemory }) => keepsInMemory !== true);
 }
 
 /**

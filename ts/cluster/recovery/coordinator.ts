@@ -148,9 +148,9 @@ export class GroupRecovery {
     lost: ReadonlySet<number>,
     recovered: RecoveredGroup[],
   ): Promise<void> {
-    const { groups, nodes } = this.core.fleet;
+    const { groups } = this.core.fleet;
     const ids = groups.values().flatMap((group) => (isLost(group) ? [group.id] : []));
-    if (ids.length === 0 || [...nodes.values()].some((node) => !node.adoptsStrays)) return;
+    if (ids.length === 0) return;
     for (const [group, holdings] of (await this.survey(this.survivors(lost), ids)).byGroup) {
       // The recovered replica may not have reopened yet.
       const name = groupById(this.core.fleet, group)?.name;

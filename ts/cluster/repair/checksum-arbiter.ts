@@ -6,7 +6,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Difference, LeaderChecksum } from "../../replica/host/consistency-checks.ts";
 import { majority } from "../placement/targets.ts";
 
-/** RPC names. Older releases support only the first. */
+/** RPC names. */
 const CALL = {
   claim: "replicaIsCompared",
   checksum: "replicaChecksum",

@@ -225,7 +225,7 @@ export class ReplicaRebuilder {
     const writer = this.copy(group, from);
     const sending = ++this.lastTransferId;
     this.sending.set(sending, { node, writer, end: this.startIdleTimer(sending) });
-    // Older releases expect the first chunk in the field `preamble`.
+    // `preamble` is the wire name of the first chunk.
     return { sending, index: writer.index, preamble: writer.next(SNAPSHOT_PIECE_BYTES_MAX) };
   }
 

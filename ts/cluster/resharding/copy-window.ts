@@ -32,7 +32,7 @@ export function weightOf(bytes: number, keys: number): number {
 /** A chunk that has been requested from the sender. */
 export interface RequestedChunk extends Reservation {
   readonly bytes: number;
-  /** Records the sender's reply. Older releases may omit `changes` and `logged`. */
+  /** Records the sender's reply. Legacy shards omit `changes` and `logged`. */
   recordReply(bytes: number, keys: number, changes?: number, logged?: number): void;
 }
 

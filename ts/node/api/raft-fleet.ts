@@ -5,7 +5,7 @@ import type { AdminFunctions } from "../../admin/admin.ts";
 import { dashboardUrl } from "../../admin/dashboard/url.ts";
 import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
-import { checkGroupOptionsSupported, checkOneVersion } from "../../admin/versions.ts";
+import { checkElectionTimeout, checkOneVersion } from "../../admin/versions.ts";
 import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -51,6 +51,7 @@ import {
   type GroupConfig,
   type GroupOptions,
 } from "../../config/options/raft-options.ts";
+import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
@@ -277,11 +278,11 @@ export class RaftFleetFunctions {
     checkDataModule(module, hook);
     checkInitialState(module);
     checkOverrides(own);
-    checkGroupOptionsSupported(core, own);
+    checkElectionTimeout(core.settings, own);
     checkNoShardName(core, name);
     this.bind(name, module, hook);
     await core.announce([groupModule(name)]);
-    const isNative = core.keepsShards;
+    const isNative = useNativeShards();
     const passes = isInMemory(own) ? { passes: true } : {};
     await waitForInitialNodes(core, name, isNative);
     await addToFleet(core, {
@@ -333,7 +334,7 @@ export class RaftFleetFunctions {
     const group = await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
     const changed = checkGroupOptions(options, group);
     checkOneVersion(core.fleet);
-    checkGroupOptionsSupported(core, changed);
+    checkElectionTimeout(core.settings, changed);
     await core.fleetCommand({ type: "setGroupOptions", groups: [group.id], ...changed });
   }
 

@@ -30,7 +30,6 @@ export function registerCancellationRpc(
         ? handleCancellation(host, message, own)
         : calls.call(node, message, DEFAULT_CALL_MS);
     for (const node of leader === 0 ? members(group) : [leader]) {
-      // Older releases reject the RPC and run the commands.
       ask(node).then(
         (applied) => typeof applied === "number" && onCancelled(applied),
         () => undefined,

@@ -9,7 +9,7 @@ import {
   enabledFeatureLevel,
   FEATURE_LEVEL,
   featureLevelOf,
-  nodesBelow,
+  nodesBlocking,
 } from "../../cluster/placement/feature-level.ts";
 import type { FleetNode } from "../../cluster/placement/state.ts";
 
@@ -20,8 +20,6 @@ const ENABLE_CALL = "enableTransactions";
 export interface ClusterFeaturesPorts {
   /** Reads the fleet's nodes linearizably. Only members may. */
   latestNodes(): Promise<readonly FleetNode[]>;
-  /** Reads linearizably whether transactions are enabled. Only members may. */
-  latestSwitch(): Promise<unknown>;
   isReachable(node: number): boolean;
   /** Reports that this node's copy of the fleet may be stale. */
   missed(): void;
@@ -33,6 +31,8 @@ export interface ClusterFeaturesPorts {
  * - A message that an older member would reject or ignore needs `isSupported`.
  * - Anything that an older member would misread in a log or snapshot needs `isEnabled`, after
  *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
+ * - Members enable the base level, and with it transactions, when they start. A client may still
+ *   meet a cluster of base-level members that has not.
  * - Clients announce no level. Members must keep serving those of the base level.
  */
 export class ClusterFeatures {
@@ -43,7 +43,8 @@ export class ClusterFeatures {
   /** The level that the data directory's format requires. */
   private recorded = BASE_FEATURE_LEVEL;
   private readonly enabling = new Map<number, Promise<void>>();
-  private lowest: { readonly nodes: unknown; readonly level: number } | undefined;
+  /** The cluster's level, cached by the identity of the immutable node map. */
+  private supported: { readonly nodes: unknown; readonly level: number } | undefined;
 
   constructor(core: NodeContext, ports: ClusterFeaturesPorts) {
     this.core = core;
@@ -59,30 +60,16 @@ export class ClusterFeatures {
   /** Whether every member has a level. Until it is enabled, an older node may still join. */
   isSupported(level: number): boolean {
     const { nodes } = this.core.fleet;
-    if (this.lowest?.nodes !== nodes) {
-      const levels = Array.from(nodes.values(), featureLevelOf);
-      this.lowest = { nodes, level: levels.length === 0 ? 0 : Math.min(...levels) };
+    if (this.supported?.nodes !== nodes) {
+      const levels = Array.from(nodes.values(), featureLevelOf).filter((it) => it > 0);
+      this.supported = { nodes, level: levels.length === 0 ? 0 : Math.min(...levels) };
     }
-    return this.lowest.level >= level || this.isEnabled(level);
+    return this.supported.level >= level || this.isEnabled(level);
   }
 
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
   isEnabled(level: number = BASE_FEATURE_LEVEL): boolean {
     return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;
-  }
-
-  /**
-   * False only if transactions were still off when this was called. If the fleet is unavailable,
-   * they count as enabled unless an older node rules that out. Only members may call this.
-   */
-  async mayBeEnabled(): Promise<boolean> {
-    if (this.isEnabled()) return true;
-    try {
-      return (await this.ports.latestSwitch()) === true;
-    } catch {
-      this.core.checkOpen();
-      return this.isSupported(BASE_FEATURE_LEVEL);
-    }
   }
 
   /**
@@ -127,14 +114,19 @@ export class ClusterFeatures {
 
   /** Repeats only if an older node joins between the check and the command. The next check fails. */
   private async askFleet(level: number): Promise<void> {
-    const command =
-      level === BASE_FEATURE_LEVEL
-        ? ({ type: "enableTransactions" } as const)
-        : ({ type: "enableFeatureLevel", level } as const);
-    do {
-      const older = nodesBelow(await this.ports.latestNodes(), level);
-      if (older.length > 0) throw upgradeRequired(older);
-    } while (!(await this.core.fleetRequest(command)).ok);
+    for (;;) {
+      const nodes = await this.ports.latestNodes();
+      const older = nodesBlocking(nodes, level);
+      // After an upgrade by stopping all nodes, a node that is still down blocks only level 1.
+      const target = older.length === 0 ? level : Math.max(level, BASE_FEATURE_LEVEL + 1);
+      if (nodesBlocking(nodes, target).length > 0) throw upgradeRequired(older);
+      const { ok } = await this.core.fleetRequest(
+        target === BASE_FEATURE_LEVEL
+          ? { type: "enableTransactions" }
+          : { type: "enableFeatureLevel", level: target },
+      );
+      if (ok) return;
+    }
   }
 
   private async askMembers(level: number): Promise<void> {
@@ -142,7 +134,7 @@ export class ClusterFeatures {
     const members = [...core.fleet.nodes.values()];
     const rank = ({ id }: FleetNode) => (ports.isReachable(id) ? 0 : 1);
     const upgraded = members.filter((member) => featureLevelOf(member) >= level);
-    let failure = upgradeRequired(nodesBelow(members, level));
+    let failure = upgradeRequired(nodesBlocking(members, level));
     ports.missed();
     for (const member of upgraded.sort((a, b) => rank(a) - rank(b))) {
       try {

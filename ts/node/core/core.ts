@@ -46,7 +46,6 @@ import {
   type FleetState,
   groupById,
   holdersOf,
-  supportsNativeShards,
 } from "../../cluster/placement/state.ts";
 import { GroupRecovery } from "../../cluster/recovery/coordinator.ts";
 import { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
@@ -74,7 +73,6 @@ import type { LogLevel } from "../../config/options/logger.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { EngineOpener, NativeEngine } from "../../replica/addon/engine.ts";
 import { STREAM_REFUSAL } from "../../replica/addon/frames.ts";
-import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import type { LogFields } from "../../replica/host/engine-log.ts";
 import { RESULTS_CALL } from "../../replica/host/forwarded-results.ts";
 import {
@@ -269,7 +267,6 @@ export class Core implements NodeContext, HostListener {
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
     this.features = new ClusterFeatures(this, {
       latestNodes: () => this.latestNodes(),
-      latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.feed?.missed(),
     });
@@ -386,11 +383,6 @@ export class Core implements NodeContext, HostListener {
   checkFollows(): void {
     if (this.storageFailure !== undefined) throw withOutcome(this.storageFailure, "not applied");
     this.checkOpen();
-  }
-
-  /** Whether new groups use the native format. */
-  get keepsShards(): boolean {
-    return useNativeShards() && supportsNativeShards(this.fleet);
   }
 
   /** Looks up an active group by name. */

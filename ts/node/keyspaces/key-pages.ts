@@ -73,7 +73,7 @@ export class KeyPages {
       const slowness = (performance.now() - begun) / KEYS_PAGE_MS;
       yield page;
       if (page === undefined) return;
-      // Shards of earlier releases limit a page only by count, not by size.
+      // Legacy shards limit a page only by count, not by size.
       const fit = (page.keys.length * KEYS_PAGE_BYTES) / page.bytes;
       limit = Math.max(KEYS_PAGE, Math.floor(Math.min(KEYS_PAGE * slowness, fit, KEYS_PAGE_MAX)));
       from = page.next;

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
 import type { SurveyedShard } from "../../admin/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
-import { checkGroupOptionsSupported, checkOneVersion } from "../../admin/versions.ts";
+import { checkElectionTimeout, checkOneVersion } from "../../admin/versions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
@@ -152,7 +152,7 @@ export class KeyspaceService extends KeyspaceAccess {
   ): Promise<void> {
     this.checkShardNamesFree(name);
     const own = pickOverrides(options);
-    checkGroupOptionsSupported(this.core, own);
+    checkElectionTimeout(this.core.settings, own);
     if (options.ordered) await this.core.features.require();
     await this.directory({
       type: "register",
@@ -172,7 +172,6 @@ export class KeyspaceService extends KeyspaceAccess {
 
   /** Records which module an existing keyspace uses. */
   async label(name: string, labels: KeyspaceLabels): Promise<void> {
-    checkOneVersion(this.core.fleet);
     await this.directory({ type: "setKeyspaceOptions", name, options: labels });
   }
 
@@ -243,7 +242,7 @@ export class KeyspaceService extends KeyspaceAccess {
       await this.directory({ type: "deregister", name, ...this.ownership() });
       keyspaces.removed(name);
     };
-    if (this.entry(name) === undefined || !core.features.isEnabled()) return remove();
+    if (this.entry(name) === undefined) return remove();
     const ports = new NodeAdminPorts(core, keyspaces, async () => this);
     await new CutCoordinator(ports).drainAndRemove(name, remove);
   }
@@ -266,7 +265,7 @@ export class KeyspaceService extends KeyspaceAccess {
   /** Changes the options of a keyspace's shards. */
   async setOptions(name: string, options: GroupOptions): Promise<void> {
     checkOneVersion(this.core.fleet);
-    checkGroupOptionsSupported(this.core, options);
+    checkElectionTimeout(this.core.settings, options);
     await this.directory({ type: "setKeyspaceOptions", name, options });
     // The options are committed. If this fails, the directory's leader updates the fleet later.
     await this.shardOptions.align().catch(() => undefined);

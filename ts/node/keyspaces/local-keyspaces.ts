@@ -463,7 +463,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   private warnTtlIgnored(keyspace: string): void {
     const message =
       `keyspace ${JSON.stringify(keyspace)} uses the legacy format: TTLs (context.endsAt, expiry) are ignored ` +
-      "and values do not expire. It migrates automatically once all nodes run this release";
+      "and values do not expire. It migrates automatically once a node has opened it";
     this.core.emitWarning(new RaftKVError("INVALID_MODULE", message, { keyspace }));
   }
 

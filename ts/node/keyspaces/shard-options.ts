@@ -1,5 +1,4 @@
 /** Propagates keyspace options to the groups of their shards. */
-import { checkOneVersion } from "../../admin/versions.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
@@ -50,7 +49,6 @@ export class ShardOptions {
         );
       });
       if (outdated.length === 0) continue;
-      checkOneVersion(core.fleet);
       const options = { replicas, ...pickOverrides(settings) };
       await core.fleetCommand({ type: "setGroupOptions", groups: outdated, ...options });
     }

@@ -217,7 +217,7 @@ class NodeFeeds {
     if (result instanceof Refusal && result.code === "REJECTED") {
       const message =
         "this keyspace uses the legacy format and cannot be watched yet. It migrates automatically " +
-        "once all nodes run this release";
+        "once a node has opened it";
       throw new RaftKVError("SHARD_BUSY", message);
     }
     if (!(result instanceof EncodedResult)) return undefined;

@@ -5,19 +5,11 @@ import { FEED_WAIT_MS } from "../../base/limits.ts";
 import { asError } from "../../calls/call.ts";
 import { sendResults } from "../../calls/rpc/large-calls.ts";
 import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
-import {
-  type FleetNode,
-  type FleetState,
-  nodesWithoutAlarms,
-  nodesWithoutFence,
-  nodesWithoutTtl,
-} from "../../cluster/placement/state.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
 import type { NodeContext } from "../../shard/leader/node-context.ts";
 import { DecodeLimiter } from "../../shard/leader/read/key-lookup.ts";
 import { ProposalLimiter } from "../../shard/leader/write/proposals.ts";
-import { CLIENT_WRITES_UNAVAILABLE } from "../../shard/protocol/refusals.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */
@@ -51,9 +43,6 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => core.reads.waits.notify(to, keyspace, hashes),
     notifyOfEntry: (to, group, after) => void notifyOnNextEntry(core, to, group, after),
-    ttlUnsupportedReason: versionGate(core, nodesWithoutTtl, TTL_UNAVAILABLE),
-    alarmsUnsupportedReason: versionGate(core, nodesWithoutAlarms, ALARMS_UNAVAILABLE),
-    whyUnfenced: versionGate(core, nodesWithoutFence, CLIENT_WRITES_UNAVAILABLE),
   };
 }
 
@@ -73,31 +62,6 @@ export const heapOf: (core: Core) => CacheEvictor = perNode(
 );
 const proposalLimiterOf = perNode(() => new ProposalLimiter());
 const decodeLimiterOf = perNode(() => new DecodeLimiter());
-
-const TTL_UNAVAILABLE = "TTLs are not available yet (context.endsAt, or the option expiry)";
-const ALARMS_UNAVAILABLE = "alarms are not available yet (context.alarms)";
-
-/** Explains why a feature is blocked while an older node, unaware of it, could become leader. */
-function versionGate(
-  core: Core,
-  olderIn: (fleet: FleetState) => readonly FleetNode[],
-  subject: string,
-): () => string | null {
-  // Called for every value that uses the feature. Fleet state is immutable, so cache by identity.
-  let fleet: FleetState | undefined;
-  let reason: string | null = null;
-  return () => {
-    if (fleet === core.fleet) return reason;
-    fleet = core.fleet;
-    const [older] = olderIn(fleet);
-    const name = JSON.stringify(older?.name);
-    reason =
-      older === undefined
-        ? null
-        : `${subject}: node ${name} runs an earlier release of raft-kv. Upgrade all nodes first`;
-    return reason;
-  };
-}
 
 /** Transfers leadership to the first other member that accepts it. */
 async function transferLeadership(core: Core, name: string): Promise<void> {

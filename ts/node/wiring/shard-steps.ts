@@ -19,7 +19,7 @@ const SHARD_STEP_MS = 5_000;
 /** The RPC name. */
 const CALL = "step";
 
-/** More bytes of keys go through the spool, which leaders of older releases do not have. */
+/** More bytes of keys go through the spool. */
 const INLINE_BYTES_MAX = UNFRAGMENTED_ENTRY_BYTES_MAX - TRANSFER_CHUNK_BYTES;
 
 /**
@@ -41,21 +41,16 @@ export class ShardSteps {
 
   /**
    * Runs a step on a shard. Returns `undefined` if it must be sent as a command instead, because
-   * the shard is a legacy shard or its leader runs an older release.
+   * the shard is a legacy shard.
    */
   async carryOut(group: number, step: StepCommand): Promise<ShardReply | Refusal | undefined> {
     const { core } = this;
     const leader = await core.reads.leader(group, OWN_CALL);
     if (leader === core.nodeId) return this.runLocally(group, step);
     if (leader === 0) throw noLeaderError();
-    try {
-      const reply = await this.send(leader, group, step);
-      if (!Array.isArray(reply)) return reply as ShardReply | undefined;
-      return unpackAnswer(reply as unknown as PackedAnswer) as Refusal;
-    } catch (error) {
-      if (error instanceof RaftKVError && error.code === "INVALID_ARGUMENT") return undefined;
-      throw error;
-    }
+    const reply = await this.send(leader, group, step);
+    if (!Array.isArray(reply)) return reply as ShardReply | undefined;
+    return unpackAnswer(reply as unknown as PackedAnswer) as Refusal;
   }
 
   private send(leader: number, group: number, step: StepCommand): Promise<unknown> {

@@ -31,6 +31,7 @@ import type {
 } from "../../cluster/resharding/ports.ts";
 import { FatalStepError } from "../../cluster/resharding/transfer.ts";
 import { schedule } from "../../cluster/timer.ts";
+import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
 import { isStep } from "../../shard/format/entry.ts";
@@ -39,7 +40,6 @@ import type {
   ShardRead,
   ShardReadReply,
   ShardReply,
-  SpooledKeys,
 } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
@@ -107,7 +107,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
   }
 
   keepsShards(): boolean {
-    return this.core.keepsShards;
+    return useNativeShards();
   }
 
   coverage(keyspace: string): KeyspaceCoverage {
@@ -233,19 +233,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       throw new RaftKVError("INTERNAL", "a shard answered a read with a plain value");
     const reply = decodeMessage(result.bytes) as ShardReadReply;
     if (!("spooled" in reply) || reply.spooled === undefined) return reply;
-    const entries = await this.download(reply.spooled);
-    return entries instanceof Refusal ? entries : { ...reply, entries };
-  }
-
-  private async download({ handle, canAbort }: SpooledKeys): Promise<Uint8Array | Refusal> {
-    const { spool, fleet } = this.core;
-    // After the handoff the range is unavailable until it arrives: a dead node must not block it.
-    const reason = await spool.whyUnsupported(fleet.nodes.values(), canAbort ? "reject" : "ignore");
-    if (reason === null) return spool.download(handle);
-    return new Refusal(
-      "REJECTED",
-      `a value of about ${handle.length} bytes cannot move: ${reason}`,
-    );
+    return { ...reply, entries: await this.core.spool.download(reply.spooled.handle) };
   }
 
   async publishRoutes(): Promise<void> {

@@ -75,8 +75,6 @@ export interface LeadershipContext {
   readonly runner: CommandRunner;
   readonly alarmRunner: CommandRunner;
   readonly time: ReplicaContext;
-  /** The reason why the eviction fence cannot be used yet, or `null` if all members support it. */
-  readonly whyUnfenced: () => string | null;
   /** Whether followers may hold read leases. */
   readonly mayGrantLeases: () => boolean;
   /** The keyspace's default TTL. */
@@ -357,7 +355,7 @@ export class Leadership {
       this.transactions.abandonedEntryApplied(index);
     }
     const { effects, released, needsFence } = readApplyResult(result);
-    this.queues.sessions.enablesFence = needsFence && this.context.whyUnfenced() === null;
+    this.queues.sessions.enablesFence = needsFence;
     this.queues.committed(number, index, since, effects, deliveredAt);
     for (const command of released) {
       for (const call of this.parked.take(command)) this.answered(call, command.answer);
@@ -509,11 +507,9 @@ export class Leadership {
 
   private dispatchForwarded(call: Call, isForHost: boolean): void {
     const isClient = isClientNode(call.sender.node);
-    const obstacle = isClient ? this.context.whyUnfenced() : null;
     // A shard with an implicit key is an application's consensus group.
     const isForMembers = isForHost || this.context.onlyKey !== null;
-    if (obstacle !== null) this.settled(call, new Refusal("REJECTED", obstacle));
-    else if (isClient && isForMembers) this.settled(call, membersOnly());
+    if (isClient && isForMembers) this.settled(call, membersOnly());
     else if (isForHost) this.sendCheck(call);
     else if (call.keyEnd === call.keyStart) this.dispatchKeyless(call);
     else if (this.isBlocking) this.onceFree(() => this.dispatchInBurst(call));
@@ -601,7 +597,7 @@ export class Leadership {
     else this.settled(call, noSuchCommand(`of type ${String(command.type)}`));
   }
 
-  /** Nodes of earlier releases send steps as commands. */
+  /** A step comes as a command if its sender found no native leader to call. */
   private dispatchStep(call: Call, step: StepCommand): void {
     const onResult = (reply: ShardReply | Refusal) =>
       this.settled(call, reply instanceof Refusal ? reply : new EncodedResult(encodeValue(reply)));

@@ -155,10 +155,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.engine = engine;
     this.runner = new CommandRunner(keyspace, module);
     this.alarmRunner = new CommandRunner(keyspace, alarmModule(module));
-    for (const runner of [this.runner, this.alarmRunner]) {
-      runner.ttlUnsupportedReason = place.ttlUnsupportedReason;
-      runner.alarmsUnsupportedReason = place.alarmsUnsupportedReason;
-    }
+    for (const runner of [this.runner, this.alarmRunner]) runner.isNative = true;
     this.replaceModule(module);
     this.keys = new KeyCache(this, index, callers, heap);
     const { followers = new KeyspaceFollowers() } = options;
@@ -202,7 +199,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
       transactionPeers: place.transactionPeers,
       hashOf: options.hashOf ?? (() => null),
       failed: place.failed,
-      whyUnfenced: place.whyUnfenced,
       mayGrantLeases: () => this.localReads.isAllowed && place.hasOthers(),
       sendResults: place.sendResults,
     });

@@ -1,7 +1,6 @@
 /** The node-wide services that native shards use. */
 
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
-import type { AlarmSupportCheck, TtlSupportCheck } from "../module/command.ts";
 import type { SpooledKeys } from "../protocol/requests.ts";
 import type {
   RecoverRequest,
@@ -53,8 +52,4 @@ export interface NodeContext {
   readonly decodeLimiter: DecodeLimiter;
   /** Reports an unexpected error. */
   readonly failed: (error: unknown) => void;
-  readonly ttlUnsupportedReason: TtlSupportCheck;
-  readonly alarmsUnsupportedReason: AlarmSupportCheck;
-  /** The reason why the eviction fence cannot be used yet, or `null` if all members support it. */
-  readonly whyUnfenced: () => string | null;
 }

@@ -73,11 +73,6 @@ class ReusedContext implements CommandContext {
   }
 }
 
-/** Returns the reason why TTLs are currently unavailable, or `null`. */
-export type TtlSupportCheck = () => string | null;
-/** Returns the reason why alarms are currently unavailable, or `null`. */
-export type AlarmSupportCheck = () => string | null;
-
 const NO_ALARMS =
   "alarms are unavailable in consensus groups and in keyspaces that use the legacy format. " +
   "A keyspace migrates automatically once all nodes run this release";
@@ -96,15 +91,12 @@ export class CommandRunner {
   load = 0;
   next: unknown = undefined;
   nextSize = 0;
-  /** Input: the current expiry time in Unix milliseconds; 0 means never. */
-  endsBefore = 0;
-  /** Input: the default expiry time. Output: the expiry time after the command. */
+  /** Input: the default expiry time in Unix ms, 0 for never. Output: the expiry time after the command. */
   ends = 0;
   /** Input and output: the key's alarms. */
   alarms: Alarms | null = null;
-  alarmsUnsupportedReason: AlarmSupportCheck = () => NO_ALARMS;
-  /** `null` if the shard has no TTL support, in which case assigned expiry times are ignored. */
-  ttlUnsupportedReason: TtlSupportCheck | null = null;
+  /** Otherwise alarms are refused and assigned expiry times are ignored. */
+  isNative = false;
   /** Called the first time an expiry time is ignored. */
   onTtlIgnored: (() => void) | null = null;
   /** If set, `run` delegates to it. */
@@ -187,7 +179,7 @@ export class CommandRunner {
   private acceptExpiry(): string | null {
     const { isExpiryAssigned: isGiven, assignedExpiry: given } = this.context;
     if (isGiven) {
-      if (given !== undefined && this.ttlUnsupportedReason === null) {
+      if (given !== undefined && !this.isNative) {
         this.onTtlIgnored?.();
         this.onTtlIgnored = null;
         return null;
@@ -196,8 +188,7 @@ export class CommandRunner {
       if (problem !== null) return problem;
       this.ends = given === undefined ? 0 : Math.min(Math.ceil(given as number), ALARM - 1);
     }
-    const isNew = this.ends !== 0 && this.ends !== this.endsBefore;
-    return isNew && this.ttlUnsupportedReason !== null ? this.ttlUnsupportedReason() : null;
+    return null;
   }
 
   private acceptAlarms(): string | null {
@@ -205,7 +196,7 @@ export class CommandRunner {
     if (typeof alarms === "string") return alarms;
     this.alarms = alarms;
     if (alarms === null) return null;
-    if (typeof this.module.alarm === "function") return this.alarmsUnsupportedReason();
+    if (typeof this.module.alarm === "function") return this.isNative ? null : NO_ALARMS;
     return "the module has no function alarm, which context.alarms needs";
   }
 

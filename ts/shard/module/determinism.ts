@@ -53,14 +53,8 @@ export class DeterminismCheck implements CommandCheck {
       // Without copies, the second run is skipped.
     }
     const drawn = new RandomRecorder(entry);
-    const { ends, endsBefore, alarms, ttlUnsupportedReason, alarmsUnsupportedReason } = runner;
-    Object.assign(this.second, {
-      ends,
-      endsBefore,
-      alarms,
-      ttlUnsupportedReason,
-      alarmsUnsupportedReason,
-    });
+    const { ends, alarms, isNative } = runner;
+    Object.assign(this.second, { ends, alarms, isNative });
     const refusal = runner.call(previous, size, key, argument, drawn);
     if (copies === undefined) return refusal;
     const [previousCopy, keyCopy, argumentCopy] = copies;

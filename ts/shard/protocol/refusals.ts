@@ -35,8 +35,8 @@ export function currentStampIn({ message }: Refusal): number {
   return Number(message.slice(BAD_STAMP_PREFIX.length));
 }
 
-/** Starts the refusal of a client's command while a member lacks the eviction fence. */
-export const CLIENT_WRITES_UNAVAILABLE = "clients cannot write yet";
+/** Starts the refusal by a base-level leader whose fleet still lists a node at level 0. */
+const CLIENT_WRITES_UNAVAILABLE = "clients cannot write yet";
 
 /** Whether a client's command was refused because a member runs an older release. */
 export function needsUpgrade({ code, message }: Refusal): boolean {

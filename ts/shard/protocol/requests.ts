@@ -195,11 +195,11 @@ export interface ChangesRead extends CopyRead {
 }
 
 interface CopyRead extends WithCopyProgress {
-  /** The reader understands `spooled` in the reply. Older releases do not. */
+  /** Always sent: a base-level leader spools large values only if it is set. */
   readonly acceptsSpooled?: true;
 }
 
-/** Older releases and legacy shards ignore `trail`. */
+/** Legacy shards ignore `trail`. */
 interface WithCopyProgress {
   readonly trail?: CopyProgress | undefined;
 }
@@ -219,7 +219,7 @@ export interface FeedSelection {
   readonly waiting?: number;
 }
 
-/** Reads the change feed. Older releases send and honor only some of the fields. */
+/** Reads the change feed. */
 export interface FeedRead extends Partial<FeedSelection> {
   readonly type: "feed";
   readonly after: number;
@@ -275,7 +275,7 @@ export interface AnswerRead {
   readonly hash: number;
   readonly fingerprint: number;
   readonly argument: unknown;
-  /** The node to notify of the key's next change. Older releases ignore it. */
+  /** The node to notify of the key's next change. */
   readonly waiting?: number;
 }
 
@@ -285,7 +285,7 @@ export interface ValueRead {
   readonly key: unknown;
   readonly hash: number;
   readonly fingerprint: number;
-  /** Asks for a preview in place of the value. Older releases and legacy shards ignore it. */
+  /** Asks for a preview in place of the value. Legacy shards ignore it. */
   readonly preview?: PreviewOptions;
 }
 
@@ -322,8 +322,6 @@ export interface KeysReply {
 /** Copied keys that are too large for a reply, and wait in the spool of the sender's leader. */
 export interface SpooledKeys {
   readonly handle: { readonly node: number; readonly id: string; readonly length: number };
-  /** The range has not been handed off yet. */
-  readonly canAbort: boolean;
 }
 
 interface CopiedKeys extends WithCopyProgress {
@@ -331,7 +329,7 @@ interface CopiedKeys extends WithCopyProgress {
   readonly spooled?: SpooledKeys | undefined;
   readonly entries: Uint8Array;
   readonly count: number;
-  /** Total bytes that this node has appended to the shard's log. Older releases omit it. */
+  /** Total bytes that this node has appended to the shard's log. Legacy shards omit it. */
   readonly logged?: number;
 }
 
@@ -356,7 +354,7 @@ export interface ValueReply {
   readonly size: number;
   /** If present, `value` is undefined. */
   readonly preview?: Preview;
-  /** The expiry time in Unix milliseconds, or 0 for none. Older releases omit it. */
+  /** The expiry time in Unix milliseconds, or 0 for none. Legacy shards omit it. */
   readonly endsAt?: number;
 }
 

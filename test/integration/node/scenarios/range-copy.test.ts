@@ -51,8 +51,3 @@ it("lost replies with changed keys do not cause the range to be copied again", a
   const twice = (ask: Read) => (read: ShardRead) => ask(read).then(() => ask(read));
   expect(await timesSent("last", twice)).toBe(2);
 });
-
-it("changed keys are sent to a node of an earlier release, whose reads have no trail field", async () => {
-  const bare = (ask: Read) => (read: ShardRead) => ask({ ...read, trail: undefined } as ShardRead);
-  expect(await timesSent("last", bare)).toBe(2);
-});

@@ -5,6 +5,7 @@ import {
   sanitizeJoiningNode,
   validateJoinRequest,
 } from "../../../../ts/cluster/placement/admission.ts";
+import { BASE_LEVEL_FLAGS } from "../../../../ts/cluster/placement/feature-level.ts";
 import { FLEET_NAME } from "../../../../ts/cluster/placement/state.ts";
 
 const from = { node: 4_503_599_627_370_495, incarnation: 3 };
@@ -20,9 +21,10 @@ const good = {
 
 test("accepts a valid description and strips unknown fields", () => {
   expect(validateJoinRequest(good, from)).toBeNull();
-  expect(sanitizeJoiningNode({ ...good, drained: true, state: "leaving" } as typeof good)).toEqual(
-    good,
-  );
+  expect(sanitizeJoiningNode({ ...good, drained: true, state: "leaving" } as typeof good)).toEqual({
+    ...good,
+    ...BASE_LEVEL_FLAGS,
+  });
 });
 
 test.each<[string, unknown]>([

@@ -1,22 +1,7 @@
 import { expect, test } from "vitest";
-import {
-  nodesWithoutAlarms,
-  nodesWithoutMemoryGroups,
-  nodesWithoutTtl,
-  supportsNativeShards,
-} from "../../../../ts/cluster/placement/state.ts";
 import { Fleet } from "./harness.ts";
 
 const NEW = { keepsShards: true } as const;
-
-test("native shards require support on all nodes, including unreachable ones", () => {
-  const fleet = Fleet.of(1, 2, 3);
-  for (const node of [1, 2]) fleet.join(node, ["m"], 2, "z", NEW);
-  fleet.send({ type: "markUnreachable", node: 3, since: 1 });
-  expect(supportsNativeShards(fleet.state)).toBe(false);
-  fleet.join(3, ["m"], 2, "z", NEW);
-  expect(supportsNativeShards(fleet.state)).toBe(true);
-});
 
 test("an older release may join until a native shard exists, then is asked to upgrade", () => {
   const fleet = Fleet.of(1);
@@ -32,30 +17,10 @@ test("an older release may join until a native shard exists, then is asked to up
   expect(fleet.join(3, ["m"], 1, "z", NEW)).toEqual({ ok: true });
 });
 
-test("TTLs require support on all nodes", () => {
-  const fleet = Fleet.of(1, 2);
-  const older = () => nodesWithoutTtl(fleet.state).map(({ id }) => id);
-  fleet.join(1, ["m"], 2, "z", { ...NEW, endsLives: true });
-  expect(older()).toEqual([2]);
-  fleet.join(2, ["m"], 2, "z", { ...NEW, endsLives: true });
-  expect(older()).toEqual([]);
-});
-
-test("alarms require support on all nodes", () => {
-  const fleet = Fleet.of(1, 2);
-  const older = () => nodesWithoutAlarms(fleet.state).map(({ id }) => id);
-  fleet.join(1, ["m"], 2, "z", { ...NEW, knowsAlarms: true });
-  expect(older()).toEqual([2]);
-  fleet.join(2, ["m"], 2, "z", { ...NEW, knowsAlarms: true });
-  expect(older()).toEqual([]);
-});
-
 test("an older release may join until an in-memory group exists", () => {
   const fleet = Fleet.of(1);
   fleet.join(1, ["m"], 2, "z", { ...NEW, keepsInMemory: true });
-  expect(nodesWithoutMemoryGroups(fleet.state)).toEqual([]);
-  fleet.join(2, ["m"], 1, "z", NEW);
-  expect(nodesWithoutMemoryGroups(fleet.state).map(({ id }) => id)).toEqual([2]);
+  expect(fleet.join(2, ["m"], 1, "z", NEW)).toEqual({ ok: true });
   fleet.join(2, ["m"], 2, "z", { ...NEW, keepsInMemory: true });
   const group = { name: "g", replicas: 1, module: "m", settings: {}, token: "t" };
   fleet.send({ type: "addGroup", ...group, durability: "memory" });
@@ -98,4 +63,12 @@ test("a feature level is enabled once all nodes have it, and then keeps older no
   expect(fleet.state).toMatchObject({ featureLevel: 2, transactionsEnabled: true });
   expect(fleet.join(3, ["m"], 1, "z", base)).toMatchObject({ code: "CLUSTER_MISMATCH" });
   expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
+});
+
+test("a node from before the base level, which cannot connect, does not block a higher level", () => {
+  const fleet = Fleet.of(1, 2);
+  fleet.join(1, ["m"], 2, "z", { ...NEW, supportsTransactions: true, featureLevel: 2 });
+  expect(fleet.send({ type: "enableTransactions" })).toMatchObject({ ok: false });
+  expect(fleet.send({ type: "enableFeatureLevel", level: 2 })).toEqual({ ok: true });
+  expect(fleet.state.transactionsEnabled).toBe(true);
 });

@@ -75,7 +75,7 @@ it("commands deferred by an expiry during re-execution are rolled back", () => {
     return key;
   };
   const [runner, time] = [new CommandRunner("lists", module), new ReplicaContext(() => undefined)];
-  runner.ttlUnsupportedReason = () => null;
+  runner.isNative = true;
   const context = {
     runner,
     alarmRunner: runner,

@@ -13,7 +13,6 @@ import { SENDERS_PER_SWEEP, Senders } from "../../../../ts/shard/leader/intake/s
 import { bypassFastPath } from "../../../integration/node/support/fast-path.ts";
 import { coreOf } from "../../../integration/node/support/internals.ts";
 import { openNode, scratchDirectory } from "../../../integration/node/support/nodes.ts";
-import { eventually } from "../../../integration/node/support/waiting.ts";
 import { eventFrames } from "../../../simulation/frames.ts";
 import { entryOf } from "../../replica/host/support.ts";
 
@@ -188,17 +187,6 @@ it("a full table of clients evicts the oldest, whose retry is refused", async ()
   expect(resultValue(stored as EncodedResult)).toBe("ab");
   expect(await crowd(oldest, 1, "a", true)).toMatchObject([{ code: "BAD_STAMP" }]);
   expect(await keyspace.command("other", "c")).toBe("abc");
-});
-
-it("clients are refused while a member lacks the fence", async () => {
-  const { core, crowd, evictOwnSession } = await start();
-  const [current] = core.fleet.nodes.values();
-  const { fencesSessions: _, ...older } = current ?? expect.unreachable();
-  await core.fleetCommand({ type: "joinNode", now: Date.now(), node: older });
-  await eventually("the fleet to change", () => !core.fleet.nodes.get(older.id)?.fencesSessions);
-  await evictOwnSession();
-  const [refusal] = await crowd(FIRST_CLIENT_NODE, 1);
-  expect(refusal).toMatchObject({ message: expect.stringContaining("Upgrade all nodes") });
 });
 
 it("a leader forgets idle senders, but neither busy ones nor itself", () => {

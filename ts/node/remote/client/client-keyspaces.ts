@@ -10,11 +10,7 @@ import {
   totalTimeoutMs,
 } from "../../../calls/call.ts";
 import type { RpcMessage } from "../../../calls/rpc/node-rpc.ts";
-import {
-  type FleetState,
-  isBoundAnywhere,
-  nodesWithoutFence,
-} from "../../../cluster/placement/state.ts";
+import { isBoundAnywhere } from "../../../cluster/placement/state.ts";
 import type { RaftOptions } from "../../../config/options/raft-options.ts";
 import type { ValuePerKey } from "../../../shard/module/module.ts";
 import type { Core } from "../../core/core.ts";
@@ -28,8 +24,6 @@ import { DESCRIBE_SHARDS_CALL } from "./route-server.ts";
 /** Opens and describes keyspaces by asking a member. A client never runs a module's code. */
 export class ClientKeyspaces extends KeyspaceAccess {
   private readonly routes: RouteClient;
-  /** The latest fleet state that passed `checkMembers`. */
-  private checkedFleet: FleetState | undefined;
 
   constructor(core: Core, keyspaces: LocalKeyspaces, routes: RouteClient) {
     super(core, keyspaces);
@@ -39,10 +33,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
   /** Has a member open or register a keyspace, and fetches its routes. */
   async open(request: OpenRequest, module: ValuePerKey): Promise<void> {
     const { ordered } = request.options;
-    // An older member would reject the option as unknown.
-    if (ordered) await this.core.features.require();
     await this.askMember(request, OPEN_TIMEOUT_MS);
-    this.checkMembers(request.name);
     this.checkNative(request.name);
     this.useValidators(request.name, module);
     if (ordered) await this.waitUntilIndexed(request.name);
@@ -77,7 +68,6 @@ export class ClientKeyspaces extends KeyspaceAccess {
       if (this.routes.mismatch !== undefined) throw this.routes.mismatch;
       return;
     }
-    this.checkMembers(keyspace);
     this.checkNative(keyspace);
     const wasOpened = this.keyspaces.get(keyspace).module !== undefined;
     if (wasOpened || isBoundAnywhere(core.fleet, keyspaceModule(keyspace))) return;
@@ -100,20 +90,6 @@ export class ClientKeyspaces extends KeyspaceAccess {
     this.keyspaces.get(name).take({ module, hook: null, isChecked: false, expiry: null });
   }
 
-  /** An older member rejects clients, so the shards that it leads would appear to have no leader. */
-  private checkMembers(keyspace: string): void {
-    const { fleet, reads } = this.core;
-    if (fleet === this.checkedFleet) return;
-    const [older] = nodesWithoutFence(fleet);
-    if (older === undefined) {
-      this.checkedFleet = fleet;
-      return;
-    }
-    reads.missed();
-    const message = `clients cannot be used yet: node ${JSON.stringify(older.name)} runs an earlier release of raft-kv. Upgrade all nodes first`;
-    throw new RaftKVError("CLUSTER_MISMATCH", message, { keyspace, outcome: "not applied" });
-  }
-
   /** Legacy shards cannot guarantee exactly-once commands for clients. */
   private checkNative(keyspace: string): void {
     const { settings, shards } = this.requireEntry(keyspace);
@@ -121,7 +97,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
     this.core.reads.missed();
     const message =
       `keyspace ${keyspace} uses the legacy format, which clients cannot use. It migrates ` +
-      "automatically once all members run this release";
+      "automatically once a member has opened it";
     throw new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
   }
 

@@ -4,7 +4,7 @@ import { Deadline, pause } from "../../../base/flow/deadline.ts";
 import { GROUP_WAIT_MS_MAX } from "../../../base/limits.ts";
 import { asError, callError } from "../../../calls/call.ts";
 import { RemoteGroups } from "../../../cluster/groups/remote-groups.ts";
-import { FLEET_GROUP, groupById, nodesWithoutFence } from "../../../cluster/placement/state.ts";
+import { FLEET_GROUP, groupById } from "../../../cluster/placement/state.ts";
 import type { MetadataSource } from "../../core/metadata-feed.ts";
 import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
 import type { MemberRecord } from "./files.ts";
@@ -119,8 +119,7 @@ export class MemberView implements MetadataSource {
       if (group !== undefined) this.fleetRoute.update(core.fleet, group, failed);
       // Shards evict the sessions of past processes, and then refuse a new one's unstamped command.
       const { stamps } = core.client;
-      if (stamps.now() === 0 && nodesWithoutFence(core.fleet).length === 0)
-        stamps.adopt(Date.now() / 1000);
+      if (stamps.now() === 0) stamps.adopt(Date.now() / 1000);
       core.client.leaderAppeared();
     }
     if (directory !== undefined && directory.index > this.known.directory) {

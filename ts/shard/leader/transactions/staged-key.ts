@@ -137,7 +137,6 @@ export class StagedKey {
     const argument = decodeValue(encodedArgument);
     this.takeValue(isFinal);
     const { value, chunked } = this;
-    runner.endsBefore = this.ends;
     runner.alarms = this.alarms;
     runner.ends = expiryAfterCommand(expiry, value !== undefined, this.ends, time.now);
     chunked?.watch(true);

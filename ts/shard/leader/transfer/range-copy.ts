@@ -1,18 +1,9 @@
 /** Reads the keys of a range that is moving to another shard. */
-import {
-  COPIED_BYTES_MAX,
-  TRANSFER_CHUNK_BYTES,
-  UNFRAGMENTED_ENTRY_BYTES_MAX,
-} from "../../../base/limits.ts";
+import { COPIED_BYTES_MAX, TRANSFER_CHUNK_BYTES } from "../../../base/limits.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
-import {
-  advanceProgress,
-  type CopyProgress,
-  progressAfter,
-  watermarkOf,
-} from "../../protocol/copy-progress.ts";
+import { advanceProgress, progressAfter, watermarkOf } from "../../protocol/copy-progress.ts";
 import type {
   ChangesRead,
   ChangesReply,
@@ -38,15 +29,13 @@ interface CopyBatch {
  * changed since the previous pass.
  */
 export class RangeCopy {
-  private readonly engine: Pick<NativeEngine, "copyShard" | "shardInfo">;
+  private readonly engine: Pick<NativeEngine, "copyShard">;
   private readonly group: number;
   private readonly spool: LocalSpool;
   private readonly logged: () => number;
-  /** Progress kept for older nodes, which send no trail. A new leader restarts the pass. */
-  private last: { readonly transfer: number; readonly trail: CopyProgress } | null = null;
 
   constructor(
-    engine: Pick<NativeEngine, "copyShard" | "shardInfo">,
+    engine: Pick<NativeEngine, "copyShard">,
     group: number,
     spool: LocalSpool,
     logged: () => number,
@@ -69,24 +58,16 @@ export class RangeCopy {
 
   /** Reads a page of the keys that changed after a watermark. */
   changes(read: ChangesRead, waits: boolean): MaybePromise<ChangesReply | Refusal> {
-    const { transfer } = read;
-    const before = read.trail ?? this.remembered(read);
+    const before = read.trail ?? progressAfter(read.after);
     const page = this.copy(read, watermarkOf(before), before.cursor, waits);
     return andThen(page, (copied) => {
       if (copied instanceof Refusal) return copied;
       const { next, changes, ...keys } = copied;
       const trail = advanceProgress(before, next, changes);
-      if (read.trail === undefined) this.last = { transfer, trail };
       const watermark = watermarkOf(trail);
       const left = changes - watermark;
       return { type: "changes", ...keys, watermark, left, trail, logged: this.logged() };
     });
-  }
-
-  private remembered({ transfer, after }: ChangesRead): CopyProgress {
-    const { last } = this;
-    const isSame = last?.transfer === transfer && watermarkOf(last.trail) === after;
-    return isSame ? last.trail : progressAfter(after);
   }
 
   private copy(
@@ -96,7 +77,7 @@ export class RangeCopy {
     waits: boolean,
   ): MaybePromise<CopyBatch | Refusal> {
     const { engine, group } = this;
-    const { transfer, bytes, acceptsSpooled } = read;
+    const { transfer, bytes } = read;
     const page = engine.copyShard(group, transfer, after, from, Math.max(1, bytes), waits);
     return andThen(page, (copied) => {
       if (copied === null)
@@ -112,16 +93,8 @@ export class RangeCopy {
       if (bytes > TRANSFER_CHUNK_BYTES && copied.length - bytes <= COPIED_BYTES_MAX) {
         return this.copy({ ...read, bytes: TRANSFER_CHUNK_BYTES }, after, from, waits);
       }
-      const canAbort = engine.shardInfo(group)?.status === "copying";
-      // A handoff cannot be aborted, so older nodes must get whatever fits in a message.
-      if (!canAbort && copied.length <= UNFRAGMENTED_ENTRY_BYTES_MAX - TRANSFER_CHUNK_BYTES)
-        return keys;
-      if (acceptsSpooled) {
-        const spooled = { handle: this.spool.hold(keys.entries), canAbort };
-        return { ...keys, entries: new Uint8Array(0), spooled };
-      }
-      const message = `a value of about ${copied.length} bytes cannot move while a node runs an older raft-kv. Finish the upgrade first`;
-      return new Refusal("REJECTED", message);
+      const spooled = { handle: this.spool.hold(keys.entries) };
+      return { ...keys, entries: new Uint8Array(0), spooled };
     });
   }
 }

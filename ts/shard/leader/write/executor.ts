@@ -177,7 +177,6 @@ export class Executor {
     } catch (thrown) {
       return unreadableRefusal(thrown);
     }
-    runner.endsBefore = key.endsAfter;
     runner.alarms = key.alarmsAfter;
     const exists = key.value !== undefined;
     // An alarm does not extend a sliding TTL.

@@ -109,10 +109,7 @@ class ModuleCheck {
     this.module = new ObservedModule(module, this.context);
     this.runner = new CommandRunner(KEYSPACE, this.module);
     this.alarmRunner = new CommandRunner(KEYSPACE, alarmModule(this.module));
-    for (const runner of [this.runner, this.alarmRunner]) {
-      runner.ttlUnsupportedReason = () => null;
-      runner.alarmsUnsupportedReason = () => null;
-    }
+    for (const runner of [this.runner, this.alarmRunner]) runner.isNative = true;
   }
 
   run(): ModuleReport {
@@ -194,7 +191,6 @@ class ModuleCheck {
     runner.check = new DeterminismCheck(KEYSPACE, runner.module, (_key, parts) => {
       different = parts;
     });
-    runner.endsBefore = entry.ends;
     runner.ends = entry.ends;
     runner.alarms = entry.alarms;
     const refusal = runner.run(value, size, entry.key, argument, this.context);
