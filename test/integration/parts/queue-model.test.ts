@@ -1,7 +1,5 @@
 /** Model-based tests of the queue module. */
 import { expect, it } from "vitest";
-import type { NewPage } from "../../../ts/parts/queue/legacy/pages.ts";
-import { storedBytes } from "../../../ts/parts/queue/state.ts";
 import { LEASE, QueueHarness, type TestJob } from "./queue-harness.ts";
 
 /** Applies random operations to a queue and compares it with a simple list. */
@@ -9,16 +7,9 @@ class QueueModel {
   readonly queue = new QueueHarness();
   /** The waiting and delayed jobs. */
   readonly waiting = new Map<number, { priority: number; from: number }>();
-  readonly pages: { name: string; page: NewPage }[] = [];
   private readonly priorities = new Map<number, number>();
   private active: TestJob[] = [];
-  private seed: number;
-  private readonly text: string;
-
-  constructor(seed: number, bytes: number) {
-    this.seed = seed;
-    this.text = "x".repeat(bytes);
-  }
+  private seed = 5;
 
   random(below: number): number {
     this.seed = (this.seed * 48_271) % 2_147_483_647;
@@ -28,7 +19,7 @@ class QueueModel {
   add(): void {
     const priority = this.random(9) === 0 ? this.random(5) - 2 : 0;
     const delay = this.random(9) === 0 ? this.random(200) : 0;
-    const job = this.queue.add(this.text, { priority, delay });
+    const job = this.queue.add("x", { priority, delay });
     this.priorities.set(job, priority);
     this.waiting.set(job, { priority, from: this.queue.now + delay });
   }
@@ -38,14 +29,7 @@ class QueueModel {
     const want = this.random(6);
     const due = [...waiting].filter(([, { from }]) => from <= queue.now);
     due.sort(([a, x], [b, y]) => y.priority - x.priority || a - b);
-    const activeMax = Math.ceil((6 * 1024 * 1024) / storedBytes(JSON.stringify([this.text])));
-    const expected = due.slice(0, Math.min(want, activeMax - this.active.length));
-    // Jobs ordered after a paged-out job wait until its page is loaded.
-    const stop = this.pages[0]?.page.from ?? Number.POSITIVE_INFINITY;
-    const isBehind = ([job, { priority }]: (typeof due)[0]) =>
-      this.pages.length > 0 && (priority < 0 || (priority === 0 && job >= stop));
-    const end = expected.findIndex(isBehind);
-    const given = end < 0 ? expected : expected.slice(0, end);
+    const given = due.slice(0, want);
     const got = queue.take(want);
     expect(got.map(({ job }) => job)).toEqual(given.map(([job]) => job));
     for (const { job } of got) waiting.delete(job);
@@ -69,40 +53,8 @@ class QueueModel {
     const { queue, waiting } = this;
     const job = [...waiting.keys()][this.random(waiting.size)];
     if (job === undefined) return;
-    const id = `${job}`;
-    const found = queue.send({ type: "remove", id });
+    expect(queue.send({ type: "remove", id: `${job}` })).toBe(true);
     waiting.delete(job);
-    if (found === true) return;
-    const [number, page] = found as [number, string];
-    const { jobs } = this.pages.find(({ name }) => name === page)!.page;
-    expect(jobs.some(([other]) => other === job)).toBe(true);
-    expect(number).toBe(job);
-    const command = { type: "remove from page", id, job, page } as const;
-    expect(queue.send(command)).toBe(true);
-    expect(queue.send(command)).toBe(false);
-  }
-
-  /** Writes a page, possibly interleaved with other operations. */
-  pageOut(): void {
-    const page = this.queue.query("next page") as NewPage | null;
-    if (page === null) return;
-    if (this.random(3) === 0) this.remove();
-    if (this.random(3) === 0) this.take();
-    const name = `page ${this.random(1e9)}`;
-    const command = { type: "release", name, page, writtenAt: this.queue.now } as const;
-    expect(this.queue.send({ ...command, writtenAt: this.queue.now - 3_600_000 })).toBe(false);
-    if (this.queue.send(command)) this.pages.push({ name, page });
-  }
-
-  pageIn(): void {
-    const [first, second] = this.pages;
-    const bring = ({ name, page }: { name: string; page: NewPage }) =>
-      this.queue.send({ type: "bring", name, jobs: page.jobs });
-    if (second !== undefined) expect(bring(second)).toBe(false);
-    if (first === undefined) return;
-    expect(bring(first)).toBe(true);
-    expect(bring(first)).toBe(false);
-    this.pages.shift();
   }
 
   check(): void {
@@ -119,24 +71,16 @@ class QueueModel {
     do {
       for (const one of this.active) this.queue.done(one);
       this.active = this.queue.take(100);
-      if (this.active.length === 0 && this.pages.length > 0) {
-        this.pageIn();
-        this.active = this.queue.take(100);
-      }
       for (const { job } of this.active) expect(this.waiting.delete(job)).toBe(true);
-    } while (this.active.length > 0 || this.pages.length > 0);
+    } while (this.active.length > 0);
     expect(this.waiting.size).toBe(0);
     expect(this.queue.footprint).toEqual([0, 0]);
   }
 }
 
-it.each([
-  ["few jobs", 1, 6_000],
-  ["with paging", 20_000, 6_000],
-])("matches the model under random operations: %s", (_, bytes, steps) => {
-  const model = new QueueModel(5, bytes);
-  let written = 0;
-  for (let step = 0; step < steps; step++) {
+it("matches the model under random operations", () => {
+  const model = new QueueModel();
+  for (let step = 0; step < 6_000; step++) {
     model.queue.now += model.random(3);
     // The backlog alternately grows and shrinks.
     const isGrowing = step % 3_000 < 1_500;
@@ -145,11 +89,7 @@ it.each([
     else if (what < 14) model.take();
     else if (what < 18) model.end();
     else if (what < 19) model.remove();
-    else if (model.random(2) === 0) model.pageOut();
-    else if (model.random(4) === 0) model.pageIn();
-    written = Math.max(written, model.pages.length);
     if (step % 20 === 0) model.check();
   }
-  expect(written).toBeGreaterThan(bytes > 1 ? 2 : -1);
   model.finish();
 });

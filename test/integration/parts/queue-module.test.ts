@@ -167,48 +167,37 @@ it("deduplicates ids until an hour after completion", () => {
   expect(queue.add("three", { id: "mail", delay: 5 })).toBe(3);
   expect(queue.send({ type: "remove", id: "mail" })).toBe(true);
   expect(queue.footprint).toEqual([0, 0]);
-  // Without an archive, the oldest ids are evicted early.
+  // If no process archives them, the oldest ids are dropped early.
   for (let round = 0; round < 40; round++) {
-    const ids = Array.from({ length: 1_000 }, (_, at) => `id ${round} ${at}`.padEnd(40, "."));
+    const ids = Array.from({ length: 1_000 }, (_, at) => `id ${round} ${at}`.padEnd(200, "."));
     const jobs = ids.map((id) => newJob("job", { id }));
     queue.send({ type: "add", jobs, isAgain: false });
     const leased = queue.take(1_000);
     const done = leased.map(({ job, token }, at) => [job, token, ids[at]!] as const);
     queue.work({ ends: { ...NO_OUTCOMES, done } });
   }
-  expect(queue.add("old", { id: "id 0 0".padEnd(40, ".") })).toBeGreaterThan(0);
-  expect(queue.add("new", { id: "id 39 999".padEnd(40, ".") })).toBe(0);
-  expect(queue.footprint[1]).toBeLessThan(50_000);
+  expect(queue.add("old", { id: "id 0 0".padEnd(200, ".") })).toBeGreaterThan(0);
+  expect(queue.add("new", { id: "id 39 999".padEnd(200, ".") })).toBe(0);
+  expect(queue.footprint[1]).toBeLessThan(79_000);
 });
 
-it("without an archive, rejects jobs when full and stays small enough for backups", () => {
+it("without an archive, rejects jobs when full", () => {
   const queue = new QueueHarness();
   const jobs = Array.from({ length: 1_000 }, () => newJob("x".repeat(1_000), { priority: 1 }));
   let added = 0;
   for (;;) {
-    const { numbers, isLarge } = queue.send({ type: "add", jobs, isAgain: false }) as AddResult;
-    if (added === 0) expect(isLarge).toBe(false);
-    if (numbers === null) {
-      expect(isLarge).toBe(true);
-      break;
-    }
+    const { numbers } = queue.send({ type: "add", jobs, isAgain: false }) as AddResult;
+    if (numbers === null) break;
     added += numbers.length;
   }
   expect(added).toBeGreaterThan(10_000);
   expect(queue.counts.waiting).toBe(added);
   // A later job that would fit does not overtake them.
+  queue.take(2_000);
   const small = [newJob("y", undefined)];
   expect(queue.send({ type: "add", jobs: small, isAgain: false })).toMatchObject({ numbers: null });
-  // Jobs with a priority cannot be paged out.
+  // A base-level producer is told that nothing can be paged out.
   expect(queue.query("next page")).toBeNull();
-  for (let left = added; left > 0; ) {
-    const leased = queue.take(1_000);
-    left -= leased.length;
-    const failed = leased.map(({ job, token }) => [job, token, "e".repeat(1_000), null] as const);
-    queue.work({ ends: { ...NO_OUTCOMES, failed } });
-  }
-  expect(queue.counts.dead).toBe(added);
-  expect(queue.footprint[0]).toBeLessThan(14 * 1024 * 1024);
 });
 
 it("passes the module check", () => {
@@ -232,14 +221,6 @@ it("passes the module check", () => {
     },
     queries: ["wait", "counts", { dead: 10 }],
   });
-});
-
-it("assigns no task to an older client, and gives it the earlier capacity", () => {
-  const queue = new QueueHarness();
-  queue.send({ type: "create archive" });
-  for (let job = 0; job < 10; job++) queue.add("x".repeat(900_000));
-  expect(queue.work({}).hasTask).toBeUndefined();
-  expect(queue.work({ canMaintain: true }).hasTask).toBe(true);
 });
 
 it("does not plan to evict a result that has expired", () => {

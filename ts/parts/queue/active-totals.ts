@@ -1,7 +1,7 @@
 /**
  * Cached totals of a queue's active jobs, which save commands from scanning them.
  *
- * A leader running an older release does not update the totals. Leasing or releasing a job always
+ * Heads of older releases may have outdated totals. Leasing or releasing a job always
  * changes the last token or the active count, so those two fields reveal outdated totals.
  */
 
@@ -17,8 +17,6 @@ import {
 
 /** No more jobs are leased above this size, because active jobs stay in the head. */
 const ACTIVE_BYTES_MAX = 32 * 1024 * 1024;
-/** The limit without an archive, where active jobs count against the queue's capacity. */
-const LEGACY_ACTIVE_BYTES_MAX = 6 * 1024 * 1024;
 
 /** Returns the totals if they are up to date. */
 function validTotals({ tally, token, active }: QueueState): ActiveTotals | undefined {
@@ -67,7 +65,7 @@ export function countReleased(state: QueueState, bytes: number): void {
 }
 
 /** Returns the approximate size of the active jobs, or 0 while the totals are outdated. */
-export function activeBytes(state: QueueState): number {
+function activeBytes(state: QueueState): number {
   return validTotals(state)?.bytes ?? 0;
 }
 
@@ -78,7 +76,7 @@ export function inactiveBytes(state: QueueState): number {
 
 /** Returns how many more bytes may be leased. The last job may exceed this. */
 export function leasableBytes(state: QueueState): number {
-  return (state.archive ? ACTIVE_BYTES_MAX : LEGACY_ACTIVE_BYTES_MAX) - activeBytes(state);
+  return ACTIVE_BYTES_MAX - activeBytes(state);
 }
 
 /** Returns the tokens of expired leases. Scans rarely, because a scan re-encodes every lease. */

@@ -1,8 +1,6 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
 import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
-import { hasArchive } from "./archive/archive.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
-import type { DeadRecord } from "./dead-letters.ts";
 import { clearDeadJobs, editJob } from "./edits.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import { type JobRecord, readRecord } from "./job.ts";
@@ -178,14 +176,10 @@ export class QueueAdmin<Data = unknown> {
       remedy: "Filter the results in your own code.",
     });
     checkCount("The number of jobs", count, DEAD_MAX);
-    const { store } = this;
-    const records: readonly DeadRecord[] = hasArchive(await store.view({ view: "archive" }))
-      ? (await store.lookup.list("dead", "", count)).jobs.map(toDeadRecord)
-      : ((await store.query<DeadRecord[]>({ dead: count })) ?? []);
-    return records.map(([number, record, attempts, diedAt, error]) => {
-      const { data, settings } = readRecord(record);
-      const id = settings.id ?? String(number);
-      return { id, data: data as Data, error, attempts, diedAt: new Date(diedAt) };
+    const { jobs } = await this.store.lookup.list("dead", "", count);
+    return jobs.map((job) => {
+      const { id, data, error = "", attempts, finishedAt } = toJobInfo<Data>(job);
+      return { id, data, error, attempts, diedAt: finishedAt as Date };
     });
   }
 
@@ -232,7 +226,7 @@ export class QueueAdmin<Data = unknown> {
    * Requeues all jobs that are dead now, in batches. If the call fails, repeat it.
    *
    * @returns The number of jobs.
-   * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
+   * @throws The errors of `Keyspace.command`.
    */
   async retryDead(): Promise<number> {
     checkArguments(arguments, {
@@ -249,7 +243,7 @@ export class QueueAdmin<Data = unknown> {
    * Removes all jobs that are dead now, in batches. If the call fails, repeat it.
    *
    * @returns The number of jobs.
-   * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
+   * @throws The errors of `Keyspace.command`.
    */
   async removeDead(): Promise<number> {
     checkArguments(arguments, {
@@ -275,10 +269,6 @@ export function queueAdmin(kv: Transactor, keyspace: QueueKeyspace): QueueAdmin 
 function checkCount(name: string, count: number, max: number): void {
   if (Number.isInteger(count) && count >= 1 && count <= max) return;
   throw invalidOption(name, count, `a whole number from 1 to ${max}`);
-}
-
-function toDeadRecord({ first, records, note, diedAt = 0, error = "" }: Segment): DeadRecord {
-  return [first, records[0] as JobRecord, note?.[1] ?? 0, diedAt, error];
 }
 
 function toJobInfo<Data>(job: Segment): JobInfo<Data> {

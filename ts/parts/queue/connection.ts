@@ -58,10 +58,9 @@ export class QueueConnection {
     return this.keyspace.query(key, query) as Promise<Answer | undefined>;
   }
 
-  /** Reads the head. Returns `undefined` if it does not exist, and `null` if its leader is older. */
-  async view(request: ViewRequest): Promise<HeadView | null | undefined> {
-    const answer = await this.query<HeadView | readonly []>({ ...request, dead: 0 });
-    return Array.isArray(answer) ? null : (answer as HeadView | undefined);
+  /** Reads the head. Returns `undefined` if it does not exist. */
+  view(request: ViewRequest): Promise<HeadView | undefined> {
+    return this.query({ ...request, dead: 0 });
   }
 
   /** Packs the head's records if the cluster allows it. Never rejects: the head will ask again. */
@@ -106,13 +105,6 @@ export class QueueConnection {
       if (isOutdated || error.code === "CONFLICT") return false;
       throw error;
     }
-  }
-
-  /** Creates the error for a feature that the legacy layout lacks. */
-  upgradeRequired(): RaftKVError {
-    const { name } = this.keyspace;
-    const message = `The queue ${name} still uses the layout of an older release. Upgrade raft-kv on all nodes, and open the queue with this release.`;
-    return new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name, outcome: "not applied" });
   }
 }
 

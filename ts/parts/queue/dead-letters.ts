@@ -15,10 +15,6 @@ export type DeadRecord = readonly [
 /** The maximum size of a listing. */
 export const LIST_BYTES_MAX: number = 8 * 1024 * 1024;
 
-/** Once a queue without an archive is this large, error messages are truncated to `ERROR_BYTES_MIN`. */
-const ERRORS_BYTES_MAX = 13 * 1024 * 1024;
-const ERROR_BYTES_MIN = 22;
-
 /** Returns a dead job's position in the order of deaths, its time of death and its error. */
 export function graveOf(
   { entries }: QueueState,
@@ -55,19 +51,11 @@ export function listDead(state: QueueState, count: number): DeadRecord[] {
 /** Adds a job to the dead letters. */
 export function addDead(state: QueueState, job: number, error: string, now: number): void {
   const { entries } = state;
-  const bytesMax = Math.max(ERROR_BYTES_MIN, ERRORS_BYTES_MAX - (state.archive ? 0 : state.bytes));
-  const info = JSON.stringify([state.deadNext, now, truncate(error, bytesMax)]);
+  const info = JSON.stringify([state.deadNext, now, error]);
   entries.set(entryKey(KIND.dead, state.deadNext++), job);
   entries.set(entryKey(KIND.grave, job), info);
   state.bytes += bytesOf(info);
   state.dead++;
-}
-
-/** Truncates a string so that its JSON fits in `bytesMax`. */
-function truncate(text: string, bytesMax: number): string {
-  let prefix = text.slice(0, bytesMax - '""'.length);
-  while (bytesOf(JSON.stringify(prefix)) > bytesMax) prefix = prefix.slice(0, prefix.length >> 1);
-  return prefix;
 }
 
 /** Removes a job from the dead letters. Returns whether it was one. */

@@ -9,14 +9,7 @@ type Action = "retry" | "remove";
 /** Retries a dead job or removes an inactive one. Returns whether there was such a job. */
 export async function editJob(store: QueueStore, action: Action, id: string): Promise<boolean> {
   for (;;) {
-    const answer = await store.command<boolean | [number, string]>({ type: action, id });
-    if (answer === true) return true;
-    if (answer !== false) {
-      const isRemoved = await store.pager.remove(id, ...answer);
-      if (isRemoved !== null) return isRemoved;
-      continue;
-    }
-    if (!hasArchive(await store.view({ view: "archive" }))) return false;
+    if ((await store.command({ type: action, id })) === true) return true;
     const found = await store.locate(id);
     if (found === undefined) return false;
     const { job, now, archived } = found;
@@ -34,12 +27,12 @@ export async function editJob(store: QueueStore, action: Action, id: string): Pr
 
 /** Retries or removes the jobs that are dead now, oldest first. Returns their number. */
 export async function clearDeadJobs(store: QueueStore, action: Action): Promise<number> {
-  const { archive, lookup } = store;
+  const { archive } = store;
   // Jobs that die again meanwhile get later positions.
-  const before = (await lookup.view({ view: "archive" }))?.deadNext;
+  const before = (await store.view({ view: "archive" }))?.deadNext;
   if (before === undefined) return 0;
   for (let count = 0; ; ) {
-    const view = await lookup.view({ view: "archive" });
+    const view = await store.view({ view: "archive" });
     if (hasArchive(view)) {
       if (view.lacksRoom && action === "retry" && (await archive.step()) !== "idle") continue;
       const { segments } = await archive.readFirst("dead", before - 1);

@@ -97,7 +97,7 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
     hasDueJobs: delayed !== null && rankOf(delayed) <= now,
     hasArchivedWaiting: (archive?.counts.waiting ?? 0) > 0,
     hasPages: archive?.hasPages === true,
-    lacksRoom: lacksRoom(state, []),
+    lacksRoom: lacksRoom(state),
     idsVersion: archive?.idsVersion ?? 0,
     deadNext,
     page: pageNames(state, 1)[0],

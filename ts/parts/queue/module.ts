@@ -23,22 +23,13 @@ import {
   type PagingCommand,
   type PagingQuery,
   pageCommand,
-  pagingCommand,
-} from "./legacy/commands.ts";
-import {
-  isLarge,
-  isOverfull,
-  needsPage,
-  nextPages,
-  type PageTask,
+  pageIn,
   pageNames,
-  pageOf,
-  pageTask,
   type WrittenPage,
 } from "./legacy/pages.ts";
 import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
-import { emptyQueue, pad, type QueueState, recordOf } from "./state.ts";
+import { emptyQueue, pad, type QueueState } from "./state.ts";
 import {
   add,
   awaitsDueJobs,
@@ -90,10 +81,10 @@ interface AddCommand {
   readonly type: "add";
   readonly jobs: readonly NewJob[];
   readonly isAgain: boolean;
-  /** Absent if no job has a custom id, or the sender runs an older release. */
+  /** Absent if no job has a custom id. */
   readonly check?: IdCheck;
-  /** Whether the sender accepts tasks. Older releases do not. */
-  readonly canMaintain?: boolean;
+  /** Without this, a base-level leader assigns no tasks. */
+  readonly canMaintain?: true;
 }
 
 /** Commands on the head. Durations are in milliseconds. */
@@ -104,7 +95,7 @@ type HeadCommand =
       readonly type: "work";
       readonly ends: JobOutcomes;
       readonly want: number;
-      readonly canMaintain?: boolean;
+      readonly canMaintain?: true;
       readonly lease: number;
     }
   /** Extends leases. Returns the tokens that were lost. */
@@ -119,7 +110,7 @@ type HeadCommand =
     }
   /** Requeues a dead job in the head. Returns whether it existed. */
   | { readonly type: "retry"; readonly id: string }
-  /** Removes an inactive job from the head. Returns whether it did, or its number and page. */
+  /** Removes an inactive job from the head. Returns `true` if it did. */
   | { readonly type: "remove"; readonly id: string }
   /** See `clearDead`. */
   | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
@@ -147,12 +138,12 @@ export interface Assignment {
 export interface AddResult extends Assignment {
   readonly numbers: readonly number[] | null;
   readonly idsVersion?: number | undefined;
-  /** Whether jobs should be paged out. */
-  readonly isLarge: boolean;
 }
 
 /** The leased jobs, their token, and the milliseconds until the next poll. */
-export interface WorkResult extends Assignment, PageTask {
+export interface WorkResult extends Assignment {
+  /** Base-level workers expect this. */
+  readonly page: null;
   readonly token: number;
   readonly jobs: readonly LeasedJob[];
   readonly wait: number;
@@ -161,7 +152,7 @@ export interface WorkResult extends Assignment, PageTask {
 
 /**
  * Queries on the head for the polling delay, job counts, its dead letters or a view, and on other
- * keys for their value or summary. Older releases answer a view with an empty list.
+ * keys for their value or summary. Base-level leaders need `dead` in a view.
  */
 export type QueueQuery =
   | "wait"
@@ -265,7 +256,7 @@ function isUnused({ next, isPaused }: QueueState): boolean {
 function headQuery(state: QueueState, query: QueueQuery, now: number): unknown {
   if (query === "wait") return pollDelay(state, now);
   if (query === "counts") return countsOf(state, now);
-  if (query === "next page") return nextPages(state);
+  if (query === "next page") return null;
   if (query === "pages") return pageNames(state);
   if (typeof query !== "object" || typeof query?.dead !== "number") {
     throw unknownRequest("query", '"counts", or raft-kv queue');
@@ -278,8 +269,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
     case "add":
       return {
         numbers: addAll(state, command, now),
-        isLarge: isLarge(state),
-        hasTask: command.canMaintain && assignTask(state, now),
+        hasTask: assignTask(state, now),
         hasObjects: state.hasObjects,
         idsVersion: state.archive?.idsVersion,
       } satisfies AddResult;
@@ -289,9 +279,8 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       for (const outcome of failed) fail(state, outcome, now);
       for (const outcome of back) requeue(state, outcome, now);
       const [token, jobs] = leaseJobs(state, command.want, command.lease, now);
-      const hasTask = command.canMaintain && assignTask(state, now);
-      const tasks = { hasTask, hasObjects: state.hasObjects, ...pageTask(state, now) };
-      const { isPaused } = state;
+      const { isPaused, hasObjects } = state;
+      const tasks = { hasTask: assignTask(state, now), hasObjects, page: null };
       return { token, jobs, wait: pollDelay(state, now), isPaused, ...tasks } satisfies WorkResult;
     }
     case "renew":
@@ -320,8 +309,9 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       return applyMove(state, command, now);
     case "remove from page":
     case "release":
+      return null;
     case "bring":
-      return pagingCommand(state, command, now);
+      return pageIn(state, command.name, command.jobs);
     default:
       command satisfies never;
       throw unknownRequest("command", OPERATOR_COMMANDS);
@@ -336,7 +326,7 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
   const { jobs, isAgain, check } = command;
   const { archive } = state;
   if (state.isFull && !isAgain) return null;
-  state.isFull = lacksRoom(state, jobs, command.canMaintain === true);
+  state.isFull = lacksRoom(state);
   if (state.isFull) return null;
   if (archive !== undefined && check !== undefined && check.version !== archive.idsVersion) {
     archive.frozenUntil = Math.max(archive.frozenUntil, now + check.freeze);
@@ -353,25 +343,21 @@ function editJob(
   state: QueueState,
   { type, id }: Extract<HeadCommand, { type: "retry" | "remove" }>,
   now: number,
-): boolean | readonly [job: number, page: string] {
+): boolean {
   if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
   const job = find(state, id);
   if (job === undefined) return false;
-  if (type === "retry") return retry(state, job, now);
-  if (recordOf(state, job) !== undefined) return remove(state, job);
-  const page = pageOf(state, job);
-  return page !== null && [job, page];
+  return type === "retry" ? retry(state, job, now) : remove(state, job);
 }
 
 /** Returns the milliseconds until work may be available, or 0 if it is now. */
 function pollDelay(state: QueueState, now: number): number {
-  const { isPaused, addedAt, stop, archive } = state;
+  const { isPaused, addedAt, archive } = state;
   if (hasOpenTask(state, now)) return 0;
   if (isPaused) return POLL_MS_MAX;
   if (awaitsTrial(state, now) || awaitsDueJobs(state, now)) return POLL_MS_MIN;
   const canLease = leasableBytes(state) > 0;
-  if ((canLease && hasNext(state)) || needsPage(state, now)) return 0;
-  if (canLease && stop > 0 && !isOverfull(state)) return POLL_MS_MIN;
+  if (canLease && hasNext(state)) return 0;
   const idle = (now - addedAt) / IDLE_TIME_DIVISOR;
   const dueAt = (item: string | null | undefined) => (canLease && item ? rankOf(item) : Infinity);
   // If the archived job is due already, some process is loading it.

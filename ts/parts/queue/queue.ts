@@ -146,7 +146,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * @param options - The job's id, delay, priority and retry settings.
    * @returns The job's id and whether it was new, once it is durable.
    * @throws `OVERLOADED` if 256 MiB of this process's jobs are waiting to enter the queue.
-   * @throws `UPGRADE_REQUIRED` for `keepResult` while older nodes are in the cluster.
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(data: Data, options?: JobOptions): Promise<AddedJob> {
@@ -157,7 +156,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     });
     const job = newJob(data, options);
     const [record] = unpackJob(job);
-    if (options?.keepResult !== undefined && !this.store.hasArchive) await this.store.upgrade();
     const number = await new Promise<number>((resolve, reject) => {
       if (this.adding.length === 0) this.flushSoon();
       this.adding.push({ job, resolve, reject });
@@ -183,12 +181,10 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
       throw invalidOption("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
     }
-    let keepsResults = false;
     const newJobs = [...jobs].map((job, at) => {
       const what = `Job ${at} of the list`;
       if (!isPlainObject(job)) throw invalidOption(what, job, "an object, such as { data: 1 }");
       const { data, ...options } = job;
-      keepsResults ||= options.keepResult !== undefined;
       try {
         return newJob(data, Object.keys(options).length === 0 ? undefined : options);
       } catch (error) {
@@ -204,7 +200,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       );
     }
     if (newJobs.length === 0) return [];
-    if (keepsResults && !this.store.hasArchive) await this.store.upgrade();
     this.flush();
     const adding = this.store.keyspace.beforeClose(this.store.add(newJobs));
     this.wake();

@@ -112,7 +112,7 @@ export interface QueueState {
   later: number;
   /** The size of the heap of completed jobs. */
   kept?: number;
-  /** Absent until all nodes support transactions. The queue then uses `legacy/` instead. */
+  /** Absent until a process has opened the queue and enabled listing. */
   archive?: ArchiveState;
   /** The numbers of all, active and dead jobs, without archived and completed ones. */
   jobs: number;
@@ -135,11 +135,8 @@ export interface QueueState {
   paged: number;
   pageFrom: number;
   pageNext: number;
-  /** The deadline of the worker that was asked to load the first page. */
+  /** Only base-level leaders read these two. */
   bringingUntil: number;
-  /** Until this time, workers are not told again that a page does not fit. */
-  crowdedUntil?: number;
-  /** Incremented by FIFO removals, to invalidate pages being written. */
   removals: number;
   /** The last fencing token issued. */
   token: number;

@@ -1,4 +1,4 @@
-/** A process's access to a queue, whichever layout it has. */
+/** A process's access to a queue. */
 import { RaftKVError } from "../../node/core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
 import { Archive, hasArchive } from "./archive/archive.ts";
@@ -8,8 +8,7 @@ import { JobLookup, type Located } from "./archive/lookup.ts";
 import { QueueConnection, type QueueKeyspace, sleep, type Transactor } from "./connection.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import { type NewJob, unpackJob } from "./job.ts";
-import { LegacyPager } from "./legacy/pager.ts";
-import type { AddResult, Assignment, IdCheck, WorkResult } from "./module.ts";
+import type { AddResult, Assignment, IdCheck } from "./module.ts";
 import { Sequencer } from "./sequencer.ts";
 
 /** The minimum interval between attempts to give the queue an archive. */
@@ -22,12 +21,11 @@ const DUE_LOADS_MAX = 25;
 
 /** Adds jobs in call order, and does the maintenance that the head assigns to this process. */
 export class QueueStore extends QueueConnection {
-  readonly pager: LegacyPager = new LegacyPager(this);
-  readonly archive: Archive = new Archive(this, this.pager);
+  readonly archive: Archive = new Archive(this);
   readonly lookup: JobLookup = new JobLookup(this, this.archive, () => this.upgrade());
-  readonly inbox: Inbox = new Inbox(this, this.archive, () => this.tryUpgrade());
+  readonly inbox: Inbox = new Inbox(this, this.archive, (isDoubted) => this.tryUpgrade(isDoubted));
   /** Whether the head had an archive when it last answered. A restore can undo that. */
-  hasArchive = false;
+  private hasArchive = false;
   private readonly enableOrdering: (() => Promise<unknown>) | undefined;
   private readonly adds = new AddBuffer({
     put: (jobs, isAgain) => this.put(jobs, isAgain),
@@ -64,7 +62,7 @@ export class QueueStore extends QueueConnection {
   private async createArchive(): Promise<void> {
     let view = await this.view({ view: "archive" });
     while (!hasArchive(view)) {
-      if (view === null || this.enableOrdering === undefined) throw this.upgradeRequired();
+      if (this.enableOrdering === undefined) throw this.upgradeRequired();
       await this.enableOrdering();
       // The head must not start evicting before listing works.
       await this.scan({ prefix: ["inbox"], limit: 1 }).next();
@@ -77,9 +75,10 @@ export class QueueStore extends QueueConnection {
   }
 
   /** Upgrades unless that failed a moment ago. Returns whether the queue has an archive. */
-  async tryUpgrade(): Promise<boolean> {
-    if (this.hasArchive || performance.now() < this.upgradeAfter) return this.hasArchive;
-    // The legacy layout keeps working, and any lasting failure also affects the caller's next call.
+  async tryUpgrade(isDoubted = false): Promise<boolean> {
+    const isKnown = this.hasArchive && !isDoubted;
+    if (isKnown || performance.now() < this.upgradeAfter) return this.hasArchive;
+    // The head works without an archive, up to its capacity.
     await this.upgrade().catch(() => {});
     return this.hasArchive;
   }
@@ -123,7 +122,7 @@ export class QueueStore extends QueueConnection {
       await this.keyspace.command(RESTORE_KEY, { type: "finish restore" });
     }
     await this.command({ type: "expire", skipsRestore: true });
-    return this.pager.skipMissing();
+    return this.archive.pages.skipMissing();
   }
 
   /** Resolves when work may be available. Does not keep the process alive. */
@@ -132,12 +131,8 @@ export class QueueStore extends QueueConnection {
     await this.keyspace.waitFor(HEAD_KEY, "wait", (wait) => !wait, options);
   }
 
-  /** Starts the maintenance that a worker was assigned, if any. */
-  maintain(result: WorkResult): Promise<void> | undefined {
-    return this.follow(result) ?? this.pager.perform(result);
-  }
-
-  private follow({ hasTask, hasObjects }: Assignment): Promise<void> | undefined {
+  /** Starts the maintenance that the head has assigned to this process, if any. */
+  maintain({ hasTask, hasObjects }: Assignment): Promise<void> | undefined {
     if (hasObjects) void this.pack();
     this.hasArchive = hasTask !== undefined;
     if (!this.hasArchive) void this.tryUpgrade();
@@ -198,13 +193,12 @@ export class QueueStore extends QueueConnection {
     if (check !== undefined) {
       this.lostCheckMs = check.version === this.idsVersion ? 0 : performance.now() - since;
     }
-    void this.follow(result)?.catch(() => {});
-    if (result.isLarge) this.pager.pageOutSoon();
+    void this.maintain(result)?.catch(() => {});
     return result.numbers;
   }
 
   private async makeRoom(): Promise<boolean> {
-    if (!(await this.tryUpgrade()) && (await this.pager.pageOut())) return true;
+    await this.tryUpgrade();
     const view = await this.view({ view: "archive" });
     if (!hasArchive(view)) return false;
     if (!view.lacksRoom || (await this.archive.step()) !== "idle") return true;
@@ -213,11 +207,17 @@ export class QueueStore extends QueueConnection {
     return view.page === undefined;
   }
 
+  private upgradeRequired(): RaftKVError {
+    const { name } = this.keyspace;
+    const message = `The queue ${name} still uses the layout of an older release. Open it with this release to migrate it.`;
+    return new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name, outcome: "not applied" });
+  }
+
   private queueFullError(): RaftKVError {
     const { name } = this.keyspace;
     const message =
-      `The queue ${name} is full, because it still uses the layout of an older release. ` +
-      "Finish upgrading all nodes, wait for jobs to complete, or remove dead ones.";
+      `The queue ${name} is full, because its migration from an older release has not finished. ` +
+      "Wait for jobs to complete, or remove dead ones.";
     const details = { outcome: "not applied", keyspace: name } as const;
     return new RaftKVError("OVERLOADED", message, { budget: "queue_capacity", ...details });
   }

@@ -20,7 +20,7 @@ import {
   unpackJob,
   unpackRecord,
 } from "./job.ts";
-import { BYTES_MAX, firstPaged, pageOf } from "./legacy/pages.ts";
+import { firstPaged } from "./legacy/pages.ts";
 import { storeRecord } from "./packing.ts";
 import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
 import {
@@ -56,18 +56,18 @@ export const DUPLICATE = 0;
 
 /** Adds wait for an eviction while the head's inactive jobs exceed this size. */
 const INACTIVE_BYTES_MAX = 4 * 1024 * 1024;
-/** Above these sizes, ids of completed jobs that no process has archived are dropped early. */
+/** The capacity of a queue that cannot evict, because its shards do not support transactions. */
+const UNARCHIVED_BYTES_MAX = 12 * 1024 * 1024;
+/** Above this size, ids of completed jobs that no process has archived are dropped early. */
 const DONE_BYTES_MAX = 16 * 1024 * 1024;
-const LEGACY_DONE_BYTES_MAX = 2 * 1024 * 1024;
 const STALLED_ERROR = "The processes that worked on it died, or stood still, one after the other.";
 /** Bounds the housekeeping done by one command. */
 const STEPS_MAX = 1_000;
 const LEASED_BYTES_MAX = 4 * 1024 * 1024;
 
-/** Whether the head must shrink first. Senders that cannot evict get the legacy capacity. */
-export function lacksRoom(state: QueueState, jobs: readonly NewJob[], canEvict = true): boolean {
-  if (state.archive !== undefined && canEvict) return inactiveBytes(state) > INACTIVE_BYTES_MAX;
-  return jobs.reduce((sum, job) => sum + requiredBytes(job), state.bytes) > BYTES_MAX;
+/** Whether the head must shrink before it takes more jobs. */
+export function lacksRoom(state: QueueState): boolean {
+  return inactiveBytes(state) > (state.archive ? INACTIVE_BYTES_MAX : UNARCHIVED_BYTES_MAX);
 }
 
 /** Adds a job and returns its number, or `DUPLICATE` if the head knows its id. */
@@ -103,11 +103,6 @@ export function insert(
   if (id === undefined) return;
   state.entries.set(id, job);
   state.bytes += idBytes(id);
-}
-
-function requiredBytes(job: NewJob): number {
-  const [record, id] = unpackJob(job);
-  return storedBytes(record) + (id === null ? 0 : idBytes(id));
 }
 
 /** Leases up to `want` jobs under one fencing token. */
@@ -207,7 +202,7 @@ export function makeReady(state: QueueState, job: number): void {
 /** Completes a job. As for all outcomes, an outdated token is ignored. */
 export function complete(state: QueueState, [job, token, id, kept]: Completion, now: number): void {
   if (!release(state, job, token)) return;
-  if (kept === undefined || state.archive === undefined) {
+  if (kept === undefined) {
     drop(state, job);
     if (id !== undefined) retireId(state, id, now);
     return;
@@ -240,8 +235,7 @@ export function dropOldestId(state: QueueState): void {
 /** Records an active job's progress. */
 export function setProgress(state: QueueState, job: number, token: number, value: JobRecord): void {
   const { entries } = state;
-  // An older release would not delete the entry.
-  if (state.archive === undefined || entries.get(entryKey(KIND.token, job)) !== token) return;
+  if (entries.get(entryKey(KIND.token, job)) !== token) return;
   storeRecord(state, entryKey(KIND.progress, job), value);
 }
 
@@ -315,11 +309,10 @@ export function expireCompleted(state: QueueState, now: number): void {
     detach(state, job);
     if (id !== undefined) retireId(state, id, at as number);
   }
-  const bytesMax = state.archive ? DONE_BYTES_MAX : LEGACY_DONE_BYTES_MAX;
   for (let step = 0; step < STEPS_MAX && state.doneFrom < state.doneNext; step++) {
     const id = entries.get(entryKey(KIND.done, state.doneFrom)) as string;
     const known = entries.get(id) as number | undefined;
-    if (state.doneBytes <= bytesMax && known !== undefined && now + known < DONE_MS) break;
+    if (state.doneBytes <= DONE_BYTES_MAX && known !== undefined && now + known < DONE_MS) break;
     dropOldestId(state);
   }
 }
@@ -387,7 +380,7 @@ function detach(state: QueueState, job: number): void {
     !heapRemove(state, "later", job) &&
     !heapRemove(state, "ready", job)
   ) {
-    // The job is in the FIFO sequence, so a page being written may contain it.
+    // The job is in the FIFO sequence, so a base-level process may be paging it out.
     state.removals++;
   }
   drop(state, job);
@@ -398,14 +391,13 @@ export function freeId(state: QueueState, id: string): void {
   if (state.entries.delete(id)) state.bytes -= idBytes(id);
 }
 
-/** Finds a job in the head or in a legacy page: by its custom id or, if it has none, its number. */
+/** Finds a job in the head: by its custom id or, if it has none, its number. */
 export function find(state: QueueState, id: string): number | undefined {
   const known = state.entries.get(id) as number | undefined;
-  if (known !== undefined) return known > 0 ? known : undefined;
-  const job = /^\d+$/.test(id) ? Number(id) : 0;
+  const job = known ?? (/^\d+$/.test(id) ? Number(id) : 0);
   const record = recordOf(state, job);
-  if (record === undefined) return pageOf(state, job) === null ? undefined : job;
-  return customIdOf(record) === undefined ? job : undefined;
+  if (record === undefined) return undefined;
+  return known !== undefined || customIdOf(record) === undefined ? job : undefined;
 }
 
 /** Deletes a job's record and note. */

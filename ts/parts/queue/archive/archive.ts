@@ -3,7 +3,7 @@ import { RaftKVError } from "../../../node/core-api.ts";
 import { type QueueConnection, sleep } from "../connection.ts";
 import type { HeadView } from "../head-queries.ts";
 import { heapItem } from "../heap.ts";
-import type { LegacyPager } from "../legacy/pager.ts";
+import { PageMigration } from "../legacy/migration.ts";
 import type { Segment } from "../segment.ts";
 import { DONE_MS } from "../state.ts";
 import {
@@ -40,7 +40,7 @@ const RESTORE_ADVICE =
   "If a restore of it was interrupted, run that again, or call skipMissing() to continue with what was restored.";
 
 /** Whether a view is of a head that has an archive. */
-export function hasArchive(view: HeadView | null | undefined): view is ArchiveView {
+export function hasArchive(view: HeadView | undefined): view is ArchiveView {
   return typeof view?.version === "number";
 }
 
@@ -49,8 +49,8 @@ export function hasArchive(view: HeadView | null | undefined): view is ArchiveVi
  * any point, and several may work on one queue.
  */
 export class Archive {
+  readonly pages: PageMigration;
   private readonly connection: QueueConnection;
-  private readonly pager: LegacyPager;
   private stepping: Promise<Step> | undefined;
   private maintaining: Promise<void> | undefined;
   private requests = 0;
@@ -59,9 +59,9 @@ export class Archive {
   private silentUntil = 0;
   private recovering: Promise<void> | undefined;
 
-  constructor(connection: QueueConnection, pager: LegacyPager) {
+  constructor(connection: QueueConnection) {
     this.connection = connection;
-    this.pager = pager;
+    this.pages = new PageMigration(connection);
   }
 
   /** Performs tasks until none is left. */
@@ -185,7 +185,7 @@ export class Archive {
 
   /** Loads one legacy page, whose jobs are then evicted like any others. */
   async migrate(view: ArchiveView): Promise<Step> {
-    const step = view.hasPages ? await this.pager.nextMigrationStep(view.page) : null;
+    const step = view.hasPages ? await this.pages.nextStep(view.page) : null;
     if (step === null) return "idle";
     return this.move(view, { summary: { hasPages: !step.isLast } }, step.commands);
   }

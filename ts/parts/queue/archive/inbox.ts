@@ -22,7 +22,7 @@ const EXPECTING_MS = 10_000;
 export class Inbox {
   private readonly connection: QueueConnection;
   private readonly archive: Archive;
-  private readonly isReady: () => Promise<boolean>;
+  private readonly isReady: (isDoubted: boolean) => Promise<boolean>;
   private sequence = 0;
   private moving: Promise<Step> | undefined;
   private isWatching = false;
@@ -32,7 +32,7 @@ export class Inbox {
   private isPolling = false;
 
   /** `isReady` tries to give the queue an archive, and returns whether it has one. */
-  constructor(connection: QueueConnection, archive: Archive, isReady: () => Promise<boolean>) {
+  constructor(connection: QueueConnection, archive: Archive, isReady: Inbox["isReady"]) {
     this.connection = connection;
     this.archive = archive;
     this.isReady = isReady;
@@ -73,8 +73,10 @@ export class Inbox {
     this.isPolling = true;
     this.interval = Math.min(2 * this.interval, POLL_MS_MAX);
     try {
-      if (await this.isReady()) {
-        if (this.interval === POLL_MS_MAX) await this.archive.recover();
+      // A restore may have replaced the head with one that has no archive.
+      const isSlow = this.interval === POLL_MS_MAX;
+      if (await this.isReady(isSlow)) {
+        if (isSlow) await this.archive.recover();
         await this.drain();
       }
     } catch (error) {

@@ -84,15 +84,17 @@ export class JobLookup {
   /** Lists the jobs of a state that follow a heap item. @throws `UPGRADE_REQUIRED` */
   async list(state: JobState, after: string, limit: number): Promise<Listed> {
     const request = { view: "list", state, after, limit } as const;
-    const read = (view: HeadView | null | undefined): Listed => {
+    const read = (view: HeadView | undefined): Listed => {
       return { jobs: view?.segments ?? [], hasMore: view?.hasMore === true };
     };
-    const view = await (state === "waiting" ? this.completeView(request) : this.view(request));
+    const view = await (state === "waiting"
+      ? this.completeView(request)
+      : this.connection.view(request));
     if (!hasArchive(view) || state === "active") return read(view);
     const sources = [read(view), await this.listArchived(state, after, limit)];
     // A job that was loaded between the two reads was in neither.
-    const { version } = (await this.view({ view: "archive" })) ?? view;
-    if (version !== view.version) sources.push(read(await this.view(request)));
+    const { version } = (await this.connection.view({ view: "archive" })) ?? view;
+    if (version !== view.version) sources.push(read(await this.connection.view(request)));
     return merge(sources, limit);
   }
 
@@ -160,21 +162,14 @@ export class JobLookup {
     return since === Infinity ? null : Math.max(0, view.now - since);
   }
 
-  /** Reads a head whose leader supports views. @throws `UPGRADE_REQUIRED` */
-  async view(request: ViewRequest): Promise<HeadView | undefined> {
-    const view = await this.connection.view(request);
-    if (view === null) throw this.connection.upgradeRequired();
-    return view;
-  }
-
   /** Reads the head after migrating any legacy pages, because no lookup covers those. */
   private async completeView(request: ViewRequest): Promise<HeadView | undefined> {
     for (;;) {
-      const view = await this.view(request);
+      const view = await this.connection.view(request);
       if (view?.page === undefined) return view;
       if (!hasArchive(view)) await this.upgrade();
       // Idle means that the page is missing.
-      else if ((await this.archive.step()) === "idle") return this.view(request);
+      else if ((await this.archive.step()) === "idle") return this.connection.view(request);
     }
   }
 }

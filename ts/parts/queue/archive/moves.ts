@@ -89,7 +89,7 @@ export function nextVersion(version: number): number {
   return Math.max(version + 1, Date.now() * 1000);
 }
 
-/** Gives the queue an archive. Only a transaction may do so: it proves that no older node remains. */
+/** Gives the queue an archive. Only a transaction may do so, which proves that moves will work. */
 export function createArchive(state: QueueState): void {
   state.archive ??= {
     // See `recovery.ts`: this precedes all moves since the head was saved, but follows those in a
