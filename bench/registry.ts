@@ -20,7 +20,7 @@ import { listing, orderedFilling } from "./workloads/listing.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { outage } from "./workloads/outage.ts";
 import { overload } from "./workloads/overload.ts";
-import { queue, queueBacklog, queueCluster } from "./workloads/queue.ts";
+import { queue, queueBacklog, queueCluster, queueTransactions } from "./workloads/queue.ts";
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
 import { resting } from "./workloads/resting.ts";
@@ -39,7 +39,17 @@ export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing],
   ...[orderedFilling, listing],
-  ...[store, sessions, limits, cache, queue, queueBacklog, queueCluster, waiting],
+  ...[
+    store,
+    sessions,
+    limits,
+    cache,
+    queue,
+    queueBacklog,
+    queueCluster,
+    queueTransactions,
+    waiting,
+  ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, importing, idle, idleMembers],
   transactions,

@@ -1,7 +1,8 @@
 /** Job queue throughput: enqueueing, end-to-end processing, and draining a backlog. */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import type { RaftKVFunctions } from "raft-kv";
+import { setTimeout as sleep } from "node:timers/promises";
+import { openStore, type RaftKVFunctions } from "raft-kv";
 import { openQueue, type Queue } from "raft-kv/parts";
 import { type Cluster, stableLeader, startCluster } from "../contenders/cluster.ts";
 import {
@@ -25,6 +26,9 @@ const CONCURRENCIES = [1, 100];
 const DELAYED_BYTES = 2_000;
 const DELAY_MS = 86_400_000;
 const MEMORY = "256 MiB";
+/** The `queue-transactions` workload. */
+const ARRIVALS_PER_SECOND = 200;
+const CONTENDED = { jobs: 30_000, bytes: 1_000, concurrency: 10, rounds: 3 };
 /** Bounds the search for queues with distinct leaders. */
 const QUEUES_MAX = 30;
 /** Operation labels. */
@@ -100,6 +104,26 @@ function bullmq(text: string): RedisPackage {
   };
 }
 
+async function fill(queue: Queue<Data>, count: number, text: string): Promise<void> {
+  const jobs = Array.from({ length: BATCH_JOBS }, () => ({ data: { text } }));
+  for (let at = 0; at < count; at += BATCH_JOBS) await queue.addMany(jobs.slice(0, count - at));
+}
+
+/** Returns the jobs per second at which a new worker processes the first `count` jobs. */
+async function drainRate(queue: Queue<Data>, count: number, concurrency: number): Promise<number> {
+  let left = count;
+  const start = performance.now();
+  await new Promise<void>((resolve) => {
+    const worker = queue.work(
+      () => {
+        if (--left === 0) resolve(worker.close());
+      },
+      { concurrency },
+    );
+  });
+  return (count * 1000) / (performance.now() - start);
+}
+
 /** Measures the jobs per second at which one worker drains a backlog. */
 async function measureDrain(
   queue: Queue<Data>,
@@ -109,19 +133,8 @@ async function measureDrain(
 ) {
   const values: number[] = [];
   for (let round = 0; round < extent.rounds; round++) {
-    const jobs = Array.from({ length: BATCH_JOBS }, () => ({ data: { text } }));
-    for (let at = 0; at < BACKLOG_JOBS; at += BATCH_JOBS) await queue.addMany(jobs);
-    let left = BACKLOG_JOBS;
-    const start = performance.now();
-    await new Promise<void>((resolve) => {
-      const worker = queue.work(
-        () => {
-          if (--left === 0) resolve(worker.close());
-        },
-        { concurrency },
-      );
-    });
-    values.push((BACKLOG_JOBS * 1000) / (performance.now() - start));
+    await fill(queue, BACKLOG_JOBS, text);
+    values.push(await drainRate(queue, BACKLOG_JOBS, concurrency));
   }
   const what = `one worker draining ${BACKLOG_JOBS} jobs, concurrency ${concurrency}`;
   return { what, unit: "/s", values } satisfies Measure;
@@ -262,6 +275,87 @@ export const queueCluster: Workload = {
     const cluster = await startCluster(context.directory);
     try {
       return { cases: await compare(context, await openOnCluster(cluster)), measures: [] };
+    } finally {
+      await cluster.close();
+    }
+  },
+};
+
+/** Starts `place` at a fixed rate until `during` has resolved. Also returns the completed calls per second. */
+async function withArrivals(
+  place: () => Promise<unknown>,
+  during: () => Promise<number>,
+): Promise<[result: number, arrivals: number]> {
+  const calls: Promise<unknown>[] = [];
+  let completed = 0;
+  const start = performance.now();
+  const timer = setInterval(() => {
+    const due = ((performance.now() - start) * ARRIVALS_PER_SECOND) / 1000;
+    while (calls.length < due) {
+      const call = place().then(() => completed++);
+      // A failure is thrown below.
+      call.catch(() => {});
+      calls.push(call);
+    }
+  }, 1000 / ARRIVALS_PER_SECOND);
+  // The worker starts once the transactions are in full flow.
+  const result = await sleep(200)
+    .then(during)
+    .finally(() => clearInterval(timer));
+  const arrivals = (completed * 1000) / (performance.now() - start);
+  await Promise.all(calls);
+  return [result, arrivals];
+}
+
+/** Alternately drains a backlog alone and while orders add jobs in transactions. */
+async function measureContendedDrain(
+  kv: RaftKVFunctions,
+  { name, queue }: Contender,
+  { extent }: Context,
+): Promise<Measure[]> {
+  const orders = await openStore({ kv, name: "orders" });
+  const text = "x".repeat(CONTENDED.bytes);
+  const count = Math.min(CONTENDED.jobs, extent.manyKeys);
+  let order = 0;
+  const place = () => {
+    const operation = kv.atomic().command(...queue.addCommand({ text }));
+    return orders.atomic(operation).set(order++, "open").commit();
+  };
+  const run = () => drainRate(queue, count, CONTENDED.concurrency);
+  const [usual, ratios, arrivals]: [number[], number[], number[]] = [[], [], []];
+  for (let round = 0; round < Math.min(CONTENDED.rounds, extent.rounds); round++) {
+    await fill(queue, count, text);
+    const alone = await run();
+    await fill(queue, count, text);
+    const [rate, arrived] = await withArrivals(place, run);
+    await drain(queue);
+    usual.push(alone);
+    ratios.push(rate / alone);
+    arrivals.push(arrived);
+  }
+  return [
+    { what: `${name}: draining ${count} jobs alone`, unit: "/s", values: usual },
+    {
+      what: `${name}: beside transactions, relative to that`,
+      unit: "×",
+      values: ratios,
+      minimum: 0.5,
+    },
+    { what: `${name}: transactions committed meanwhile`, unit: "/s", values: arrivals },
+  ];
+}
+
+export const queueTransactions: Workload = {
+  name: "queue-transactions",
+  title: `draining a backlog on three processes while transactions add ${ARRIVALS_PER_SECOND} jobs per second`,
+  async run(context) {
+    const cluster = await startCluster(context.directory);
+    try {
+      const measures: Measure[] = [];
+      for (const contender of await openOnCluster(cluster)) {
+        measures.push(...(await measureContendedDrain(cluster.node.kv, contender, context)));
+      }
+      return { cases: [], measures };
     } finally {
       await cluster.close();
     }

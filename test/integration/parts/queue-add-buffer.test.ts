@@ -19,6 +19,7 @@ async function blockedBuffer(
   const adds = new AddBuffer({
     put: (...given) => (puts++ === 0 ? Promise.resolve(null) : put(...given)),
     makeRoom,
+    inTurn: (work) => work(),
     queueFullError: () => new Error("no room"),
   });
   const add = () => adds.add(JOBS).then(String, ({ code, outcome }) => `${code} ${outcome}`);
@@ -72,6 +73,7 @@ it("admits jobs in call order, including those in flight when the queue fills", 
       return (head.send({ type: "add", jobs, isAgain }) as AddResult).numbers;
     },
     makeRoom: async () => head.take(20).length > 0,
+    inTurn: (work) => work(),
     queueFullError: () => new Error("no room"),
   });
   const added = [adds.add(large(20)), adds.add(large(1))];
@@ -84,6 +86,7 @@ it("fails the calls for which no room can be made", async () => {
   const adds = new AddBuffer({
     put: async () => null,
     makeRoom: async () => false,
+    inTurn: (work) => work(),
     queueFullError: () => new Error("no room"),
   });
   await expect(adds.add(JOBS)).rejects.toThrow("no room");

@@ -81,10 +81,12 @@ export class QueueHarness {
     return this.query({ dead: 10_000 }) as DeadRecord[];
   }
 
-  /** The queue's size in bytes and in entries, excluding padding. */
+  /** The queue's size in bytes and in entries, excluding padding and the ring of ended jobs. */
   get footprint(): [bytes: number, entries: number] {
     const keys = [...(this.state?.entries.keys() ?? [])];
-    const used = keys.filter((key) => entryNumber(KIND.padding, key) === undefined);
+    const used = keys.filter((key) =>
+      [KIND.padding, KIND.ended].every((kind) => entryNumber(kind, key) === undefined),
+    );
     return [this.state?.bytes ?? 0, used.length];
   }
 

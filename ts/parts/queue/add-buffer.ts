@@ -8,7 +8,9 @@ export interface AddBufferPorts {
    * Returns the job numbers, or `null` if the queue is full. It stays so until an `isAgain` fits.
    */
   put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null>;
-  /** Moves jobs out of the queue's head. Returns `false` if it stays full. */
+  /** Runs `work` while no other process evicts or retries an add. */
+  inTurn(work: () => Promise<void>): Promise<void>;
+  /** Moves jobs out of the queue's head if it is full. Returns `false` if that cannot succeed. */
   makeRoom(): Promise<boolean>;
   /** Creates the error for a queue that stays full. */
   queueFullError(): Error;
@@ -31,6 +33,8 @@ const BATCH_BYTES_MIN = 256 * 1024;
 const BATCH_BYTES_MAX = 8 * 1024 * 1024;
 const BATCH_CALLS_MAX = 2_000;
 const BUFFER_BYTES_MAX = 256 * 1024 * 1024;
+/** New adds of other processes can take the room only once: a rejection makes them wait too. */
+const ATTEMPTS_PER_TURN = 2;
 const UNREACHABLE_CODES: ReadonlySet<string> = new Set(["NO_LEADER", "TIMEOUT"]);
 
 /**
@@ -127,16 +131,19 @@ export class AddBuffer {
    * Sends calls, making room as needed. Returns whether they fit at once; throws if some never do.
    */
   private async sendBatch(calls: readonly Call[]): Promise<boolean> {
-    let rounds = 0;
-    for (let left = calls, isLast = false; left.length > 0; rounds++) {
-      const [first] = left;
-      // In the last round, each call may take any remaining space.
-      await Promise.all(left.map((call) => this.send(call, isLast || call === first)));
-      left = left.filter((call) => this.open.has(call));
-      if (isLast) throw this.ports.queueFullError();
-      if (left[0] === first) isLast = !(await this.ports.makeRoom());
-    }
-    return rounds === 1;
+    const { ports, open } = this;
+    let [left, attempts] = [calls, 0];
+    const sendFirst = async (): Promise<void> => {
+      const first = left[0] as Call;
+      for (let more = ATTEMPTS_PER_TURN; more > 0 && open.has(first); more--, attempts++) {
+        const mayFit = await ports.makeRoom();
+        await Promise.all(left.map((call) => this.send(call, call === first)));
+        left = left.filter((call) => open.has(call));
+        if (!mayFit && open.has(first)) throw ports.queueFullError();
+      }
+    };
+    while (left.length > 0) await ports.inTurn(sendFirst);
+    return attempts === 1;
   }
 }
 

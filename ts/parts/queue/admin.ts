@@ -1,7 +1,7 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
 import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
-import { clearDeadJobs, editJob } from "./edits.ts";
+import { clearDeadJobs, JobEditor } from "./edits.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import { type JobRecord, readRecord } from "./job.ts";
 import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
@@ -77,11 +77,13 @@ export class QueueAdmin<Data = unknown> {
   readonly name: string;
   /** @internal */
   protected readonly store: QueueStore;
+  private readonly editor: JobEditor;
 
   /** @internal Created by `queueAdmin`. */
   constructor(store: QueueStore) {
     this.name = store.keyspace.name;
     this.store = store;
+    this.editor = new JobEditor(store);
   }
 
   /**
@@ -197,7 +199,9 @@ export class QueueAdmin<Data = unknown> {
       remedy: "It retries one job immediately, with its original options.",
     });
     const { store } = this;
-    const exists = await store.keyspace.beforeClose(editJob(store, "retry", checkString("id", id)));
+    const exists = await store.keyspace.beforeClose(
+      this.editor.edit("retry", checkString("id", id)),
+    );
     this.wake();
     return exists;
   }
@@ -219,7 +223,7 @@ export class QueueAdmin<Data = unknown> {
     checkString("id", id);
     this.flush();
     const { store } = this;
-    return store.keyspace.beforeClose(store.inOrder(id, () => editJob(store, "remove", id)));
+    return store.keyspace.beforeClose(store.inOrder(id, () => this.editor.edit("remove", id)));
   }
 
   /**

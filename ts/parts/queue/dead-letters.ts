@@ -1,7 +1,8 @@
 /** Dead letters: jobs that failed permanently and stay until they are retried or removed. */
 
-import { bytesOf, type JobRecord, unpackRecord } from "./job.ts";
-import { entryKey, KIND, noteOf, type QueueState } from "./state.ts";
+import { logEnded } from "./ended-jobs.ts";
+import { bytesOf, customIdOf, type JobRecord, unpackRecord } from "./job.ts";
+import { entryKey, KIND, noteOf, type QueueState, recordOf } from "./state.ts";
 
 /** A dead job as returned by a query. `at` is the time of its last failure. */
 export type DeadRecord = readonly [
@@ -56,6 +57,7 @@ export function addDead(state: QueueState, job: number, error: string, now: numb
   entries.set(entryKey(KIND.grave, job), info);
   state.bytes += bytesOf(info);
   state.dead++;
+  logEnded(state, customIdOf(recordOf(state, job) as JobRecord) ?? String(job));
 }
 
 /** Removes a job from the dead letters. Returns whether it was one. */

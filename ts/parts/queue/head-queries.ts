@@ -1,6 +1,8 @@
 /** Queries on the head of a queue. */
 import { nextTask, planEviction, type RetiredIds, type Task } from "./archive/moves.ts";
+import { turnWait } from "./archive/turn-order.ts";
 import { LIST_BYTES_MAX } from "./dead-letters.ts";
+import { type EndedJobs, endedSince } from "./ended-jobs.ts";
 import { countUpTo, rankOf } from "./heap.ts";
 import { type JobRecord, readRecord } from "./job.ts";
 import { pageNames } from "./legacy/pages.ts";
@@ -34,6 +36,11 @@ export interface QueueCounts {
 export type ViewRequest =
   /** Nothing more, the jobs to evict if that is the next task, or the oldest waiting job. */
   | { readonly view: "archive" | "task" | "oldest" }
+  /** Makes eviction the next task of a head that lacks room. */
+  | { readonly view: "task"; readonly needsRoom: true }
+  /** See `turnWait` and `endedSince`. */
+  | { readonly view: "turn"; readonly process: string }
+  | { readonly view: "ended"; readonly after: number | null }
   /** One job. `"state"` omits its content. */
   | { readonly view: "job" | "state"; readonly id: string }
   /** The jobs of a state that follow a heap item. */
@@ -63,6 +70,9 @@ export interface HeadView {
   readonly segments: readonly Segment[];
   readonly retired?: RetiredIds;
   readonly state?: JobState | undefined;
+  /** These two are absent under a base-level leader. */
+  readonly turnWait?: number | undefined;
+  readonly ended?: EndedJobs;
   /** Whether `segments` was cut short. */
   readonly hasMore?: boolean;
 }
@@ -109,8 +119,15 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
 
 function detailsOf(state: QueueState, request: ViewRequest, now: number): Partial<HeadView> {
   switch (request.view) {
-    case "task":
-      return nextTask(state, now) === "evict" ? planEviction(state, now) : {};
+    case "task": {
+      const isUrgent = "needsRoom" in request && lacksRoom(state);
+      const evicts = isUrgent || nextTask(state, now) === "evict";
+      return evicts ? { task: "evict", ...planEviction(state, now) } : {};
+    }
+    case "turn":
+      return { turnWait: state.archive && turnWait(state.archive, request.process, now) };
+    case "ended":
+      return { ended: endedSince(state, request.after) };
     case "oldest":
       return { segments: oldestWaiting(state, now) };
     case "job":

@@ -12,8 +12,17 @@ import {
   sideCommand,
   sideQuery,
 } from "./archive/keys.ts";
-import { applyMove, assignTask, createArchive, hasOpenTask, type Move } from "./archive/moves.ts";
+import {
+  applyMove,
+  assignTask,
+  createArchive,
+  hasOpenTask,
+  type Move,
+  needsEviction,
+} from "./archive/moves.ts";
+import { isTurnTaken, requestTurn, type TurnRequest } from "./archive/turn-order.ts";
 import { listDead } from "./dead-letters.ts";
+import { logEnded, withEndedLog } from "./ended-jobs.ts";
 import { countsOf, type ViewRequest, viewOf } from "./head-queries.ts";
 import { heapPeek, rankOf } from "./heap.ts";
 import { type JobRecord, type NewJob, unpackJob } from "./job.ts";
@@ -72,8 +81,8 @@ export interface IdCheck {
   readonly version: number;
   /** The ids that were found. */
   readonly taken: readonly string[];
-  /** If the check is outdated, how long eviction should pause for the next one. */
-  readonly freeze: number;
+  /** Base-level leaders expect this. */
+  readonly freeze: 0;
 }
 
 /** Adds jobs. Returns an `AddResult`. */
@@ -108,15 +117,19 @@ type HeadCommand =
       readonly token: number;
       readonly progress: JobRecord;
     }
-  /** Requeues a dead job in the head. Returns whether it existed. */
-  | { readonly type: "retry"; readonly id: string }
-  /** Removes an inactive job from the head. Returns `true` if it did. */
-  | { readonly type: "remove"; readonly id: string }
+  /**
+   * Requeues a dead job in the head, or removes an inactive one. Returns `true` if it did. With
+   * `canWait` it does neither during an eviction, which it could spoil again and again.
+   */
+  | { readonly type: "retry" | "remove"; readonly id: string; readonly canWait?: true }
   /** See `clearDead`. */
   | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
   | { readonly type: "pause"; readonly isPaused: boolean }
-  /** Does only what precedes every command. `skipsRestore` also ends a restore's hold. */
-  | { readonly type: "expire"; readonly skipsRestore?: true }
+  /**
+   * Does what precedes every command. `skipsRestore` also ends a restore's hold, and `turn` runs
+   * `requestTurn`. Base-level leaders ignore both.
+   */
+  | { readonly type: "expire"; readonly skipsRestore?: true; readonly turn?: TurnRequest }
   | { readonly type: "create archive" }
   /** See `packRecords`. */
   | { readonly type: "pack" }
@@ -199,9 +212,11 @@ export const queueModule: ValuePerKey<
       const state = (before as QueueState | undefined) ?? emptyQueue(now);
       refreshTotals(state);
       detectObjects(state);
-      expireCompleted(state, now);
-      expireLeases(state, now);
-      const result = headCommand(state, command as HeadCommand, now);
+      const result = withEndedLog(state, now, () => {
+        expireCompleted(state, now);
+        expireLeases(state, now);
+        return headCommand(state, command as HeadCommand, now);
+      });
       pad(state);
       return [result, 1, state, state.jobs];
     }
@@ -300,7 +315,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       state.isPaused = command.isPaused;
       return true;
     case "expire":
-      return null;
+      return state.archive && command.turn ? requestTurn(state.archive, command.turn, now) : null;
     case "create archive":
       return createArchive(state);
     case "pack":
@@ -329,7 +344,6 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
   state.isFull = lacksRoom(state);
   if (state.isFull) return null;
   if (archive !== undefined && check !== undefined && check.version !== archive.idsVersion) {
-    archive.frozenUntil = Math.max(archive.frozenUntil, now + check.freeze);
     state.isFull = true;
     return null;
   }
@@ -341,13 +355,18 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
 
 function editJob(
   state: QueueState,
-  { type, id }: Extract<HeadCommand, { type: "retry" | "remove" }>,
+  { type, id, canWait }: Extract<HeadCommand, { type: "retry" | "remove" }>,
   now: number,
 ): boolean {
   if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
   const job = find(state, id);
   if (job === undefined) return false;
-  return type === "retry" ? retry(state, job, now) : remove(state, job);
+  const { archive } = state;
+  if (canWait && archive && isTurnTaken(archive, now) && needsEviction(state)) return false;
+  if (type === "retry") return retry(state, job, now);
+  const isRemoved = remove(state, job);
+  if (isRemoved) logEnded(state, id);
+  return isRemoved;
 }
 
 /** Returns the milliseconds until work may be available, or 0 if it is now. */

@@ -9,6 +9,7 @@ import {
   isPlainObject,
   optionError,
 } from "../../base/validation.ts";
+import { resolveCallOptions } from "../../config/options/call-options.ts";
 import {
   type DelayCloseOptions,
   type Keyspace,
@@ -36,7 +37,7 @@ import {
   unpackJob,
 } from "./job.ts";
 import { type QueueCommand, queueModule, type WorkResult } from "./module.ts";
-import { JobFailedError, waitForResult } from "./results.ts";
+import { JobFailedError, ResultWaiters } from "./results.ts";
 import type { JobState } from "./segment.ts";
 import { QueueStore } from "./store.ts";
 import { DUPLICATE } from "./transitions.ts";
@@ -125,6 +126,7 @@ const POLICY: Policy = { maxShards: 64, maxKeysPerShard: 100_000, maxSizePerShar
  */
 export class Queue<Data = unknown> extends QueueAdmin<Data> {
   private readonly lease: number;
+  private readonly results: ResultWaiters;
   private readonly workers = new Set<{ wake(): void }>();
   /** The next batch. */
   private adding: PendingAdd[] = [];
@@ -136,6 +138,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
   constructor(store: QueueStore, lease: number) {
     super(store);
     this.lease = lease;
+    this.results = new ResultWaiters(store);
   }
 
   /**
@@ -247,8 +250,9 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     options: WaitForResultOptions = {},
   ): Promise<Result> {
     checkOptions(options, ["signal"]);
+    const { signal } = resolveCallOptions({ signal: options.signal });
     this.flush();
-    return (await waitForResult(this.store, checkString("id", id), options.signal)) as Result;
+    return (await this.results.wait(checkString("id", id), signal)) as Result;
   }
 
   /**

@@ -37,6 +37,8 @@ export const KIND = {
   result: 13,
   /** The heap of completed jobs, by the time at which they are deleted. */
   kept: 14,
+  /** The ring of `ended-jobs.ts`. */
+  ended: 15,
 } as const;
 
 /** A string key is a custom id. It maps to the job's number or its negated completion time. */
@@ -82,8 +84,11 @@ export interface ArchiveState {
   horizon: number;
   /** Until this time, maintenance is assigned to some process. */
   assignedUntil: number;
-  /** Until this time nothing is evicted, so that a producer can check its ids. */
+  /** Only base-level leaders read this. */
   frozenUntil: number;
+  /** The processes that want a turn, and when the first got it; see `turn-order.ts`. */
+  turns?: readonly (readonly [process: string, duration: number])[];
+  turnSince?: number;
   /** Whether keys of the legacy layout may remain. */
   hasPages: boolean;
 }
@@ -144,6 +149,9 @@ export interface QueueState {
   tally?: ActiveTotals;
   /** The last suspected poison job that was leased; see `poison-jobs.ts`. */
   trial?: { readonly job: number; readonly token: number; readonly since: number };
+  /** The next position in the `ended` ring, and the state that it reflects. */
+  endedNext?: number;
+  endedSeen?: number;
   /** Whether some records are objects, and whether new ones are packed; see `packing.ts`. */
   hasObjects?: boolean;
   isPacking?: true;

@@ -1,7 +1,7 @@
 /** A process's access to a queue. */
 import { RaftKVError } from "../../node/core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
-import { Archive, hasArchive } from "./archive/archive.ts";
+import { Archive, hasArchive, type Step } from "./archive/archive.ts";
 import { Inbox } from "./archive/inbox.ts";
 import { HEAD_KEY, RESTORE_KEY } from "./archive/keys.ts";
 import { JobLookup, type Located } from "./archive/lookup.ts";
@@ -13,9 +13,8 @@ import { Sequencer } from "./sequencer.ts";
 
 /** The minimum interval between attempts to give the queue an archive. */
 const UPGRADE_INTERVAL_MS = 1_000;
-/** The longest pause of eviction that a producer asks for. */
-const FREEZE_MS_MAX = 5_000;
-const FROZEN_POLL_MS = 10;
+/** The pause after evictions have not made room, for example while results are about to expire. */
+const FULL_POLL_MS = 10;
 /** Bounds the time that a read spends on loading due jobs. Workers load the rest. */
 const DUE_LOADS_MAX = 25;
 
@@ -29,14 +28,13 @@ export class QueueStore extends QueueConnection {
   private readonly enableOrdering: (() => Promise<unknown>) | undefined;
   private readonly adds = new AddBuffer({
     put: (jobs, isAgain) => this.put(jobs, isAgain),
+    inTurn: (work) => this.archive.turns.run(work),
     makeRoom: () => this.makeRoom(),
     queueFullError: () => this.queueFullError(),
   });
   private upgrading: Promise<void> | undefined;
   private upgradeAfter = 0;
   private idsVersion = 0;
-  /** How long the last id check took, if it was outdated. */
-  private lostCheckMs = 0;
   /** Keep adds in call order while some wait for a removal, or for an id check. */
   private readonly entering = new Sequencer();
   private readonly sending = new Sequencer();
@@ -104,17 +102,18 @@ export class QueueStore extends QueueConnection {
 
   /** Moves the jobs in the inbox, and archived ones that are due, to where a listing finds them. */
   async catchUp(): Promise<void> {
-    let view = await this.view({ view: "archive" });
-    if (!hasArchive(view)) return;
+    if (!hasArchive(await this.view({ view: "archive" }))) return;
     await this.inbox.drain();
-    for (let loads = 0; loads < DUE_LOADS_MAX && hasArchive(view) && view.hasDueJobs; loads++) {
-      const step = await (view.lacksRoom
-        ? this.archive.step()
-        : this.archive.load(view, "delayed"));
-      if (step !== "moved") return;
-      view = await this.view({ view: "archive" });
+    for (let loads = 0; loads < DUE_LOADS_MAX; loads++) {
+      if (!(await this.view({ view: "archive" }))?.hasDueJobs) return;
+      if ((await this.archive.turns.run(this.loadDue)) !== "moved") return;
     }
   }
+
+  private readonly loadDue = async (): Promise<Step> => {
+    const view = await this.archive.makeRoom();
+    return hasArchive(view) && view.hasDueJobs ? this.archive.load(view, "delayed") : "idle";
+  };
 
   /** Continues with whatever a restore has written. Returns the number of missing pages. */
   async skipMissing(): Promise<number> {
@@ -166,11 +165,9 @@ export class QueueStore extends QueueConnection {
   private put(jobs: readonly NewJob[], isAgain: boolean): Promise<readonly number[] | null> {
     const ids = customIds(jobs);
     const version = this.idsVersion;
-    const freeze = Math.min(FREEZE_MS_MAX, Math.ceil(2 * this.lostCheckMs));
-    const since = performance.now();
     const lookup = ids.length > 0 && version !== 0 ? this.archive.takenIds(ids) : undefined;
     return this.sending.run(lookup, (taken = []) =>
-      this.send(jobs, isAgain, ids.length > 0 ? { version, taken, freeze } : undefined, since),
+      this.send(jobs, isAgain, ids.length > 0 ? { version, taken, freeze: 0 } : undefined),
     );
   }
 
@@ -178,7 +175,6 @@ export class QueueStore extends QueueConnection {
     jobs: readonly NewJob[],
     isAgain: boolean,
     check: IdCheck | undefined,
-    since: number,
   ): Promise<readonly number[] | null> {
     const command = {
       type: "add",
@@ -189,22 +185,19 @@ export class QueueStore extends QueueConnection {
     } as const;
     const result = await this.command<AddResult>(command);
     this.idsVersion = result.idsVersion ?? 0;
-    // After two outdated checks in a row, the head pauses eviction so that the third succeeds.
-    if (check !== undefined) {
-      this.lostCheckMs = check.version === this.idsVersion ? 0 : performance.now() - since;
-    }
     void this.maintain(result)?.catch(() => {});
     return result.numbers;
   }
 
   private async makeRoom(): Promise<boolean> {
     await this.tryUpgrade();
-    const view = await this.view({ view: "archive" });
+    const view = await this.archive.makeRoom();
     if (!hasArchive(view)) return false;
-    if (!view.lacksRoom || (await this.archive.step()) !== "idle") return true;
-    // Eviction is frozen for a moment, or the ids of jobs behind a missing page fill the head.
-    await sleep(FROZEN_POLL_MS);
-    return view.page === undefined;
+    this.idsVersion = view.idsVersion;
+    if (!view.lacksRoom) return true;
+    await sleep(FULL_POLL_MS);
+    // The ids of the jobs behind a missing page may fill the head for good.
+    return view.page === undefined || (await this.archive.pages.nextStep(view.page)) !== null;
   }
 
   private upgradeRequired(): RaftKVError {

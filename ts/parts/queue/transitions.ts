@@ -8,6 +8,7 @@ import {
   leasableBytes,
 } from "./active-totals.ts";
 import { addDead, deadJobs, removeDead } from "./dead-letters.ts";
+import { logEnded } from "./ended-jobs.ts";
 import { heapInsert, heapItem, heapPeek, heapRemove, jobOf, rankOf } from "./heap.ts";
 import {
   bytesOf,
@@ -212,6 +213,7 @@ export function complete(state: QueueState, [job, token, id, kept]: Completion, 
   state.bytes += bytesOf(result);
   state.jobs--;
   heapInsert(state, "kept", now + kept[0], job);
+  logEnded(state, id ?? String(job));
 }
 
 /** Retains the id of a completed job that has left the head. */

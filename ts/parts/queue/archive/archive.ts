@@ -20,17 +20,20 @@ import {
 } from "./keys.ts";
 import { MOVE_BYTES_MAX, MOVE_KEYS_MAX, type Move, nextVersion } from "./moves.ts";
 import { recoverFromRestore } from "./recovery.ts";
+import { Turns } from "./turns.ts";
 
 /** A view of a head that has an archive. */
 export type ArchiveView = HeadView & { readonly version: number };
 
-/** The result of one step. `"outdated"` means that it lost a race and may be repeated. */
+/** The result of one step. `"outdated"` means that the head rejected it, and it may be repeated. */
 export type Step = "moved" | "outdated" | "idle";
 
 /** A load of due jobs also takes those that are due within this time. */
 const HORIZON_MS = 1_000;
-/** After this many lost races in a row, another process is evidently doing the work. */
+/** After this many steps without a move, maintenance waits until it is assigned again. */
 const LOSSES_MAX = 3;
+/** Bounds the evictions of one `makeRoom`. They free more than one add can take. */
+const EVICTIONS_MAX = 8;
 /** Failed moves back off up to the first time, and reject once they have failed for the second. */
 const BACKOFF_MS_MAX = 250;
 const FAILING_MS_MAX = 30_000;
@@ -46,12 +49,13 @@ export function hasArchive(view: HeadView | undefined): view is ArchiveView {
 
 /**
  * Performs the tasks that the head asks for. Each step is one transaction, so a process may crash at
- * any point, and several may work on one queue.
+ * any point. Only `maintain` and `step` take a turn themselves; the other methods that move jobs
+ * must be called during one.
  */
 export class Archive {
+  readonly turns: Turns;
   readonly pages: PageMigration;
   private readonly connection: QueueConnection;
-  private stepping: Promise<Step> | undefined;
   private maintaining: Promise<void> | undefined;
   private requests = 0;
   /** When the current run of failed moves began, and when the last one failed. */
@@ -61,6 +65,7 @@ export class Archive {
 
   constructor(connection: QueueConnection) {
     this.connection = connection;
+    this.turns = new Turns(connection);
     this.pages = new PageMigration(connection);
   }
 
@@ -77,22 +82,33 @@ export class Archive {
     for (let losses = 0; losses < LOSSES_MAX; ) {
       const { requests } = this;
       const step = await this.step();
+      const view = step === "moved" ? await this.connection.view({ view: "archive" }) : undefined;
       // A task that was assigned during the step may be missing from its view.
-      if (step === "idle" && requests === this.requests) return;
+      if ((step === "idle" || view?.task === null) && requests === this.requests) return;
       losses = step === "moved" ? 0 : losses + 1;
     }
   }
 
-  /** Performs the most urgent task, or joins the step in progress. */
+  /** Performs the most urgent task. */
   step(): Promise<Step> {
-    this.stepping ??= this.performTask().finally(() => {
-      this.stepping = undefined;
-    });
-    return this.stepping;
+    return this.turns.run(this.performNextTask);
   }
 
-  private async performTask(): Promise<Step> {
-    const view = await this.connection.view({ view: "task" });
+  private readonly performNextTask = async (): Promise<Step> =>
+    this.perform(await this.connection.view({ view: "task" }));
+
+  /** Evicts while the head lacks room and moves succeed. Returns the view after that. */
+  async makeRoom(): Promise<HeadView | undefined> {
+    const { connection } = this;
+    for (let left = EVICTIONS_MAX; ; left--) {
+      const view = await connection.view({ view: "archive" });
+      if (left <= 0 || !hasArchive(view) || !view.lacksRoom) return view;
+      const step = await this.perform(await connection.view({ view: "task", needsRoom: true }));
+      if (step !== "moved") left = 0;
+    }
+  }
+
+  private async perform(view: HeadView | undefined): Promise<Step> {
     if (!hasArchive(view) || view.task === null) return "idle";
     if (view.task === "waiting" || view.task === "delayed") return this.load(view, view.task);
     if (view.segments.length > 0 || view.retired !== undefined) return this.evict(view);
@@ -184,7 +200,7 @@ export class Archive {
   }
 
   /** Loads one legacy page, whose jobs are then evicted like any others. */
-  async migrate(view: ArchiveView): Promise<Step> {
+  private async migrate(view: ArchiveView): Promise<Step> {
     const step = view.hasPages ? await this.pages.nextStep(view.page) : null;
     if (step === null) return "idle";
     return this.move(view, { summary: { hasPages: !step.isLast } }, step.commands);

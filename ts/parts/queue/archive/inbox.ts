@@ -5,7 +5,7 @@
  */
 import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../../node/core-api.ts";
-import { type QueueConnection, TERMINAL_CODES } from "../connection.ts";
+import { type QueueConnection, sleep, TERMINAL_CODES } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { bytesOf, type JobOptions, newJob, unpackJob } from "../job.ts";
 import { type Archive, hasArchive, type Step } from "./archive.ts";
@@ -15,6 +15,8 @@ import { MOVE_BYTES_MAX, MOVE_KEYS_MAX } from "./moves.ts";
 /** The polling interval doubles from the first bound to the second. */
 const POLL_MS_MIN = 2;
 const POLL_MS_MAX = 1_000;
+/** Behind a backlog, jobs are collected for this time, because each move holds up the workers. */
+const BACKLOG_BATCH_MS = 100;
 /** How long a producer polls after preparing a job. Its transaction may still be retrying. */
 const EXPECTING_MS = 10_000;
 
@@ -24,7 +26,8 @@ export class Inbox {
   private readonly archive: Archive;
   private readonly isReady: (isDoubted: boolean) => Promise<boolean>;
   private sequence = 0;
-  private moving: Promise<Step> | undefined;
+  /** The time in the latest key that a caller has waited for. */
+  private wantedUntil = 0;
   private isWatching = false;
   private expectsUntil = 0;
   private interval = POLL_MS_MAX;
@@ -77,7 +80,7 @@ export class Inbox {
       const isSlow = this.interval === POLL_MS_MAX;
       if (await this.isReady(isSlow)) {
         if (isSlow) await this.archive.recover();
-        await this.drain();
+        await this.drain(BACKLOG_BATCH_MS);
       }
     } catch (error) {
       if (error instanceof RaftKVError && TERMINAL_CODES.has(error.code)) {
@@ -100,34 +103,37 @@ export class Inbox {
   }
 
   /** Moves the jobs that were committed before this call, unless a restore is in progress. */
-  async drain(): Promise<void> {
+  async drain(backlogDelay = 0): Promise<void> {
+    const { archive, connection } = this;
     const range = { prefix: ["inbox"], reverse: true, limit: 1 };
     let last: InboxKey | undefined;
     for await ({ key: last } of this.connection.scan<InboxKey>(range)) break;
-    while (last !== undefined) {
-      this.moving ??= this.moveFirst().finally(() => {
-        this.moving = undefined;
-      });
-      const step = await this.moving;
-      if (step === "idle" || (step === "outdated" && (await this.archive.isRestoring()))) return;
-      // Jobs move in key order, so the earlier ones are gone once this one is.
-      if ((await this.connection.query("value", last)) === undefined) return;
+    if (last === undefined) return;
+    const view = backlogDelay > 0 ? await connection.view({ view: "archive" }) : undefined;
+    if (view?.hasArchivedWaiting) await sleep(backlogDelay);
+    // Jobs move in key order, so each move brings this one closer, and it is the last to go.
+    while ((await connection.query("summary", last)) !== undefined) {
+      this.wantedUntil = Math.max(this.wantedUntil, last[1]);
+      const step = await archive.turns.run(this.moveFirst);
+      if (step === "idle" || (step === "outdated" && (await archive.isRestoring()))) return;
     }
   }
 
-  private async moveFirst(): Promise<Step> {
-    const { archive, connection } = this;
-    const view = await connection.view({ view: "archive" });
+  private readonly moveFirst = async (): Promise<Step> => {
+    const { archive, connection, wantedUntil } = this;
+    const view = await archive.makeRoom();
     if (!hasArchive(view)) return "idle";
-    if (view.lacksRoom) return archive.step();
     const keys: QueueKey[] = [];
     let bytes = 0;
     const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
     for await (const { key } of connection.scan<InboxKey>(range)) {
+      // Another process has moved the wanted jobs.
+      if (keys.length === 0 && key[1] > wantedUntil) break;
       bytes += key[4];
       if (keys.length > 0 && bytes > MOVE_BYTES_MAX) break;
       if (keys.push(key) === MOVE_KEYS_MAX) break;
     }
+    if (keys.length === 0) return "idle";
     const values = await Promise.all(keys.map((key) => connection.query<InboxJob>("value", key)));
     const jobs = values.filter((value) => value !== undefined);
     if (jobs.length === 0) return "outdated";
@@ -135,5 +141,5 @@ export class Inbox {
     const taken = new Set(view.idsVersion === 0 ? [] : await archive.takenIds(jobs.map(idOf)));
     const added = jobs.filter((job) => !taken.has(idOf(job)));
     return archive.move(view, { added }, keys.map(deleteOf));
-  }
+  };
 }

@@ -71,7 +71,7 @@ export type SideCommand =
   /** On `RESTORE_KEY`: throws `OUTDATED` unless the key has this value. */
   | { readonly type: "expect"; readonly restoredAt: number | undefined };
 
-/** Describes an archived value without its jobs. */
+/** Describes a value without its jobs. */
 export interface Summary {
   readonly version: number;
   readonly jobs: number;

@@ -38,10 +38,14 @@ export class JobLookup {
     this.archive = archive;
   }
 
-  /** Finds a job by its id. @throws `UPGRADE_REQUIRED` */
-  async locate(id: string): Promise<Located | undefined> {
+  /**
+   * Finds a job by its id. Repeats only while that job itself moves. During a turn it does not
+   * migrate pages. @throws `UPGRADE_REQUIRED`
+   */
+  async locate(id: string, isInTurn = false): Promise<Located | undefined> {
     for (;;) {
-      const view = await this.completeView({ view: "job", id });
+      const request = { view: "job", id } as const;
+      const view = await (isInTurn ? this.connection.view(request) : this.completeView(request));
       const [job] = view?.segments ?? [];
       if (view !== undefined && job !== undefined) return { job, now: view.now };
       if (!hasArchive(view)) return undefined;

@@ -5,6 +5,7 @@
  * the version that its author read, so whatever the author has read since then is still true.
  */
 import { inactiveBytes } from "../active-totals.ts";
+import { logEnded, logGap } from "../ended-jobs.ts";
 import { heapInsert, rankOf } from "../heap.ts";
 import { customIdOf, type JobRecord, PRIORITY_MAX } from "../job.ts";
 import { asOf, describe, itemOf, jobsIn, type Segment, segmentBytes } from "../segment.ts";
@@ -63,6 +64,8 @@ export interface Move {
   readonly taken?: readonly Pick<Extent, "state" | "jobs">[];
   /** Waiting and delayed jobs that enter the head. */
   readonly loaded?: readonly Segment[];
+  /** The ids of the taken jobs that it removes. */
+  readonly removed?: readonly string[];
   readonly added?: readonly InboxJob[];
   /** Corrections to the head's summary, and to the next job number and position of death. */
   readonly summary?: Partial<Pick<ArchiveState, "counts" | "horizon" | "hasPages" | "idsVersion">>;
@@ -81,6 +84,8 @@ const RETIRED_BYTES = 256 * 1024;
 /** Limits of a run of FIFO jobs. A lookup reads the whole run. */
 const SEGMENT_BYTES = 64 * 1024;
 const SEGMENT_IDS_MAX = 200;
+/** Results that expire within this time stay in the head, or their expiry would spoil the move. */
+const EXPIRING_MS = 1_000;
 /** If a process has made no move in this time, its task is reassigned. */
 const ASSIGNMENT_MS = 1_000;
 
@@ -112,10 +117,14 @@ export function nextTask(state: QueueState, now: number): Task | null {
   const { waiting, delayed } = archive.floors;
   if (awaitsDueJobs(state, now)) return "delayed";
   if (waiting !== null && !hasNext(state) && waiting === barrierOf(state)) return "waiting";
-  const isLarge = inactiveBytes(state) > EVICTION_BYTES || state.doneBytes > RETIRED_BYTES;
-  if (isLarge && archive.frozenUntil <= now) return "evict";
+  if (needsEviction(state)) return "evict";
   if (delayed !== null && rankOf(delayed) <= now) return "delayed";
   return archive.hasPages ? "migrate" : null;
+}
+
+/** Whether the head has grown enough to evict. */
+export function needsEviction(state: QueueState): boolean {
+  return inactiveBytes(state) > EVICTION_BYTES || state.doneBytes > RETIRED_BYTES;
 }
 
 /** Whether there is a task that no process is working on. */
@@ -166,7 +175,7 @@ function oldestIds({ entries, doneFrom, doneNext }: QueueState): RetiredIds {
 /** Yields finished jobs, then all but the first delayed and waiting ones, from the back. */
 function* coldSegments(state: QueueState, now: number): Generator<Segment> {
   const single = (job: number) => describe(state, job) as Segment;
-  for (const job of jobsIn(state, "completed", now)) yield single(job);
+  for (const job of jobsIn(state, "completed", now + EXPIRING_MS)) yield single(job);
   for (const job of jobsIn(state, "dead")) yield single(job);
   for (const job of afterFirst(state, jobsIn(state, "delayed"), RESIDENT_BYTES / 4).reverse()) {
     yield single(job);
@@ -210,16 +219,25 @@ export function applyMove(state: QueueState, move: Move, now: number): void {
   Object.assign(archive, move.summary);
   for (const extent of move.evicted ?? []) evict(state, archive, extent);
   if (move.retired !== undefined) evictIds(state, archive, move.retired);
-  if (archive.idsVersion === move.to && archive.frozenUntil > now) throw new Error(OUTDATED);
   for (const { state: kind, jobs } of move.taken ?? []) count(archive, kind, -jobs);
   Object.assign(archive.floors, move.floors);
   for (const segment of move.loaded ?? []) load(state, asOf(segment, now) as Segment);
   for (const { job, addedAt } of move.added ?? []) add(state, job, Math.min(addedAt, now));
   state.next = Math.max(state.next, move.atLeast?.next ?? 0);
   state.deadNext = Math.max(state.deadNext, move.atLeast?.deadNext ?? 0);
+  for (const id of move.removed ?? []) logEnded(state, id);
+  if (endsUnnamedJobs(move)) logGap(state, now);
   // The author of a move continues with the next task, unless it was merely editing a job.
   const isAssigned = archive.assignedUntil > now && nextTask(state, now) !== null;
   archive.assignedUntil = isAssigned ? now + ASSIGNMENT_MS : 0;
+}
+
+/** Whether a move ends a restore, or is a base-level process's removal of a pending job. */
+function endsUnnamedJobs({ atLeast, removed, taken = [], loaded = [] }: Move): boolean {
+  if (atLeast !== undefined) return true;
+  const pending = taken.filter(({ state }) => state === "waiting" || state === "delayed");
+  const jobs = pending.reduce((sum, { jobs }) => sum + jobs, 0);
+  return !removed && jobs > loaded.reduce((sum, { records }) => sum + records.length, 0);
 }
 
 function evict(state: QueueState, archive: ArchiveState, extent: Extent): void {
