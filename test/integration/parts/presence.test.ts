@@ -303,6 +303,46 @@ it("keeps the latest data when a partitioned process resends old data", () => {
   expect(membersOf(room)).toEqual(new Map([["ada", { cursor: 9 }]]));
 });
 
+it("removes a large room's silent senders by heartbeat, and the room itself by TTL", () => {
+  const context: CommandContext = { now: 0 } as CommandContext;
+  let [room, size]: [Room | undefined, number] = [undefined, 0];
+  const send = (now: number, process: string, allowsTtl: boolean) => {
+    const statements = [{ number: 1, member: process, data: {} }];
+    const heartbeat = { process, lease: LEASE, statements, allowsTtl };
+    [, , room, size] = presenceModule.command(
+      room,
+      size,
+      "doc",
+      heartbeat,
+      Object.assign(context, { now }),
+    );
+  };
+  for (let sender = 0; sender < 100; sender++) send(10, `${sender}`, false);
+  expect(context).toEqual({ now: 10, alarms: { silent: 10 + LEASE } });
+  send(500, "last", true);
+  expect(context).toEqual({ now: 500, endsAt: 500 + LEASE });
+  expect(size).toBe(101);
+  expect([...membersOf(room!, 10 + LEASE).keys()]).toEqual(["last"]);
+
+  send(10 + LEASE, "last", false);
+  expect([[...membersOf(room!).keys()], size]).toEqual([["last"], 1]);
+  expect(context).toEqual({ now: 10 + LEASE, alarms: { silent: 10 + 2 * LEASE } });
+});
+
+it("keeps a large room's members past their lease, until they leave", async () => {
+  const { kv } = await openNode();
+  const presence = await openPresence<Data>("rooms", { kv, lease: 3 * LEASE });
+  const ids = Array.from({ length: 600 }, (_, at) => `${at % 550}`);
+  const visits = await Promise.all(ids.map((id, cursor) => presence.join("doc", id, { cursor })));
+  await sleep(3.5 * LEASE);
+  await expect.poll(async () => (await presence.members("doc")).length).toBe(550);
+  await Promise.all(visits.slice(1, 550).map((visit) => visit.leave()));
+  const members = await presence.members("doc");
+  expect(members.map(({ data }) => data.cursor).sort()).toEqual(ids.map((_, at) => at).slice(550));
+  await Promise.all(visits.map((visit) => visit.leave()));
+  expect(await kv.query("rooms", "doc", null)).toBeUndefined();
+});
+
 it("adds one listener to a signal, however many rooms are watched with it", async () => {
   const { kv } = await openNode();
   const presence = await openPresence<Data>("rooms", { kv });

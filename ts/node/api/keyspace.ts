@@ -378,6 +378,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     }
   }
 
+  /** @internal Whether every member has a feature level. */
+  supportsFeatureLevel(level: number): boolean {
+    return this.endpoint.gateway().core.features.isSupported(level);
+  }
+
   /** @internal Enables a feature level for a part that needs it. @throws `UPGRADE_REQUIRED` */
   async requireFeatureLevel(level: number): Promise<void> {
     await this.endpoint.gateway().core.features.require(level);

@@ -11,7 +11,7 @@ import type { Keyspace } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
 import { copyMemberData } from "./member-data.ts";
 import { type Heartbeat, type Members, presenceModule, type Room } from "./module.ts";
-import { HeartbeatSender, type PresenceChanges, Visit } from "./visit.ts";
+import { HeartbeatSender, type PresenceChanges, RoomSenders, type Visit } from "./visit.ts";
 import { type Member, type PresenceChange, type Reader, RoomWatch } from "./watch.ts";
 
 export type { Member, PresenceChange, PresenceChanges, Visit };
@@ -30,6 +30,8 @@ export interface PresenceWatchOptions {
 
 const LEASE_MS_DEFAULT = 10_000;
 const LEASE_MS_MIN = 1_000;
+/** The feature level from which leaders renew a room's TTL. */
+const ROOM_TTL_LEVEL = 2;
 
 /**
  * Tracks who is online in rooms, such as chats or shared documents, with a little data per member.
@@ -39,7 +41,7 @@ export class Presence<Data extends object = Record<string, unknown>> {
   private readonly keyspace: Keyspace<string, Heartbeat, null, null, Members>;
   private readonly lease: number;
   /** The rooms in which this process has visits. */
-  private readonly rooms = new Map<string, HeartbeatSender>();
+  private readonly rooms = new Map<string, RoomSenders>();
   /** The rooms that this process watches. */
   private readonly watched = new Map<string, RoomWatch>();
 
@@ -69,8 +71,8 @@ export class Presence<Data extends object = Record<string, unknown>> {
     checkString("name of a room", room);
     checkString("id", id);
     const copy = copyMemberData(id, data);
-    const heartbeats = this.rooms.get(room) ?? this.startHeartbeats(room);
-    const visit = new Visit(heartbeats, room, id, copy);
+    const senders = this.rooms.get(room) ?? this.startHeartbeats(room);
+    const [visit, heartbeats] = senders.add(room, id, copy);
     try {
       await heartbeats.flush();
     } catch (error) {
@@ -152,16 +154,18 @@ export class Presence<Data extends object = Record<string, unknown>> {
     return watch;
   }
 
-  private startHeartbeats(room: string): HeartbeatSender {
-    const send = (message: Heartbeat) => this.keyspace.command(room, message);
-    const heartbeats = new HeartbeatSender(
-      this.lease,
-      send,
+  private startHeartbeats(room: string): RoomSenders {
+    const send = (message: Heartbeat) => {
+      const allowsTtl = this.keyspace.supportsFeatureLevel(ROOM_TTL_LEVEL);
+      return this.keyspace.command(room, { ...message, allowsTtl });
+    };
+    const beforeClose = (sent: Promise<void>) => this.keyspace.beforeClose(sent);
+    const senders = new RoomSenders(
+      (left) => new HeartbeatSender(this.lease, send, left, beforeClose),
       () => this.rooms.delete(room),
-      (sent) => this.keyspace.beforeClose(sent),
     );
-    this.rooms.set(room, heartbeats);
-    return heartbeats;
+    this.rooms.set(room, senders);
+    return senders;
   }
 }
 

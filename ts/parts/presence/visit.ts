@@ -11,14 +11,57 @@ export type PresenceChanges<Data extends object> = {
 /** Heartbeats per lease period. */
 const RENEWALS = 3;
 
-/** Sends heartbeats for this process's visits to one room, until the last visit ends. */
+/** Each change resends all visits of its sender, so a sender takes no more members than this. */
+const SENDER_MEMBERS_MAX = 8;
+
+/** This process's senders for one room. A member's visits share one, which keeps them in order. */
+export class RoomSenders {
+  private readonly byMember = new Map<string, HeartbeatSender>();
+  /** The senders that can take another member. */
+  private readonly open = new Set<HeartbeatSender>();
+  private readonly create: (left: (member: string) => void) => HeartbeatSender;
+  private readonly ended: () => void;
+
+  constructor(create: RoomSenders["create"], ended: () => void) {
+    this.create = create;
+    this.ended = ended;
+  }
+
+  /** Starts a visit. Its sender's next heartbeat announces it. */
+  add<Data extends object>(
+    room: string,
+    member: string,
+    data: Data,
+  ): [Visit<Data>, HeartbeatSender] {
+    const [vacant] = this.open;
+    const sender = this.byMember.get(member) ?? vacant ?? this.create((left) => this.remove(left));
+    this.byMember.set(member, sender);
+    const visit = new Visit(sender, room, member, data);
+    if (sender.memberCount < SENDER_MEMBERS_MAX) this.open.add(sender);
+    else this.open.delete(sender);
+    return [visit, sender];
+  }
+
+  private remove(member: string): void {
+    const sender = this.byMember.get(member) as HeartbeatSender;
+    this.byMember.delete(member);
+    if (sender.memberCount > 0) this.open.add(sender);
+    else this.open.delete(sender);
+    if (this.byMember.size === 0) this.ended();
+  }
+}
+
+/** Sends heartbeats for some of this process's visits to one room, until the last of them ends. */
 export class HeartbeatSender {
   private readonly process = randomUUID();
   private readonly lease: number;
   private readonly send: (message: Heartbeat) => Promise<unknown>;
-  private readonly ended: () => void;
+  /** Called when a member's last visit has ended. */
+  private readonly left: (member: string) => void;
   private readonly beforeClose: (sent: Promise<void>) => Promise<void>;
   private readonly records = new Map<number, { statement: VisitRecord; saidAt: number }>();
+  /** The number of visits of each member. */
+  private readonly visits = new Map<string, number>();
   private readonly renewing: NodeJS.Timeout;
   private count = 0;
   private sent: Promise<unknown> = Promise.resolve();
@@ -27,32 +70,38 @@ export class HeartbeatSender {
   constructor(
     lease: number,
     send: (message: Heartbeat) => Promise<unknown>,
-    ended: () => void,
+    left: (member: string) => void,
     beforeClose: (sent: Promise<void>) => Promise<void>,
   ) {
     this.beforeClose = beforeClose;
     this.lease = lease;
     this.send = send;
-    this.ended = ended;
+    this.left = left;
     // The next heartbeat makes up for a failed one, even after the node was reactivated.
     const renew = () => void this.flush().catch(() => undefined);
     this.renewing = setInterval(renew, lease / RENEWALS).unref();
   }
 
+  get memberCount(): number {
+    return this.visits.size;
+  }
+
   /** Adds a record to later heartbeats, replacing `former`. Returns its number. */
   addRecord(member: string, data: object, former?: number): number {
     if (former !== undefined) this.records.delete(former);
+    else this.visits.set(member, (this.visits.get(member) ?? 0) + 1);
     const number = ++this.count;
     this.records.set(number, { statement: { number, member, data }, saidAt: performance.now() });
     return number;
   }
 
   /** Removes a record. Periodic heartbeats stop when none is left. */
-  removeRecord(number: number): void {
+  removeRecord(member: string, number: number): void {
     this.records.delete(number);
-    if (this.records.size > 0) return;
-    clearInterval(this.renewing);
-    this.ended();
+    if (this.records.size === 0) clearInterval(this.renewing);
+    const others = (this.visits.get(member) ?? 0) - 1;
+    if (others > 0) this.visits.set(member, others);
+    else if (this.visits.delete(member)) this.left(member);
   }
 
   /** Sends a heartbeat that the node's `close()` waits for. */
@@ -122,7 +171,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
   /** Ends the visit. Never rejects: if the cluster is unreachable, the lease expires instead. */
   async leave(): Promise<void> {
     if (this.number === null) return;
-    this.heartbeats.removeRecord(this.number);
+    this.heartbeats.removeRecord(this.id, this.number);
     this.number = null;
     await this.heartbeats.flushChange().catch(() => undefined);
   }
