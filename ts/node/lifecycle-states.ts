@@ -6,7 +6,7 @@ import { callError, DEFAULT_CALL_MS } from "../calls/call.ts";
 import type { Core } from "./core/core.ts";
 import type { KeyspaceService } from "./keyspaces/keyspace-service.ts";
 import type { Gateway } from "./keyspaces/local-keyspaces.ts";
-import type { SharedNode } from "./remote/shared/shared-node.ts";
+import type { SharedNode } from "./shared/shared-node.ts";
 
 /** A node that has joined its cluster, with its services. */
 export interface Active extends Gateway {

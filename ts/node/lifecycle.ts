@@ -22,8 +22,9 @@ import {
   withAbsoluteDataDir,
 } from "../config/options/node-options.ts";
 import { type EngineOpener, openEngine } from "../replica/addon/engine.ts";
-import { followCluster, openReplacement } from "./cluster-client.ts";
+import { RouteServer } from "./client/route-server.ts";
 import { Core } from "./core/core.ts";
+import { followCluster, openReplacement } from "./departed-node.ts";
 import { DiskSpaceWaiter } from "./disk-space.ts";
 import { Endpoint } from "./endpoint.ts";
 import { KeyspaceService } from "./keyspaces/keyspace-service.ts";
@@ -39,8 +40,7 @@ import {
 } from "./lifecycle-states.ts";
 import { METRICS_QUEUE_WAIT_MS, type MetricsOptions, nodeMetrics } from "./node-metrics.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
-import { RouteServer } from "./remote/client/route-server.ts";
-import { SharedNode } from "./remote/shared/shared-node.ts";
+import { SharedNode } from "./shared/shared-node.ts";
 import { NodeAdminPorts } from "./wiring/admin-ports.ts";
 import {
   type AdministeredNode,

@@ -2,7 +2,7 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
 import { createNode, type RaftKVNode } from "../../../ts/index.ts";
-import { ROUTES_CHANGED_CALL } from "../../../ts/node/remote/client/route-server.ts";
+import { ROUTES_CHANGED_CALL } from "../../../ts/node/client/route-server.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";

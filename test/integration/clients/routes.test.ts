@@ -1,7 +1,7 @@
 /** A client's routes follow changes in the cluster. */
 import { expect, it } from "vitest";
 import type { RaftKVNode } from "../../../ts/index.ts";
-import { ROUTES_CALL, type RoutesReply } from "../../../ts/node/remote/client/route-server.ts";
+import { ROUTES_CALL, type RoutesReply } from "../../../ts/node/client/route-server.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf, lifecycleOf } from "../node/support/internals.ts";

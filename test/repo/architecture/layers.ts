@@ -86,7 +86,9 @@ export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
   "shard/leader/transactions": ["cache", "expiry", "intake", "write"],
   "shard/leader/transfer": ["write"],
   "shard/leader/write": ["cache", "expiry", "hooks", "intake", "read"],
-  "node/remote": ["core", "keyspaces"],
-  "node/keyspaces": ["core", "wiring"],
+  "node/client": ["core", "keyspaces"],
+  "node/consensus-groups": ["core"],
+  "node/keyspaces": ["consensus-groups", "core", "wiring"],
+  "node/shared": ["core", "keyspaces"],
   "node/wiring": ["core", "keyspaces"],
 };

@@ -1,7 +1,7 @@
 /** `connect`: access to a cluster from a process that is not a member. */
 
 import { type ClientOptions, resolveClientOptions } from "../../config/options/client-options.ts";
-import { ClientConnection } from "../remote/client/connection.ts";
+import { ClientConnection } from "../client/connection.ts";
 import { Node } from "./node.ts";
 import type { RaftFleetFunctions } from "./raft-fleet.ts";
 import type { RaftKVFunctions } from "./raft-kv.ts";

@@ -30,6 +30,7 @@ import {
 import { checkWait, type WaitOptions } from "../../config/options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
 import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
+import type { ClientConnection } from "../client/connection.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
 import type { LookupLimit } from "../core/lookups.ts";
 import type { MergedPage } from "../keyspaces/listing.ts";
@@ -37,7 +38,6 @@ import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import { keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
-import type { ClientConnection } from "../remote/client/connection.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
 

@@ -55,15 +55,6 @@ import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import type { Core } from "../core/core.ts";
-import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
-import { allGroupsLookup, BRIEF_LOOKUP, groupLookup, limitOf } from "../keyspaces/name-lookups.ts";
-import { adminFunctions, type NodeLifecycle } from "../lifecycle.ts";
-import { NativeGroup } from "../native-group.ts";
-import type { MetricsOptions } from "../node-metrics.ts";
-import type { Readiness } from "../readiness.ts";
-import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
-import { createNodeContext } from "../wiring/node-context.ts";
 import {
   addToFleet,
   commandGroup,
@@ -73,7 +64,16 @@ import {
   notFound,
   readGroup,
   waitForInitialNodes,
-} from "./application-groups.ts";
+} from "../consensus-groups/application-groups.ts";
+import { NativeGroup } from "../consensus-groups/native-group.ts";
+import type { Core } from "../core/core.ts";
+import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
+import { allGroupsLookup, BRIEF_LOOKUP, groupLookup, limitOf } from "../keyspaces/name-lookups.ts";
+import { adminFunctions, type NodeLifecycle } from "../lifecycle.ts";
+import type { MetricsOptions } from "../node-metrics.ts";
+import type { Readiness } from "../readiness.ts";
+import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
+import { createNodeContext } from "../wiring/node-context.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 
 /** A running admin server. */

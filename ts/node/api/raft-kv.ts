@@ -42,6 +42,7 @@ import {
   type RaftOptions,
 } from "../../config/options/raft-options.ts";
 import type { LeaderHook, PlainModule, ValuePerKey } from "../../shard/module/module.ts";
+import { ClientKeyspaces, checkClientBinding } from "../client/client-keyspaces.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import {
   allKeyspacesLookup,
@@ -50,7 +51,6 @@ import {
   routesLookup,
 } from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
-import { ClientKeyspaces, checkClientBinding } from "../remote/client/client-keyspaces.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";

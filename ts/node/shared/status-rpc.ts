@@ -1,14 +1,14 @@
 /** The RPC with which the processes of a shared node poll their member. */
 
-import { encodeValue } from "../../../base/codec/value.ts";
-import { type BuiltInId, DIRECTORY_NAME } from "../../../cluster/directory/state.ts";
-import { announceModules } from "../../../cluster/membership/announce-modules.ts";
-import { FLEET_GROUP, fleetImage } from "../../../cluster/placement/state.ts";
-import { builtInIdOf } from "../../keyspaces/built-in-modules.ts";
-import { syncDirectoryReplica } from "../../keyspaces/directory-commands.ts";
-import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
-import { keyspaceModule } from "../../keyspaces/local-keyspaces.ts";
-import { type Readiness, readinessOf } from "../../readiness.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { type BuiltInId, DIRECTORY_NAME } from "../../cluster/directory/state.ts";
+import { announceModules } from "../../cluster/membership/announce-modules.ts";
+import { FLEET_GROUP, fleetImage } from "../../cluster/placement/state.ts";
+import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
+import { syncDirectoryReplica } from "../keyspaces/directory-commands.ts";
+import type { Gateway } from "../keyspaces/local-keyspaces.ts";
+import { keyspaceModule } from "../keyspaces/local-keyspaces.ts";
+import { type Readiness, readinessOf } from "../readiness.ts";
 
 /** The RPC type. */
 export const STATUS_CALL = "sharedStatus";

@@ -1,23 +1,23 @@
 /** A client's counterpart of `KeyspaceService`. */
-import type { ShardInformation } from "../../../admin/types.ts";
-import { RaftKVError } from "../../../base/errors.ts";
-import { ENDED, within } from "../../../base/flow/deadline.ts";
+import type { ShardInformation } from "../../admin/types.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
 import {
   type CallSettings,
   callError,
   DEFAULT_CALL,
   DEFAULT_CALL_MS,
   totalTimeoutMs,
-} from "../../../calls/call.ts";
-import type { RpcMessage } from "../../../calls/rpc/node-rpc.ts";
-import { isBoundAnywhere } from "../../../cluster/placement/state.ts";
-import type { RaftOptions } from "../../../config/options/raft-options.ts";
-import type { ValuePerKey } from "../../../shard/module/module.ts";
-import type { Core } from "../../core/core.ts";
-import { KeyspaceAccess } from "../../keyspaces/keyspace-access.ts";
-import { keyspaceModule, type LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
-import { OPEN_TIMEOUT_MS, type OpenRequest } from "../../keyspaces/open-request.ts";
-import type { Readiness } from "../../readiness.ts";
+} from "../../calls/call.ts";
+import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { isBoundAnywhere } from "../../cluster/placement/state.ts";
+import type { RaftOptions } from "../../config/options/raft-options.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
+import type { Core } from "../core/core.ts";
+import { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
+import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { OPEN_TIMEOUT_MS, type OpenRequest } from "../keyspaces/open-request.ts";
+import type { Readiness } from "../readiness.ts";
 import type { RouteClient } from "./route-client.ts";
 import { DESCRIBE_SHARDS_CALL } from "./route-server.ts";
 

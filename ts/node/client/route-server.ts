@@ -1,19 +1,19 @@
 /** The member's side of client routing. */
 
 import { createHash } from "node:crypto";
-import { encodeValue } from "../../../base/codec/value.ts";
-import { RaftKVError } from "../../../base/errors.ts";
-import { callError } from "../../../calls/call.ts";
-import { isEstablished } from "../../../calls/read/reads.ts";
-import type { RpcMessage } from "../../../calls/rpc/node-rpc.ts";
-import { DIRECTORY_NAME, type DirectoryState } from "../../../cluster/directory/state.ts";
-import { FLEET_GROUP, type FleetImage, type FleetState } from "../../../cluster/placement/state.ts";
-import { checkKeyspaceName } from "../../../config/options/checks.ts";
-import type { StateVersion } from "../../../replica/host/known-state.ts";
-import type { Core } from "../../core/core.ts";
-import type { KeyspaceAccess } from "../../keyspaces/keyspace-access.ts";
-import type { LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
-import { allKeyspacesLookup, BRIEF_LOOKUP, routesLookup } from "../../keyspaces/name-lookups.ts";
+import { encodeValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { callError } from "../../calls/call.ts";
+import { isEstablished } from "../../calls/read/reads.ts";
+import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { DIRECTORY_NAME, type DirectoryState } from "../../cluster/directory/state.ts";
+import { FLEET_GROUP, type FleetImage, type FleetState } from "../../cluster/placement/state.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
+import type { StateVersion } from "../../replica/host/known-state.ts";
+import type { Core } from "../core/core.ts";
+import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
+import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { allKeyspacesLookup, BRIEF_LOOKUP, routesLookup } from "../keyspaces/name-lookups.ts";
 
 /** Succeeds once a member can serve clients. */
 export const PROBE_CALL = "probeForClient";

@@ -1,14 +1,14 @@
 /** The client's side of routing: finds members and fetches routes from them. */
 
-import { type ErrorCode, RaftKVError } from "../../../base/errors.ts";
-import { Backoff } from "../../../base/flow/backoff.ts";
-import { Deadline, ENDED, pause, withinDeadline } from "../../../base/flow/deadline.ts";
-import { asError, type CallSettings } from "../../../calls/call.ts";
-import type { AddressReply, RpcMessage } from "../../../calls/rpc/node-rpc.ts";
-import { forEachSeed } from "../../../cluster/membership/joining.ts";
-import type { Core } from "../../core/core.ts";
-import type { MetadataSource } from "../../core/metadata-feed.ts";
-import type { LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
+import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { Backoff } from "../../base/flow/backoff.ts";
+import { Deadline, ENDED, pause, withinDeadline } from "../../base/flow/deadline.ts";
+import { asError, type CallSettings } from "../../calls/call.ts";
+import type { AddressReply, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { forEachSeed } from "../../cluster/membership/joining.ts";
+import type { Core } from "../core/core.ts";
+import type { MetadataSource } from "../core/metadata-feed.ts";
+import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import {
   PROBE_CALL,
   ROUTES_CALL,

@@ -1,17 +1,17 @@
 /** A client from `connect`: an in-memory engine that only dials, and routes calls as members do. */
-import { RaftKVError } from "../../../base/errors.ts";
-import { Deadline, pause } from "../../../base/flow/deadline.ts";
-import { DEFAULT_CALL, DEFAULT_CALL_MS, inTurn } from "../../../calls/call.ts";
-import { peerTlsConfig } from "../../../cluster/membership/peer-security.ts";
-import { RaftKVEventEmitter } from "../../../config/logging/events.ts";
-import type { ClientSettings } from "../../../config/options/client-options.ts";
-import type { NodeSettings } from "../../../config/options/node-options.ts";
-import { openEngine } from "../../../replica/addon/engine.ts";
-import { Core } from "../../core/core.ts";
-import { MetadataFeed } from "../../core/metadata-feed.ts";
-import { Endpoint } from "../../endpoint.ts";
-import { type Gateway, LocalKeyspaces } from "../../keyspaces/local-keyspaces.ts";
-import type { Readiness } from "../../readiness.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { DEFAULT_CALL, DEFAULT_CALL_MS, inTurn } from "../../calls/call.ts";
+import { peerTlsConfig } from "../../cluster/membership/peer-security.ts";
+import { RaftKVEventEmitter } from "../../config/logging/events.ts";
+import type { ClientSettings } from "../../config/options/client-options.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
+import { openEngine } from "../../replica/addon/engine.ts";
+import { Core } from "../core/core.ts";
+import { MetadataFeed } from "../core/metadata-feed.ts";
+import { Endpoint } from "../endpoint.ts";
+import { type Gateway, LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import type { Readiness } from "../readiness.ts";
 import { ClientKeyspaces } from "./client-keyspaces.ts";
 import { RouteClient } from "./route-client.ts";
 

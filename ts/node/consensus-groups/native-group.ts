@@ -1,25 +1,30 @@
 /** Consensus groups whose state is stored in the engine. */
 
-import { copyValue, decodeValue, encodeValue, isPrimitive } from "../base/codec/value.ts";
-import type { ApplicationMachine } from "../cluster/groups/hooked-machine.ts";
-import { callGroupHook, type GroupEvent } from "../cluster/groups/lifecycle-hooks.ts";
-import { catchHookRejection } from "../config/logging/hook-failures.ts";
-import type { NativeEngine } from "../replica/addon/engine-types.ts";
-import { initialState, validateOutcome } from "../replica/machine/data-machine.ts";
-import type { DataHook, DataModule } from "../replica/machine/data-module.ts";
-import { EncodedResult, Refusal, type Result, type StateCopy } from "../replica/machine/machine.ts";
+import { copyValue, decodeValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
+import type { ApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
+import { callGroupHook, type GroupEvent } from "../../cluster/groups/lifecycle-hooks.ts";
+import { catchHookRejection } from "../../config/logging/hook-failures.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import { initialState, validateOutcome } from "../../replica/machine/data-machine.ts";
+import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
+import {
+  EncodedResult,
+  Refusal,
+  type Result,
+  type StateCopy,
+} from "../../replica/machine/machine.ts";
 import {
   type EventBytes,
   NativeMachine,
   type SessionId,
-} from "../replica/machine/native-machine.ts";
-import { NativeShard } from "../shard/leader/native-shard.ts";
-import type { NodeContext } from "../shard/leader/node-context.ts";
-import { runTracked } from "../shard/leader/read/reads.ts";
-import { describeThrown } from "../shard/module/describe.ts";
-import type { ValuePerKey } from "../shard/module/module.ts";
-import type { ShardObserver } from "../shard/module/observer.ts";
-import { runQuery } from "../shard/module/query.ts";
+} from "../../replica/machine/native-machine.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { NodeContext } from "../../shard/leader/node-context.ts";
+import { runTracked } from "../../shard/leader/read/reads.ts";
+import { describeThrown } from "../../shard/module/describe.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
+import type { ShardObserver } from "../../shard/module/observer.ts";
+import { runQuery } from "../../shard/module/query.ts";
 
 type Boxed<State> = readonly [State];
 

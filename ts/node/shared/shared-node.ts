@@ -2,15 +2,15 @@
 
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
-import { RaftKVError } from "../../../base/errors.ts";
-import { Deadline, pause } from "../../../base/flow/deadline.ts";
-import { asError, callError } from "../../../calls/call.ts";
-import { peerTlsConfig } from "../../../cluster/membership/peer-security.ts";
-import type { NodeSettings } from "../../../config/options/node-options.ts";
-import { MetadataFeed } from "../../core/metadata-feed.ts";
-import type { SharedMember } from "../../core/ports.ts";
-import type { Gateway } from "../../keyspaces/local-keyspaces.ts";
-import type { Readiness } from "../../readiness.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { asError, callError } from "../../calls/call.ts";
+import { peerTlsConfig } from "../../cluster/membership/peer-security.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
+import { MetadataFeed } from "../core/metadata-feed.ts";
+import type { SharedMember } from "../core/ports.ts";
+import type { Gateway } from "../keyspaces/local-keyspaces.ts";
+import type { Readiness } from "../readiness.ts";
 import { SharedFiles } from "./files.ts";
 import { LocalMember, type MemberLifecycle } from "./local-member.ts";
 import { FAST_POLL_MS, MemberView } from "./member-view.ts";
