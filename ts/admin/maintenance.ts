@@ -35,7 +35,7 @@ export async function transferLeader(
       const message = `${group.name} was removed before ${node.name} led it`;
       throw new RaftKVError("NOT_FOUND", message, { group: group.name });
     }
-    ports.relief.pardon(node.id);
+    ports.leaderOffload.pardon(node.id);
     if ((await ports.leader(group.id)) === node.id) return true;
     // If this throws, the node remains the preferred leader and takes over when it returns.
     checkCanLead(ports, present, findNode(ports, node.name));

@@ -123,7 +123,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
       ...zoneWarnings(ports.fleet()),
       ...disklessWarnings(ports.fleet()),
       ...deployment.warnings,
-      ...ports.relief.warnings(),
+      ...ports.leaderOffload.warnings(),
     ],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
     groups: {

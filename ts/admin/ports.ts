@@ -56,7 +56,7 @@ export interface AdminPorts {
   /** The interval over which load is measured, in milliseconds. */
   readonly statsInterval: number;
   readonly reports: NodeReports;
-  readonly readings: BackupScans;
+  readonly backupScans: BackupScans;
   readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
   readonly spool: Spool;
@@ -79,7 +79,7 @@ export interface AdminPorts {
   /** Whether the node is affected by a partial network partition. */
   isCut(node: number): boolean;
   /** Tracks nodes that are excluded from leadership after repeated stalls or restarts. */
-  readonly relief: { warnings(): string[]; pardon(node: number): void };
+  readonly leaderOffload: { warnings(): string[]; pardon(node: number): void };
   nameOf(node: number): string;
   /** The group's leader, or 0 if unknown. */
   leader(group: number): Promise<number>;

@@ -33,7 +33,7 @@ export function followCluster({ core, keyspaces }: Gateway): void {
  */
 export async function openReplacement(node: Gateway, open: EngineOpener): Promise<Gateway> {
   const { zone, events, settings, engine, fleet } = node.core;
-  const { directory, isJoined } = node.keyspaces;
+  const { directory, isInitialized } = node.keyspaces;
   followCluster(node);
   const core = await Core.openAlone(zone, { ...settings, dataDir: ":memory:" }, events, [], open);
   try {
@@ -43,7 +43,7 @@ export async function openReplacement(node: Gateway, open: EngineOpener): Promis
     core.client.clock.holdsProcess = true;
     const keyspaces = new LocalKeyspaces(core);
     core.readFleet(encodeValue(fleetImage.pack(fleet)));
-    if (isJoined) keyspaces.readDirectory(encodeValue(directory));
+    if (isInitialized) keyspaces.readDirectory(encodeValue(directory));
     followCluster({ core, keyspaces });
     return { core, keyspaces };
   } catch (error) {
@@ -77,7 +77,7 @@ class SystemGroupReader implements MetadataSource {
     const { core, keyspaces } = this;
     const request = ++this.lastRequest;
     // Read the fleet last, so that it includes the group of every shard in the directory.
-    const directory = keyspaces.isJoined ? core.group(DIRECTORY_NAME) : undefined;
+    const directory = keyspaces.isInitialized ? core.group(DIRECTORY_NAME) : undefined;
     const lacks = (group: number) => core.host.replica(group) === undefined;
     const shards =
       directory && lacks(directory.id) && (await this.read(directory.id, DIRECTORY_NAME));

@@ -10,7 +10,7 @@ import type { CallTrace } from "./traces.ts";
 export abstract class Endpoint {
   abstract readonly events: RaftKVEventEmitter;
   /** The effective settings. */
-  abstract readonly current: NodeSettings;
+  abstract readonly settings: NodeSettings;
   /** The work that `close` waits for. */
   readonly delays = new CloseDelays();
 
@@ -28,7 +28,7 @@ export abstract class Endpoint {
     return {
       ...(node === undefined ? {} : { node }),
       ...target,
-      ...(this.current.traceArguments ? { key, argument } : {}),
+      ...(this.settings.traceArguments ? { key, argument } : {}),
       attempts: 1,
     };
   }

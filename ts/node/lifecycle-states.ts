@@ -65,7 +65,7 @@ export interface Closing {
   /** The next state. If that has a client, it already serves the application's calls. */
   readonly next: Ended;
   /** The core whose calls in flight are being drained. */
-  readonly answering: Core | undefined;
+  readonly draining: Core | undefined;
 }
 
 /** Every lifecycle state. */

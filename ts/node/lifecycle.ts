@@ -55,10 +55,10 @@ const PENDING_CALLS_POLL_MS = 5;
 
 /** Waits until all calls made through a node complete, or `close` ends them. */
 async function drainCalls(core: Core): Promise<void> {
-  const { controller, divergence, client, reads, lookups } = core;
+  const { controller, replicaRepair, client, reads, lookups } = core;
   // These background tasks would keep making calls.
   controller.stop();
-  divergence.stop();
+  replicaRepair.stop();
   while (core.isOpen && client.inFlight + reads.inFlight + lookups.waiting > 0)
     await pause(PENDING_CALLS_POLL_MS);
 }
@@ -100,7 +100,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private readonly openEngine: EngineOpener;
   private options: NodeOptions;
   private state: State = { name: "inactive" };
-  private settings: NodeSettings | undefined;
+  private activatedSettings: NodeSettings | undefined;
   private keepsProcessAlive = true;
   /** The number of `close` and `deactivate` calls so far. */
   private closeRequests = 0;
@@ -118,7 +118,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.owner = owner;
     this.events = owner?.events ?? new RaftKVEventEmitter();
     this.modules = owner?.modules ?? new Map();
-    this.settings = owner?.settings;
+    this.activatedSettings = owner?.activatedSettings;
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
     const openQueue = (name: string) => NodeLifecycle.openQueue?.(this, name);
     this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
@@ -128,8 +128,8 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   /** The effective settings, or those that `activate` would use. */
-  get current(): NodeSettings {
-    return this.settings ?? resolveNodeOptions(this.options);
+  get settings(): NodeSettings {
+    return this.activatedSettings ?? resolveNodeOptions(this.options);
   }
 
   /** Sets options for the next `activate`. */
@@ -163,7 +163,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const { closeRequests } = this;
     while (this.state.name === "closing" || this.state.name === "left") {
       if (this.state.name === "closing") await this.state.done;
-      else await this.finish(this.state.client.core);
+      else await this.closeAfterCalls(this.state.client.core);
     }
     // A `deactivate` overtaken by `close` would close the newly opened node when it finishes.
     if (this.state.name === "inactive" && this.leaving) await this.leaving.catch(() => undefined);
@@ -171,7 +171,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     if (this.state.name !== "inactive") {
       throw new RaftKVError("NOT_INACTIVE", "this node is active already; deactivate it first");
     }
-    this.settings = settings;
+    this.activatedSettings = settings;
     await this.activating((state) =>
       settings.shared ? this.openShared(zone, settings, state) : this.open(zone, settings, state),
     );
@@ -195,8 +195,8 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.closeRequests++;
     if (this.state.name === "closing") return this.state.done;
     if (this.state.name === "inactive" || this.state.name === "left") this.active();
-    if (this.current.shared) {
-      if (this.current.listen === undefined) return this.closeAll();
+    if (this.settings.shared) {
+      if (this.settings.listen === undefined) return this.closeAll();
       const message =
         "a shared node cannot leave its cluster, because its next process would rejoin. Call " +
         "close(), or stop all processes and deactivate the node from one without the shared option";
@@ -216,15 +216,15 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     if (this.state.name === "activating") await this.cancel(this.state);
     const { state } = this;
     if (state.name === "closing") {
-      await state.answering?.close();
+      await state.draining?.close();
       await state.done;
       if (this.state !== state.next || state.next.name === "inactive") return;
       return this.closeAll();
     }
     if (state.name === "left") {
-      await this.end(this.delays.before(state.client, () => state.client.core.close()));
+      await this.closing(this.delays.before(state.client, () => state.client.core.close()));
     } else if (state.name === "active") {
-      await this.end(this.delays.before(state.active, () => this.shutDown(state.active)));
+      await this.closing(this.delays.before(state.active, () => this.shutDown(state.active)));
     }
   }
 
@@ -341,7 +341,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
    * them from the node's secret.
    */
   async serve(settings: AdminSettings): Promise<AdminServer> {
-    const { secret } = this.current;
+    const { secret } = this.settings;
     if (secret === undefined || settings.tls !== undefined) {
       return AdminServer.listen(settings, adminRoutes(this));
     }
@@ -539,26 +539,26 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       return this.closeAll();
     }
     client?.core.client.follow(active.core.client);
-    const ending = this.shutDown(active, () => drainCalls(active.core));
-    await this.end(ending, client && { name: "left", client }, active.core);
+    const shutdown = this.shutDown(active, () => drainCalls(active.core));
+    await this.closing(shutdown, client && { name: "left", client }, active.core);
   }
 
   /** Closes a client once all its calls are answered. */
-  private finish(client: Core): Promise<void> {
-    const ending = drainCalls(client).then(() => client.close());
-    return this.end(ending, undefined, client);
+  private closeAfterCalls(client: Core): Promise<void> {
+    const shutdown = drainCalls(client).then(() => client.close());
+    return this.closing(shutdown, undefined, client);
   }
 
-  /** Stays in the closing state until `ending` settles. */
-  private async end(
-    ending: Promise<void>,
+  /** Stays in the closing state until `shutdown` settles. */
+  private async closing(
+    shutdown: Promise<void>,
     next: Ended = { name: "inactive" },
-    answering?: Core,
+    draining?: Core,
   ): Promise<void> {
-    const done = ending.finally(() => {
+    const done = shutdown.finally(() => {
       this.state = next;
     });
-    this.state = { name: "closing", done, next, answering };
+    this.state = { name: "closing", done, next, draining };
     await done;
   }
 

@@ -267,7 +267,7 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   let losses = 0;
   const losePins = () => {
     losses++;
-    coreOf(node).readings.stop();
+    coreOf(node).backupScans.stop();
     return save(node);
   };
   {

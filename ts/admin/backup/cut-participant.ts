@@ -47,7 +47,7 @@ interface ParticipantContext {
   readonly host: Host;
   readonly calls: NodeRpc;
   readonly engine: NativeEngine;
-  readonly readings: BackupScans;
+  readonly backupScans: BackupScans;
 }
 
 /**
@@ -62,13 +62,13 @@ export class CutParticipant {
     pause: (cut, groups, purpose) => this.pause(cut, groups, purpose),
     pin: async (cut, ranges) => {
       this.pauseOf(cut);
-      return this.context.readings.pin(cut, ranges);
+      return this.context.backupScans.pin(cut, ranges);
     },
     confirm: (cut) => this.confirm(cut),
-    renew: async (cut) => this.context.readings.renew(cut),
+    renew: async (cut) => this.context.backupScans.renew(cut),
     release: async (cut) => {
       this.resume(cut);
-      this.context.readings.unpin(cut);
+      this.context.backupScans.unpin(cut);
     },
   };
 
@@ -89,7 +89,7 @@ export class CutParticipant {
     const reply =
       node === this.node
         ? this.runLocal(step, args)
-        : this.context.readings.callPeer(node, { type: CALL, step, args }, CUT_PAUSE_MS);
+        : this.context.backupScans.callPeer(node, { type: CALL, step, args }, CUT_PAUSE_MS);
     return (await reply) as Awaited<ReturnType<Steps[S]>>;
   }
 

@@ -91,19 +91,19 @@ export class ClusterSource implements BackupSource {
 
   async next(reading: string, pieces = 1): Promise<ChunkBatch | null> {
     const [node, number] = parseScanId(reading);
-    return this.ports.readings.next(node, number, pieces);
+    return this.ports.backupScans.next(node, number, pieces);
   }
 
   async close(reading: string): Promise<void> {
     const [node, number] = parseScanId(reading);
-    await this.ports.readings.close(node, number);
+    await this.ports.backupScans.close(node, number);
   }
 
   private async begin(name: string, group: number, from: number): Promise<OpenedRange> {
     const { ports } = this;
     const leader = await leaderOf(ports, { name, group });
     if (leader === 0) throw noLeader(name);
-    return toOpenedRange(ports, leader, name, await ports.readings.begin(leader, group, from));
+    return toOpenedRange(ports, leader, name, await ports.backupScans.begin(leader, group, from));
   }
 }
 

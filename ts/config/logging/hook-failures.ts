@@ -9,7 +9,7 @@ import { redactedMessage } from "./redaction.ts";
 interface WarningSinks {
   readonly events: RaftKVEventEmitter;
   /** Missing while the node is not active. */
-  readonly lines: NodeLog | undefined;
+  readonly nodeLog: NodeLog | undefined;
 }
 
 /**
@@ -31,11 +31,11 @@ export function reportHookFailure(
 
 /** Reports a failure of application code that has no caller. `source` must not contain a key. */
 export function reportCallbackFailure(
-  { events, lines }: WarningSinks,
+  { events, nodeLog }: WarningSinks,
   source: string,
   warning: RaftKVError,
 ): void {
-  lines?.writeHookFailure(warning.message, `${source} failed; ${redactedMessage(warning)}`);
+  nodeLog?.writeHookFailure(warning.message, `${source} failed; ${redactedMessage(warning)}`);
   events.emit("warning", warning);
 }
 

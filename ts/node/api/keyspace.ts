@@ -439,7 +439,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   private initializedGateway(): Gateway {
     const gateway = this.endpoint.gateway();
     checkKeyspaceName(this.name);
-    if (gateway.keyspaces.isJoined) return gateway;
+    if (gateway.keyspaces.isInitialized) return gateway;
     throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
   }
 

@@ -44,7 +44,7 @@ export class Node implements RaftKVNode {
   }
 
   get options(): NodeSettings {
-    return this.endpoint.current;
+    return this.endpoint.settings;
   }
 
   metrics(options?: MetricsOptions): Promise<string> {

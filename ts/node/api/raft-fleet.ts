@@ -542,7 +542,7 @@ export class RaftFleetFunctions {
    */
   async adminServer(options: AdminOptions = {}): Promise<RunningAdminServer> {
     await this.coreAfterYield();
-    const settings = resolveAdmin(options, {}, this.lifecycle.current.secret !== undefined);
+    const settings = resolveAdmin(options, {}, this.lifecycle.settings.secret !== undefined);
     if (settings === undefined) throw new RaftKVError("INVALID_OPTION", "there are no options");
     const server = await this.lifecycle.serve(settings);
     return { address: server.address, close: () => server.close() };
@@ -642,7 +642,7 @@ export class RaftFleetFunctions {
   }
 
   private hookFailed(group: string, error: unknown): void {
-    const sinks = { events: this.lifecycle.events, lines: this.lifecycle.activeCore()?.lines };
+    const sinks = { events: this.lifecycle.events, nodeLog: this.lifecycle.activeCore()?.nodeLog };
     reportHookFailure(sinks, `the hook of consensus group ${group}`, error, { group });
   }
 }

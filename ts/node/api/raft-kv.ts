@@ -202,7 +202,7 @@ export class RaftKVFunctions {
         return remote.bind(name, module as ValuePerKey);
       }
       // Before `init` there is no directory to ask.
-      if (this.hasOtherKind(name, module) && endpoint.keyspaces().isJoined)
+      if (this.hasOtherKind(name, module) && endpoint.keyspaces().isInitialized)
         await (await endpoint.service()).syncIfRemoved(name);
       await this.bind(name, module, hook, options);
     });
@@ -223,7 +223,7 @@ export class RaftKVFunctions {
     const { endpoint } = this;
     // For a client, the member that opened the keyspace has marked it.
     if (!endpoint.isClient) await markSchedules(endpoint.adminPorts(), name);
-    const { nodeName, lines } = endpoint.isClient ? endpoint.gateway().core : endpoint.core();
+    const { nodeName, nodeLog } = endpoint.isClient ? endpoint.gateway().core : endpoint.core();
     return new Schedules({
       node: nodeName,
       lease,
@@ -233,7 +233,7 @@ export class RaftKVFunctions {
       names: () => keyspace.keys(),
       failed: (schedule, error) =>
         reportHookFailure(
-          { events: endpoint.events, lines },
+          { events: endpoint.events, nodeLog },
           `the work of schedule ${JSON.stringify(schedule)}`,
           error,
           { keyspace: name },

@@ -87,7 +87,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   /** Lets a module from `defineValue` reject unknown calls before they are sent. */
   private useValidators(name: string, module: ValuePerKey): void {
-    this.keyspaces.get(name).take({ module, hook: null, isChecked: false, expiry: null });
+    this.keyspaces.get(name).rebind({ module, hook: null, isChecked: false, expiry: null });
   }
 
   /** Legacy shards cannot guarantee exactly-once commands for clients. */

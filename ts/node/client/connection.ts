@@ -22,7 +22,7 @@ const PENDING_CALLS_POLL_MS = 5;
 export class ClientConnection extends Endpoint {
   readonly isClient = true;
   readonly events: RaftKVEventEmitter;
-  readonly current: NodeSettings;
+  readonly settings: NodeSettings;
   private readonly opened: Gateway;
   private readonly keyspaces: ClientKeyspaces;
   private closing: Promise<void> | undefined;
@@ -30,7 +30,7 @@ export class ClientConnection extends Endpoint {
   private constructor(opened: Gateway, routes: RouteClient) {
     super();
     this.events = opened.core.events;
-    this.current = opened.core.settings;
+    this.settings = opened.core.settings;
     this.opened = opened;
     this.keyspaces = new ClientKeyspaces(opened.core, opened.keyspaces, routes);
   }

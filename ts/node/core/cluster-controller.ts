@@ -41,7 +41,7 @@ type ControllerContext = NodeContext & {
  * them. It also delays group creation until placement is safe, and emits node events.
  */
 export class ClusterController {
-  readonly relief: LeaderOffload;
+  readonly leaderOffload: LeaderOffload;
   private readonly core: ControllerContext;
   private readonly startupGrace: StartupGrace;
   private readonly optionOverrides: GroupOptionOverrides;
@@ -84,7 +84,7 @@ export class ClusterController {
       engine: core.engine,
       reachable: (other) => this.monitor.isReachable(other),
       isCut: (other) => this.isCut(other),
-      relieves: (transferee, other) => this.relief.relieves(transferee, other),
+      relieves: (transferee, other) => this.leaderOffload.relieves(transferee, other),
       confirmMembers: (group, version, members) =>
         confirmations.confirm({ group, version, members }),
       keepMembers: async (group, version, members) => {
@@ -112,7 +112,7 @@ export class ClusterController {
         this.membership.fleetChanged();
       },
     });
-    this.relief = new LeaderOffload({
+    this.leaderOffload = new LeaderOffload({
       ...common,
       changed: () => this.membership.fleetChanged(),
       warn: (message) => core.log("warn", message),
@@ -132,7 +132,7 @@ export class ClusterController {
     this.membership.start();
     this.monitor.start();
     this.partitions.start();
-    if (this.core.settings.listen !== undefined) this.relief.start();
+    if (this.core.settings.listen !== undefined) this.leaderOffload.start();
     this.orphans.start();
     this.memoryRecovery.start();
   }
@@ -142,7 +142,7 @@ export class ClusterController {
     this.membership.stop();
     this.monitor.stop();
     this.partitions.stop();
-    this.relief.stop();
+    this.leaderOffload.stop();
     this.orphans.stop();
     this.memoryRecovery.stop();
   }
@@ -219,7 +219,7 @@ export class ClusterController {
     this.logJoinedNodes();
     this.emitNodeEvents();
     this.optionOverrides.follow(changed);
-    this.relief.fleetChanged();
+    this.leaderOffload.fleetChanged();
     this.membership.fleetChanged(changed);
     this.monitor.fleetChanged();
     this.partitions.changed();

@@ -113,7 +113,7 @@ export class Core implements NodeContext, HostListener {
   readonly groups: LocalGroups;
   readonly cluster: ClusterMember;
   readonly controller: ClusterController;
-  readonly divergence: ReplicaRepair;
+  readonly replicaRepair: ReplicaRepair;
   /** Lifecycle hooks of locally led groups. */
   readonly groupHooks: GroupLifecycleHooks;
   readonly survey: GroupSurvey;
@@ -121,12 +121,12 @@ export class Core implements NodeContext, HostListener {
   /** Status reports for the admin API. */
   readonly reports: NodeReports;
   /** Backup reads in progress on locally led shards. */
-  readonly readings: BackupScans;
+  readonly backupScans: BackupScans;
   readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
   readonly spool: Spool;
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
-  readonly lines: NodeLog;
+  readonly nodeLog: NodeLog;
   readonly recovery: GroupRecovery;
   readonly features: ClusterFeatures;
   readonly transactionRouter: TransactionRouter;
@@ -172,7 +172,7 @@ export class Core implements NodeContext, HostListener {
     this.nodeId = identity.node;
     this.nodeName = `node-${identity.node.toString(36)}`;
     const { logger = consoleLogger(this.nodeName), logLevel } = settings;
-    this.lines = new NodeLog(logger, logLevel);
+    this.nodeLog = new NodeLog(logger, logLevel);
     this.host = new Host(engine, identity, this);
     this.calls = new NodeRpc(engine);
     this.spool = new Spool(this.calls, identity.node);
@@ -219,7 +219,7 @@ export class Core implements NodeContext, HostListener {
       entered: () => {
         this.fleetChanged();
         this.controller.start();
-        this.divergence.start();
+        this.replicaRepair.start();
       },
       isReachable: (node) => this.controller.isReachable(node),
       askOthers: () => this.feed?.missed(),
@@ -234,7 +234,7 @@ export class Core implements NodeContext, HostListener {
     this.controller = new ClusterController(this, forgotten, (group, status) =>
       this.groupHooks.observeStatus(group, status),
     );
-    this.divergence = new ReplicaRepair(this, this.client, this.groups);
+    this.replicaRepair = new ReplicaRepair(this, this.client, this.groups);
     this.shardSurvey = new ShardSurvey(this);
     const storedGroups = () => [FLEET_GROUP, ...this.groups.storedGroups()];
     this.diskChecks = new DiskChecks(this, storedGroups);
@@ -261,7 +261,7 @@ export class Core implements NodeContext, HostListener {
       details: async () => nodeDetails(this),
     });
     this.survey = new GroupSurvey(this, this.groups, this.reports);
-    this.readings = new BackupScans(this, identity);
+    this.backupScans = new BackupScans(this, identity);
     this.cuts = new CutParticipant(this, identity.node);
     this.conflicts = new ConflictChecks(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
@@ -453,13 +453,13 @@ export class Core implements NodeContext, HostListener {
 
   /** Logs an error and emits it as a `warning` event. */
   emitWarning(error: RaftKVError): void {
-    this.lines.write("warn", error.message, {}, redactedMessage(error));
+    this.nodeLog.write("warn", error.message, {}, redactedMessage(error));
     this.events.emit("warning", error);
   }
 
   /** Writes to the application's logger and to the buffer for system dumps. */
   log(level: LogLevel, message: string, fields?: LogFields): void {
-    this.lines.write(level, message, fields);
+    this.nodeLog.write(level, message, fields);
   }
 
   /** Settles all calls and closes the engine. Idempotent. */
@@ -467,9 +467,9 @@ export class Core implements NodeContext, HostListener {
     const closed = new RaftKVError("CLOSED", "the node is closed", { outcome: "not applied" });
     this.closed ??= closed;
     this.controller.stop();
-    this.divergence.stop();
+    this.replicaRepair.stop();
     this.diskChecks.stop();
-    this.readings.stop();
+    this.backupScans.stop();
     this.spool.clear();
     this.feed?.close();
     this.groups.close(closed);
@@ -518,7 +518,7 @@ export class Core implements NodeContext, HostListener {
       return;
     }
     this.controller.peerChanged(node, state);
-    this.divergence.peerChanged(state);
+    this.replicaRepair.peerChanged(state);
     this.cluster.invitations.update();
     if (state === "down") this.cluster.addresses.scheduleCleanup();
     if (state !== "up") this.reads.waits.wakeAll();
@@ -562,11 +562,11 @@ export class Core implements NodeContext, HostListener {
   }
 
   replicaDiffers(replica: Replica, difference: Difference | null): void {
-    this.divergence.replicaDiffers(replica, difference);
+    this.replicaRepair.replicaDiffers(replica, difference);
   }
 
   unboundLost(group: number): void {
-    this.divergence.unboundLost(group);
+    this.replicaRepair.unboundLost(group);
   }
 
   unboundElected(group: number): void {
@@ -578,11 +578,11 @@ export class Core implements NodeContext, HostListener {
   }
 
   replicaServesAgain(replica: Replica): void {
-    this.divergence.replicaServesAgain(replica);
+    this.replicaRepair.replicaServesAgain(replica);
   }
 
   quarantinedElected(replica: Replica): void {
-    this.divergence.quarantinedElected(replica);
+    this.replicaRepair.quarantinedElected(replica);
   }
 
   /** Registers the callback for when a full disk stops all writes. */

@@ -10,12 +10,12 @@ import type { NodeLog } from "../../config/logging/node-log.ts";
 /** The sources of the dump. */
 export interface DumpSources extends Pick<NodeContext, "settings" | "engine"> {
   readonly client: Client;
-  readonly lines: NodeLog;
+  readonly nodeLog: NodeLog;
   readonly groups: LocalGroups;
 }
 
 /** Collects settings (without secrets), statistics and recent log messages. */
-export function nodeDetails({ settings, engine, client, lines, groups }: DumpSources) {
+export function nodeDetails({ settings, engine, client, nodeLog, groups }: DumpSources) {
   const { secret, clientSecret, tls, logger, admin, ...rest } = settings;
   return {
     version: VERSION,
@@ -36,6 +36,6 @@ export function nodeDetails({ settings, engine, client, lines, groups }: DumpSou
     uptimeSeconds: Math.round(process.uptime()),
     requestsInFlight: client.inFlight,
     storedGroups: [...groups.storedGroups()],
-    log: [...lines.recent.lines],
+    log: [...nodeLog.recent.lines],
   };
 }

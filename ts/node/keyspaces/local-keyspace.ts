@@ -76,7 +76,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   /** The lingering groups of the last removed keyspace of this name, and their hook. */
   private removed: { groups: ReadonlySet<number | null>; hook: LeaderHook | undefined } | undefined;
   private readonly engine: NativeEngine;
-  private readonly tidying: DeferredCleanup;
+  private readonly cleanup: DeferredCleanup;
   private readonly writer = new Writer();
 
   constructor(
@@ -86,7 +86,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   ) {
     this.name = name;
     this.engine = core.engine;
-    this.tidying = core.host.cleanup;
+    this.cleanup = core.host.cleanup;
     this.absence = () => absenceOf(this);
     this.queries = new Queries(core.host, core.engine, core.reads, this);
   }
@@ -132,7 +132,7 @@ export class LocalKeyspace implements KeyspaceReplica {
     if (shard === undefined) return;
     this.shards.delete(group);
     shard.close();
-    this.tidying.begin(shard);
+    this.cleanup.begin(shard);
   }
 
   /** Registers a shard's state machine, replacing any previous one. */
@@ -177,11 +177,17 @@ export class LocalKeyspace implements KeyspaceReplica {
       : { module, hook, isChecked, expiry, localReads };
   }
 
+  /** Whether a new binding takes effect. One that predates a removal yields even if it "stays". */
+  mayRebind(former: "replaced" | "stays"): boolean {
+    if (former === "replaced" || this.module === undefined || this.isOutdated) return true;
+    return this.predatesRemoval && this.number < 0;
+  }
+
   /**
    * Applies a binding and returns whether anything changed. Binding the same module alone keeps the
    * hook and options, because code that only needs a handle does that.
    */
-  take({ module, hook, isChecked, expiry, localReads }: BoundCode): boolean {
+  rebind({ module, hook, isChecked, expiry, localReads }: BoundCode): boolean {
     this.predatesRemoval = false;
     const isSame = module === this.module && !this.isOutdated;
     const nextHook = hook ?? (isSame ? this.hook : undefined);

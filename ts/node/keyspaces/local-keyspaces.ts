@@ -82,7 +82,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   /** Called when this node gains or loses leadership of the directory. */
   onDirectoryLeader: ((leading: boolean) => void) | undefined;
   /** Whether `init` has completed. Keyspaces cannot be called before. */
-  isJoined = false;
+  isInitialized = false;
   /** Whether the application has declared that it is still binding its modules. */
   isStarting: () => boolean = () => false;
   /** False for a client node, which therefore needs no modules. */
@@ -133,7 +133,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     }
     const replica = await syncDirectoryReplica(core, STARTING_CALL);
     this.directoryChanged();
-    this.isJoined = true;
+    this.isInitialized = true;
     return replica;
   }
 
@@ -141,7 +141,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   readDirectory(image: Uint8Array): void {
     this.localDirectory.read(image);
     this.holdsShards = false;
-    this.isJoined = true;
+    this.isInitialized = true;
     this.directoryChanged();
   }
 
@@ -161,16 +161,14 @@ export class LocalKeyspaces implements KeyspacesPort {
     const keyspace = this.get(name);
     this.byName.set(name, keyspace);
     const isFirst = keyspace.module === undefined;
-    const { isOutdated, predatesRemoval: isOfRemoved, number } = keyspace;
-    if (!isFirst && !isOutdated && !isOfRemoved)
+    if (!isFirst && !keyspace.isOutdated && !keyspace.predatesRemoval)
       checkKind(name, keyspace.module?.kind, code.module.kind);
-    const isFree = isFirst || isOutdated || (isOfRemoved && number < 0) || former === "replaced";
-    const isNew = isFree && keyspace.take(code);
+    const hasChanged = keyspace.mayRebind(former) && keyspace.rebind(code);
     if (isFirst) {
       this.core.groups.bind(keyspaceModule(name), (group, sessions) =>
         this.buildShard(keyspace, group, sessions),
       );
-    } else if (isNew) {
+    } else if (hasChanged) {
       // The caller may be a hook. Let its command finish with the module that it started with.
       await Promise.resolve();
       for (let ended = this.endReadLeases(keyspace); ended; ended = this.endReadLeases(keyspace))
@@ -328,7 +326,7 @@ export class LocalKeyspaces implements KeyspacesPort {
 
   absence(route: number): RaftKVError | undefined {
     const keyspace = this.byNumber.get(route);
-    if (keyspace === undefined) return this.removal(route);
+    if (keyspace === undefined) return this.removalError(route);
     const absence = this.absenceOf(keyspace);
     if (absence?.code !== "MODULE_NOT_BOUND") return absence;
     // Other nodes serve the keyspace, so a shard that is not callable yet soon will be.
@@ -337,7 +335,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   }
 
   /** The error for a command whose keyspace has since been removed, if it has. */
-  private removal(number: number): RaftKVError | undefined {
+  private removalError(number: number): RaftKVError | undefined {
     const { directory } = this;
     // The local directory may lag, as in `absenceOf`. Numbers are never reused.
     if (directory === undefined || number >= directory.nextKeyspace) return undefined;
@@ -390,7 +388,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.workflows = this.directory?.workflows;
     for (const entry of known.values()) {
       if (this.followed.has(entry)) continue;
-      this.follow(entry);
+      this.updateRoutes(entry);
       this.followed.add(entry);
     }
     const numbers = new Set([...known.values()].map(({ number }) => number));
@@ -409,7 +407,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.core.lookups.metadataChanged();
   }
 
-  private follow({ name, number, shards }: KeyspaceEntry): void {
+  private updateRoutes({ name, number, shards }: KeyspaceEntry): void {
     const image = shards.map(({ start, group }) => `${start}:${group}`).join();
     this.configureShards(name);
     if (shards.length === 0 || this.routes.get(number) === image) return;
@@ -438,8 +436,10 @@ export class LocalKeyspaces implements KeyspacesPort {
   /** Attaches the hook and determinism check to a shard while this node leads it. */
   private observe(replica: Replica, shard: HostedShard): void {
     const keyspace = this.byName.get(shard.keyspace);
-    const { groupHooks: news } = this.core;
-    const hook = news.shouldCallCommandHooks(replica) ? keyspace?.hookOf(shard.group) : undefined;
+    const { groupHooks } = this.core;
+    const hook = groupHooks.shouldCallCommandHooks(replica)
+      ? keyspace?.hookOf(shard.group)
+      : undefined;
     const isHeld = shard instanceof NativeShard && shard.heldSince !== null;
     const observer =
       keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
@@ -456,7 +456,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     const checked = replica.leading && keyspace?.isChecked ? keyspace.module : undefined;
     shard.check =
       checked === undefined ? null : new DeterminismCheck(shard.keyspace, checked, report);
-    news.follow(replica, observer);
+    groupHooks.follow(replica, observer);
   }
 
   /** Only a warning: a legacy shard cannot reject a command that is already in its log. */

@@ -14,7 +14,7 @@ const WARNING_INTERVAL_MS = 60_000;
 
 /** This node's view of the directory. */
 interface LocalDirectory {
-  readonly isJoined: boolean;
+  readonly isInitialized: boolean;
   readonly directory: DirectoryState | undefined;
 }
 
@@ -32,7 +32,7 @@ export class RestoreHolds {
     this.local = local;
     core.calls.handle(CALL, async () => {
       // A starting member catches up in `init`.
-      if (local.isJoined) await syncDirectoryReplica(core);
+      if (local.isInitialized) await syncDirectoryReplica(core);
       return null;
     });
   }

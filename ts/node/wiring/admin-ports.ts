@@ -69,7 +69,7 @@ export class NodeAdminPorts implements AdminPorts {
   readonly clusterName: string;
   readonly statsInterval: number;
   readonly reports: AdminPorts["reports"];
-  readonly readings: AdminPorts["readings"];
+  readonly backupScans: AdminPorts["backupScans"];
   readonly cuts: AdminPorts["cuts"];
   readonly conflicts: AdminPorts["conflicts"];
   readonly spool: AdminPorts["spool"];
@@ -86,7 +86,7 @@ export class NodeAdminPorts implements AdminPorts {
     this.clusterName = core.settings.clusterName;
     this.statsInterval = core.settings.statsCollectionInterval;
     this.reports = core.reports;
-    this.readings = core.readings;
+    this.backupScans = core.backupScans;
     this.cuts = core.cuts;
     this.conflicts = core.conflicts;
     this.spool = core.spool;
@@ -122,7 +122,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   checkInitialized(): void {
-    if (this.keyspaces.isJoined) return;
+    if (this.keyspaces.isInitialized) return;
     const message =
       "this node does not know the keyspaces yet: RaftKV.init() has not finished or was not called";
     throw new RaftKVError("NOT_ACTIVE", message, { outcome: "not applied" });
@@ -130,7 +130,7 @@ export class NodeAdminPorts implements AdminPorts {
 
   async afterLookup<T>(keyspace: string, proceed: () => T | Promise<T>): Promise<T> {
     const { core, keyspaces } = this;
-    if (!keyspaces.isJoined) return proceed();
+    if (!keyspaces.isInitialized) return proceed();
     const lookup = routesLookup({ core, keyspaces }, keyspace);
     return core.lookups.after(lookup, limitOf(OWN_CALL), proceed);
   }
@@ -139,8 +139,8 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.controller.unreachableNodes();
   }
 
-  get relief(): AdminPorts["relief"] {
-    return this.core.controller.relief;
+  get leaderOffload(): AdminPorts["leaderOffload"] {
+    return this.core.controller.leaderOffload;
   }
 
   isCut(node: number): boolean {
@@ -165,7 +165,7 @@ export class NodeAdminPorts implements AdminPorts {
     const group = this.core.group(DIRECTORY_NAME);
     if (group === undefined) throw new RaftKVError("NOT_FOUND", "there is no directory yet");
     // Before `init` there is no local replica to wait for.
-    const answer = this.keyspaces.isJoined
+    const answer = this.keyspaces.isInitialized
       ? commandDirectory(this.core, group.id, command)
       : this.core.command(group.id, command);
     const reply = (await answer) as DirectoryReplies[C["type"]];

@@ -154,7 +154,7 @@ const own = {
   groups: () => groupsOf(node),
   status: () => node.fleet.admin.status(),
   sysdump: () => node.fleet.admin.sysdump(),
-  logged: () => node.fleet.lifecycle.core().lines.recent.lines.map(({ message }) => message),
+  logged: () => node.fleet.lifecycle.core().nodeLog.recent.lines.map(({ message }) => message),
   ...overloadCalls(node),
   ...walkCalls(node),
   fleet: () => {

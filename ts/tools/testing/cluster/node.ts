@@ -77,7 +77,7 @@ export class ClusterNode extends Node implements TestNode {
   }
 
   get address(): string {
-    return this.node.current.listen ?? "";
+    return this.node.settings.listen ?? "";
   }
 
   /** Activates and initializes the node. */
