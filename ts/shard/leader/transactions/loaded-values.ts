@@ -9,7 +9,7 @@ const RETENTION_MS = 3_000;
 interface Total {
   /** By fingerprint, since a request can claim its keys again. */
   readonly counted: Set<number>;
-  readonly timer: NodeJS.Timeout;
+  timer?: NodeJS.Timeout;
   bytes: number;
   largest: number;
 }
@@ -31,17 +31,13 @@ export class LoadedValues {
     if (!total.counted.has(fingerprint)) total.bytes += bytes;
     total.counted.add(fingerprint);
     total.largest = Math.max(total.largest, bytes);
-    total.timer.refresh();
     return total.bytes - total.largest;
   }
 
   private totalOf(name: string): Total {
-    const total = this.totals.get(name) ?? {
-      counted: new Set(),
-      timer: setTimeout(() => this.totals.delete(name), RETENTION_MS).unref(),
-      bytes: 0,
-      largest: 0,
-    };
+    const total: Total = this.totals.get(name) ?? { counted: new Set(), bytes: 0, largest: 0 };
+    clearTimeout(total.timer);
+    total.timer = setTimeout(() => this.totals.delete(name), RETENTION_MS).unref();
     this.totals.set(name, total);
     return total;
   }
