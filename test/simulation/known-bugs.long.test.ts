@@ -19,15 +19,17 @@ async function findViolation(first: number, options: RunOptions = {}): Promise<s
 }
 
 test.each(KNOWN_BUGS)("the simulation detects that $name", async (bug) => {
-  const { inject, violation, seed, isNative = false, tasks = [] } = bug;
+  const { inject, violation, seed, isLegacy = false, tasks = [] } = bug;
   const restore = inject();
   try {
-    expect(await findViolation(seed, { isNative, tasks })).toMatch(violation);
+    expect(await findViolation(seed, { isNative: !isLegacy, tasks })).toMatch(violation);
   } finally {
     restore();
   }
 });
 
 test("the simulation detects that later commands overtake rejected ones", async () => {
-  expect(await findViolation(1, { keepsOrder: false, tasks: [] })).toMatch(/overtook/);
+  expect(await findViolation(2, { isNative: true, keepsOrder: false, tasks: [] })).toMatch(
+    /overtook/,
+  );
 });

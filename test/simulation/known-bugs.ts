@@ -1,6 +1,5 @@
 /** Bugs that the simulation must detect. Each temporarily replaces a method with a faulty one. */
 import { BackupScans } from "../../ts/admin/backup/scans.ts";
-import { decodeValue, encodeValue } from "../../ts/base/codec/value.ts";
 import { Coordinator } from "../../ts/calls/transactions/coordinator.ts";
 import { type FeedPorts, Watch } from "../../ts/calls/watch/watch.ts";
 import { LocalCalls } from "../../ts/calls/write/client.ts";
@@ -12,28 +11,33 @@ import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
 import { Host } from "../../ts/replica/host/host.ts";
 import { Leases } from "../../ts/replica/host/leases.ts";
+import { Replica } from "../../ts/replica/host/replica.ts";
 import { ReplicaContext } from "../../ts/replica/machine/context.ts";
-import type { Command } from "../../ts/replica/machine/machine.ts";
 import { isFinal, Sessions } from "../../ts/replica/machine/sessions.ts";
-import { type Answer, RUN_AGAIN } from "../../ts/shard/format/entry.ts";
+import {
+  type Answer,
+  type EntrySession,
+  EntryWriter,
+  RUN_AGAIN,
+  type StepCommand,
+} from "../../ts/shard/format/entry.ts";
 import { CachedKey } from "../../ts/shard/leader/cache/cached-key.ts";
 import { ExpiryScanner } from "../../ts/shard/leader/expiry/expiry.ts";
 import type { Call } from "../../ts/shard/leader/intake/calls.ts";
 import { IdempotencyKey } from "../../ts/shard/leader/intake/idempotency.ts";
 import { Senders } from "../../ts/shard/leader/intake/senders.ts";
+import { NativeShard } from "../../ts/shard/leader/native-shard.ts";
 import { CommitRecords } from "../../ts/shard/leader/transactions/commit-records.ts";
 import { KeyLocks } from "../../ts/shard/leader/transactions/key-locks.ts";
 import type { Pause } from "../../ts/shard/leader/transactions/pauses.ts";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
-import { LegacyShard } from "../../ts/shard/legacy/shard.ts";
-import type { ShardState } from "../../ts/shard/legacy/state.ts";
-import type { ShardCommand } from "../../ts/shard/protocol/requests.ts";
+import { EMPTY_TALLY, NONE, withCertificate } from "../unit/cluster/resharding/certificate.ts";
 import { EngineCore } from "./engine-core.ts";
 import { eventFrames } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
 import { NativeShardEngine } from "./native-shard-engine.ts";
-import { patch } from "./patch.ts";
+import { patch, together } from "./patch.ts";
 import type { TaskKind } from "./summary.ts";
 
 /** A bug, how to inject it, and the expected failure message. */
@@ -41,8 +45,8 @@ export interface KnownBug {
   readonly name: string;
   inject(): () => void;
   readonly violation: RegExp;
-  /** Whether the bug needs native shards. */
-  readonly isNative?: boolean;
+  /** Whether the bug needs legacy shards. */
+  readonly isLegacy?: boolean;
   /** The background tasks that expose it. */
   readonly tasks?: readonly TaskKind[];
   /** The first seed to try, chosen because it detects the bug quickly. */
@@ -53,21 +57,25 @@ function renewUnasked(this: { extend(askedAt: number): void }): void {
   this.extend(performance.now());
 }
 
-/** Opens a range with whatever was received, by forging a matching certificate. */
-function openAnything(real: LegacyShard["apply"]) {
-  return function apply(this: LegacyShard, command: Command, context: never) {
-    const { state } = this as unknown as { state: ShardState };
-    const { status } = state;
-    const isReceiving = status.type === "awaiting" || status.type === "extending";
-    if (!isReceiving || command.keyStart !== command.argumentStart) {
-      return real.call(this, command, context);
-    }
-    const request = decodeValue(command.bytes.subarray(command.argumentStart)) as ShardCommand;
-    if (request.type !== "open") return real.call(this, command, context);
-    const certificate = { ...request.certificate, tally: status.tally.image() };
-    const bytes = encodeValue({ ...request, certificate });
-    const changed = { ...command, bytes, keyStart: 0, argumentStart: 0 };
-    return real.call(this, changed, context);
+/** Forges fields of the certificate with which a range is opened. */
+function forgeCertificates(fields: Parameters<typeof withCertificate>[1]): () => void {
+  return patch(
+    NativeShard.prototype,
+    "step",
+    (real: NativeShard["step"]) =>
+      function step(this: NativeShard, command: StepCommand) {
+        return real.call(this, withCertificate(command, fields));
+      },
+  );
+}
+
+/** Logs each session under a name that only this leader uses, so that the next finds no results. */
+function perLeader(real: EntryWriter["begin"]) {
+  return function begin(this: EntryWriter, leader: number, now: number, senders: EntrySession[]) {
+    const renamed = senders.map((sender) => ({ ...sender, node: sender.node + 1_000 * leader }));
+    real.call(this, leader, now, [...renamed]);
+    for (const [at, sender] of senders.entries()) sender.position = renamed[at]!.position;
+    senders.sort((a, b) => a.position - b.position);
   };
 }
 
@@ -79,10 +87,10 @@ function asShown(real: ReplicaContext["enter"]) {
   };
 }
 
-/** Never reports readiness in later terms. */
-function readyAtFirst(real: (replica: unknown, term: number) => void) {
-  return function lead(this: Host, replica: unknown, term: number) {
-    if (term <= 3) real.call(this, replica, term);
+/** Never reports a native shard's readiness in later terms. */
+function readyAtFirst(real: (replica: Replica, term: number) => void) {
+  return function lead(this: Host, replica: Replica, term: number) {
+    if (term <= 3 || !(replica.machine instanceof NativeShard)) real.call(this, replica, term);
   };
 }
 
@@ -218,11 +226,78 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     seed: 1,
   },
   {
-    name: "a request is sent again under a new number to a native shard",
+    name: "a request is sent again under a new number",
     inject: () => patch(RetryBatcher.prototype, "add", renumbered()),
     violation:
       /took effect 2 times|is not settled|overtook|was reported as not applied|but is unavailable/,
     seed: 2,
+  },
+  {
+    name: "a retry is applied again instead of being deduplicated",
+    inject: () => patch(EntryWriter.prototype, "begin", perLeader),
+    violation: /took effect 2 times/,
+    seed: 3,
+  },
+  {
+    name: "the retry results of a range are not handed off",
+    inject: () => forgeCertificates({ results: NONE }),
+    violation: /took effect 2 times/,
+    seed: 1,
+  },
+  {
+    name: "a range is opened without its certificate and its keys",
+    inject: () =>
+      together([
+        forgeCertificates({ tally: EMPTY_TALLY }),
+        patch(RangeTransfer.prototype, "install", () => async () => undefined),
+      ]),
+    violation: /lost .*, which was committed|missed|lacks|differs/,
+    seed: 1,
+  },
+  {
+    name: "later commands on a key are not held back while one waits",
+    inject: () => patch(Lanes.prototype, "has", () => () => false),
+    violation: /overtook/,
+    seed: 3,
+  },
+  {
+    name: "commands see the time that their leader's clock shows",
+    inject: () =>
+      together([
+        patch(ReplicaContext.prototype, "enter", asShown),
+        patch(NativeShardEngine.prototype, "groupTime", () => () => Date.now()),
+      ]),
+    violation: /the time of group \d+ went back/,
+    seed: 2,
+  },
+  {
+    name: "leaders of later terms never become ready",
+    inject: () => patch(Host.prototype, "lead", readyAtFirst),
+    violation: /has a live majority but is unavailable/,
+    seed: 1,
+  },
+  {
+    name: "a leader serves reads before applying the committed entries that it has shown",
+    inject: () => patch(Replica.prototype, "expose", () => () => undefined),
+    violation: /missed .*, which was acknowledged/,
+    tasks: ["listings"],
+    seed: 3,
+  },
+];
+
+/** Mechanisms of command logs, on which a legacy shard depends until it has migrated. */
+const LEGACY_SHARD_BUGS: readonly KnownBug[] = [
+  {
+    name: "a legacy shard applies a retry again",
+    inject: () => patch(Sessions.prototype, "find", () => () => undefined),
+    violation: /took effect 2 times/,
+    seed: 1,
+  },
+  {
+    name: "a legacy leader serves reads before applying all committed entries",
+    inject: () => patch(Leases.prototype, "missing", () => () => 0),
+    violation: /missed .*, which was acknowledged/,
+    seed: 1,
   },
 ];
 
@@ -309,69 +384,14 @@ const TASK_BUGS: readonly KnownBug[] = [
 ];
 
 export const KNOWN_BUGS: readonly KnownBug[] = [
-  ...[...NATIVE_SHARD_BUGS, ...TASK_BUGS].map((bug) => ({ ...bug, isNative: true })),
-  ...TRANSACTION_BUGS.map((bug) => ({ ...bug, isNative: true, tasks: ["transactions"] as const })),
-  {
-    name: "a retry is applied again instead of being deduplicated",
-    inject: () => patch(Sessions.prototype, "find", () => () => undefined),
-    violation: /took effect 2 times/,
-    seed: 1,
-  },
-  {
-    name: "the retry results of a range are not handed off",
-    inject: () => patch(Sessions.prototype, "within", () => () => []),
-    violation: /took effect 2 times|sessions of .* differ/,
-    seed: 25,
-  },
-  {
-    name: "a range is opened without its certificate and its latest changes",
-    inject: () => {
-      const machine = patch(LegacyShard.prototype, "apply", openAnything);
-      const transfer = patch(RangeTransfer.prototype, "install", () => async () => undefined);
-      return () => {
-        machine();
-        transfer();
-      };
-    },
-    violation: /missed|lacks|differs/,
-    seed: 1,
-  },
-  {
-    name: "later commands on a key are not held back while one waits",
-    inject: () => patch(Lanes.prototype, "has", () => () => false),
-    violation: /overtook/,
-    seed: 18,
-  },
-  {
-    name: "a request is sent again under a new number",
-    inject: () => patch(RetryBatcher.prototype, "add", renumbered()),
-    violation:
-      /took effect 2 times|is not settled|overtook|was reported as not applied|but is unavailable/,
-    seed: 7,
-  },
-  {
-    name: "commands see the time that their leader's clock shows",
-    inject: () => patch(ReplicaContext.prototype, "enter", asShown),
-    violation: /the time of group \d+ went back/,
-    seed: 2,
-  },
-  {
-    name: "leaders of later terms never become ready",
-    inject: () => patch(Host.prototype, "lead", readyAtFirst),
-    violation: /has a live majority but is unavailable/,
-    seed: 1,
-  },
-  {
-    name: "a leader serves reads before applying all committed entries",
-    inject: () => patch(Leases.prototype, "missing", () => () => 0),
-    violation: /missed .*, which was acknowledged/,
-    seed: 1,
-  },
+  ...NATIVE_SHARD_BUGS,
+  ...TASK_BUGS,
+  ...TRANSACTION_BUGS.map((bug) => ({ ...bug, tasks: ["transactions"] as const })),
+  ...LEGACY_SHARD_BUGS.map((bug) => ({ ...bug, isLegacy: true })),
   {
     name: "a lock is renewed only locally",
     inject: () => patch(Lock.prototype, "renew", () => renewUnasked),
     violation: /still holds (till|door)/,
-    isNative: true,
     tasks: ["parts"],
     seed: 13,
   },

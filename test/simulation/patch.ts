@@ -88,7 +88,8 @@ export function allowLoadShedding(): () => void {
   ]);
 }
 
-function together(patches: readonly (() => void)[]): () => void {
+/** Combines the functions that undo several patches. */
+export function together(patches: readonly (() => void)[]): () => void {
   return () => {
     for (const takeBack of patches) takeBack();
   };

@@ -41,6 +41,8 @@ export interface Sent {
   /** `undefined` for a command without a key. */
   readonly key?: string | number | bigint | boolean | readonly unknown[] | Uint8Array;
   readonly hash: number;
+  /** Derived from the key by default. */
+  readonly fingerprint?: number;
   readonly argument: unknown;
 }
 
@@ -246,7 +248,7 @@ export function commandOf(sent: Sent): Command {
   const argumentStart = writer.length;
   writeValue(writer, sent.argument);
   const { node, incarnation, request, hash } = sent;
-  const fingerprint = sent.key === undefined ? 0 : fingerprintOf(sent.key);
+  const fingerprint = sent.key === undefined ? 0 : (sent.fingerprint ?? fingerprintOf(sent.key));
   const bytes = new Uint8Array(writer.length + 4);
   bytes.set(writer.bytes.subarray(0, writer.length));
   return { node, incarnation, request, hash, fingerprint, bytes, keyStart, argumentStart };

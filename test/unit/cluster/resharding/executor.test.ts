@@ -1,6 +1,7 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { HASH_SPACE } from "../../../../ts/cluster/directory/state.ts";
-import { type Fault, KEYSPACE, Simulation } from "./simulation.ts";
+import { KEYSPACE } from "./shard.ts";
+import { type Fault, Simulation } from "./simulation.ts";
 
 const HALF = `${KEYSPACE}_${HASH_SPACE / 2}`;
 const FIRST = `${KEYSPACE}_0`;

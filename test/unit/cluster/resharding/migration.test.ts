@@ -1,6 +1,7 @@
 /** Shard migration under client load and executor crashes. */
 import { afterEach, expect, test } from "vitest";
-import { KEYSPACE, Simulation } from "./simulation.ts";
+import { KEYSPACE, NativeTestShard } from "./shard.ts";
+import { Simulation } from "./simulation.ts";
 
 const KEYS = 30;
 let simulation: Simulation;
@@ -10,6 +11,7 @@ afterEach(() => simulation.stop());
 /** Migrates two shards under load and checks that every acknowledged write survives. */
 async function migrate(seed: number, fault: Simulation["fault"] = () => null): Promise<void> {
   simulation = new Simulation(seed);
+  simulation.keepsShards = false;
   simulation.lead();
   simulation.reporter.start();
   await simulation.register({ maxShards: 2, maxKeysPerShard: 20 });
@@ -27,6 +29,7 @@ async function migrate(seed: number, fault: Simulation["fault"] = () => null): P
   simulation.checkCounts();
   await simulation.run(() => simulation.groups.size === 2);
   expect(simulation.directoryState().keyspaces.get(KEYSPACE)?.settings.isKept).toBe(true);
+  for (const { group } of simulation.groups.values()) expect(group).toBeInstanceOf(NativeTestShard);
 }
 
 test("migration loses and duplicates nothing under load", async () => {

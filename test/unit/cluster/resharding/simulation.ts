@@ -36,18 +36,17 @@ import {
   Refusal,
 } from "../../../../ts/replica/machine/machine.ts";
 import type { ValuePerKey } from "../../../../ts/shard/module/module.ts";
-import type { KeyIndex } from "../../../../ts/shard/protocol/entry.ts";
 import type {
   ShardCommand,
   ShardRead,
   ShardReadReply,
   ShardReply,
 } from "../../../../ts/shard/protocol/requests.ts";
-import { Group, hashOf } from "../../../compat/legacy-shard/harness.ts";
+import { LegacyTestShard } from "../../../compat/legacy-shard/test-shard.ts";
 import { seeded } from "../../../integration/node/support/random.ts";
 import { checkDirectory, POLICY } from "../directory/model.ts";
+import { hashed, KEYSPACE, NativeTestShard, type TestShard } from "./shard.ts";
 
-export const KEYSPACE = "ks";
 export const OPTIONS = {
   statsCollectionInterval: 1_000,
   workflowExecutionInterval: 1_000,
@@ -72,7 +71,7 @@ interface Timer {
 }
 
 interface Host {
-  readonly group: Group;
+  readonly group: TestShard;
   readonly keyspace: number;
   readonly name: string;
 }
@@ -89,17 +88,17 @@ export class Simulation {
   /** Names of the calls that the executor made. */
   readonly calls: string[] = [];
   fault: (call: number, name: string) => Fault = () => null;
-  /** Enables migration to native shards, which legacy shards stand in for. */
-  keepsShards = false;
+  /** Whether new keyspaces get native shards, and legacy ones migrate. */
+  keepsShards = true;
   executor: WorkflowExecutor | null = null;
   reporter: StatisticsReporter;
   failure: unknown = null;
   /** Virtual milliseconds. */
   time = 0;
   node = 1;
-  private readonly indexes = new Map<number, KeyIndex>();
   private readonly routes = new Map<string, { start: number; group: number }[]>();
   private timers: Timer[] = [];
+  private readonly sleepers: (() => void)[] = [];
   private orders = 0;
   private requests = 0;
   private terms = 0;
@@ -175,7 +174,7 @@ export class Simulation {
   }
 
   async register(policy: Partial<SplitMergePolicyFields> = {}, token = "t"): Promise<void> {
-    const settings = { replicas: 1 };
+    const settings = { replicas: 1, ...(this.keepsShards && { isKept: true }) };
     const common = { node: this.node, now: this.now(), lockPeriod: OPTIONS.workflowLockPeriod };
     this.tellDirectory({
       ...common,
@@ -215,9 +214,8 @@ export class Simulation {
   async send(key: string, argument: "add" | "remove"): Promise<void> {
     const request = ++this.requests;
     this.unsettled.add(request);
-    const hash = hashOf(key);
+    const { hash } = hashed(key);
     let target = this.routeOf(hash);
-    let batch = request;
     for (let attempt = 0; ; attempt++) {
       if (attempt > 2_000) throw new Error(`seed ${this.seed}: ${key} finds no shard`);
       const host = target === undefined ? undefined : this.groups.get(target);
@@ -228,12 +226,12 @@ export class Simulation {
         continue;
       }
       const acknowledged = Math.min(...this.unsettled);
-      const sent = { node: 77, incarnation: 1, request, batch, acknowledged, retry: attempt > 0 };
-      let result = host.group.commit({ ...sent, key, hash, argument });
-      batch = ++this.requests;
+      const sent = { node: 77, request, acknowledged, isRetry: attempt > 0 };
+      let result = host.group.send({ ...sent, key, argument });
       while (result === PARKED) {
-        const settled = host.group.settled.find((known) => known.request === request);
-        if (settled) result = settled.result;
+        const { released } = host.group;
+        const at = released.findIndex((known) => known.request === request);
+        if (at >= 0) result = released.splice(at, 1)[0]!.result;
         else await this.pause(2);
       }
       if (!(result instanceof Refusal)) break;
@@ -247,8 +245,8 @@ export class Simulation {
     if (argument === "remove") this.counts.delete(key);
     else this.counts.set(key, (this.counts.get(key) ?? 0) + 1);
     for (const { group, name } of this.groups.values()) {
-      const { keys, size, load } = group.machine.statistics();
-      this.reporter.applied(KEYSPACE, name, keys, size, load);
+      const { keys, size } = group.status();
+      this.reporter.applied(KEYSPACE, name, keys, size, group.load);
     }
   }
 
@@ -264,13 +262,14 @@ export class Simulation {
     await this.run(() => done === clients);
   }
 
-  /** Increments random keys. The returned function stops the clients and waits for them. */
+  /** Increments random keys during workflows. The result stops the clients and waits for them. */
   background(keys: number, clients = 3): () => Promise<void> {
     let going = true;
     let ended = 0;
     const client = async () => {
       while (going) {
         await this.send(`key ${Math.floor(this.random() * keys)}`, "add");
+        if (going && this.idle()) await new Promise<void>((wake) => this.sleepers.push(wake));
         await this.pause(20);
       }
       ended++;
@@ -278,8 +277,13 @@ export class Simulation {
     for (let at = 0; at < clients; at++) client().catch((error) => this.fail(error));
     return () => {
       going = false;
+      this.wakeClients();
       return this.run(() => ended === clients);
     };
+  }
+
+  private wakeClients(): void {
+    for (const wake of this.sleepers.splice(0)) wake();
   }
 
   /** Checks that each key has one owner and exactly its acknowledged count. */
@@ -287,7 +291,6 @@ export class Simulation {
     const found = new Map<string, number>();
     for (const { group } of this.groups.values()) {
       for (const key of this.counts.keys()) {
-        if (!group.machine.owns(hashOf(key))) continue;
         const value = group.get(key);
         if (value === undefined) continue;
         if (found.has(key)) throw new Error(`seed ${this.seed}: ${key} is owned twice`);
@@ -306,7 +309,7 @@ export class Simulation {
     checkDirectory(this.directoryState());
     const byKeyspace = new Map<number, { start: number; end: number }[]>();
     for (const { group, keyspace } of this.groups.values()) {
-      const { start, end } = group.machine.range;
+      const { start, end } = group.status();
       if (start < end)
         byKeyspace.set(keyspace, [...(byKeyspace.get(keyspace) ?? []), { start, end }]);
     }
@@ -396,9 +399,9 @@ export class Simulation {
       recorded: () => undefined,
       takeFigures: () =>
         [...this.groups].map(([id, { group, name }]) => {
-          const { start, end } = group.machine.range;
-          const { keys, size } = group.machine.statistics();
-          const load = group.machine.takeLoad();
+          const { start, end, keys, size } = group.status();
+          const { load } = group;
+          group.load = 0;
           return { keyspace: KEYSPACE, name, group: id, start, end, keys, size, load };
         }),
       report: async (shards) => {
@@ -414,6 +417,7 @@ export class Simulation {
   tellDirectory(command: DirectoryCommand): DirectoryReply {
     const reply = applyEncoded(this.directory, command) as DirectoryReply;
     this.executor?.wake();
+    if (!this.idle()) this.wakeClients();
     return reply;
   }
 
@@ -432,9 +436,8 @@ export class Simulation {
       settings: { keyspace: keyspace.number },
     });
     if (reply.ok && !this.groups.has(reply.group)) {
-      const index = this.indexes.get(keyspace.number) ?? new Map();
-      this.indexes.set(keyspace.number, index);
-      const group = new Group(reply.group, COUNTER, range, index);
+      const { create } = keyspace.settings.isKept ? NativeTestShard : LegacyTestShard;
+      const group = create(reply.group, range, { module: COUNTER, now: () => this.now() });
       this.groups.set(reply.group, { group, name, keyspace: keyspace.number });
     }
     return reply;
@@ -445,7 +448,6 @@ export class Simulation {
     if (!reply.ok) return;
     // The members take their replicas down a little later.
     this.schedule(this.random() * 20, () => {
-      this.groups.get(reply.group)?.group.machine.close();
       this.groups.delete(reply.group);
       for (const node of [1, 2]) {
         this.tellFleet({ type: "confirmRemoved", group: reply.group, node });
@@ -458,10 +460,10 @@ export class Simulation {
   }
 
   private read(group: number, read: ShardRead): ShardReadReply | Refusal {
-    return this.host(group).read("isForKept" in read ? { ...read, isForKept: false } : read);
+    return this.host(group).read(read);
   }
 
-  private host(group: number): Group {
+  private host(group: number): TestShard {
     const host = this.groups.get(group);
     if (!host) throw new Unreachable(`group ${group} is not here`);
     return host.group;

@@ -5,30 +5,36 @@
  * Every branch continues from snapshots, so each run also covers a crash at every point. At the end
  * of a run, the logs are replayed from every snapshot taken. States seen before are pruned.
  */
+import { decodeValue } from "../../../../ts/base/codec/index.ts";
+import { HASH_END } from "../../../../ts/base/limits.ts";
 import {
   EncodedResult,
   PARKED,
   Refusal,
   type Result,
-} from "../../../ts/replica/machine/machine.ts";
-import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
-import type { ShardObserver } from "../../../ts/shard/module/observer.ts";
+} from "../../../../ts/replica/machine/machine.ts";
+import type { ValuePerKey } from "../../../../ts/shard/module/module.ts";
+import { type CopyProgress, progressAfter } from "../../../../ts/shard/protocol/copy-progress.ts";
 import {
-  type Certificate,
   type ChangesReply,
   type ChunkReply,
+  type HandoffCertificate,
   type ShardCommand,
-  type StatusReply,
   shardCommand,
   shardRead,
-} from "../../../ts/shard/protocol/requests.ts";
-import type { HashRange } from "../../../ts/shard/protocol/status.ts";
-import { type Answered, digestOf, END, Group } from "./harness.ts";
-import { checkAlways, checkEnd, checkOpened, entriesOf } from "./invariants.ts";
+} from "../../../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../../../ts/shard/protocol/status.ts";
+import { checkAlways, checkEnd, checkOpened } from "./invariants.ts";
+import {
+  type CreateShard,
+  hashed,
+  NativeTestShard,
+  type Surroundings,
+  type TestShard,
+} from "./shard.ts";
 
 export interface Operation {
   readonly key: string;
-  readonly hash: number;
   readonly kind: "append" | "unset";
   /** Where the first attempt goes: 0 the sender, 1 the receiver. */
   readonly first: 0 | 1;
@@ -44,11 +50,14 @@ export interface Budget {
 }
 
 export interface Scenario {
+  readonly sender: CreateShard;
+  readonly receiver: CreateShard;
   readonly range: HashRange;
   readonly senderRange: HashRange;
   /** `null` in a split. */
   readonly receiverRange: HashRange | null;
-  readonly present: readonly { key: string; hash: number; at: 0 | 1 }[];
+  /** Keys that exist at the start, in the shard that owns them. */
+  readonly present: readonly string[];
   readonly operations: readonly Operation[];
   readonly budget: Budget;
   readonly mayAbort: boolean;
@@ -70,20 +79,19 @@ type OperationState =
   | { readonly type: "givenUp" };
 
 export interface World {
-  groups: [Group, Group];
+  groups: [TestShard, TestShard];
   /** Position in the workflow. */
   step: string;
   cursor: number | null;
   watermark: number;
+  trail: CopyProgress | undefined;
   pending: Uint8Array | null;
-  rounds: number;
-  certificate: Certificate | null;
+  certificate: HandoffCertificate | null;
   sent: { to: 0 | 1; command: ShardCommand }[];
   operations: OperationState[];
-  batches: number;
-  effects: { id: number; key: string; at: 0 | 1; kind: string }[];
+  effects: { id: number; key: string; kind: string }[];
   budget: Budget;
-  snapshots: { at: 0 | 1; length: number; make: () => Group }[];
+  snapshots: { at: 0 | 1; length: number; make: () => TestShard }[];
   trace: string[];
 }
 
@@ -94,6 +102,39 @@ export interface Exploration {
 
 /** The number of the transfer that is explored. */
 export const TRANSFER = 5;
+/** The node that sends the operations, and the one that created the present keys. */
+const [CALLER, FOUNDER] = [7, 8];
+
+/** Four keys in hash order. All but `LOW` move, and `FIRST` is at the very start of the range. */
+export const [LOW, FIRST, GONE, NEW] = ["a", "b", "c", "d"].sort(
+  (one, other) => hashed(one).hash - hashed(other).hash,
+) as [string, string, string, string];
+const MIDDLE = hashed(FIRST).hash;
+
+export const QUIET: Budget = { lost: 0, repeated: 0, givenUp: 0 };
+
+export const SPLIT: Scenario = {
+  sender: NativeTestShard.create,
+  receiver: NativeTestShard.create,
+  range: { start: MIDDLE, end: HASH_END },
+  senderRange: { start: 0, end: HASH_END },
+  receiverRange: null,
+  present: [LOW, FIRST, GONE],
+  operations: [],
+  budget: QUIET,
+  mayAbort: false,
+};
+
+export const MERGE: Scenario = {
+  ...SPLIT,
+  senderRange: SPLIT.range,
+  receiverRange: { start: 0, end: MIDDLE },
+};
+
+export const APPEND: Operation = { key: FIRST, kind: "append", first: 0 };
+export const UNSET: Operation = { key: GONE, kind: "unset", first: 0 };
+export const CREATE: Operation = { key: NEW, kind: "append", first: 0 };
+export const EARLY: Operation = { key: FIRST, kind: "append", first: 1 };
 
 export function explore(scenario: Scenario): Exploration {
   const seen = new Set<string>();
@@ -125,36 +166,35 @@ export function explore(scenario: Scenario): Exploration {
   return { states: seen.size, runs };
 }
 
-function observerOf(effects: World["effects"], at: 0 | 1): ShardObserver {
+/** Time stands still, so that runs which differ only in their length reach equal states. */
+function recording(effects: World["effects"]): Surroundings {
   return {
-    committed: (_before, _size, key, argument) => {
+    module: APPENDING,
+    now: () => 1_000,
+    committed: (key, argument) => {
       const { id, kind } = argument as { id: number; kind: string };
-      effects.push({ id, key: key as string, at, kind });
+      effects.push({ id, key, kind });
     },
-    hookFailed: (error) => {
-      throw error;
-    },
-    changed: () => undefined,
   };
 }
 
 function start(scenario: Scenario): World {
   const effects: World["effects"] = [];
-  const index = new Map();
   const { senderRange, receiverRange } = scenario;
-  // The two logs start at different indexes.
-  const sender = new Group(11, APPENDING, senderRange, index, observerOf(effects, 0), 70);
-  const receiver = new Group(12, APPENDING, receiverRange, index, observerOf(effects, 1), 3);
-  scenario.present.forEach(({ key, hash, at }, number) => {
-    [sender, receiver][at]!.run(key, { id: 100 + number, kind: "append" }, hash);
+  const sender = scenario.sender(11, senderRange, recording(effects));
+  const receiver = scenario.receiver(12, receiverRange, recording(effects));
+  scenario.present.forEach((key, number) => {
+    const owner = hashed(key).hash >= senderRange.start ? sender : receiver;
+    const session = { node: FOUNDER, request: number + 1, acknowledged: number + 1 };
+    owner.send({ ...session, isRetry: false, key, argument: { id: 100 + number, kind: "append" } });
   });
   return {
     groups: [sender, receiver],
     step: "expect",
+    trail: progressAfter(0),
     cursor: 0,
     watermark: 0,
     pending: null,
-    rounds: 0,
     certificate: null,
     sent: [],
     operations: scenario.operations.map(({ first }) => ({
@@ -162,7 +202,6 @@ function start(scenario: Scenario): World {
       target: first,
       attempts: 0,
     })),
-    batches: 1_000,
     effects,
     budget: scenario.budget,
     snapshots: [],
@@ -175,17 +214,16 @@ function clonerOf(world: World): () => World {
   const cloners = world.groups.map((group) => group.cloner());
   const snapshots = [...world.snapshots];
   for (const at of [0, 1] as const) {
-    const { length } = world.groups[at].log;
+    const length = world.groups[at].logLength;
     if (snapshots.some((snapshot) => snapshot.at === at && snapshot.length === length)) continue;
-    snapshots.push({ at, length, make: cloners[at] as () => Group });
+    snapshots.push({ at, length, make: () => cloners[at]!(recording([])) });
   }
   return () => {
     const effects = [...world.effects];
-    const index = new Map();
-    const groups = cloners.map((clone, at) => clone(index, observerOf(effects, at as 0 | 1)));
+    const groups = cloners.map((clone) => clone(recording(effects)));
     return {
       ...world,
-      groups: groups as [Group, Group],
+      groups: groups as World["groups"],
       effects,
       snapshots: [...snapshots],
       sent: [...world.sent],
@@ -196,20 +234,11 @@ function clonerOf(world: World): () => World {
 }
 
 function nameOf(world: World): string {
-  const { groups, step, cursor, watermark, pending, rounds, operations, budget, effects } = world;
-  const digests = groups.map((group) => digestOf(group.machine) + sessionsOf(group));
+  const { groups, step, cursor, watermark, trail, pending, operations, budget, effects } = world;
+  const digests = groups.map((group) => group.digest());
   const sent = world.sent.length;
-  const rest = { step, cursor, watermark, rounds, operations, budget, effects, sent };
+  const rest = { step, cursor, watermark, trail, operations, budget, effects, sent };
   return JSON.stringify([digests, rest, pending === null ? null : [...pending]]);
-}
-
-function sessionsOf(group: Group): string {
-  const results = group.sessions
-    .within(0, END)
-    .map(({ request, result }) => [request, text(result)]);
-  // Batch numbers only increase, so including them would defeat pruning.
-  const marks = group.sessions.marks().map(({ lastBatch: _counter, ...mark }) => mark);
-  return JSON.stringify([results, marks]);
 }
 
 interface Action {
@@ -274,14 +303,14 @@ function workflowAction(scenario: Scenario, world: World): Action | null {
         },
       };
     case "copy":
-      return world.pending === null ? readChunk() : installPending();
+      return world.pending === null ? readChunk(scenario) : installPending();
     case "catchUp":
     case "drain":
-      return world.pending === null ? readChanges() : installPending();
+      return world.pending === null ? readChanges(scenario) : installPending();
     case "handOver":
       return handOverAction();
     case "open":
-      return openAction(scenario);
+      return openAction();
     case "finish":
       return simple("finish", 0, shardCommand.finish(TRANSFER), "over");
     case "abort":
@@ -291,29 +320,35 @@ function workflowAction(scenario: Scenario, world: World): Action | null {
   }
 }
 
-function readChunk(): Action {
+function isMigration({ sender, receiver }: Scenario): boolean {
+  return sender !== receiver;
+}
+
+function readChunk(scenario: Scenario): Action {
   return {
     name: "read chunk",
     run: (next) => {
-      const { cursor } = next;
-      const reply = next.groups[0].read(shardRead.chunk(TRANSFER, cursor as number, 1));
-      const { entries, cursor: following } = reply as ChunkReply;
-      next.pending = entries;
-      next.cursor = following;
+      const read = shardRead.chunk(TRANSFER, next.cursor as number, 1, isMigration(scenario));
+      const reply = next.groups[0].read({ ...read, trail: next.trail }) as ChunkReply;
+      next.pending = reply.entries;
+      next.cursor = reply.cursor;
+      next.trail = reply.trail;
     },
   };
 }
 
-function readChanges(): Action {
+function readChanges(scenario: Scenario): Action {
   return {
     name: "read changes",
     run: (next) => {
-      const read = shardRead.changes(TRANSFER, next.watermark, 1);
-      const reply = next.groups[0].read(read) as ChangesReply;
+      const read = shardRead.changes(TRANSFER, next.watermark, 1, isMigration(scenario));
+      const trail = next.trail ?? progressAfter(next.watermark);
+      const reply = next.groups[0].read({ ...read, trail }) as ChangesReply;
       next.watermark = reply.watermark;
-      next.rounds++;
-      if (reply.count === 0) next.step = next.step === "drain" ? "open" : "handOver";
-      else next.pending = reply.entries;
+      next.trail = reply.trail;
+      if (reply.count > 0) next.pending = reply.entries;
+      else if (next.step === "catchUp") next.step = "handOver";
+      else if (reply.left === 0) next.step = "open";
     },
   };
 }
@@ -337,23 +372,20 @@ function handOverAction(): Action {
     run: (next) => {
       const reply = sendStep(next, 0, shardCommand.handOver(TRANSFER));
       if (reply instanceof Refusal || reply.type !== "handedOver") throw new Error("no hand-over");
-      next.certificate = reply.certificate as Certificate;
+      next.certificate = reply.certificate;
       next.step = "drain";
     },
   };
 }
 
-function openAction(scenario: Scenario): Action {
+function openAction(): Action {
   return {
     name: "open",
     run: (next) => {
-      const frozen = entriesOf(next.groups[0]);
-      // Read the sender's entries first: parked commands run on opening and change the values.
-      const certificate = next.certificate as Certificate;
-      const parked = (next.groups[1].read(shardRead.status()) as StatusReply).parked;
+      const certificate = next.certificate as HandoffCertificate;
       const reply = sendStep(next, 1, shardCommand.open(TRANSFER, certificate));
       if (reply instanceof Refusal) throw new Error(`open was refused: ${reply.message}`);
-      if (parked === 0) checkOpened(scenario, next, frozen);
+      checkOpened(next);
       next.step = "finish";
     },
   };
@@ -402,7 +434,7 @@ function operationActions(scenario: Scenario, world: World, number: number): Act
         next.budget = { ...next.budget, givenUp: next.budget.givenUp - 1 };
         next.operations[number] = { type: "givenUp" };
         // Another command of the same node carries the acknowledgement to the sender's shard.
-        acknowledge(next);
+        next.groups[0].acknowledge(CALLER, lowestUnsettled(next));
       },
     });
   }
@@ -414,12 +446,6 @@ function lowestUnsettled(world: World): number {
   return (open < 0 ? world.operations.length : open) + 1;
 }
 
-function acknowledge(world: World): void {
-  const batch = ++world.batches;
-  const acknowledged = lowestUnsettled(world);
-  world.groups[0].sessions.begin(7, 1, batch, acknowledged, 0);
-}
-
 function send(
   scenario: Scenario,
   world: World,
@@ -427,18 +453,15 @@ function send(
   target: 0 | 1,
   isLost: boolean,
 ): void {
-  const { key, hash, kind } = scenario.operations[number] as Operation;
+  const { key, kind } = scenario.operations[number] as Operation;
   const state = world.operations[number] as Extract<OperationState, { target: 0 | 1 }>;
-  const status = (world.groups[target].read(shardRead.status()) as StatusReply).status.type;
-  const answered = world.groups[target].commit({
-    node: 7,
-    incarnation: 1,
+  const status = world.groups[target].status().status.type;
+  const answered = world.groups[target].send({
+    node: CALLER,
     request: number + 1,
-    batch: ++world.batches,
     acknowledged: lowestUnsettled(world),
-    retry: state.attempts > 0,
+    isRetry: state.attempts > 0,
     key,
-    hash,
     argument: { id: number + 1, kind },
   });
   if (status === "copying" && (answered === PARKED || answered instanceof Refusal)) {
@@ -455,7 +478,7 @@ function send(
   }
 }
 
-function answer(answered: Answered, target: 0 | 1): OperationState {
+function answer(answered: Result, target: 0 | 1): OperationState {
   if (!(answered instanceof Refusal)) return { type: "done", result: text(answered) };
   const other = target === 0 ? 1 : 0;
   switch (answered.code) {
@@ -474,7 +497,7 @@ function answer(answered: Answered, target: 0 | 1): OperationState {
 /** Hands settled parked commands to their callers. */
 function collect(world: World): void {
   for (const at of [0, 1] as const) {
-    for (const { request, result } of world.groups[at].settled.splice(0)) {
+    for (const { request, result } of world.groups[at].released.splice(0)) {
       const number = request - 1;
       const state = world.operations[number];
       if (state === undefined || state.type === "done" || state.type === "givenUp") continue;
@@ -483,9 +506,6 @@ function collect(world: World): void {
   }
 }
 
-function text(answered: Answered): string {
-  if (answered === PARKED) return "parked";
-  if (answered instanceof EncodedResult) return Buffer.from(answered.bytes).toString("latin1");
-  if (answered instanceof Refusal) return `${answered.code}`;
-  return String(answered as Exclude<Result, object>);
+function text(result: Result): string {
+  return String(result instanceof EncodedResult ? decodeValue(result.bytes) : result);
 }

@@ -1,44 +1,36 @@
 /** The invariants of range transfer, as checks on the two shards of an exploration. */
-import { Reader } from "../../../ts/base/codec/index.ts";
-import { Refusal } from "../../../ts/replica/machine/machine.ts";
-import { type EntryImage, readEntry } from "../../../ts/shard/protocol/entry-codec.ts";
-import {
-  type ChunkReply,
-  type StatusReply,
-  shardRead,
-} from "../../../ts/shard/protocol/requests.ts";
-import type { HashRange } from "../../../ts/shard/protocol/status.ts";
-import { type Scenario, TRANSFER, type World } from "./explorer.ts";
-import { digestOf, END, type Group } from "./harness.ts";
+import { HASH_END } from "../../../../ts/base/limits.ts";
+import type { StatusReply } from "../../../../ts/shard/protocol/requests.ts";
+import type { HashRange } from "../../../../ts/shard/protocol/status.ts";
+import type { Scenario, World } from "./explorer.ts";
+import { hashed } from "./shard.ts";
 
-export function entriesOf(group: Group): EntryImage[] {
-  const read = shardRead.chunk(TRANSFER, 0, 1_000_000);
-  const reply = group.read(read);
-  if (reply instanceof Refusal) throw new Error(reply.message);
-  const { entries } = reply as ChunkReply;
-  const reader = new Reader(entries);
-  const found: EntryImage[] = [];
-  while (reader.at < entries.length) found.push(readEntry(reader));
-  return found;
+/** The values that the commands so far must have left. */
+function expectedValues({ effects }: World): Map<string, string[]> {
+  const expected = new Map<string, string[]>();
+  for (const { id, key, kind } of effects) {
+    if (kind === "unset") expected.delete(key);
+    else expected.set(key, [...(expected.get(key) ?? []), `r${id}`]);
+  }
+  return expected;
 }
 
-export function checkOpened({ range }: Scenario, world: World, frozen: EntryImage[]): void {
+export function checkOpened(world: World): void {
   const receiver = world.groups[1];
-  for (const { key, value, hash } of frozen) {
-    const found = receiver.get(key as string);
-    if (JSON.stringify(found) !== JSON.stringify(value)) {
-      throw new Error(`${String(key)} (${hash}) is ${JSON.stringify(found)} after the opening`);
-    }
+  const { start, keys } = receiver.status();
+  const owned = [...expectedValues(world)].filter(([key]) => hashed(key).hash >= start);
+  for (const [key, value] of owned) {
+    const found = JSON.stringify(receiver.get(key));
+    if (found !== JSON.stringify(value)) throw new Error(`${key} is ${found} after the opening`);
   }
-  const page = receiver.read(shardRead.keys(range.start, 1_000));
-  const keys = (page as { keys: unknown[] }).keys;
-  if (keys.length !== frozen.length) throw new Error(`the receiver opened with ${keys.join()}`);
+  if (keys !== owned.length) throw new Error(`the receiver opened with ${keys} keys`);
 }
 
 export function checkAlways(scenario: Scenario, world: World): void {
-  const [sender, receiver] = world.groups.map(
-    (group) => group.read(shardRead.status()) as StatusReply,
-  ) as [StatusReply, StatusReply];
+  const [sender, receiver] = world.groups.map((group) => group.status()) as [
+    StatusReply,
+    StatusReply,
+  ];
   const ranges: HashRange[] = [];
   if (sender.start < sender.end) ranges.push(sender);
   if (receiver.start < receiver.end) ranges.push(receiver);
@@ -50,7 +42,7 @@ export function checkAlways(scenario: Scenario, world: World): void {
     if (from !== covered) throw new Error(`ranges do not tile: ${JSON.stringify(ranges)}`);
     covered = end;
   }
-  if (covered !== END) throw new Error(`ranges end at ${covered}`);
+  if (covered !== HASH_END) throw new Error(`ranges end at ${covered}`);
   if (sender.parked > 0) throw new Error("the sender parks");
   if (receiver.parked > scenario.operations.length) throw new Error("parked more than was sent");
   const counts = new Map<number, number>();
@@ -70,16 +62,12 @@ function ownsRange({ start: from, end }: HashRange, range: HashRange): boolean {
 }
 
 export function checkEnd(scenario: Scenario, world: World): void {
-  const expected = new Map<string, string[]>();
-  for (const { id, key, kind } of world.effects) {
-    if (kind === "unset") expected.delete(key);
-    else expected.set(key, [...(expected.get(key) ?? []), `r${id}`]);
-  }
+  const expected = expectedValues(world);
   const context = `after ${world.trace.join(", ")}`;
   world.operations.forEach(({ type }, number) => {
     if (type !== "done" && type !== "givenUp") throw new Error(`${number} is ${type} ${context}`);
   });
-  const keys = new Set([...scenario.present, ...scenario.operations].map(({ key }) => key));
+  const keys = new Set([...scenario.present, ...scenario.operations.map(({ key }) => key)]);
   for (const key of keys) {
     const values = world.groups.map((group) => group.get(key)).filter((value) => value);
     if (values.length > 1) throw new Error(`${key} has two values ${context}`);
@@ -87,7 +75,7 @@ export function checkEnd(scenario: Scenario, world: World): void {
       throw new Error(`${key} is ${JSON.stringify(values[0])} ${context}`);
     }
   }
-  const statistics = world.groups.map((group) => group.machine.statistics());
+  const statistics = world.groups.map((group) => group.status());
   const total = statistics.reduce((sum, { keys: count }) => sum + count, 0);
   if (total !== expected.size) throw new Error(`${total} keys are counted ${context}`);
   const size = statistics.reduce((sum, { size: part }) => sum + part, 0);
@@ -101,8 +89,8 @@ function checkReplay(world: World, context: string): void {
   for (const { at, length, make } of world.snapshots) {
     const replica = make();
     const group = world.groups[at];
-    for (const entry of group.log.slice(length)) replica.applyEntry(entry);
-    if (digestOf(replica.machine) !== digestOf(group.machine)) {
+    replica.catchUp(group);
+    if (replica.digest() !== group.digest()) {
       throw new Error(`group ${at} replayed from entry ${length} differs ${context}`);
     }
   }
