@@ -12,7 +12,7 @@ import { eventually } from "../node/support/waiting.ts";
 const HOUR_MS = 3_600_000;
 /** Longer than the polling intervals of workers and schedules. */
 const QUIET_MS = 700;
-const ALL_WORK = ["alarm", "expiry", "job", "schedule"];
+const ALL_WORK = ["alarm", "expiry", "job", "outbox", "schedule"];
 const KEYSPACES = ["jobs", "orders", "reminders", "schedules"];
 
 const timed: ValuePerKey<number, string, "alarm" | "ttl" | "plain", null, null, number> = {
@@ -31,7 +31,8 @@ async function startService(nodes: number, hasWorkers: boolean) {
   const start = async ({ kv }: Pick<RaftKVNode, "kv">) => {
     const queue = await openQueue("jobs", { kv });
     const hook = { onAlarm: () => ran.add("alarm"), onValueExpired: () => ran.add("expiry") };
-    await kv.openKeyspace("orders", timed, null, { maxShards: 1 });
+    const outbox = { untilDone: true, onCommandCommitted: () => ran.add("outbox") };
+    await kv.openKeyspace("orders", timed, outbox, { maxShards: 1 });
     await kv.openKeyspace("reminders", timed, hook, { maxShards: 4 });
     const schedules = await kv.openSchedules("schedules");
     await schedules.run("hourly", { every: HOUR_MS }, () => void ran.add("schedule"));
@@ -65,6 +66,7 @@ async function interrupt(nodes: number) {
   const restore = () => service.admin.restore(directory, { onProgress });
   const { message } = await expectCode(restore, "BACKUP_FAILED");
   expect(message).toMatch(/run the restore again, or .*abandon-restore/);
+  await service.kv.command("orders", "new", "plain");
   service.cluster.advanceTime(2 * HOUR_MS);
   return { ...service, directory };
 }
