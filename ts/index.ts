@@ -19,5 +19,5 @@ export type {
 export { openStore, type StoreOptions } from "./parts/store/open.ts";
 export type { StoreTtlOptions } from "./parts/store/steps.ts";
 export type { Store, StoreTupleListOptions, StoreWriteOptions } from "./parts/store/store.ts";
-export type { StoreTransaction } from "./parts/store/transaction.ts";
+export type { StoreDeferredWrites, StoreTransaction } from "./parts/store/transaction.ts";
 export type { StoreWatch } from "./parts/store/watch.ts";

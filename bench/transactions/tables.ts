@@ -16,6 +16,13 @@ export function ratiosOf(
   });
 }
 
+/** The transfers that each caller completed in all rounds. */
+export function countsPerCaller(rounds: readonly TransferRound[]): number[] {
+  return (rounds[0]?.counts ?? []).map((_, caller) =>
+    rounds.reduce((sum, { counts }) => sum + (counts[caller] ?? 0), 0),
+  );
+}
+
 function medianTime(rounds: readonly TransferRound[], figure: "p50" | "p99"): string {
   return timeText(median(rounds.map((round) => round[figure])));
 }
@@ -37,9 +44,7 @@ export function throughputTable(results: TransferResults): string[] {
     const rates = rounds.map(({ perSecond }) => perSecond);
     const versus = (base: string) =>
       timesText(median(ratiosOf(results, [label, base], "perSecond")));
-    const perCaller = (rounds[0]?.counts ?? []).map((_, caller) =>
-      rounds.reduce((sum, { counts }) => sum + (counts[caller] ?? 0), 0),
-    );
+    const perCaller = countsPerCaller(rounds);
     const cpu = median(rounds.map(({ cpuMicroseconds }) => cpuMicroseconds));
     return {
       Store: label,

@@ -5,11 +5,17 @@ import type { Timing } from "../headline/plan.ts";
 import { CONTENDERS } from "../headline/scenarios.ts";
 import type { Context, Measure, Outcome, Workload } from "../suite.ts";
 import { type Entrant, measureRound, measureRounds } from "../transactions/rounds.ts";
-import { latencyTable, ratiosOf, throughputTable } from "../transactions/tables.ts";
+import {
+  countsPerCaller,
+  latencyTable,
+  ratiosOf,
+  throughputTable,
+} from "../transactions/tables.ts";
 import type { Pairs } from "../transactions/tellers.ts";
 
 const CALLERS = [32, 32, 32];
 const ONE_CALLER = [1, 0, 0];
+const INTERACTIVE = `${CONTENDERS.members}, \`transaction\``;
 const COMMAND = "Single-key command";
 const ONE_SHARD = "`atomic`, one shard";
 const TWO_SHARDS = "`atomic`, two shards";
@@ -75,7 +81,20 @@ async function measure(
     const values = ratiosOf(latencies, [label, COMMAND], "p50");
     return { what: `latency of ${label}, vs a command`, unit: "times", values, goal };
   };
+  const hotGoal: Measure = {
+    what: `transfers among ten accounts with \`atomic\`, vs ${CONTENDERS.redis}`,
+    unit: "times",
+    values: ratiosOf(hot, [ATOMIC, CONTENDERS.redis], "perSecond"),
+    minimum: 1,
+  };
+  const fairnessGoal = (label: string): Measure => {
+    const counts = countsPerCaller(hot.get(label) ?? []);
+    const values = counts.length === 0 ? [] : [Math.min(...counts) / Math.max(1, ...counts)];
+    const what = `slowest caller among ten accounts, vs the fastest (${label})`;
+    return { what, unit: "times", values, minimum: 0.334 };
+  };
   const measures = [
+    ...[hotGoal, fairnessGoal(ATOMIC), fairnessGoal(INTERACTIVE)],
     ...[rateGoal(CONTENDERS.redis, 1), rateGoal(CONTENDERS.etcd, 5)],
     ...[latencyGoal(ONE_SHARD, 1.3), latencyGoal(TWO_SHARDS, 2.5)],
   ];

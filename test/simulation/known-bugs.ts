@@ -1,6 +1,7 @@
 /** Bugs that the simulation must detect. Each temporarily replaces a method with a faulty one. */
 import { BackupScans } from "../../ts/admin/backup/scans.ts";
 import { Coordinator } from "../../ts/calls/transactions/coordinator.ts";
+import { PlannedKey } from "../../ts/calls/transactions/plan.ts";
 import { type FeedPorts, Watch } from "../../ts/calls/watch/watch.ts";
 import { LocalCalls } from "../../ts/calls/write/client.ts";
 import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
@@ -343,6 +344,12 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
     name: "a read-only transaction is not validated",
     inject: () => patch(Coordinator.prototype, "validate", () => async () => null),
     violation: /an audit holds half of/,
+    seed: 1,
+  },
+  {
+    name: "a shared attempt ignores what its transactions have read",
+    inject: () => patch(PlannedKey.prototype, "canFollow", () => () => true),
+    violation: /missed t\d+|holds half of|in place of t\d+|wrongly reported/,
     seed: 1,
   },
   {

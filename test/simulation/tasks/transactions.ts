@@ -65,6 +65,7 @@ export class TransactionTasks {
     const transfer = this.task("transfer", 100, (site) => this.transfer(site));
     return [
       ...[transfer, transfer, transfer, transfer],
+      this.task("burst", 700, (site) => this.burst(site)),
       this.task("repeated transfer", 300, (site) => this.repeat(site)),
       { ...this.task("declined", 500, (site) => this.decline(site)), codes: ["COMMAND_FAILED"] },
       this.task("audit", 100, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),
@@ -106,7 +107,12 @@ export class TransactionTasks {
   }
 
   /** Runs the steps as a one-shot or an interactive transaction. */
-  private run(site: TaskProcess, steps: readonly Step[], options: Options): Promise<unknown[]> {
+  private run(
+    site: TaskProcess,
+    steps: readonly Step[],
+    options: Options,
+    sleepMs = 200,
+  ): Promise<unknown[]> {
     const { kv } = site;
     if (options.id !== undefined || this.tasks.chance.chance(0.5)) {
       const operation = kv.atomic();
@@ -120,12 +126,16 @@ export class TransactionTasks {
       const results: unknown[] = [];
       for (const [account, entry] of steps) {
         const keyspace = keyspaceOf(account);
+        if (entry === null && this.tasks.chance.chance(0.5)) {
+          tx.defer(keyspace, account, entry);
+          continue;
+        }
         const call =
           entry === undefined
             ? tx.query(keyspace, account, "all")
             : tx.command(keyspace, account, entry);
         results.push(await call);
-        await this.tasks.maybeSleep(site, 200);
+        if (sleepMs > 0) await this.tasks.maybeSleep(site, sleepMs);
       }
       return results;
     }, options);
@@ -142,7 +152,7 @@ export class TransactionTasks {
   }
 
   /** A transfer on one account is a plain command. Others may also read a further account. */
-  private async transfer(site: TaskProcess): Promise<void> {
+  private async transfer(site: TaskProcess, sleepMs?: number): Promise<void> {
     const transfer = this.newTransfer();
     const steps = stepsOf(transfer);
     const [[account, entry]] = steps as [Step];
@@ -156,7 +166,7 @@ export class TransactionTasks {
       const results =
         steps.length === 1
           ? [await site.kv.command(keyspaceOf(account), account, entry)]
-          : await this.run(site, [...steps, ...read.map((it): Step => [it])], options);
+          : await this.run(site, [...steps, ...read.map((it): Step => [it])], options, sleepMs);
       const accounts = [...transfer.amounts.keys()];
       // With an ID, a repeat may have committed it before this call began to run.
       if (!hasId) judge(viewOf(steps.length === 1 ? accounts : [...accounts, ...read], results));
@@ -166,6 +176,18 @@ export class TransactionTasks {
         transfer.outcome = "not applied";
       throw error;
     }
+  }
+
+  /** Concurrent transactions of one process share attempts and turns, including one that fails. */
+  private async burst(site: TaskProcess): Promise<void> {
+    const transfers = Array.from({ length: 10 }, () => this.transfer(site, 0));
+    const declined = this.decline(site).catch((error: unknown) => {
+      if (!(error instanceof RaftKVError && error.code === "COMMAND_FAILED")) throw error;
+    });
+    const outcomes = await Promise.allSettled([...transfers, declined, this.read(site, ACCOUNTS)]);
+    const errors = outcomes.flatMap((it) => (it.status === "rejected" ? [it.reason] : []));
+    // An expected error must not hide a violation.
+    if (errors.length > 0) throw errors.find((it) => !(it instanceof RaftKVError)) ?? errors[0];
   }
 
   /** Repeats a transfer under its idempotency key, whose TTL needs clocks that agree. */

@@ -7,16 +7,21 @@ import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts
 import type {
   DecideRequest,
   Home,
+  KeyedRequest,
   Operation,
   Participant,
+  PrepareRequest,
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
 import { type CallTarget, callError, commandError, queryError, withOutcome } from "../call.ts";
 import type { Client } from "../write/client.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
-import { inLockOrder, type PlannedKey } from "./plan.ts";
+import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
+import { Reservation } from "./reservation.ts";
 import type { TransactionRouter } from "./router.ts";
+import { CommitBatches, type Committer } from "./shared-commit.ts";
 import type { TimeLimit } from "./time-limit.ts";
+import { Turns } from "./turns.ts";
 
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
@@ -37,17 +42,12 @@ interface ShardKeys {
   readonly keys: PlannedKey[];
 }
 
-/** What an attempt commits. */
-export interface Commit {
-  readonly keys: readonly PlannedKey[];
-  /** Runs once the results of all shards but the home are known. */
-  beforeDecision?(): void;
-}
-
 type Done = Extract<TransactionReply, { type: "done" }>;
 
-/** Runs attempts. It keeps no state between them, so its death leaves only intents to recover. */
-export class Coordinator {
+/** Runs attempts. Its death leaves only intents to recover, and reservations that expire. */
+export class Coordinator implements Committer {
+  readonly commits: CommitBatches = new CommitBatches(this);
+  readonly turns: Turns = new Turns(this);
   readonly engine: NativeEngine;
   readonly client: Client;
   private readonly context: CoordinatorContext;
@@ -69,24 +69,77 @@ export class Coordinator {
     return this.client.hasCommands ? limit.wait(this.client.afterCommands(keys)) : undefined;
   }
 
-  /** Runs an operation without any effect and updates the key's draft. `null`: it is outdated. */
+  /**
+   * Runs operations without any effect, updates the key's draft and returns the first result.
+   * `null`: the draft is outdated, or the key stays locked.
+   */
   async dryRun(
     key: PlannedKey,
-    operation: Operation,
+    operations: readonly Operation[],
     limit: TimeLimit,
+    turn?: Reservation,
   ): Promise<PackedAnswer | null> {
     const target = targetOf([key]);
+    const bytes = operations.reduce((sum, [, { length }]) => sum + length, key.bytes);
     for (;;) {
       const [shard] = this.shardsOf([key]) ?? [];
-      const request = { type: "dryRun", keys: [key.toPlan([operation])] } as const;
-      const sent = shard && this.router.send(shard.group, request, key.bytes + operation[1].length);
+      const request = { type: "dryRun", keys: [key.toPlan(operations)] } as const;
+      const sent =
+        shard && this.router.send(shard.group, { ...request, ...turn?.turnAt(shard.group) }, bytes);
       const reply = sent && (await limit.wait(sent, "not applied", target));
       if (reply?.type === "done" || reply?.type === "failed")
         key.read = reply.drafts?.[0] ?? key.read;
       if (reply?.type === "done") return reply.results?.[0] as PackedAnswer;
       const failure = reply === undefined ? "unavailable" : this.failureOf(reply, [key]);
-      if (failure === "outdated") return null;
+      if (failure === "outdated" || failure === "locked") return null;
       await this.backOff(failure, limit);
+    }
+  }
+
+  /** Whether an attempt on the keys needs no parallel prepares, so that it can queue for them. */
+  canWaitInOrder(keys: readonly PlannedKey[]): boolean {
+    return (this.shardsOf(inLockOrder(keys))?.length ?? 0) <= 2;
+  }
+
+  /**
+   * Queues for the keys shard by shard, in lock order. Each leader serves its queues in order, so
+   * this ends once the holders ahead have finished. If a leader rejects the request, as one without
+   * reservations does, the result holds nothing.
+   */
+  async reserve(
+    keys: readonly PlannedKey[],
+    limit: TimeLimit,
+  ): Promise<Reservation | AttemptFailure> {
+    const shards = this.shardsOf(inLockOrder(keys));
+    if (shards === null) return "unavailable";
+    const turn = new Reservation(this.router, this.uniqueNumber());
+    let isComplete = false;
+    try {
+      for (const shard of shards) {
+        const reply = await this.reserveOn(shard, turn, limit);
+        if (reply.type === "rejected") return turn;
+        if (reply.type !== "done") return this.failureOf(reply, shard.keys);
+      }
+      isComplete = true;
+      return turn;
+    } finally {
+      if (!isComplete) turn.release();
+    }
+  }
+
+  private async reserveOn(
+    { group, keys }: ShardKeys,
+    turn: Reservation,
+    limit: TimeLimit,
+  ): Promise<TransactionReply> {
+    const plans = keys.map(({ key }) => [key, []] as const);
+    const message = { type: "reserve", keys: plans, ...turn.turnAt(group) } as const;
+    const bytes = keys.reduce((sum, { keyBytes }) => sum + keyBytes, 0);
+    for (;;) {
+      const reply = await limit.wait(this.router.send(group, message, bytes));
+      turn.extend();
+      if (reply.type !== "queued") return reply;
+      limit.note("locked");
     }
   }
 
@@ -107,28 +160,34 @@ export class Coordinator {
   }
 
   /**
-   * Makes one attempt. Returns `null` if it has committed, or else why it had no effect.
+   * Makes one attempt, which uses up `turn`. Returns `null` if it has committed, or else why it had
+   * no effect.
    * @throws The error of a failed operation, or of an attempt whose outcome is unknown.
    */
-  async attempt(commit: Commit, limit: TimeLimit): Promise<AttemptFailure | null> {
-    limit.check();
-    const participants = this.shardsOf(inLockOrder(commit.keys));
-    const homeShard = participants?.pop();
-    if (participants === null || homeShard === undefined) return "unavailable";
-    const homeKey = homeShard.keys.at(-1) as PlannedKey;
-    const attempt = new Attempt(this.client, [
-      homeKey.route,
-      homeKey.hash,
-      this.client.stamps.now(),
-    ]);
+  async attempt(
+    commit: Commit,
+    limit: TimeLimit,
+    turn?: Reservation,
+  ): Promise<AttemptFailure | null> {
+    let attempt: Attempt | undefined;
     try {
-      const failure = await this.prepareAll(attempt, participants, limit);
+      limit.check();
+      const participants = this.shardsOf(inLockOrder(commit.keys));
+      const homeShard = participants?.pop();
+      if (participants === null || homeShard === undefined) return "unavailable";
+      attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, turn);
+      const ids = participants.filter(({ keys }) => keys[0]?.isId);
+      const others = participants.slice(0, participants.length - ids.length);
+      let failure = await this.prepareAll(attempt, others, limit);
       if (failure !== null) return failure;
-      commit.beforeDecision?.();
+      if (homeShard.keys[0]?.isId) commit.recordIds?.();
+      if (ids.length > 0) failure = await this.prepareAll(attempt, ids, limit);
+      if (failure !== null || commit.mayDecide?.() === false) return failure ?? "locked";
       return await this.decide(attempt, homeShard.keys, limit);
     } finally {
-      this.client.release(attempt.request);
-      if (!attempt.mayCommit) this.abort(attempt);
+      turn?.release();
+      if (attempt !== undefined) this.client.release(attempt.request);
+      if (attempt?.mayCommit === false) this.abort(attempt);
     }
   }
 
@@ -162,13 +221,13 @@ export class Coordinator {
     return shards;
   }
 
-  /** A first attempt prepares in parallel and never waits. Otherwise locks are taken in order. */
+  /** Parallel prepares never wait. They are sequential only if a reservation was not granted. */
   private async prepareAll(
     attempt: Attempt,
     shards: readonly ShardKeys[],
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
-    const isOrdered = shards.length <= 1 || limit.retries > 0;
+    const isOrdered = shards.length <= 1 || attempt.turn?.isHeld === false;
     for (const wave of isOrdered ? shards.map((shard) => [shard]) : [shards]) {
       const votes = wave.map((shard) => this.prepare(attempt, shard, isOrdered));
       const replies = await limit.wait(Promise.all(votes));
@@ -188,10 +247,11 @@ export class Coordinator {
     const { request, home } = attempt;
     const { route, hash } = keys[0] as PlannedKey;
     const message = { type: "prepare", request, home, keys: plansOf(keys), waits } as const;
-    const vote = this.router.send(group, message, bytesOf(keys));
+    const vote = this.router.send(group, attempt.withOptions(group, message), bytesOf(keys));
     attempt.votes.push({ route, hash, vote });
     const reply = await vote;
     if (reply.type !== "done") return reply;
+    attempt.turn?.extend();
     attempt.participants.push([route, hash, reply.position as number]);
     distribute(reply, keys);
     return reply;
@@ -220,7 +280,10 @@ export class Coordinator {
       const group = this.router.ownerOf(home[0], home[1]);
       if (group === null && !isInDoubt) return "unavailable";
       attempt.mayCommit = true;
-      const sent = group === null ? undefined : this.router.send(group, message, bytesOf(keys));
+      const sent =
+        group === null
+          ? undefined
+          : this.router.send(group, attempt.withOptions(group, message), bytesOf(keys));
       const reply = sent && (await limit.wait(sent, "unknown", target));
       if (reply?.type === "done") {
         distribute(reply, keys);
@@ -275,6 +338,7 @@ export class Coordinator {
         });
       case "retry":
         if (reply.reason === "moved") this.context.missed();
+        for (const [at, operation] of reply.culprits ?? []) keys[at]?.blame(operation);
         return reply.reason;
       case "badStamp":
         this.client.stamps.adopt(reply.current);
@@ -295,24 +359,31 @@ export class Coordinator {
 class Attempt {
   readonly request: number;
   readonly home: Home;
+  readonly turn: Reservation | undefined;
+  private readonly isShared: boolean;
   /** The prepares that were sent. */
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
   readonly participants: Participant[] = [];
   /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
   mayCommit = false;
 
-  constructor(client: Client, home: Home) {
+  constructor(client: Client, homeKey: PlannedKey, commit: Commit, turn: Reservation | undefined) {
+    this.home = [homeKey.route, homeKey.hash, client.stamps.now()];
     this.request = client.reserve();
-    this.home = home;
+    this.turn = turn;
+    this.isShared = commit.isShared === true;
+  }
+
+  /** Completes a prepare or decision for a group. */
+  withOptions(group: number, message: PrepareRequest | DecideRequest): KeyedRequest {
+    const { turn, isShared, request } = this;
+    if (turn === undefined && !isShared) return message;
+    return { ...message, isShared, ...turn?.turnAt(group, request) };
   }
 }
 
 function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[] {
   return keys.map((key) => key.toPlan());
-}
-
-function bytesOf(keys: readonly PlannedKey[]): number {
-  return keys.reduce((sum, key) => sum + key.bytes, 0);
 }
 
 function targetOf([key]: readonly PlannedKey[]): CallTarget {

@@ -16,6 +16,9 @@ import type { DraftReply, KeyPlan, Operation } from "../../shard/protocol/transa
 /** Approximate message bytes of an operation besides its argument. */
 const OPERATION_OVERHEAD_BYTES = 8;
 
+/** The rank of the idempotency keys, above that of every other keyspace. */
+export const IDS_RANK = 3;
+
 const writer = new Writer(256);
 
 /** A keyspace in a transaction. */
@@ -26,6 +29,17 @@ export interface PlannedKeyspace {
   readonly rank: number;
   /** Its keys and arguments are not compared when a transaction is repeated with an id. */
   readonly generatesCalls?: boolean | undefined;
+}
+
+/** What an attempt commits. */
+export interface Commit {
+  readonly keys: readonly PlannedKey[];
+  /** Whether it combines several transactions. */
+  readonly isShared?: boolean;
+  /** Gives the idempotency keys their operations, once all other results are known. */
+  recordIds?(): void;
+  /** Asked just before the decision is sent. */
+  mayDecide?(): boolean;
 }
 
 /** One key with its operations. */
@@ -42,6 +56,11 @@ export class PlannedKey {
   results: readonly PackedAnswer[] = [];
   /** The state that an interactive transaction has reached. */
   read: DraftReply | undefined;
+  /** The uncommitted state that it started from, which earlier transactions of its turn left. */
+  inherited: DraftReply | undefined;
+  /** What a leader found wrong in a shared attempt: the draft, or operations by index. */
+  isOutdated = false;
+  failures: Set<number> | undefined;
 
   constructor(keyspace: PlannedKeyspace, key: Key, hash: number, keyBytes: number) {
     this.keyspace = keyspace;
@@ -62,10 +81,36 @@ export class PlannedKey {
     );
   }
 
+  get isId(): boolean {
+    return this.keyspace.rank === IDS_RANK;
+  }
+
+  /** The same key without any operation or state. */
+  blank(): PlannedKey {
+    return new PlannedKey(this.keyspace, this.key, this.hash, this.keyBytes);
+  }
+
+  /** Whether it was read in the state that `earlier`, the same key in other transactions, leaves. */
+  canFollow(earlier: PlannedKey | undefined): boolean {
+    const { read, inherited } = this;
+    if (read === undefined) return true;
+    if (earlier === undefined) return inherited === undefined;
+    if (earlier.read === undefined || earlier.operations.length > 0) return false;
+    return Buffer.compare(earlier.read.draft, inherited?.draft ?? read.base ?? read.draft) === 0;
+  }
+
+  /** Records a failed operation, or else an outdated draft. */
+  blame(operation: number | undefined): void {
+    if (operation === undefined) this.isOutdated = true;
+    else this.failures = (this.failures ?? new Set<number>()).add(operation);
+  }
+
   /** Returns to the key as it was first read. */
   discardChanges(): void {
-    const { read } = this;
-    if (read?.base !== undefined) this.read = { ...read, draft: read.base, isWrite: false };
+    const { read, inherited } = this;
+    this.operations = [];
+    if (inherited !== undefined) this.read = inherited;
+    else if (read?.base !== undefined) this.read = { ...read, draft: read.base, isWrite: false };
   }
 
   toPlan(operations: readonly Operation[] = this.operations): KeyPlan {
@@ -79,26 +124,46 @@ export class Plan {
   readonly keys: PlannedKey[] = [];
   private readonly byKeyspace = new Map<number, Map<KeyIdentity, PlannedKey>>();
 
+  /** A plan with the first instance of each key. */
+  static of(keys: readonly PlannedKey[]): Plan {
+    const plan = new Plan();
+    for (const key of keys) if (plan.find(key) === undefined) plan.add(key);
+    return plan;
+  }
+
   /** Finds or adds a key. @throws `INVALID_KEY`, `TRANSACTION_TOO_LARGE`, `NO_LEADER` */
   key(engine: Pick<NativeEngine, "hashKey">, keyspace: PlannedKeyspace, key: Key): PlannedKey {
     const own = copyKey(key);
-    const known = this.byKeyspace.get(keyspace.number) ?? new Map<KeyIdentity, PlannedKey>();
-    const found = known.get(keyIdentity(own));
+    const found = this.find({ route: keyspace.number, identity: keyIdentity(own) });
     if (found !== undefined) return found;
     if (this.keys.length >= TRANSACTION_KEYS_MAX)
       throw tooLarge(`has more than ${TRANSACTION_KEYS_MAX} keys`);
-    const planned = planKey(engine, keyspace, own);
-    this.byKeyspace.set(keyspace.number, known.set(planned.identity, planned));
-    this.keys.push(planned);
-    return planned;
+    return this.add(planKey(engine, keyspace, own));
+  }
+
+  find({ route, identity }: Pick<PlannedKey, "route" | "identity">): PlannedKey | undefined {
+    return this.byKeyspace.get(route)?.get(identity);
+  }
+
+  /** Adds a key that the plan does not have. */
+  add(key: PlannedKey): PlannedKey {
+    const known = this.byKeyspace.get(key.route) ?? new Map<KeyIdentity, PlannedKey>();
+    this.byKeyspace.set(key.route, known.set(key.identity, key));
+    this.keys.push(key);
+    return key;
   }
 
   /** `added` counts bytes that are not in the plan yet. @throws `TRANSACTION_TOO_LARGE` */
   checkSize(added = 0): void {
-    const bytes = this.keys.reduce((sum, key) => sum + key.bytes, added);
+    const bytes = bytesOf(this.keys) + added;
     if (bytes > TRANSACTION_BYTES_MAX)
       throw tooLarge(`takes ${bytes} bytes, and the limit is ${TRANSACTION_BYTES_MAX}`);
   }
+}
+
+/** The approximate size of the keys in a request. */
+export function bytesOf(keys: readonly PlannedKey[]): number {
+  return keys.reduce((sum, key) => sum + key.bytes, 0);
 }
 
 /** Hashes a key that the caller owns. @throws `NO_LEADER` while the keyspace has no shard */

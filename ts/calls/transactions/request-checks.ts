@@ -12,7 +12,13 @@ const NUMBER_END: number = 2 ** 53;
 export function isAllowed(given: unknown, caller: Caller): given is TransactionRequest {
   const it = Object(given) as Readonly<Record<string, unknown>>;
   const isMember = !isClientNode(caller.node);
+  if (!isBelow(it.turn ?? 0, NUMBER_END)) return false;
   switch (it.type) {
+    case "reserve":
+      return it.turn !== undefined && areKeys(it.keys);
+    case "renew":
+    case "release":
+      return isBelow(it.request, NUMBER_END);
     case "dryRun":
       return isBelow(it.request ?? 0, NUMBER_END) && areKeys(it.keys);
     case "prepare":

@@ -2,17 +2,22 @@
 import { createHash } from "node:crypto";
 import type { Key } from "../../base/codec/key.ts";
 import { encodeValue } from "../../base/codec/value.ts";
-import { RaftKVError } from "../../base/errors.ts";
+import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
-import type { Commit, Coordinator } from "./coordinator.ts";
+import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
-import type { AttemptFailure } from "./metrics.ts";
-import { Plan, type PlannedKey, type PlannedKeyspace, planKey } from "./plan.ts";
+import { type Commit, Plan, type PlannedKey, type PlannedKeyspace, planKey } from "./plan.ts";
+import { Contender } from "./shared-commit.ts";
 import { conflict, TimeLimit } from "./time-limit.ts";
+import type { Seat } from "./turns.ts";
+
+/** The runs that a callback loses before it takes its keys in turn, which blocks other writers. */
+const LOSSES_BEFORE_TURN = 2;
 
 /** The options of a transaction, with defaults applied. */
 export interface TransactionSettings {
@@ -44,7 +49,9 @@ abstract class TransactionRun {
   protected readonly ports: TransactionPorts;
   protected readonly limit: TimeLimit;
   private readonly settings: TransactionSettings;
-  private idKey: PlannedKey | undefined;
+  protected idKey: PlannedKey | undefined;
+  /** Whether a commit has met other transactions of this node. */
+  protected hasShared = false;
 
   constructor(ports: TransactionPorts, settings: TransactionSettings) {
     this.ports = ports;
@@ -79,19 +86,32 @@ abstract class TransactionRun {
   /** Identifies the transaction's content, to detect an id that is reused for another. */
   protected abstract checksum(): string;
 
-  protected get hasId(): boolean {
-    return this.idKey !== undefined;
+  /**
+   * Repeats a commit until it succeeds, or returns `false` if a read is outdated. Contention costs a
+   * bounded number of attempts, since later ones are alone and have reserved their keys.
+   */
+  protected async commit(commit: Commit): Promise<boolean> {
+    const hasReads = commit.keys.some(({ read }) => read !== undefined);
+    const contender = new Contender(this.limit);
+    for (;;) {
+      const coordinator = this.ports.coordinator();
+      const failure = await coordinator.commits.attempt(commit, contender);
+      this.hasShared ||= contender.hasShared;
+      if (failure === null || (failure === "outdated" && hasReads)) return failure === null;
+      contender.hasFailed = true;
+      await coordinator.backOff(failure, this.limit);
+    }
   }
 
-  /** Adds the id to a commit. It is the home key, so all other results are known by its turn. */
+  /** Adds the id to a commit. It sorts last, so all other results are known by its turn. */
   protected withId(keys: readonly PlannedKey[], result: () => unknown): Commit {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
-    const beforeDecision = () => {
+    const recordIds = () => {
       const record: TransactionRecord = { checksum: this.checksum(), result: result() };
       idKey.operations = [[true, encodeValue(record)]];
     };
-    return { keys: [...keys, idKey], beforeDecision };
+    return { keys: [...keys, idKey], recordIds };
   }
 
   /** The record of an earlier transaction with this id. @throws `INVALID_ID` */
@@ -142,12 +162,8 @@ export class AtomicRun extends TransactionRun {
     if (commit.keys.length === 0) return [];
     await ports.coordinator().afterCommands(plan.keys, limit);
     try {
-      for (;;) {
-        const coordinator = ports.coordinator();
-        const failure = await coordinator.attempt(commit, limit);
-        if (failure === null) return results();
-        await coordinator.backOff(failure, limit);
-      }
+      await this.commit(commit);
+      return results();
     } catch (error) {
       return this.earlierResultOr(error);
     }
@@ -164,18 +180,29 @@ export class AtomicRun extends TransactionRun {
 /** One run of an interactive transaction's callback. */
 export class CallbackRun {
   readonly plan: Plan = new Plan();
-  /** Whether a key has changed between two calls on it. */
+  /** Whether a key has changed between two calls on it, or stayed locked. */
   isOutdated = false;
+  readonly seat: Seat | undefined;
   private readonly ports: TransactionPorts;
   private readonly limit: TimeLimit;
+  /** The keys of earlier runs. */
+  private readonly known: Plan;
   /** The last call on each key. Calls on one key run in call order, even if not awaited. */
   private readonly tails = new Map<PlannedKey, Promise<unknown>>();
   private readonly unsettled = new Set<Promise<unknown>>();
+  private readonly deferred: (TransactionCall | Promise<TransactionCall>)[] = [];
   private hasReturned = false;
 
-  constructor(ports: TransactionPorts, limit: TimeLimit) {
+  constructor(ports: TransactionPorts, limit: TimeLimit, known: Plan, seat: Seat | undefined) {
     this.ports = ports;
     this.limit = limit;
+    this.known = known;
+    this.seat = seat;
+  }
+
+  /** Whether it has seen the uncommitted changes of other transactions. */
+  get isDependent(): boolean {
+    return this.plan.keys.some(({ inherited }) => inherited !== undefined);
   }
 
   /** Runs a call on the transaction's view of its key. */
@@ -194,6 +221,40 @@ export class CallbackRun {
     return this.forCallback(result);
   }
 
+  /** Adds a command that runs at the commit. It is a promise until its keyspace is known. */
+  defer(call: TransactionCall | Promise<TransactionCall>): void {
+    if (call instanceof Promise) call.catch(() => undefined);
+    this.checkRunning();
+    this.deferred.push(call);
+  }
+
+  /** Refuses further calls and waits for those that the callback did not await. */
+  async end(): Promise<void> {
+    this.hasReturned = true;
+    const outcomes = await Promise.allSettled(this.unsettled);
+    for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
+  }
+
+  /** Adds the deferred commands to the plan, once the callback has returned. */
+  async planDeferred(): Promise<void> {
+    for (const call of this.deferred) {
+      const { keyspace, key, operation } = await call;
+      const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
+      if (planned.operations.push(operation) === 1) await this.inOrder(planned, () => undefined);
+    }
+    this.plan.checkSize();
+  }
+
+  /** Runs the deferred commands without reading their keys. @throws `COMMAND_FAILED` */
+  async tryDeferred(): Promise<void> {
+    for (const key of this.plan.keys.filter(({ operations }) => operations.length > 0)) {
+      const copy = Object.assign(key.blank(), { read: key.read });
+      await this.dryRun(copy, key.operations).catch((error: unknown) => {
+        if (hasCode(error, "COMMAND_FAILED")) throw error;
+      });
+    }
+  }
+
   private checkRunning(): void {
     if (!this.hasReturned) return;
     const message = "the transaction has ended. Await every call before the callback returns";
@@ -201,10 +262,13 @@ export class CallbackRun {
   }
 
   private start({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
-    const coordinator = this.ports.coordinator();
-    const planned = this.plan.key(coordinator.engine, keyspace, key);
-    const turn = this.tails.get(planned) ?? coordinator.afterCommands([planned], this.limit);
-    return this.forCallback(this.dryRun(turn, planned, operation));
+    const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
+    const run = async () => {
+      if (planned.read === undefined && this.seat !== undefined) await this.seat.inherit(planned);
+      this.plan.checkSize(operation[1].length);
+      return resultOf(await this.dryRun(planned, [operation]));
+    };
+    return this.forCallback(this.inOrder(planned, run));
   }
 
   private forCallback(call: Promise<unknown>): Promise<unknown> {
@@ -216,33 +280,40 @@ export class CallbackRun {
     return result;
   }
 
-  /** Refuses further calls and waits for those that the callback did not await. */
-  async end(): Promise<void> {
-    this.hasReturned = true;
-    const outcomes = await Promise.allSettled(this.unsettled);
-    for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
-  }
-
-  private dryRun(turn: unknown, key: PlannedKey, operation: Operation): Promise<unknown> {
-    const run = async () => {
-      await turn;
-      this.plan.checkSize(operation[1].length);
-      const answer = await this.ports.coordinator().dryRun(key, operation, this.limit);
-      if (answer !== null) return resultOf(answer);
-      this.isOutdated = true;
-      throw conflict(this.limit.retries + 1);
-    };
-    const result = run();
+  /** Runs work after the key's earlier calls, and the first after the node's earlier commands. */
+  private inOrder(key: PlannedKey, work: () => unknown): Promise<unknown> {
+    // An earlier run has waited for them. Those sent since may be queued behind the reservation.
+    const hasWaited = this.seat !== undefined && this.known.find(key) !== undefined;
+    const previous =
+      this.tails.get(key) ??
+      (hasWaited ? undefined : this.ports.coordinator().afterCommands([key], this.limit));
+    const result = Promise.resolve(previous).then(work);
     const settled = () => void this.unsettled.delete(result);
     this.unsettled.add(result);
     this.tails.set(key, result.then(settled, settled));
     return result;
   }
+
+  private async dryRun(key: PlannedKey, operations: readonly Operation[]): Promise<PackedAnswer> {
+    const { ports, limit, seat } = this;
+    const answer = await ports.coordinator().dryRun(key, operations, limit, seat?.reservation);
+    if (answer !== null) return answer;
+    this.isOutdated = true;
+    throw conflict();
+  }
 }
 
-/** `transaction()`: the callback reads and drafts changes, and the commit validates its reads. */
+/**
+ * `transaction()`: the callback reads and drafts changes, and the commit validates its reads. After
+ * a few losses, it runs in a turn on all the keys that it has used so far.
+ */
 export class InteractiveRun extends TransactionRun {
   private readonly callback: (run: CallbackRun) => unknown;
+  private readonly contender = new Contender(this.limit);
+  private known = new Plan();
+  private losses = 0;
+  /** Whether deferred commands are tried before the commit, because one has failed there. */
+  private triesDeferred = false;
 
   constructor(
     ports: TransactionPorts,
@@ -259,63 +330,120 @@ export class InteractiveRun extends TransactionRun {
 
   protected async execute(): Promise<unknown> {
     for (;;) {
-      const earlier = this.hasId ? await this.findEarlier() : undefined;
+      const earlier = this.idKey && (await this.findEarlier());
       if (earlier !== undefined) return earlier.result;
-      const run = new CallbackRun(this.ports, this.limit);
-      const outcome = await this.limit.wait(settle(run, this.callback)).catch((error: unknown) => {
+      const seat = this.losses === 0 ? undefined : await this.takeTurn();
+      const run = new CallbackRun(this.ports, this.limit, this.known, seat);
+      const outcome = await this.limit.wait(this.settle(run)).catch((error: unknown) => {
+        seat?.leave();
         run.end().catch(() => undefined);
         throw error;
       });
       try {
-        if (!run.isOutdated && (await this.conclude(run.plan, outcome))) {
+        if (await this.conclude(run, outcome)) {
           if (outcome.status === "rejected") throw outcome.reason;
           return outcome.value;
         }
       } catch (error) {
         return this.earlierResultOr(error);
+      } finally {
+        seat?.leave();
       }
+      this.recordLoss(run.plan);
       await this.ports.coordinator().backOff("outdated", this.limit);
+    }
+  }
+
+  private takeTurn(): Promise<Seat> | undefined {
+    const { turns } = this.ports.coordinator();
+    const { known, idKey } = this;
+    // Among this node's transactions, another race would have as many losers.
+    const isCrowded = this.hasShared || turns.isBusy(known.keys);
+    if (this.losses < LOSSES_BEFORE_TURN && !isCrowded) return undefined;
+    return turns.enter(idKey ? [...known.keys, idKey] : [...known.keys], this.contender);
+  }
+
+  private recordLoss({ keys }: Plan): void {
+    this.losses++;
+    const added = keys.filter((key) => this.known.find(key) === undefined);
+    const fits = this.known.keys.length + added.length <= TRANSACTION_KEYS_MAX;
+    if (!fits) this.known = new Plan();
+    for (const key of fits ? added : keys) this.known.add(key.blank());
+  }
+
+  private async settle(run: CallbackRun): Promise<PromiseSettledResult<unknown>> {
+    try {
+      const value = await this.callback(run);
+      await run.end();
+      await run.planDeferred();
+      if (this.triesDeferred) await run.tryDeferred();
+      return { status: "fulfilled", value };
+    } catch (reason) {
+      await run.end().catch(() => undefined);
+      return { status: "rejected", reason };
     }
   }
 
   /**
    * Commits the callback's changes. After an exception it only validates the reads, since stale ones
-   * may have caused it. Returns `false` if a read is outdated.
+   * may have caused it. Returns `false` if the callback must run again.
    */
-  private async conclude(plan: Plan, outcome: PromiseSettledResult<unknown>): Promise<boolean> {
-    const keys = plan.keys.filter(({ read }) => read !== undefined);
+  private async conclude(
+    run: CallbackRun,
+    outcome: PromiseSettledResult<unknown>,
+  ): Promise<boolean> {
     const commits = outcome.status === "fulfilled";
-    if (!commits) for (const key of keys) key.discardChanges();
-    plan.checkSize();
+    // The size may be that of the turn's other transactions.
+    const isShared = run.seat !== undefined && (run.isDependent || !this.contender.isAlone);
+    const isCrowded = isShared && !commits && hasCode(outcome.reason, "TRANSACTION_TOO_LARGE");
+    if (isCrowded) this.contender.setBack(true);
+    if (run.isOutdated || isCrowded) return false;
+    if (!commits) for (const key of run.plan.keys) key.discardChanges();
+    const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
     const commit = commits ? this.withId(keys, () => outcome.value) : { keys };
-    const isReadOnly = commit.keys === keys && !keys.some(({ read }) => read?.isWrite);
-    // A single key was consistent when it was last read.
-    if (isReadOnly && keys.length <= 1 && !keys[0]?.read?.isSliding) return true;
+    try {
+      return await this.commitRun(run, commit);
+    } catch (reason) {
+      const hasDeferred = keys.some(({ operations }) => operations.length > 0);
+      if (!hasDeferred || !hasCode(reason, "COMMAND_FAILED")) throw reason;
+      // Like an exception, the failure of a deferred command counts only if the reads were current.
+      this.triesDeferred = true;
+      this.contender.setBack(true);
+      if (await this.conclude(run, { status: "rejected", reason })) throw reason;
+      return false;
+    }
+  }
+
+  private async commitRun({ seat, isDependent }: CallbackRun, commit: Commit): Promise<boolean> {
+    const { keys } = commit;
+    if (keys.length === 0) return true;
+    if (seat?.reservation !== undefined) {
+      const failure = await seat.commit(commit);
+      if (failure === null || failure === "outdated") return failure === null;
+      await this.ports.coordinator().backOff(failure, this.limit);
+      return false;
+    }
+    if (isDependent) return false;
+    const isReadOnly = keys.every(
+      ({ read, operations }) => read?.isWrite === false && operations.length === 0,
+    );
+    // A single key was consistent when it was last read, but a deferred command fails later.
+    const isSingle = keys.length === 1 && !keys[0]?.read?.isSliding && !this.triesDeferred;
+    if (isReadOnly && isSingle) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
-    const needsLocks = !isReadOnly || keys.some(({ read }) => !read?.exists);
+    if (!isReadOnly || keys.some(({ read }) => !read?.exists)) return this.commit(commit);
     for (;;) {
       const coordinator = this.ports.coordinator();
-      const failure: AttemptFailure | null = needsLocks
-        ? await coordinator.attempt(commit, this.limit)
-        : await coordinator.validate(keys, this.limit);
-      if (failure === null || failure === "outdated") return failure === null;
+      const failure = await coordinator.validate(keys, this.limit);
+      if (failure === null || failure === "outdated" || failure === "locked")
+        return failure === null;
       await coordinator.backOff(failure, this.limit);
     }
   }
 }
 
-async function settle(
-  run: CallbackRun,
-  callback: (run: CallbackRun) => unknown,
-): Promise<PromiseSettledResult<unknown>> {
-  try {
-    const value = await callback(run);
-    await run.end();
-    return { status: "fulfilled", value };
-  } catch (reason) {
-    await run.end().catch(() => undefined);
-    return { status: "rejected", reason };
-  }
+function hasCode(error: unknown, code: ErrorCode): boolean {
+  return error instanceof RaftKVError && error.code === code;
 }
 
 function resultOf(answer: PackedAnswer): unknown {

@@ -16,11 +16,21 @@ export class TimeLimit {
   private readonly until: number;
   private readonly signal: AbortSignal | undefined;
   private lastFailure: AttemptFailure | undefined;
+  /** The limits that this one stands for. */
+  private members: readonly TimeLimit[] = [];
 
   constructor(clock: { now(): number }, timeoutMs: number, signal: AbortSignal | undefined) {
     this.clock = clock;
     this.until = clock.now() + timeoutMs;
     this.signal = signal;
+  }
+
+  /** The limit of work for several transactions. It lasts as long as any of theirs. */
+  static shared(members: readonly TimeLimit[]): TimeLimit {
+    const leftMs = Math.max(...members.map((member) => member.leftMs));
+    const limit = new TimeLimit((members[0] as TimeLimit).clock, leftMs, undefined);
+    limit.members = members;
+    return limit;
   }
 
   private get leftMs(): number {
@@ -35,17 +45,23 @@ export class TimeLimit {
   /** Waits for a promise. `outcome` describes the transaction if the wait is cut short. */
   async wait<T>(
     promise: Promise<T>,
-    outcome: Outcome = "not applied",
+    outcome: Outcome | (() => Outcome) = "not applied",
     target: CallTarget = {},
   ): Promise<T> {
     const value = await within(promise, Math.max(1, this.leftMs), this.signal, this.clock);
-    if (value === ENDED) throw this.error(outcome, target);
-    return value;
+    if (value !== ENDED) return value;
+    throw this.error(typeof outcome === "function" ? outcome() : outcome, target);
+  }
+
+  /** Records an obstacle, which determines the error if the time runs out. */
+  note(failure: AttemptFailure): void {
+    this.lastFailure = failure;
+    for (const member of this.members) member.note(failure);
   }
 
   /** Records a failed attempt, and waits before the next unless that will queue for its locks. */
   async backOff(failure: AttemptFailure, outcome: Outcome = "not applied"): Promise<void> {
-    this.lastFailure = failure;
+    this.note(failure);
     const delayMs = BACKOFF.delayMs(this.retries++) * Math.random();
     if (failure !== "locked") await pause(Math.min(delayMs, this.leftMs), this.signal);
     this.check(outcome);
@@ -62,16 +78,16 @@ export class TimeLimit {
         return overloadError("transaction_bytes", target, outcome);
       default:
         if (outcome === "unknown") return callError("TIMEOUT", outcome, target);
-        return this.lastFailure === undefined ? tooSlow(target) : conflict(this.retries);
+        return this.lastFailure === undefined ? tooSlow(target) : conflict();
     }
   }
 }
 
 /** The error of a transaction that keeps losing to others. */
-export function conflict(attempts: number): RaftKVError {
+export function conflict(): RaftKVError {
   const message =
-    `the transaction conflicted with other writes in ${attempts} attempts and was not applied. ` +
-    "Retry it, raise its timeout, or use atomic(), which queues for contended keys";
+    "other writes kept changing or locking the transaction's keys, and it was not applied. " +
+    "Retry it, raise its timeout, or shorten its callback";
   return new RaftKVError("CONFLICT", message, { outcome: "not applied" });
 }
 

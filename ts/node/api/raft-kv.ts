@@ -386,7 +386,7 @@ export class RaftKVFunctions {
    * @param callback - Makes its calls through `tx`. If it throws, nothing is applied.
    * @param options - Total timeout, abort signal and idempotency key.
    * @returns The callback's result, once its changes are committed.
-   * @throws `CONFLICT` if other writes keep interfering until the timeout.
+   * @throws `CONFLICT` if the timeout passes before it has had its turn on contended keys.
    * @throws The callback's exception, or as `AtomicOperation.commit`.
    * @example
    * ```ts

@@ -7,14 +7,11 @@ import {
   type TransactionRecord,
   transactionIdsModule,
 } from "../../calls/transactions/ids.ts";
-import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
+import { IDS_RANK, type PlannedKeyspace } from "../../calls/transactions/plan.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
 import type { Keyspace, NodeOrClient } from "./keyspace.ts";
 import type { TransactionHost } from "./transactions.ts";
-
-/** The rank of the idempotency keys, above that of every other keyspace. */
-const IDS_RANK = 3;
 
 /** The parts of `RaftKV` that transactions use. */
 export interface KeyspaceOpener {

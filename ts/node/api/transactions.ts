@@ -166,6 +166,26 @@ export class Transaction {
   }
 
   /**
+   * Adds a command that runs at the commit, on the key's value at that moment. It does not read the
+   * key, so other writes to it cause no conflict. Later calls in the callback do not see its effect.
+   * If it throws, the transaction fails with `COMMAND_FAILED`.
+   *
+   * @param keyspace - The keyspace's handle or name.
+   * @param key - The key to update.
+   * @param arg - The argument for the module's `command`. It is copied now.
+   * @throws `INVALID_ARGUMENT`, `INVALID_KEY` or `DATA_CLONE`, synchronously.
+   */
+  defer<Space extends TransactionKeyspace>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+    arg: CallTypes<Space>["command"],
+  ): void {
+    const call = captureCall(this.host, keyspace, key, true, arg);
+    const settings = { timeout: DEFAULT_CALL_MS };
+    this.run.defer(isLate(call) ? call.handle.afterShardLookup(settings, call.plan) : call);
+  }
+
+  /**
    * Reads a key. The transaction commits only if the key stays unchanged.
    *
    * @param keyspace - The keyspace's handle or name.

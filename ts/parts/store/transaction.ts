@@ -2,6 +2,7 @@
 
 import { invalidOption, rejectOnThrow } from "../../base/validation.ts";
 import type { Key, Transaction } from "../../node/core-api.ts";
+import type { StoreIncrementOptions } from "./atomic.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { deleteCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
 
@@ -18,6 +19,11 @@ export class StoreTransaction<Value = unknown> {
   constructor(keyspace: StoreKeyspace, transaction: Transaction) {
     this.keyspace = keyspace;
     this.transaction = transaction;
+  }
+
+  /** Writes that run at the commit and never conflict, such as `tx.defer.increment("sold")`. */
+  get defer(): StoreDeferredWrites<Value> {
+    return new StoreDeferredWrites(this.keyspace, this.transaction);
   }
 
   /** Resolves to a copy of the value, or `undefined` if the key does not exist. */
@@ -92,5 +98,40 @@ export class StoreTransaction<Value = unknown> {
       checkCommand(key, command);
       return this.transaction.command(this.keyspace, key, command) as Promise<T>;
     });
+  }
+}
+
+/**
+ * Writes without a result, from `StoreTransaction.defer`. They run at the commit, on the keys' values
+ * at that moment, so the callback does not see them. An invalid argument throws at once.
+ */
+export class StoreDeferredWrites<Value = unknown> {
+  private readonly keyspace: StoreKeyspace;
+  private readonly transaction: Transaction;
+
+  /** @internal Created by `StoreTransaction.defer`. */
+  constructor(keyspace: StoreKeyspace, transaction: Transaction) {
+    this.keyspace = keyspace;
+    this.transaction = transaction;
+  }
+
+  /** Writes a key, replacing its value and its TTL. */
+  set(key: Key, value: Value, options?: StoreTtlOptions): void {
+    this.add(key, withOptions({ type: "set", value }, options));
+  }
+
+  /** Adds to a number or bigint. A total outside `min` and `max` fails with `COMMAND_FAILED`. */
+  increment(key: Key, amount: number | bigint = 1, options?: StoreIncrementOptions): void {
+    this.add(key, withOptions({ type: "increment", amount }, options, ["ttl", "min", "max"]));
+  }
+
+  /** Deletes one key. */
+  delete(key: Key): void {
+    this.add(key, deleteCommand(arguments));
+  }
+
+  private add(key: Key, command: StoreCommand): void {
+    checkCommand(key, command);
+    this.transaction.defer(this.keyspace, key, command);
   }
 }

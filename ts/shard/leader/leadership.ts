@@ -395,6 +395,7 @@ export class Leadership {
       const onResult = (effect: unknown) => {
         this.steps.delete(giveUp);
         this.context.moved();
+        this.transactions.rangeChanged();
         resolve(effect as ShardReply | Refusal);
       };
       const send = () => {

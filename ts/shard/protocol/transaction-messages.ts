@@ -23,8 +23,34 @@ export type Operation = readonly [isCommand: boolean, argument: Uint8Array];
  */
 export type KeyPlan = readonly [key: Key, operations: readonly Operation[], draft?: Uint8Array];
 
+/** Optional fields of a request with keys. A leader that ignores them only costs attempts. */
+interface KeyedOptions {
+  /**
+   * The caller's reservation. The request uses its keys, and fails instead of waiting for another
+   * transaction. A dry run then adds its keys to it, and a prepare or decision ends it.
+   */
+  readonly turn?: number;
+  /** The request combines transactions, so it fails with a retry that names the `culprits`. */
+  readonly isShared?: boolean;
+}
+
+/** Queues for keys, and holds them for the caller's further requests. Repeating it is harmless. */
+export interface ReserveRequest extends KeyedOptions {
+  readonly type: "reserve";
+  readonly keys: readonly KeyPlan[];
+}
+
+/** Renews the caller's reservation or intent with this number, or ends such a reservation. */
+export interface LeaseRequest {
+  readonly type: "renew" | "release";
+  readonly request: number;
+}
+
+/** A key's index in a request, and that of its failed operation. Without one, it is outdated. */
+export type Culprit = readonly [key: number, operation?: number];
+
 /** Runs operations without any effect. Drafts alone are checked for being current. */
-export interface DryRunRequest {
+export interface DryRunRequest extends KeyedOptions {
   readonly type: "dryRun";
   /** Identifies the requests of one validation. */
   readonly request?: number;
@@ -32,7 +58,7 @@ export interface DryRunRequest {
 }
 
 /** Locks keys on a participant and stages their changes. */
-export interface PrepareRequest {
+export interface PrepareRequest extends KeyedOptions {
   readonly type: "prepare";
   readonly request: number;
   readonly home: Home;
@@ -42,7 +68,7 @@ export interface PrepareRequest {
 }
 
 /** Commits the attempt on its home shard. */
-export interface DecideRequest {
+export interface DecideRequest extends KeyedOptions {
   readonly type: "decide";
   readonly request: number;
   readonly acknowledged: number;
@@ -69,10 +95,10 @@ export interface RecoverRequest {
 }
 
 /** A request that needs its keys. */
-export type KeyedRequest = DryRunRequest | PrepareRequest | DecideRequest;
+export type KeyedRequest = ReserveRequest | DryRunRequest | PrepareRequest | DecideRequest;
 
 /** A request to a shard's leader. */
-export type TransactionRequest = KeyedRequest | ResolveRequest | RecoverRequest;
+export type TransactionRequest = KeyedRequest | LeaseRequest | ResolveRequest | RecoverRequest;
 
 /** A key after a dry run. */
 export interface DraftReply {
@@ -110,7 +136,9 @@ export type TransactionReply =
       /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
       readonly participants?: readonly Participant[];
     }
-  | { readonly type: "retry"; readonly reason: RetryReason }
+  | { readonly type: "retry"; readonly reason: RetryReason; readonly culprits?: readonly Culprit[] }
+  /** To `reserve`: it keeps its place in the queues if it is repeated at once. */
+  | { readonly type: "queued" }
   /** An operation failed. A dry run also reports the key as it was read. */
   | {
       readonly type: "failed";
@@ -132,6 +160,7 @@ export type TransactionReply =
 
 export const DONE: TransactionReply = { type: "done" };
 export const ELSEWHERE: TransactionReply = { type: "elsewhere", leader: 0 };
+export const QUEUED: TransactionReply = { type: "queued" };
 export const UNKNOWN: TransactionReply = { type: "unknown" };
 
 /** The reply that asks for a new attempt. */

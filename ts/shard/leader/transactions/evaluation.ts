@@ -15,6 +15,7 @@ import { describeThrown } from "../../module/describe.ts";
 import { type LoadCounter, queryContext, runQueryWithExpiry } from "../../module/query.ts";
 import type { HostedShard } from "../../protocol/hosted-shard.ts";
 import {
+  type Culprit,
   type DraftReply,
   type KeyedRequest,
   type KeyPlan,
@@ -28,6 +29,9 @@ import { type CommandEnvironment, type Draft, StagedKey } from "./staged-key.ts"
 
 /** The length of the signature on a client's draft. */
 const SIGNATURE_BYTES = 32;
+/** The longest that a shared request blocks the event loop. Smaller batches then follow. */
+const SHARED_MS_MAX = 250;
+const TOO_SLOW = retryFor("overloaded");
 
 /** The dependencies of `Evaluator`. */
 export interface EvaluatorContext {
@@ -46,6 +50,9 @@ export class Evaluation {
   bytes = 0;
   /** Set if the request cannot take effect. */
   failure: TransactionReply | null = null;
+  /** Set for a shared request, whose evaluation continues after a failure to find them all. */
+  culprits: Culprit[] | null = null;
+  sharedUntil = 0;
   /** The reply to a dry run. */
   readonly drafts: DraftReply[] = [];
 }
@@ -74,6 +81,10 @@ export class Evaluator {
     const isFinal = request.type !== "dryRun";
     const environment = { runner, time, expiry: shard.expiry, isObserved, isFinal };
     const evaluation = new Evaluation();
+    if (isFinal && request.isShared === true) {
+      evaluation.culprits = [];
+      evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
+    }
     for (const [at, plan] of request.keys.entries()) {
       const key = new StagedKey(queues.values.refresh(keys[at] as CachedKey));
       evaluation.keys.push(key);
@@ -87,6 +98,9 @@ export class Evaluator {
       queues.unloadIfHeavy(key.cached);
       if (evaluation.failure !== null) break;
     }
+    const { culprits, failure } = evaluation;
+    if (failure === null && culprits?.length)
+      evaluation.failure = { type: "retry", reason: "outdated", culprits };
     return evaluation;
   }
 
@@ -97,13 +111,23 @@ export class Evaluator {
     evaluation: Evaluation,
     isClient: boolean,
   ): TransactionReply | null {
+    const { culprits, keys } = evaluation;
     if (encodedDraft !== undefined) {
       const draft = this.readDraft(key, encodedDraft, isClient);
-      if (draft === null) return retryFor("outdated");
+      if (draft === null) {
+        culprits?.push([keys.length - 1]);
+        return culprits === null ? retryFor("outdated") : null;
+      }
       key.resume(draft);
     }
-    for (const [isCommand, argument] of operations) {
+    for (const [at, [isCommand, argument]] of operations.entries()) {
+      if (culprits !== null && performance.now() > evaluation.sharedUntil) return TOO_SLOW;
       const result = isCommand ? key.command(argument, environment) : this.query(key, argument);
+      if (result instanceof Refusal && culprits !== null) {
+        culprits.push([keys.length - 1, at]);
+        key.rollBack(() => this.context.queues.values.refresh(key.cached).value);
+        continue;
+      }
       if (result instanceof Refusal) {
         // A caller that handles the failure has still read the key.
         const isFirstRead = !environment.isFinal && encodedDraft === undefined;

@@ -14,6 +14,8 @@ import type { StagedKey } from "./staged-key.ts";
 export const RECOVERY_DELAY_MS = 1_000;
 /** The same for an intent from an earlier leader, which has already waited for an election. */
 export const INHERITED_RECOVERY_DELAY_MS = 200;
+/** The age beyond which renewals do not protect an intent, since backups and splits wait for it. */
+const RENEWED_MS_MAX = 10_000;
 
 /** An intent in the engine, with its held keys. */
 export interface Intent {
@@ -71,6 +73,14 @@ export class Intents {
     this.byAttempt.delete(name);
     this.bytes -= intent.bytes;
     return intent;
+  }
+
+  /** Delays the recovery of an attempt whose coordinator is making progress. */
+  renew(name: string): void {
+    const intent = this.byAttempt.get(name);
+    if (intent === undefined) return;
+    const due = Math.min(performance.now() + RECOVERY_DELAY_MS, intent.since + RENEWED_MS_MAX);
+    intent.recoverAt = Math.max(intent.recoverAt, due);
   }
 
   /** Starts the recovery of the intents that are due. */

@@ -66,9 +66,12 @@ export class KeyLocks {
     return keys.some((key) => this.queues.held.has(key) || key.waiting.some(isClaim));
   }
 
-  /** Queues a hold's claims. */
-  claim({ claims }: KeyHold): void {
-    for (const claim of claims) this.queues.take(claim.key as CachedKey, claim);
+  /** Queues a hold's claims, except on the keys that it takes over from a reservation. */
+  claim({ claims, granted }: KeyHold, reserved: readonly CachedKey[]): void {
+    for (const key of reserved) granted.add(key);
+    for (const claim of claims) {
+      if (!granted.has(claim.key as CachedKey)) this.queues.take(claim.key as CachedKey, claim);
+    }
   }
 
   /** Holds keys of an emptied cache at once, for an intent that the engine already has. */

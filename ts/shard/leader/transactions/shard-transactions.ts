@@ -24,8 +24,10 @@ import {
   DONE,
   ELSEWHERE,
   type KeyedRequest,
+  type LeaseRequest,
   type Participant,
   type PrepareRequest,
+  QUEUED,
   type RecoverRequest,
   type ResolveRequest,
   retryFor,
@@ -42,12 +44,15 @@ import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.
 import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
 import { KeyHold, KeyLocks } from "./key-locks.ts";
 import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
+import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
 
 /** How often a shard with unfinished transactions checks their deadlines. */
 const CHECK_INTERVAL_MS = 100;
-/** The longest that a request queues for its keys. */
+/** The longest that a request queues for its keys. A `reserve` stays for as long as it is repeated. */
 const LOCK_WAIT_MS = 1_000;
+/** The wait after which a `reserve` is told that it is still queued. */
+const QUEUED_REPLY_MS = 200;
 /** The age at which an intent or record is stuck: the other shard is probably unavailable. */
 const STUCK_MS = 2_500;
 /** The longest that a handoff waits for unfinished transactions, and then for its own entry. */
@@ -83,8 +88,11 @@ export interface ShardTransactionsContext extends EvaluatorContext {
 class PendingRequest {
   readonly request: TransactionRequest;
   readonly caller: SessionId;
-  readonly since = performance.now();
-  readonly reply: (reply: TransactionReply) => void;
+  /** The name of the reservation that it uses. */
+  readonly turn: string | undefined;
+  /** A repeated `reserve` replaces these two. */
+  since = performance.now();
+  reply: (reply: TransactionReply) => void;
   hold: KeyHold | null = null;
   /** Whether its section may be in the log. */
   isProposed = false;
@@ -95,6 +103,8 @@ class PendingRequest {
     this.request = request;
     this.caller = caller;
     this.reply = reply;
+    const turn = "keys" in request ? request.turn : undefined;
+    this.turn = turn === undefined ? undefined : attemptName(attemptOf(caller, turn));
   }
 }
 
@@ -109,6 +119,9 @@ export class ShardTransactions {
   private readonly evaluator: Evaluator;
   private readonly intents: Intents;
   private readonly records: CommitRecords;
+  private readonly reservations: Reservations;
+  /** The pending `reserve` requests, by reservation. */
+  private readonly reserving = new Map<string, PendingRequest>();
   private readonly pauses = new Pauses();
   private readonly pending = new Set<PendingRequest>();
   /** The steps in flight. */
@@ -125,6 +138,7 @@ export class ShardTransactions {
     const { peers, queues } = context;
     this.context = context;
     this.locks = new KeyLocks(queues);
+    this.reservations = new Reservations(queues);
     this.evaluator = new Evaluator(context);
     this.intents = new Intents({
       peers,
@@ -177,6 +191,13 @@ export class ShardTransactions {
     return this.beginPause("handoff", milliseconds);
   }
 
+  /** Frees the reserved keys that have moved away, whose cached values must not outlive that. */
+  rangeChanged(): void {
+    const { reservations, context } = this;
+    if (!reservations.isEmpty)
+      this.later(() => reservations.endWith(({ hash }) => !context.shard.owns(hash)));
+  }
+
   /** Starts leading, with the intents and records of earlier leaders. */
   begin(): void {
     this.isLeading = true;
@@ -195,6 +216,8 @@ export class ShardTransactions {
     this.work = [];
     this.steps = this.proposedBytes = 0;
     this.locks.clear();
+    this.reservations.clear();
+    this.reserving.clear();
     this.intents.clear();
     this.records.clear();
     this.pauses.clear();
@@ -206,6 +229,7 @@ export class ShardTransactions {
   /** Catches up with an entry that was applied although it had been abandoned. */
   abandonedEntryApplied(index: number): void {
     if (!this.isLeading) return;
+    this.rangeChanged();
     const { held, values } = this.context.queues;
     for (const key of held) {
       key.invalidate();
@@ -267,29 +291,73 @@ export class ShardTransactions {
     const { request } = pending;
     if (request.type === "resolve") this.resolve(request, pending);
     else if (request.type === "recover") this.recover(request, pending);
-    else if (this.context.bulk.isBlocking) this.context.bulk.hold(() => this.claim(pending));
+    else if (!("keys" in request)) this.changeLease(request, pending);
+    else if (request.type !== "reserve" || !this.continuesReserve(pending)) this.enqueue(pending);
+  }
+
+  private changeLease({ type, request }: LeaseRequest, pending: PendingRequest): void {
+    const name = attemptName(attemptOf(pending.caller, request));
+    if (type === "renew") {
+      this.reservations.renew(name);
+      this.intents.renew(name);
+    } else {
+      const queued = this.reserving.get(name);
+      if (queued !== undefined) this.refuse(queued, retryFor("locked"));
+      this.reservations.end(name);
+    }
+    this.finish(pending, DONE);
+  }
+
+  /** Lets a repeated `reserve` wait in the place of the first. Returns `false` for the first. */
+  private continuesReserve(pending: PendingRequest): boolean {
+    const first = this.reserving.get(pending.turn as string);
+    if (first === undefined) {
+      this.reserving.set(pending.turn as string, pending);
+      return false;
+    }
+    first.reply(QUEUED);
+    [first.reply, first.since] = [pending.reply, pending.since];
+    this.pending.delete(pending);
+    return true;
+  }
+
+  /** A bulk operation goes first, unless it is waiting for this request's reservation. */
+  private enqueue(pending: PendingRequest): void {
+    const { bulk } = this.context;
+    const isAwaited = pending.turn !== undefined && this.reservations.has(pending.turn);
+    if (bulk.isBlocking && !isAwaited) bulk.hold(() => this.claim(pending));
     else this.claim(pending);
   }
 
   private claim(pending: PendingRequest): void {
     if (!this.pending.has(pending) || pending.isProposed) return;
+    const { turn, caller } = pending;
     const request = pending.request as KeyedRequest;
     const keys = this.admit(request);
-    if (!Array.isArray(keys)) {
-      this.refuse(pending, keys);
-      return;
+    if (!Array.isArray(keys)) this.refuse(pending, keys);
+    else if (this.wouldWaitOutOfOrder(pending, keys)) this.refuse(pending, retryFor("locked"));
+    else {
+      const onSettled = () => this.later(() => this.evaluate(pending));
+      pending.hold = new KeyHold(keys, onSettled, this.weigher(request, caller));
+      this.locks.claim(pending.hold, turn === undefined ? [] : this.reservations.take(turn, keys));
+      // Before the next request loads its values, so that a burst meets the limit in time.
+      this.evaluate(pending);
     }
-    const onSettled = () => this.later(() => this.evaluate(pending));
-    pending.hold = new KeyHold(keys, onSettled, this.weigher(request, pending.caller));
-    this.locks.claim(pending.hold);
-    // Before the next request loads its values, so that a burst meets the limit in time.
-    this.evaluate(pending);
+    const isFinal = request.type === "prepare" || request.type === "decide";
+    if (turn !== undefined && isFinal) this.reservations.end(turn);
+  }
+
+  /** Parallel prepares and holders of reservations could deadlock if they waited for a key. */
+  private wouldWaitOutOfOrder({ request, turn }: PendingRequest, keys: CachedKey[]): boolean {
+    if (request.type === "reserve") return false;
+    if (turn !== undefined) return this.locks.areContended(this.reservations.missing(turn, keys));
+    return request.type === "prepare" && !request.waits && this.locks.areContended(keys);
   }
 
   /** Tells whether a further value keeps the request's transaction within the memory limit. */
   private weigher(request: KeyedRequest, caller: SessionId): (key: CachedKey) => boolean {
     const { peers, queues } = this.context;
-    const number = request.request;
+    const number = request.turn ?? ("request" in request ? request.request : undefined);
     if (number === undefined) return () => true;
     const name = () => attemptName(attemptOf(caller, number));
     return (key) => peers.loadedValues.add(name, key) <= queues.heldBytesMax;
@@ -309,12 +377,12 @@ export class ShardTransactions {
       if (cached === null) return retryFor("moved");
       keys.push(cached);
     }
-    return isPrepare && !request.waits && this.locks.areContended(keys) ? retryFor("locked") : keys;
+    return keys;
   }
 
   /** Stuck intents and records must not block the transactions that stay within this shard. */
   private isOverloadedFor(request: KeyedRequest): boolean {
-    if (request.type === "dryRun") return false;
+    if (request.type === "dryRun" || request.type === "reserve") return false;
     const isLocal = request.type === "decide" && request.participants.length === 0;
     const storedBytes = isLocal ? 0 : this.intents.bytes + this.records.bytes;
     return this.proposedBytes + storedBytes > UNFINISHED_BYTES_MAX;
@@ -346,16 +414,22 @@ export class ShardTransactions {
       this.refuse(pending, retryFor(isOwned ? "overloaded" : "moved"));
       return;
     }
+    if (request.type === "reserve") {
+      this.keepReserved(pending);
+      this.finish(pending, DONE);
+      return;
+    }
     // An expiry or alarm may have become due while other keys were awaited. It goes first.
     if (hold.keys.some((key) => key.isDue(time.now))) {
       this.releaseKeys(pending);
-      this.start(pending);
+      this.enqueue(pending);
       return;
     }
     const evaluation = queues.runExclusively(() =>
       this.evaluator.evaluate(request, hold.keys, isClientNode(caller.node)),
     );
     const { failure, results, drafts, keys, bytes } = evaluation;
+    if (request.type === "dryRun") this.keepReserved(pending);
     if (failure !== null) this.refuse(pending, failure);
     else if (request.type === "dryRun")
       this.finish(pending, { type: "done", results, drafts, bytes });
@@ -366,6 +440,14 @@ export class ShardTransactions {
       if (request.type === "prepare") this.prepare(pending, request, evaluation);
       else this.decide(pending, request, evaluation);
     }
+  }
+
+  /** Moves the keys of a request to its reservation, if it has one. */
+  private keepReserved(pending: PendingRequest): void {
+    const { turn, hold } = pending;
+    if (turn === undefined || hold === null) return;
+    pending.hold = null;
+    this.reservations.keep(turn, hold.keys);
   }
 
   /** A decision's refusal is logged, because another copy of the request may be in flight. */
@@ -383,6 +465,7 @@ export class ShardTransactions {
 
   private finish(pending: PendingRequest, reply: TransactionReply): void {
     this.pending.delete(pending);
+    if (pending.request.type === "reserve") this.reserving.delete(pending.turn as string);
     this.proposedBytes -= pending.bytes;
     this.releaseKeys(pending);
     pending.reply(reply);
@@ -455,12 +538,25 @@ export class ShardTransactions {
   }
 
   private recover({ attempt, home }: RecoverRequest, pending: PendingRequest): void {
+    if (this.isDeciding(attemptName(attempt))) {
+      this.finish(pending, retryFor("locked"));
+      return;
+    }
     const write = (w: Writer) => writeStepHead(w, attempt, home[1], home[2]);
     this.propose(pending, TRANSACTION_STEP.recover, write, false, (verdict) => {
       if (verdict.verdict === "committed")
         this.finish(pending, { type: "done", participants: verdict.content as Participant[] });
       else this.finish(pending, verdict.verdict === "refused" ? DONE : ELSEWHERE);
     });
+  }
+
+  /** Whether the attempt's decision is queued for its keys, which shows a live coordinator. */
+  private isDeciding(name: string): boolean {
+    for (const { request, caller, isProposed } of this.pending) {
+      if (request.type !== "decide" || isProposed) continue;
+      if (attemptName(attemptOf(caller, request.request)) === name) return true;
+    }
+    return false;
   }
 
   private forgetResolved(): void {
@@ -522,6 +618,11 @@ export class ShardTransactions {
   private beginPause(kind: PauseKind, milliseconds: number): Pause {
     const pause = this.pauses.begin(kind, milliseconds);
     if (!this.isLeading) pause.release();
+    else if (kind === "handoff" && this.reserving.size + Number(!this.reservations.isEmpty) > 0)
+      this.later(() => {
+        for (const pending of this.reserving.values()) this.refuse(pending, retryFor("moved"));
+        this.reservations.endWith(() => true);
+      });
     this.checkPauses();
     this.watch();
     return pause;
@@ -550,6 +651,7 @@ export class ShardTransactions {
       pending.size + this.steps === 0 &&
       intents.isEmpty &&
       records.isEmpty &&
+      this.reservations.isEmpty &&
       !this.pauses.isAny
     ) {
       clearInterval(this.timer);
@@ -562,6 +664,7 @@ export class ShardTransactions {
     records.retry();
     this.later(() => {
       this.forgetResolved();
+      this.reservations.expire(now);
       this.endLongWaits(now);
     });
   }
@@ -569,16 +672,22 @@ export class ShardTransactions {
   /** Keeps an unavailable home shard from blocking more than the keys of its own attempts. */
   private endLongWaits(now: number): void {
     const { bulk, returnWaitingCommands } = this.context;
-    for (const pending of this.pending) {
-      const isWaiting = !pending.isProposed && "keys" in pending.request;
-      if (isWaiting && !pending.hold?.isComplete && now - pending.since > LOCK_WAIT_MS)
-        this.refuse(pending, retryFor("locked"));
-    }
+    const stuck = new Set<CachedKey>();
     for (const { since, hold } of this.intents.all()) {
       if (now - since <= STUCK_MS) break;
-      bulk.refuseWaiting();
-      for (const key of hold.keys) returnWaitingCommands(key);
+      for (const key of hold.keys) stuck.add(key);
     }
+    for (const pending of this.pending) {
+      const { request, hold, since } = pending;
+      if (pending.isProposed || !("keys" in request) || hold?.isComplete) continue;
+      const isReserve = request.type === "reserve";
+      const isFutile = isReserve && hold?.keys.some((key) => stuck.has(key));
+      if (isFutile || now - since > LOCK_WAIT_MS) this.refuse(pending, retryFor("locked"));
+      else if (isReserve && now - since > QUEUED_REPLY_MS) pending.reply(QUEUED);
+    }
+    for (const key of this.reservations.keysBefore(now - STUCK_MS)) stuck.add(key);
+    if (stuck.size > 0) bulk.refuseWaiting();
+    for (const key of stuck) returnWaitingCommands(key);
   }
 }
 

@@ -131,7 +131,7 @@ export class StagedKey {
     this.encoded = null;
   }
 
-  /** Runs a command. After a refusal, the staged key must be discarded. */
+  /** Runs a command. After a refusal, the staged key must not be committed. */
   command(encodedArgument: Uint8Array, environment: CommandEnvironment): Result {
     const { runner, time, expiry, isObserved, isFinal } = environment;
     const argument = decodeValue(encodedArgument);
@@ -154,6 +154,18 @@ export class StagedKey {
       return result;
     } catch (thrown) {
       return unstorable(thrown);
+    }
+  }
+
+  /** Undoes what a failed operation did to the value, to find out whether later ones fail too. */
+  rollBack(loadCommitted: () => unknown): void {
+    if (isPrimitive(this.value)) return;
+    if (this.chunked !== null && !this.isShared) this.value = this.chunked.revert();
+    else if (this.changes > 0) this.resume(this.toDraft(false));
+    else {
+      this.value = loadCommitted();
+      this.chunked = this.cached.chunked;
+      this.isShared = true;
     }
   }
 

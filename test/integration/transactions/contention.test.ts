@@ -1,0 +1,347 @@
+/** Transactions that meet on a key finish in a bounded number of attempts, and share them. */
+import { setTimeout } from "node:timers/promises";
+import { expect, it } from "vitest";
+import { openStore, type Transaction, type ValuePerKey } from "../../../ts/index.ts";
+import {
+  retryFor,
+  type TransactionReply,
+  type TransactionRequest,
+} from "../../../ts/shard/protocol/transaction-messages.ts";
+import type { TestNode } from "../../../ts/tools/testing/index.ts";
+import { newClient } from "../clients/members.ts";
+import { gatewayCoreOf } from "../node/support/internals.ts";
+import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
+import { collect } from "../node/support/waiting.ts";
+import { openBank, PATIENT, stall, startBank, waitUntilUnlocked } from "./bank.ts";
+
+failOnUnhandledErrors();
+
+type Caller = Pick<TestNode, "kv" | "fleet">;
+type Send = (request: TransactionRequest) => Promise<TransactionReply>;
+
+const KEYS = Array.from({ length: 10 }, (_, at) => `account ${at}`);
+
+function times<T>(count: number, call: (at: number) => T): T[] {
+  return Array.from({ length: count }, (_, at) => call(at));
+}
+
+/** Passes a node's outgoing requests through `wrapper`. */
+function intercept(
+  node: Caller,
+  wrapper: (request: TransactionRequest, send: Send) => Promise<TransactionReply>,
+): void {
+  const router = gatewayCoreOf(node as TestNode).transactionRouter;
+  const send = router.send.bind(router);
+  router.send = (group, request, bytes) => wrapper(request, (it) => send(group, it, bytes));
+}
+
+/** Records a node's outgoing requests. Each prepare and decision is a step in a log. */
+function record(node: Caller): (type: TransactionRequest["type"]) => number {
+  const types: string[] = [];
+  intercept(node, (request, send) => {
+    types.push(request.type);
+    return send(request);
+  });
+  return (type) => types.filter((it) => it === type).length;
+}
+
+/** A callback that loses its first two runs to a command, so that the third is in a turn. */
+function afterTwoLosses<T>({ kv }: Caller, key: string, inTurn: (tx: Transaction) => Promise<T>) {
+  let runs = 0;
+  return kv.transaction(async (tx) => {
+    await tx.command("bank", key, { add: 1 });
+    if (++runs > 2) return inTurn(tx);
+    await kv.command("bank", key, { add: 10 });
+    return undefined;
+  }, PATIENT);
+}
+
+it("atomic operations on a hot key share attempts, and each gets its own result", async () => {
+  const { node, kv, bank, vault } = await startBank(1);
+  const sent = record(node);
+  const book = (at: number) =>
+    kv
+      .atomic()
+      .command(bank, `seat ${at}`, { add: at + 1 })
+      .command(vault, "sold", { add: 1 })
+      .query(vault, "sold", "balance")
+      .commit({ ...PATIENT, ...(at % 2 === 0 && { id: `booking ${at}` }) });
+  const results = await Promise.all(times(200, book));
+  expect(results.map(([seat]) => seat)).toEqual(times(200, (at) => at + 1));
+  expect(results.map(([, sold]) => sold).sort((a, b) => a - b)).toEqual(times(200, (at) => at + 1));
+  expect(results.every(([, sold, seen]) => sold === seen)).toBe(true);
+  expect(sent("decide")).toBeLessThan(20);
+  const repeats = await Promise.all(times(20, (at) => book(2 * (at >> 1))));
+  expect(repeats).toEqual(times(20, (at) => results[2 * (at >> 1)]));
+  expect(await vault.query("sold", "balance")).toBe(200);
+});
+
+it("a failing operation leaves no trace in its batch, and the others still share", async () => {
+  const { node, kv, bank } = await startBank(1);
+  const maps: ValuePerKey<Map<number, string>, string, number[], number, null, number[]> = {
+    command: (map = new Map(), _size, _key, keys) => {
+      if (map.has(-1)) throw new Error("sees a failed command's change");
+      for (const key of keys) map.set(key, "x".repeat(100));
+      if (keys.includes(-1)) throw new Error("refused after a change");
+      return [map.size, 1, map, 1];
+    },
+    query: (map) => [[...map.keys()], 1],
+  };
+  const space = await kv.openKeyspace("maps", maps, null, { maxShards: 1 });
+  const sent = record(node);
+  for (const [key, size] of Object.entries({ small: 1, chunked: 1_000 })) {
+    const existing = times(size, (at) => 100 + at);
+    await space.command(key, existing);
+    const add = (at: number) =>
+      kv
+        .atomic()
+        .command(bank, key, { add: 1 })
+        .command(space, key, at % 10 === 1 ? [at, -1] : [at])
+        .commit(PATIENT);
+    for (const [at, outcome] of (await Promise.allSettled(times(60, add))).entries()) {
+      if (outcome.status === "fulfilled") expect(outcome.value[0] + size).toBe(outcome.value[1]);
+      else expect([at % 10, outcome.reason.cause.message]).toEqual([1, "refused after a change"]);
+    }
+    const added = times(60, (at) => at).filter((at) => at % 10 !== 1);
+    expect((await space.query(key, null))?.sort((a, b) => a - b)).toEqual([...added, ...existing]);
+    expect(await bank.query(key, "balance")).toBe(added.length);
+  }
+  // Each of the 12 failures is confirmed by an attempt of its own.
+  expect(sent("decide")).toBeLessThan(40);
+});
+
+it("a transaction that is aborted while its batch prepares is not applied", async () => {
+  const { node, kv, bank, vault } = await startBank(1);
+  const controller = new AbortController();
+  intercept(node, (request, send) => {
+    if (request.type === "prepare" && request.isShared) controller.abort();
+    return send(request);
+  });
+  const deposit = (amount: number, signal?: AbortSignal) =>
+    kv
+      .atomic()
+      .command(bank, "a", { add: amount })
+      .command(vault, "b", { add: amount })
+      .commit({ ...PATIENT, signal });
+  const others = Promise.all([deposit(1), deposit(1)]);
+  await expect(deposit(100, controller.signal)).rejects.toMatchObject({
+    code: "ABORTED",
+    outcome: "not applied",
+  });
+  await others;
+  expect([await bank.query("a", "balance"), await vault.query("b", "balance")]).toEqual([2, 2]);
+});
+
+it("interactive transactions on a hot key take turns and commit together", async () => {
+  const { cluster } = await startBank(1);
+  const client = await newClient(cluster.nodes.map(({ address }) => address));
+  const [bank, vault] = [await openBank(client), await openBank(client, "vault")];
+  const sent = record(client);
+  const runs = times(100, () => 0);
+  const book = (at: number) =>
+    client.kv.transaction(async (tx) => {
+      runs[at]!++;
+      const number = await tx.command(vault, "sold", { add: 1 });
+      await tx.command(bank, `ticket ${number}`, { add: 1 });
+      if (at % 10 === 0) throw new Error("declined");
+      return number;
+    }, PATIENT);
+  const outcomes = await Promise.allSettled(times(100, book));
+  const numbers = outcomes.flatMap((it) => (it.status === "fulfilled" ? [it.value] : []));
+  expect(numbers.sort((a, b) => a - b)).toEqual(times(90, (at) => at + 1));
+  expect(await collect(bank.keys())).toHaveLength(90);
+  expect(Math.max(...runs)).toBeLessThanOrEqual(6);
+  expect(sent("decide")).toBeLessThan(30);
+});
+
+it("a transaction beside busy writers commits in its third run", async () => {
+  const { cluster, node, bank, vault } = await startBank(2);
+  let [isDone, hits, runs] = [false, 0, 0];
+  const writers = cluster.nodes.map(async ({ kv }) => {
+    for (; !isDone; hits++) await kv.command("bank", "hits", { add: 1 }, PATIENT);
+  });
+  await node.kv.transaction(async (tx) => {
+    const seen = (await tx.query(bank, "hits", "balance")) ?? 0;
+    if (++runs <= 2) await bank.command("hits", { add: 1 }).then(() => hits++);
+    await tx.command(vault, "total", { add: seen });
+    await tx.command(bank, "hits", { add: -seen });
+  }, PATIENT);
+  isDone = true;
+  await Promise.all(writers);
+  expect(runs).toBe(3);
+  const counts = [await bank.query("hits", "balance"), await vault.query("total", "balance")];
+  expect(counts[0]! + counts[1]!).toBe(hits);
+});
+
+it("a turn lets queries through, and ends although its callback hangs", async () => {
+  const { node, bank } = await startBank(1);
+  const seen: unknown[] = [];
+  await afterTwoLosses(node, "a", async () => {
+    if (seen.length > 0) return;
+    seen.push(await bank.query("a", "balance"));
+    seen.push(await bank.command("a", { add: 100 }, PATIENT));
+  });
+  expect([...seen, await bank.query("a", "balance")]).toEqual([20, 120, 121]);
+});
+
+it("the reservation of a coordinator that has vanished expires", async () => {
+  const { node, bank } = await startBank(1);
+  let isGone = false;
+  intercept(node, async (request, send) => (isGone ? { type: "unknown" } : send(request)));
+  await afterTwoLosses(node, "a", async () => {
+    if ((await bank.query("a", "balance")) !== 20) return;
+    isGone = true;
+    await bank.command("a", { add: 100 }, PATIENT);
+    isGone = false;
+  });
+  expect(await bank.query("a", "balance")).toBe(121);
+});
+
+it("members take turns on ten hot accounts", async () => {
+  const { cluster, bank } = await startBank(3);
+  for (const key of KEYS) await bank.command(key, { add: 1_000 });
+  const counts = times(12, () => 0);
+  let runsMax = 0;
+  const work = counts.map(async (_, caller) => {
+    const { kv } = cluster.nodes[caller % 3]!;
+    for (let at = caller; Math.min(...counts) < 5; at += 3, counts[caller]!++) {
+      const [from, to] = [KEYS[at % 10]!, KEYS[(at + 1 + (caller % 9)) % 10]!];
+      let runs = 0;
+      await kv.transaction(async (tx) => {
+        runsMax = Math.max(runsMax, ++runs);
+        await tx.command("bank", from, { add: -1 });
+        await tx.command("bank", to, { add: 1 });
+      }, PATIENT);
+    }
+  });
+  await Promise.all(work);
+  expect(runsMax).toBeLessThanOrEqual(6);
+  const balances = await Promise.all(KEYS.map((key) => bank.query(key, "balance")));
+  expect(balances.reduce((sum: number, it) => sum + it!, 0)).toBe(10_000);
+});
+
+it("slow coordinators that make progress keep their keys and their place in the queue", async () => {
+  const { cluster, bank } = await startBank(2);
+  const keys = times(40, (at) => `key ${at}`);
+  const attempts = cluster.nodes.map((node) => {
+    const requests = new Set<number>();
+    intercept(node, async (request, send) => {
+      if (request.type === "prepare") requests.add(request.request);
+      // The first attempts meet. Four shards then take longer than any lease or wait on a leader.
+      if (request.type === "prepare" && requests.size === 1) return retryFor("locked");
+      const reply = await send(request);
+      if (request.type === "reserve" && reply.type === "done") await setTimeout(450);
+      return reply;
+    });
+    return requests;
+  });
+  const commits = cluster.nodes.map(({ kv }) => {
+    const operation = kv.atomic();
+    for (const key of keys) operation.command("bank", key, { add: 1 });
+    return operation.commit(PATIENT);
+  });
+  await Promise.all(commits);
+  expect(attempts.map(({ size }) => size)).toEqual([2, 2]);
+  expect(await bank.query("key 0", "balance")).toBe(2);
+  await waitUntilUnlocked(cluster);
+});
+
+it("recovery does not abort an attempt whose decision is queued for its keys", async () => {
+  const { node, kv, vault } = await startBank(1);
+  const router = gatewayCoreOf(node).transactionRouter;
+  const replies: unknown[] = [];
+  intercept(node, async (request, send) => {
+    if (request.type !== "decide" || replies.length > 0) return send(request);
+    await send({ type: "reserve", turn: 2 ** 40, keys: [["b", []]] });
+    const decided = send(request);
+    const attempt = [router.self.node, router.self.incarnation, request.request] as const;
+    replies.push(await send({ type: "recover", attempt, home: request.home }));
+    await send({ type: "release", request: 2 ** 40 });
+    replies.push(await decided);
+    return decided;
+  });
+  await kv
+    .atomic()
+    .command("bank", "a", { add: 1 })
+    .command(vault, "b", { add: 1 })
+    .commit(PATIENT);
+  expect(replies).toMatchObject([{ type: "retry" }, { type: "done" }]);
+});
+
+it("a deferred command never conflicts, runs last, and can fail the transaction", async () => {
+  const { kv, bank, vault } = await startBank(1);
+  let runs = 0;
+  const book = (at: number) =>
+    kv.transaction(async (tx) => {
+      runs++;
+      tx.defer(vault, "left", { add: -1 });
+      await tx.command(bank, `seat ${at}`, { add: 1 });
+    }, PATIENT);
+  await vault.command("left", { add: 90 });
+  const outcomes = await Promise.allSettled(times(100, book));
+  const codes = outcomes.flatMap((it) => (it.status === "rejected" ? [it.reason.code] : []));
+  expect([runs, codes]).toEqual([100, times(10, () => "COMMAND_FAILED")]);
+  expect(await collect(bank.keys())).toHaveLength(90);
+  const seen = await kv.transaction(async (tx) => {
+    tx.defer(vault, "left", { add: -1 });
+    return tx.command(vault, "left", { add: 5 });
+  });
+  expect([seen, await vault.query("left", "balance")]).toEqual([5, 4]);
+  await expect(kv.transaction((tx) => tx.defer("missing", "a", null))).rejects.toMatchObject({
+    code: "NO_SUCH_KEYSPACE",
+  });
+});
+
+it("a deferred command's failure counts only if the callback's reads were current", async () => {
+  const { kv, bank, vault } = await startBank(1);
+  await vault.command("price", { add: 9 });
+  await bank.command("a", { add: 5 });
+  const pay = (onRead: () => Promise<unknown>) =>
+    kv.transaction(async (tx) => {
+      tx.defer(bank, "a", { add: -(await tx.query(vault, "price", "balance"))! });
+      await onRead();
+    }, PATIENT);
+  const discounts = [-6];
+  await pay(() => vault.command("price", { add: discounts.pop() ?? 0 }));
+  expect(await bank.query("a", "balance")).toBe(2);
+  let isDone = false;
+  const inflation = (async () => {
+    while (!isDone) await vault.command("price", { add: 1 }, PATIENT);
+  })();
+  await expect(pay(() => setTimeout(50))).rejects.toMatchObject({ code: "COMMAND_FAILED" });
+  isDone = true;
+  await inflation;
+});
+
+it("a store's transaction defers writes", async () => {
+  const { kv } = await startBank(1);
+  const store = await openStore({ kv });
+  await store.set("draft", 1);
+  let runs = 0;
+  const sell = (at: number) =>
+    store.transaction(async (tx) => {
+      runs++;
+      await tx.set(["seat", at], "sold");
+      tx.defer.increment("sold", 1, { max: 20 });
+      tx.defer.set("state", "selling");
+      tx.defer.delete("draft");
+    }, PATIENT);
+  await Promise.all(times(20, sell));
+  await expect(sell(20)).rejects.toMatchObject({ code: "COMMAND_FAILED" });
+  const values = await store.getMany(["sold", "state", "draft", ["seat", 20]]);
+  expect([runs, ...values]).toEqual([21, 20, "selling", undefined, undefined]);
+  await expect(store.transaction((tx) => tx.defer.increment("sold", NaN))).rejects.toMatchObject({
+    code: "INVALID_OPTION",
+  });
+});
+
+it("a batch that is stuck does not hold up later transactions on its other keys", async () => {
+  const { node, kv, bank } = await startBank(1);
+  const prepare = stall(node, "prepare");
+  const stuck = kv.atomic().command(bank, "a", { add: 1 }).command("vault", "b", { add: 1 });
+  const committed = stuck.commit(PATIENT);
+  await prepare.reached;
+  expect(await kv.atomic().command("vault", "b", { add: 1 }).commit(PATIENT)).toEqual([1]);
+  prepare.resume();
+  expect(await committed).toEqual([1, 2]);
+});
