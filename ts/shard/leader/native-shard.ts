@@ -90,7 +90,7 @@ export interface NativeShardOptions {
  * - Commands in an entry that was not accepted run again, or return to their sender for a retry.
  *
  * Per-shard objects must share a V8 shape. A literal that starts with a spread does not, which
- * costs 10% of throughput.
+ * slows down the write path.
  */
 export class NativeShard extends NativeMachine implements HostedShard {
   readonly keyspace: string;
@@ -370,8 +370,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private watchTurn(): void {
     if (this.isTurnWatched) return;
     this.isTurnWatched = true;
-    // Two microtasks, so that callers chained by promises share one entry. This gives 1.4x the
-    // throughput with 8 callers of which half await a query first.
+    // Two microtasks, so that callers chained by promises share one entry, even if some await a
+    // query first.
     atTickEnd(() => atTickEnd(this.endTurn));
   }
 
