@@ -5,6 +5,7 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { type Key, openStore, type ValuePerKey } from "../../../ts/index.ts";
+import { HOOK_BACKLOG_MAX } from "../../../ts/shard/leader/hooks/retry-queue.ts";
 import { json, raftKv, startRaftKv } from "../cli/support.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually } from "../node/support/waiting.ts";
@@ -90,6 +91,34 @@ test("an application's keyspace keeps its sizes, TTLs and alarms, which then fir
   expect(stored).toEqual({ value: "waiting", size: 7, endsAt: at + HOUR_MS });
   await expect.poll(() => keyspace.query("due", null)).toMatchObject({ value: "fired" });
   expect((await to.run("export", "--keyspace", "timers")).output).toContain(output);
+});
+
+test("an import holds alarms, but neither the hook nor the commands of a live keyspace", async () => {
+  const counters: ValuePerKey<number, number, null, null, null, number> = {
+    command: (value = 0) => [null, 1, value + 1, 1],
+    alarm: () => [null, 1, -1, 1],
+    query: (value) => [value, 1],
+  };
+  const { node, environment } = await startNode();
+  let calls = 0;
+  let alarms = 0;
+  const hook = { onCommandCommitted: () => calls++, onAlarm: () => alarms++ };
+  const keyspace = await node.kv.openKeyspace("counters", counters, hook, { maxShards: 1 });
+  const { process: child, ended } = startRaftKv(["import", "--keyspace", "counters"], environment);
+  child.stdin?.write(linesOf([{ key: -1, value: 0, alarms: { due: Date.now() } }]));
+  child.stdin?.write(linesOf(numbered(300)));
+  await eventually("a chunk", async () => (await keyspace.query(0, null)) !== undefined);
+
+  const burst = () => Promise.all(Array.from({ length: 1_000 }, () => keyspace.command(-2, null)));
+  const bursts = HOOK_BACKLOG_MAX / 1_000 + 2;
+  for (let left = bursts; left > 0; left--) await burst();
+  await eventually("the hook calls", () => calls === bursts * 1_000);
+  expect(alarms).toBe(0);
+  expect((await node.fleet.admin.status()).problems.join()).toMatch(/wait for the import/);
+
+  child.stdin?.end();
+  expect(await ended).toMatchObject({ code: 0 });
+  await eventually("the alarm", () => alarms === 1);
 });
 
 test("existing keys are kept unless overwriting is requested and confirmed", async () => {

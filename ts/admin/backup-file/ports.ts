@@ -167,7 +167,7 @@ export type RestoreStep = "start" | "replace" | "finish";
 export interface RestoreTarget {
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
-  /** Keeps the keyspaces' jobs, schedules, alarms and hooks from running until `release`. */
+  /** Sets a `RestoreHold` on the keyspaces until `release`. */
   hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
   /** Ends the holds of this kind, also those of an earlier, interrupted run. */
   release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;

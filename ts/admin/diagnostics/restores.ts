@@ -14,8 +14,9 @@ export function describeHolds(directory: DirectoryState | undefined): string[] {
     if (since === undefined) return [];
     const names = held.slice(0, NAMES_MAX).map(({ name }) => name);
     if (held.length > NAMES_MAX) names.push(`${held.length - NAMES_MAX} more`);
+    const work = by === "restore" ? "schedules, alarms and hooks" : "schedules and alarms";
     return [
-      `the jobs, schedules, alarms and hooks of ${names.join(", ")} wait for the ${by} that began at ` +
+      `the jobs, ${work} of ${names.join(", ")} wait for the ${by} that began at ` +
         `${new Date(since).toISOString()}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
     ];
   });

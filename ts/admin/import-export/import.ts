@@ -81,7 +81,7 @@ export async function importRecords(
   let held: TargetKeyspace | undefined;
   const register = async (): Promise<TargetKeyspace> => {
     const [known] = await target.begin([keyspace]);
-    // A store has no jobs, alarms or hooks.
+    // A store has no jobs or alarms.
     if (known?.canHold && keyspace.builtIn?.kind !== "store") {
       held = known;
       await target.hold([held], "import");

@@ -56,7 +56,7 @@ export interface BuiltInId {
   readonly version: number;
 }
 
-/** Keeps a keyspace's jobs, schedules, alarms and hooks from running while its data is written. */
+/** Holds a keyspace's jobs, schedules and alarms while its data is written. A restore also holds hooks. */
 export interface RestoreHold {
   readonly by: "restore" | "import";
   /** When it began, in Unix milliseconds. */

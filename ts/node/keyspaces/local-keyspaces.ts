@@ -440,7 +440,9 @@ export class LocalKeyspaces implements KeyspacesPort {
     const hook = groupHooks.shouldCallCommandHooks(replica)
       ? keyspace?.hookOf(shard.group)
       : undefined;
-    const isHeld = shard instanceof NativeShard && shard.heldSince !== null;
+    // An import runs beside live traffic, whose commands would fail once a held hook's backlog is full.
+    const hold = this.directory?.keyspaces.get(shard.keyspace)?.settings.hold;
+    const isHeld = shard instanceof NativeShard && hold?.by === "restore";
     const observer =
       keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
     shard.observer = observer;

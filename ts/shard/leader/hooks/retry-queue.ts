@@ -122,7 +122,7 @@ export class HookRetryQueue {
     const message =
       `${this.waiting} calls of the keyspace's hook are pending (${this.retainedBytes} bytes), so its backlog is full. ` +
       (this.context.observer()?.isHeld
-        ? "The hook waits for a restore or an import: see `npx raft-kv status`"
+        ? "The hook waits for a restore: see `npx raft-kv status`"
         : 'Check the "warning" events for hook failures, and retry once the hook catches up');
     return new Refusal("COMMAND_FAILED", message);
   }

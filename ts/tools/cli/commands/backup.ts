@@ -126,7 +126,7 @@ export const abandonRestore: CliCommand = {
   parameters: "",
   summary: "resume work after an interrupted restore",
   details:
-    "Jobs, schedules, alarms and hooks wait while their keyspace is restored or imported. If that " +
+    "Jobs, schedules and alarms wait during a restore or import, and hooks during a restore. If it " +
     "was interrupted, running it again completes the data and resumes them. This command resumes " +
     "them with the data that is there.",
   async run({ server, screen, json, confirm }) {
