@@ -1,6 +1,6 @@
 /** Reads the keys of a Redis database as records for the store. */
 import { isUtf8 } from "node:buffer";
-import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { RaftKVError } from "../../base/errors.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import type { ImportSource, RecordSink } from "./import.ts";
 import { SIZE_DEFAULT } from "./record.ts";
@@ -15,12 +15,6 @@ const PIPELINE_BYTES_MAX: number = 4 * 1024 * 1024;
 const VALUE_BYTES_ASSUMED: number = 64 * 1024;
 /** Replies of `PTTL` and `PEXPIRETIME`. */
 const [NO_TTL, NO_KEY] = [-1, -2];
-
-/** Why a key is skipped, by the code with which the import refuses it. */
-const SKIP_REASONS: Partial<Record<ErrorCode, (key: string | Buffer) => string>> = {
-  INVALID_KEY: () => "key too long",
-  INVALID_ARGUMENT: (key) => `the value of ${describeKey(key)} is too large; split it in Redis`,
-};
 
 /** How the values of one Redis type are read and converted. */
 interface RedisType {
@@ -74,6 +68,8 @@ export class RedisSource implements ImportSource {
   readonly skipped: Map<string, number> = new Map();
   /** Why the server may lack some of the database's keys, each with its remedy. */
   readonly gaps: Set<string> = new Set();
+  /** Whether a key of a supported type was skipped for the size of its value. */
+  hasOversizedValues = false;
   private readonly redis: RedisConnection;
   private readonly options: RedisOptions;
   private keysScanned = 0;
@@ -165,9 +161,14 @@ export class RedisSource implements ImportSource {
       try {
         sink({ key: textOrBytes(key), value, ends, alarms: null, size: SIZE_DEFAULT });
       } catch (error) {
-        const reason = error instanceof RaftKVError ? SKIP_REASONS[error.code] : undefined;
-        if (reason === undefined) throw error;
-        this.skip(reason(textOrBytes(key)));
+        const code = error instanceof RaftKVError ? error.code : undefined;
+        if (code === "INVALID_KEY") this.skip("key too long");
+        else if (code === "INVALID_ARGUMENT") {
+          this.hasOversizedValues = true;
+          this.skip(
+            `the value of ${describeKey(textOrBytes(key))} is too large; split it in Redis`,
+          );
+        } else throw error;
       }
     }
   }

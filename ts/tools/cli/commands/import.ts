@@ -23,7 +23,7 @@ interface ImportReport extends ImportCounts {
   readonly keyspace: string;
   /** Redis keys that were not copied, by reason. */
   readonly skipped?: Readonly<Record<string, number>>;
-  /** Whether keys were skipped, or the Redis server may have only some of them. */
+  /** Whether a value was too large, or the Redis server may have only some of the keys. */
   readonly isPartial?: boolean;
 }
 
@@ -38,7 +38,7 @@ export const importData: CliCommand = {
     `at the first invalid line. The keyspace ${STORE_NAME} is created if it is missing.\n\n` +
     "--from-redis copies strings, hashes, lists, sets and sorted sets with their TTLs into a " +
     "store. It needs the package @redis/client. The password can be in RAFT_KV_REDIS_PASSWORD. " +
-    "Exits with 3 if it may have copied only part of the database.",
+    "Exits with 3 if a value is too large, or the server may have only part of the database.",
   options: {
     keyspace: { type: "string", help: `NAME: the keyspace to write to (${STORE_NAME})` },
     create: { type: "boolean", help: "create the keyspace as a store if it is missing" },
@@ -109,7 +109,7 @@ async function fromRedis(invocation: Invocation): Promise<ImportReport> {
     const warn = (text: string) => errors.line(errors.paint(text, "yellow"));
     for (const gap of gaps) warn(`the import may be incomplete. ${redis.name} ${gap}`);
     if (report.records === 0 && skipped.size === 0) warn(await explainNoKeys(redis, match));
-    const isPartial = gaps.size > 0 || skipped.size > 0;
+    const isPartial = gaps.size > 0 || source.hasOversizedValues;
     return { ...report, skipped: Object.fromEntries(skipped), isPartial };
   } finally {
     redis.close();
