@@ -52,6 +52,7 @@ export class ClusterSource implements BackupSource {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is not a valid hash`);
     }
     if (allowsPartial) return this.openWithRetries(keyspace, from);
+    findRegistered(this.ports, keyspace, "backup");
     const message =
       "a backup of one shard at a time could split a transaction: use the raft-kv CLI of the nodes' release";
     throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
