@@ -79,16 +79,8 @@ impl LocalIdentity {
         }
         let them = format!("{} at {}", NodeName(hello.node), hello.address);
         let us = format!("{} at {}", NodeName(own.node), self.address);
-        let protocol = common_protocol(hello).ok_or_else(|| {
-            let mut text = format!(
-                "{them} speaks protocol {} to {}, {us} {PROTOCOL_MIN} to {PROTOCOL_MAX}",
-                hello.protocol_min, hello.protocol_max
-            );
-            if hello.protocol_max < PROTOCOL_MIN {
-                text = format!("{text}. {UPGRADE_ADVICE}");
-            }
-            Refusal::ours(RefusalReason::NoCommonVersion, text)
-        })?;
+        let protocol =
+            common_protocol(hello).ok_or_else(|| no_common_protocol(hello, &them, &us))?;
         if !is_same_cluster_name(&hello.cluster_name, &own.cluster_name) {
             return refuse(
                 RefusalReason::OtherName,
@@ -158,6 +150,17 @@ fn is_well_formed(hello: &wire::Hello) -> bool {
 fn common_protocol(hello: &wire::Hello) -> Option<u32> {
     let newest = hello.protocol_max.min(PROTOCOL_MAX);
     (newest >= hello.protocol_min.max(PROTOCOL_MIN)).then_some(newest)
+}
+
+fn no_common_protocol(hello: &wire::Hello, them: &str, us: &str) -> Refusal {
+    let mut text = format!(
+        "{them} speaks protocol {} to {}, {us} {PROTOCOL_MIN} to {PROTOCOL_MAX}",
+        hello.protocol_min, hello.protocol_max
+    );
+    if hello.protocol_max < PROTOCOL_MIN {
+        text = format!("{text}. {UPGRADE_ADVICE}");
+    }
+    Refusal::ours(RefusalReason::NoCommonVersion, text)
 }
 
 pub(crate) fn refusal_to_wire(refusal: &Refusal) -> wire::Refusal {
