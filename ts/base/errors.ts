@@ -108,11 +108,6 @@ export interface ErrorDetails {
   readonly action?: ErrorAction | undefined;
 }
 
-/** The default action for a code. */
-export function actionOf(code: ErrorCode): ErrorAction {
-  return ACTIONS[code];
-}
-
 /**
  * The error type of all raft-kv functions. Branch on `code`, or on `action` if the exact cause does
  * not matter. The message is for people: it states the problem and the remedy.

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { actionOf, ERROR_CODES, RaftKVError } from "../../../ts/base/errors.ts";
+import { ERROR_CODES, RaftKVError } from "../../../ts/base/errors.ts";
 
 test("an error carries its code, action and details", () => {
   const cause = new Error("below");
@@ -36,8 +36,7 @@ test("undefined details are omitted", () => {
 
 test("every code has a default action that an error can override", () => {
   for (const code of ERROR_CODES) {
-    expect(["retry", "fix", "reopen", "report"]).toContain(actionOf(code));
-    expect(new RaftKVError(code, "m").action).toBe(actionOf(code));
+    expect(["retry", "fix", "reopen", "report"]).toContain(new RaftKVError(code, "m").action);
   }
   expect(new RaftKVError("TIMEOUT", "m", { action: "report" }).action).toBe("report");
 });

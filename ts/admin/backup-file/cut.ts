@@ -27,8 +27,6 @@ export interface CutSelection {
     readonly end: number;
   }[];
   readonly signal?: AbortSignal | undefined;
-  /** Whether `read` can discard its output and run again. By default it can. */
-  readonly canRestart?: () => boolean;
 }
 
 /** A pinned range cannot be reopened, because its shard has changed since the cut. */
@@ -47,14 +45,13 @@ export async function withCut<T>(
   read: (source: BackupSource) => Promise<T>,
 ): Promise<T> {
   const { cuts } = source;
-  const { cluster, signal, canRestart = () => true } = selection;
+  const { cluster, signal } = selection;
   if (cuts === undefined) return read(source);
   if (cluster.needsCut !== true) {
     try {
       return await read(source);
     } catch (error) {
       if (!(error instanceof RaftKVError) || error.code !== "UPGRADE_REQUIRED") throw error;
-      if (!canRestart()) throw interrupted("transactions were enabled while the keys were read");
     }
   }
   for (let attempt = 1; ; attempt++) {
@@ -63,7 +60,7 @@ export async function withCut<T>(
       return await readCut(source, cuts, selection, read);
     } catch (error) {
       if (!(error instanceof PinLost)) throw error;
-      if (attempt < CUT_ATTEMPTS && canRestart()) continue;
+      if (attempt < CUT_ATTEMPTS) continue;
       throw interrupted(`${error.message} (attempt ${attempt})`, error.cause);
     }
   }

@@ -19,8 +19,8 @@ export class Budget {
     this.used += amount;
   }
 
-  release(amount = 1): void {
-    this.used -= amount;
+  release(): void {
+    this.used--;
   }
 
   reset(): void {

@@ -1,24 +1,17 @@
-/** Records how long keys were unavailable during handoffs (`raftkv_transfer_pause_seconds`). */
+/** Records how long keys were unavailable during handoffs. */
 
-/** Pauses of the transfers into one shard, milliseconds. */
-export interface TransferPause {
-  readonly last: number;
-  readonly max: number;
-}
-
-/** The pauses that this node has measured. */
+/** The longest pause that this node has measured for each receiving shard, in milliseconds. */
 export class TransferPauses {
-  private readonly shards = new Map<string, TransferPause>();
+  private readonly shards = new Map<string, number>();
 
   /** Notes the pause of a transfer into a shard. */
   add(shard: string, pauseMs: number): void {
-    const max = Math.max(pauseMs, this.shards.get(shard)?.max ?? 0);
-    this.shards.set(shard, { last: pauseMs, max });
+    this.shards.set(shard, Math.max(pauseMs, this.longest(shard)));
   }
 
-  /** The pauses of a shard, if one was measured here. */
-  of(shard: string): TransferPause | undefined {
-    return this.shards.get(shard);
+  /** A shard's longest pause, or 0 if none was measured here. */
+  longest(shard: string): number {
+    return this.shards.get(shard) ?? 0;
   }
 
   /** Forgets the shards that are not among these, so that the table stays bounded. */
@@ -26,10 +19,5 @@ export class TransferPauses {
     for (const name of this.shards.keys()) {
       if (!shards.has(name)) this.shards.delete(name);
     }
-  }
-
-  /** Every shard with its pauses. */
-  entries(): IterableIterator<[string, TransferPause]> {
-    return this.shards.entries();
   }
 }

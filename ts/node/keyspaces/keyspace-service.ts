@@ -315,7 +315,7 @@ export class KeyspaceService extends KeyspaceAccess {
       size: counted?.size ?? statistics?.size ?? 0,
       load: statistics?.load ?? 0,
       state: status?.state ?? machine?.statusName ?? "unknown",
-      longestPause: this.pauses.of(name)?.max ?? 0,
+      longestPause: this.pauses.longest(name),
     };
   }
 

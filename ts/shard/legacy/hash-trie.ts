@@ -117,11 +117,6 @@ export class HashTrie {
     cut.root = parts.cut;
     return cut;
   }
-
-  clear(): void {
-    this.recent.clear();
-    this.root = null;
-  }
 }
 
 function countOf(node: Node | null): number {

@@ -5,7 +5,6 @@ import {
   type EntryContext,
   PARKED,
   Refusal,
-  type Result,
 } from "../../replica/machine/machine.ts";
 
 /** Milliseconds that a command waits in a shard for its range to arrive. */
@@ -124,6 +123,3 @@ export function outOfOrderRefusal(): Refusal {
 function notYet(): Refusal {
   return new Refusal("NOT_YET", "the shard is about to own the key and can park no more commands");
 }
-
-/** The result of applying a command that may be parked. */
-export type ParkResult = Result | typeof PARKED;

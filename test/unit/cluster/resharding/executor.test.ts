@@ -51,7 +51,7 @@ describe("split and merge", () => {
       { sender: FIRST, receiver: HALF, pauseMs: expect.any(Number) },
       { sender: HALF, receiver: FIRST, pauseMs: expect.any(Number) },
     ]);
-    expect(simulation.executor?.pauses.of(FIRST)?.last).toBeGreaterThan(0);
+    expect(simulation.executor?.pauses.longest(FIRST)).toBeGreaterThan(0);
   });
 
   test("nothing is committed to the directory during the handoff pause", async () => {

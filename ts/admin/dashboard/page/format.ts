@@ -65,11 +65,6 @@ export function percent(part: number): string {
   return `${value >= 10 || value === 0 ? Math.round(value) : Number(value.toFixed(2))} %`;
 }
 
-/** A hash in fixed-width hexadecimal. */
-export function hash(value: number): string {
-  return value.toString(16).padStart(7, "0");
-}
-
 /** A time axis label. */
 export function ago(seconds: number): string {
   if (seconds === 0) return "now";
