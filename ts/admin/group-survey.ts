@@ -45,10 +45,8 @@ export class GroupSurvey {
   async groupsWithoutLeader(): Promise<GroupWithoutLeader[]> {
     const groups = this.core.fleet.groups.values().filter(({ state }) => state === "active");
     const nodes = new Set(groups.flatMap(({ members, leaving }) => [...members, ...leaving]));
-    // Older releases report leadership of the fleet group only in the admin report.
-    const [replies, others] = await Promise.all([this.ask(nodes), this.reports.reports(nodes)]);
-    const allReports = [...replies.values(), ...others.values()];
-    const led = new Set(allReports.flatMap((one) => one?.leads ?? []));
+    const replies = await this.ask(nodes);
+    const led = new Set([...replies.values()].flatMap((one) => one?.leads ?? []));
     const leaderless = groups.filter(({ id }) => !led.has(id));
     leaderless.sort((a, b) => Number(b.system) - Number(a.system));
     return this.describe(leaderless, replies);

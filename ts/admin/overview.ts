@@ -168,7 +168,7 @@ function indexProgress(directory: DirectoryState, reports: ReportsByNode): Recor
   const leaders = leadersOf(reports);
   const missingHashes = ({ group, start, end }: ShardEntry) => {
     const report = reports.get(leaders.get(group) ?? 0);
-    const below = report === undefined ? end : (report.indexedBelow?.get(group) ?? 0);
+    const below = report === undefined ? end : (report.indexedBelow.get(group) ?? 0);
     return Math.max(0, end - Math.max(start, below));
   };
   const incomplete = [...directory.keyspaces.values()].flatMap(({ name, settings, shards }) => {

@@ -32,7 +32,7 @@ const CALL = {
 /** Sent instead of a checksum for a damaged replica. */
 export const DAMAGED = "damaged";
 
-/** A node's own status. Older releases omit the optional fields. */
+/** A node's own status. */
 export interface NodeReport {
   /** Groups in which a quorum confirms its leadership. */
   readonly leads: readonly number[];
@@ -40,22 +40,22 @@ export interface NodeReport {
   readonly uptimeSeconds: number;
   readonly memoryBytes: number;
   /** Memory used by keys and values, and its limit. */
-  readonly keysBytes?: number;
-  readonly keysBytesMax?: number;
-  readonly cacheHits?: number | null;
+  readonly keysBytes: number;
+  readonly keysBytesMax: number;
+  readonly cacheHits: number | null;
   readonly diskBytes: number;
   readonly requestsInFlight: number;
   /** Problems that do not stop the node from serving. */
-  readonly problems?: readonly string[];
+  readonly problems: readonly string[];
   /** Whether it is still catching up after its start. */
-  readonly isCatchingUp?: boolean;
+  readonly isCatchingUp: boolean;
   /** Unrepaired damage by group ID. */
-  readonly damaged?: ReadonlyMap<number, "snapshot" | "state">;
+  readonly damaged: ReadonlyMap<number, "snapshot" | "state">;
   /** Pending calls of retried hooks, by keyspace or group. */
-  readonly hookCallsWaiting?: ReadonlyMap<string, number>;
-  readonly transactions?: TransactionsView;
+  readonly hookCallsWaiting: ReadonlyMap<string, number>;
+  readonly transactions: TransactionsView;
   /** For the groups in `leads` that have an ordered index, the hash below which it is complete. */
-  readonly indexedBelow?: ReadonlyMap<number, number>;
+  readonly indexedBelow: ReadonlyMap<number, number>;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -64,8 +64,7 @@ export type ReportsByNode = ReadonlyMap<number, NodeReport | undefined>;
 /** The voters of a group, as its leader sees them. */
 export interface Quorum {
   readonly group: number;
-  /** Older releases omit this. */
-  readonly leader?: number;
+  readonly leader: number;
   /** Whether a membership change is in progress. */
   readonly changing: boolean;
   readonly voters: readonly { readonly node: number; readonly caughtUp: boolean }[];

@@ -157,7 +157,7 @@ export interface NodeView {
   readonly uptimeSeconds: number | null;
   /** Resident memory of its process. */
   readonly memoryBytes: number | null;
-  /** Memory used by keys and values, excluding the V8 heap. `null` for older releases. */
+  /** Memory used by keys and values, excluding the V8 heap. */
   readonly keysBytes: number | null;
   /** The `memory` option. Above half of it, keys are evicted to disk. */
   readonly keysBytesMax: number | null;

@@ -10,9 +10,9 @@ export function damageProblems(ports: AdminPorts, reports: ReportsByNode): strin
   return [...ports.fleet().groups.values()].flatMap((group) => {
     const { id, name } = group;
     if (isLost(group)) return [`group ${name} has no replica left. ${SEE_LOST_SHARD}`];
-    const nodes = [...reports.keys()].filter((node) => reports.get(node)?.damaged?.has(id));
+    const nodes = [...reports.keys()].filter((node) => reports.get(node)?.damaged.has(id));
     if (nodes.length === 0) return [];
-    const isUnreadable = (node: number) => reports.get(node)?.damaged?.get(id) === "state";
+    const isUnreadable = (node: number) => reports.get(node)?.damaged.get(id) === "state";
     const advice = votersOf(ports.fleet(), id).every(isUnreadable)
       ? 'no replica can be read. See "Damaged data" in docs/operations/recovery.md'
       : "do not stop any node until it is repaired";
@@ -29,7 +29,7 @@ export function whyNeededForRepair(
   node: number,
 ): string | null {
   const voters = votersOf(ports.fleet(), id);
-  const other = voters.find((one) => one !== node && reports.get(one)?.damaged?.has(id));
+  const other = voters.find((one) => one !== node && reports.get(one)?.damaged.has(id));
   if (other === undefined || !voters.includes(node)) return null;
   return `its replica on ${ports.nameOf(other)} is damaged and not yet repaired`;
 }

@@ -7,7 +7,7 @@ import { isNewer, type LogEnd } from "../placement/recovery-gaps.ts";
 export interface ReplicaReport extends LogEnd {
   /** The highest term that the replica has seen. */
   readonly term: number;
-  /** A shard's last applied index. Older releases omit it. */
+  /** A shard's last applied index. Other groups have none. */
   readonly applied?: number | undefined;
   /** The voter sets in its log: two during joint consensus, none if it is uninitialized. */
   readonly voterSets: readonly (readonly number[])[];

@@ -27,8 +27,7 @@ interface ForceRequest {
   readonly group: number;
   readonly term: number;
   readonly members: readonly number[];
-  /** Older releases omit it. */
-  readonly gap?: Gap;
+  readonly gap: Gap;
 }
 
 /** A node's replica reports, by group. */
@@ -105,7 +104,7 @@ export class Survivor {
     if (this.forcing.has(group)) throw overtaken;
     this.forcing.add(group);
     try {
-      const end = gap && (await this.core.engine.logEnd(group));
+      const end = await this.core.engine.logEnd(group);
       if (end && end.lastTerm > gap.lastTerm) throw overtaken;
       await this.forceLocally(force);
     } finally {
@@ -125,7 +124,7 @@ export class Survivor {
     const members = addressesOf(core.fleet, nodes.filter(isPlaced));
     const force = async () => {
       await core.engine.recoverGroup(id, term, members);
-      if (id === FLEET_GROUP && gap !== undefined) this.cluster.discovery.fleetRewound(gap);
+      if (id === FLEET_GROUP) this.cluster.discovery.fleetRewound(gap);
     };
     if (id === FLEET_GROUP) await this.cluster.reopenFleet(force);
     else await this.groups.reopen(id, force);

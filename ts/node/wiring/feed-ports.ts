@@ -23,7 +23,7 @@ import {
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 
-/** Poll interval for a remote leader that sends no change notifications (an older release). */
+/** Poll interval for a remote leader that has promised no change notification. */
 const FEED_REMOTE_POLL_MS = 20;
 
 const READ_CALL: CallSettings = { ...OWN_CALL, timeout: 2_000, retry: 1, retryInterval: 50 };

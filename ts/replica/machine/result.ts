@@ -11,7 +11,7 @@ export type PackedResult =
   | readonly [1, Uint8Array]
   | readonly [2, RefusalCode, string, number | undefined];
 
-/** A packed result that may include the callback's exception. Older nodes omit and ignore it. */
+/** A packed result that may include the callback's exception. */
 export type PackedAnswer =
   | PackedResult
   | readonly [2, RefusalCode, string, number | undefined, ThrownText];

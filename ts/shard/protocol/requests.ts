@@ -38,10 +38,7 @@ export type HandoffCertificate = Certificate | EncodedCertificate;
 /** How `place` treats a key that has a different value. By default, it then writes nothing. */
 export interface ConflictRule {
   readonly overwrite: boolean;
-  /**
-   * Skips such keys without asking the module, and writes the others. Legacy shards and older
-   * releases ignore this.
-   */
+  /** Skips such keys without asking the module, and writes the others. Legacy shards ignore it. */
   readonly keepExisting?: boolean | undefined;
 }
 

@@ -376,7 +376,7 @@ export class TicketResults {
       acknowledgeBelow(this.sender, settled);
       for (const request of requests) answers.delete(request);
     };
-    // An older release, for example. It gets all results with the reply.
+    // A sender that did not take this part gets all remaining results with the reply.
     const refused = () => {
       this.isRefused = true;
     };
