@@ -1,6 +1,5 @@
 /** The public administration API. */
 
-import { RaftKVError } from "../base/errors.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../base/limits.ts";
 import { checkArguments, checkOptions, invalidOption, isRecord } from "../base/validation.ts";
@@ -20,6 +19,7 @@ import type {
   RestoreView,
 } from "./backup-file/types.ts";
 import { command, get, type KeysOptions, keys, query } from "./data.ts";
+import { invalidInput, requireString } from "./input.ts";
 import { findKeyspace, findLatest } from "./lookup.ts";
 import { type DrainOptions, drain, safeToStop, transferLeader } from "./maintenance.ts";
 import { groups, keyspaceViews, nodes, status, top } from "./overview.ts";
@@ -443,18 +443,9 @@ export class AdminFunctions {
   }
 }
 
-function requireString(name: string, value: unknown): string {
-  if (typeof value === "string" && value !== "") return value;
-  throw invalidArgument(`${name} must be a non-empty string`);
-}
-
 function requireInteger(name: string, value: unknown, min: number, max: number): number {
   if (Number.isInteger(value) && (value as number) >= min && (value as number) <= max) {
     return value as number;
   }
-  throw invalidArgument(`${name} must be an integer from ${min} to ${max}`);
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw invalidInput(`${name} must be an integer from ${min} to ${max}`);
 }

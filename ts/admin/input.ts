@@ -123,3 +123,9 @@ export function invalidInput(message: string, cause?: unknown): RaftKVError {
   const details = { outcome: "not applied", ...(cause !== undefined && { cause }) } as const;
   return new RaftKVError("INVALID_ARGUMENT", message, details);
 }
+
+/** Returns an argument that must be a non-empty string. @throws `INVALID_ARGUMENT` */
+export function requireString(name: string, value: unknown): string {
+  if (typeof value === "string" && value !== "") return value;
+  throw invalidInput(`${name} must be a non-empty string`);
+}

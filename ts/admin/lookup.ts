@@ -9,6 +9,7 @@ import type { KeyspaceEntry, ShardEntry } from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import type { Registration } from "./backup-file/ports.ts";
+import { shortName } from "./format.ts";
 import type { AdminPorts } from "./ports.ts";
 
 /**
@@ -105,11 +106,6 @@ export function findShard(ports: AdminPorts, name: string): ShardEntry {
   ports.checkInitialized();
   const names = shards.map((known) => known.name);
   throw notFound("NO_SUCH_SHARD", "shard", name, names);
-}
-
-/** Strips the optional `node-` prefix. */
-function shortName(name: string): string {
-  return name.replace(/^node-/, "");
 }
 
 function notFound(code: ErrorCode, what: string, name: string, known: string[]): RaftKVError {

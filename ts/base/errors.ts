@@ -174,3 +174,13 @@ export function withoutStack<T extends Error>(make: () => T): T {
     Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   }
 }
+
+/** The message of any thrown value. */
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** Whether a call that failed with this error may succeed on retry. */
+export function isTransient(error: unknown): boolean {
+  return error instanceof RaftKVError && error.action === "retry";
+}

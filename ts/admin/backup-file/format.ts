@@ -11,7 +11,7 @@
  * corruption, omissions and truncation are detected.
  */
 import { createHash } from "node:crypto";
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { ARGUMENT_BYTES_MAX, BACKUP_PIECE_BYTES, WRITER_BYTES_MAX } from "../../base/limits.ts";
 import type { ChunkBatch } from "./ports.ts";
 import type { BackupView } from "./types.ts";
@@ -96,6 +96,6 @@ export function backupDamaged(file: string, what: string): RaftKVError {
 /** Wraps an I/O error as `BACKUP_FAILED`. */
 export function backupFailed(what: string, cause: unknown): RaftKVError {
   if (cause instanceof RaftKVError) return cause;
-  const reason = cause instanceof Error ? cause.message : String(cause);
+  const reason = messageOf(cause);
   return new RaftKVError("BACKUP_FAILED", `${what}: ${reason}`, { cause });
 }

@@ -4,7 +4,6 @@
  * because base64 would dominate a backup's event-loop time.
  */
 
-import { RaftKVError } from "../../base/errors.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { isRecord } from "../../base/validation.ts";
 import type { Spool } from "../../calls/rpc/spool.ts";
@@ -18,6 +17,7 @@ import type {
   RestoreStep,
   RestoreTarget,
 } from "../backup-file/ports.ts";
+import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
 import type { AdminResponse, Route } from "./route.ts";
 
@@ -122,13 +122,13 @@ function bytes(body: Body, name: string): Uint8Array {
 function text(body: Body, name: string): string {
   const value = body[name];
   if (typeof value === "string") return value;
-  throw invalidArgument(`${name} must be a string`);
+  throw invalidInput(`${name} must be a string`);
 }
 
 function number(body: Body, name: string): number {
   const value = body[name];
   if (typeof value === "number") return value;
-  throw invalidArgument(`${name} must be a number`);
+  throw invalidInput(`${name} must be a number`);
 }
 
 function registration(body: Body): Registration {
@@ -139,7 +139,7 @@ function registration(body: Body): Registration {
 function records(body: Body, name: string): readonly Body[] {
   const value = body[name];
   if (Array.isArray(value) && value.every(isRecord)) return value as Body[];
-  throw invalidArgument(`${name} must be an array of objects`);
+  throw invalidInput(`${name} must be an array of objects`);
 }
 
 function registrations(body: Body): readonly Registration[] {
@@ -163,7 +163,7 @@ function cutKeyspaces(body: Body): readonly CutKeyspace[] {
 function hash(body: Body, name: string): number {
   const value = number(body, name);
   if (Number.isInteger(value) && value >= 0 && value <= HASH_END) return value;
-  throw invalidArgument(`${name} must be an integer from 0 to ${HASH_END}`);
+  throw invalidInput(`${name} must be an integer from 0 to ${HASH_END}`);
 }
 
 function cutHandle(body: Body): CutHandle {
@@ -171,16 +171,12 @@ function cutHandle(body: Body): CutHandle {
   if (Array.isArray(nodes) && nodes.every(Number.isSafeInteger)) {
     return { id: text(body, "id"), nodes: nodes as number[] };
   }
-  throw invalidArgument("nodes must be an array of node IDs");
+  throw invalidInput("nodes must be an array of node IDs");
 }
 
 function keyspaces(body: Body): readonly KeyspaceDescription[] {
   const value = body.keyspaces;
   const isOne = (one: unknown) => typeof Object(one).name === "string";
   if (Array.isArray(value) && value.every(isOne)) return value as KeyspaceDescription[];
-  throw invalidArgument("keyspaces must be an array of { name, policy, replicas }");
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw invalidInput("keyspaces must be an array of { name, policy, replicas }");
 }

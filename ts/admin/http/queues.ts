@@ -1,14 +1,9 @@
 /** The queue routes. Counts are monitoring data; jobs and changes need the rights of `command`. */
+
+import { requireString } from "../input.ts";
 import { toJson } from "../json.ts";
 import type { QueuePorts } from "../ports.ts";
-import {
-  changeQueue,
-  findJob,
-  jobView,
-  listJobs,
-  queueViews,
-  requireString,
-} from "../queues/operations.ts";
+import { changeQueue, findJob, jobView, listJobs, queueViews } from "../queues/operations.ts";
 import type { ManagedQueue } from "../queues/ports.ts";
 import { type Arguments, type Operation, routesOf } from "./operations.ts";
 import type { Route } from "./route.ts";

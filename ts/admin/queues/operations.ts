@@ -1,6 +1,6 @@
 /** The queue operations of the CLI and the dashboard. */
-import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
+import { invalidInput, requireString } from "../input.ts";
 import { withKeyspace } from "../lookup.ts";
 import type { QueuePorts } from "../ports.ts";
 import type { Json } from "../types.ts";
@@ -44,9 +44,9 @@ export async function listJobs(
 ): Promise<JobsView<StoredJob>> {
   const queue = ports.queues.source.open(await findQueue(ports, keyspace));
   const state = JOB_STATES.find((one) => one === wanted);
-  if (state === undefined) throw invalidArgument(`state must be one of ${JOB_STATES.join(", ")}`);
+  if (state === undefined) throw invalidInput(`state must be one of ${JOB_STATES.join(", ")}`);
   if (typeof limit !== "number" || !Number.isInteger(limit) || limit < 1 || limit > JOBS_PAGE_MAX) {
-    throw invalidArgument(`limit must be an integer from 1 to ${JOBS_PAGE_MAX}`);
+    throw invalidInput(`limit must be an integer from 1 to ${JOBS_PAGE_MAX}`);
   }
   const from = cursor === undefined ? {} : { cursor: requireString("cursor", cursor) };
   const page = await queue.list(state, { limit, ...from });
@@ -92,19 +92,9 @@ export function jobView<Value>(job: StoredJob, show: (value: unknown) => Value):
   };
 }
 
-/** @throws `INVALID_ARGUMENT` */
-export function requireString(name: string, value: Json | undefined): string {
-  if (typeof value === "string" && value !== "") return value;
-  throw invalidArgument(`${name} must be a non-empty string`);
-}
-
 /** Another module would misread the queue's commands. @throws `NO_SUCH_KEYSPACE` */
 async function findQueue(ports: QueuePorts, keyspace: Json | undefined): Promise<string> {
   const { name } = await withKeyspace(ports, requireString("keyspace", keyspace), (it) => it);
   if (ports.queues.source.names().includes(name)) return name;
-  throw invalidArgument(`the keyspace ${name} is not a queue; name one opened with openQueue`);
-}
-
-function invalidArgument(message: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw invalidInput(`the keyspace ${name} is not a queue; name one opened with openQueue`);
 }

@@ -1,6 +1,6 @@
 /** Encodes, decodes and copies arguments, values and results. */
 
-import { RaftKVError } from "../errors.ts";
+import { messageOf, RaftKVError } from "../errors.ts";
 import { decode } from "./decoder.ts";
 import { Encoding, encode, type OnDropped, UNCLONABLE } from "./encoder.ts";
 import { isPrimitive } from "./kind.ts";
@@ -99,7 +99,7 @@ export function validateEncodable(value: unknown): string | null {
     writeValue(w, value);
     return null;
   } catch (error) {
-    return error instanceof Error ? error.message : String(error);
+    return messageOf(error);
   }
 }
 

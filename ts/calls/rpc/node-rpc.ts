@@ -5,6 +5,7 @@ import {
   ERROR_CODES,
   type ErrorAction,
   type ErrorCode,
+  messageOf,
   RaftKVError,
 } from "../../base/errors.ts";
 import { Budget, overloaded } from "../../base/flow/budget.ts";
@@ -262,7 +263,7 @@ function failure(error: unknown): Answer {
 /** The error's `cause` is not sent. */
 function serializeError(error: unknown): SerializedError {
   if (!(error instanceof RaftKVError)) {
-    const message = error instanceof Error ? error.message : String(error);
+    const message = messageOf(error);
     return serializeError(new RaftKVError("INTERNAL", message));
   }
   const { code, message, action, outcome, keyspace, shard, group, node, budget } = error;

@@ -1,5 +1,5 @@
 /** Validates schedule timings and computes run times. */
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { checkOptions, invalidOption } from "../../base/validation.ts";
 import { nextCronTime } from "./cron.ts";
 
@@ -70,7 +70,7 @@ export function checkTiming(timing: unknown): Timing {
   try {
     nextTime(checked, 0, Date.now());
   } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause);
+    const why = messageOf(cause);
     throw new RaftKVError("INVALID_OPTION", `invalid cron expression: ${why}`, { cause });
   }
   return checked;

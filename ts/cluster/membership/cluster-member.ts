@@ -1,6 +1,6 @@
 /** This node's membership in its cluster. */
 
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
@@ -525,7 +525,7 @@ export class ClusterMember {
     const time = seedRpcTimeout(this.core.settings);
     const calling = this.calls.callAddress(address ?? "", { type: CALL.status }, time);
     const { node } = await calling.catch((error: unknown) => {
-      throw notReached(error instanceof Error ? error.message : String(error));
+      throw notReached(messageOf(error));
     });
     if (node !== id) throw notReached(`${this.core.nameOf(node)} answers there`);
   }

@@ -13,7 +13,7 @@
  *   listens for invitations first, and joins that cluster instead.
  * - A node that can neither join nor found waits, and logs the reason.
  */
-import { RaftKVError } from "../../base/errors.ts";
+import { isTransient, messageOf, RaftKVError } from "../../base/errors.ts";
 import { BOOTSTRAP_MS, JOIN_RETRY_MS } from "../../base/limits.ts";
 import { isDataDirRejected } from "../../replica/addon/errors.ts";
 
@@ -227,7 +227,7 @@ class Join {
         if (!isTransient(error)) throw error;
         if (refusal !== undefined) throw refusal;
         this.logProgress(
-          `the fleet has no leader yet: ${reasonOf(error)}. ${reachabilityHint(ports)}`,
+          `the fleet has no leader yet: ${messageOf(error)}. ${reachabilityHint(ports)}`,
         );
         void requestReadmission(ports);
       }
@@ -280,7 +280,7 @@ class Join {
         // A host may have other addresses on which its node does not listen.
         if (address !== seed) return;
         probe.silent.push(seed);
-        this.logSeedError(seed, reasonOf(error));
+        this.logSeedError(seed, messageOf(error));
       }
     });
     // A stable order lets repeated log messages be deduplicated.
@@ -343,7 +343,7 @@ class Join {
       } catch (error) {
         // `CLOSED` may refer to the seed rather than to this node.
         if (!isTransient(error) && !isClosed(error)) throw error;
-        this.logProgress(`${seed} could not admit this node yet: ${reasonOf(error)}`);
+        this.logProgress(`${seed} could not admit this node yet: ${messageOf(error)}`);
       }
     }
     return false;
@@ -430,12 +430,4 @@ function isMismatch(error: unknown): error is RaftKVError {
 
 function isClosed(error: unknown): boolean {
   return error instanceof RaftKVError && error.code === "CLOSED";
-}
-
-function isTransient(error: unknown): boolean {
-  return error instanceof RaftKVError && error.action === "retry";
-}
-
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

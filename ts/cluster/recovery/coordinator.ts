@@ -1,7 +1,7 @@
 /** Disaster recovery after a permanent loss of quorum (`RaftFleet.recoverGroups`). */
 import { isDeepStrictEqual } from "node:util";
 import { isInMemory } from "../../base/durability.ts";
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { LOST_CALL_MS } from "../../base/limits.ts";
 import {
@@ -383,7 +383,7 @@ export class GroupRecovery {
       );
     } catch (error) {
       if (!isLate) return undefined;
-      const reason = error instanceof Error ? error.message : String(error);
+      const reason = messageOf(error);
       const where = core.nameOf(node);
       return outcome(name, "waiting", `${where} could not take it over (${reason}); call again`);
     }

@@ -1,6 +1,6 @@
 /** Executes the directory's workflows while this node leads the directory. */
 
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { GROUP_WAIT_MS_MAX, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import { nextPresplit, nextStartAt } from "../directory/plan.ts";
@@ -338,8 +338,4 @@ function abortReason(
 /** Whether the directory accepted a failure. A former leader may report an outdated step. */
 function isAborted({ kind }: Workflow, next: Workflow | null): boolean {
   return kind === "register" ? next === null : next?.step === "abort";
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

@@ -8,7 +8,7 @@ import { GroupSurvey } from "../../admin/group-survey.ts";
 import { NodeReports } from "../../admin/reports.ts";
 import { ShardSurvey } from "../../admin/shard-survey.ts";
 import { encodeValue } from "../../base/codec/value.ts";
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
 import {
   afterEffect,
@@ -444,10 +444,7 @@ export class Core implements NodeContext, HostListener {
    */
   warn(message: string, cause: unknown, shown: unknown = cause): void {
     if (this.engine.isEnding) return;
-    const reason = resolveNamesInText(
-      shown instanceof Error ? shown.message : String(shown),
-      this.names,
-    );
+    const reason = resolveNamesInText(messageOf(shown), this.names);
     this.emitWarning(toWarning(`${message}: ${reason}`, cause, this.storageFailure === undefined));
   }
 

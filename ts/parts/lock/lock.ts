@@ -1,4 +1,6 @@
 /** A held lock and the renewal of its lease. */
+
+import { isTransient } from "../../base/errors.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
 
@@ -87,7 +89,7 @@ export class Lock implements AsyncDisposable {
       else this.lose();
     } catch (error) {
       // After a transient error, the next renewal may still succeed in time.
-      if (!isRetryable(error)) this.lose();
+      if (!isTransient(error)) this.lose();
     }
   }
 
@@ -130,9 +132,4 @@ export class Lock implements AsyncDisposable {
     clearInterval(this.renewalTimer);
     clearTimeout(this.expiryTimer);
   }
-}
-
-/** Whether a command that failed with this error may succeed on retry. */
-export function isRetryable(error: unknown): boolean {
-  return error instanceof RaftKVError && error.action === "retry";
 }

@@ -1,5 +1,6 @@
 /** Distributed locks: acquisition, queueing and release. */
 import { randomUUID } from "node:crypto";
+import { isTransient } from "../../base/errors.ts";
 import {
   checkArguments,
   checkLease,
@@ -9,7 +10,7 @@ import {
 } from "../../base/validation.ts";
 import { type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
-import { isRetryable, Lock } from "./lock.ts";
+import { Lock } from "./lock.ts";
 import { type AcquireCommand, type LockCommand, type LockResult, lockModule } from "./module.ts";
 import { type AcquireOptions, Waiter } from "./waiter.ts";
 
@@ -190,7 +191,7 @@ export class Locks {
         return await waiter.pause(poll, request);
       } catch (error) {
         failingSince ??= performance.now();
-        if (!isRetryable(error) || performance.now() - failingSince > this.lease) {
+        if (!isTransient(error) || performance.now() - failingSince > this.lease) {
           // Fail all waiters now, or they would time out one after another.
           for (const each of [...queue]) each.fail(error);
           throw error;
@@ -246,7 +247,7 @@ export class Locks {
         await ending;
         return;
       } catch (error) {
-        if (!isRetryable(error)) return;
+        if (!isTransient(error)) return;
       }
       await retryDelay();
     } while (performance.now() < until);

@@ -1,4 +1,6 @@
 /** Writes the snapshots of command-log machines when the engine requests them. */
+
+import { messageOf } from "../../base/errors.ts";
 import { type Slice, scheduler } from "../../base/flow/scheduler.ts";
 import { SNAPSHOT_PIECE_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../addon/engine.ts";
@@ -43,7 +45,7 @@ export class Snapshots {
       this.tasks.push({ replica, number, writer: replica.copy() });
       this.schedule();
     } catch (error) {
-      this.engine.failSnapshot(replica.group, number, reasonOf(error));
+      this.engine.failSnapshot(replica.group, number, messageOf(error));
     }
   }
 
@@ -82,7 +84,7 @@ export class Snapshots {
       this.isPaused = status === "busy";
     } catch (error) {
       this.cancel(task.replica);
-      this.engine.failSnapshot(task.replica.group, task.number, reasonOf(error));
+      this.engine.failSnapshot(task.replica.group, task.number, messageOf(error));
     }
     if (!this.isPaused) return this.tasks.length > 0;
     setTimeout(() => {
@@ -103,8 +105,4 @@ export class Snapshots {
     this.engine.finishSnapshot(replica.group, number);
     return "done";
   }
-}
-
-function reasonOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

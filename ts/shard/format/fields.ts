@@ -1,5 +1,5 @@
 /** Varints (unsigned LEB128) and other field encodings of native log entries. */
-import { type Reader, readByte } from "../../base/codec/reader.ts";
+import { type Reader, readByte, readLength } from "../../base/codec/reader.ts";
 import { writeValue } from "../../base/codec/value.ts";
 import { type Writer, writeByte, writeBytes, writeVarint } from "../../base/codec/writer.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
@@ -91,6 +91,13 @@ export function endSized(w: Writer, start: number): void {
 export function writeSized(w: Writer, bytes: Uint8Array): void {
   writeVarint(w, bytes.length);
   writeBytes(w, bytes);
+}
+
+/** Reads length-prefixed bytes, without copying them. */
+export function readSized(r: Reader): Uint8Array {
+  const length = readLength(r, 1);
+  r.at += length;
+  return r.bytes.subarray(r.at - length, r.at);
 }
 
 /** Writes a length-prefixed value. */

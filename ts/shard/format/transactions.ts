@@ -1,9 +1,9 @@
 /** The byte layout of transaction steps, their verdicts, and a shard's unfinished transactions. */
-import { Reader, readLength, readVarint } from "../../base/codec/reader.ts";
+import { Reader, readVarint } from "../../base/codec/reader.ts";
 import { decodeValue } from "../../base/codec/value.ts";
 import type { Writer } from "../../base/codec/writer.ts";
 import type { AttemptId, Home, Participant } from "../protocol/transaction-messages.ts";
-import { readLong, writeLong } from "./fields.ts";
+import { readLong, readSized, writeLong } from "./fields.ts";
 
 /** The section kinds of transaction steps. */
 export const TRANSACTION_STEP = {
@@ -98,10 +98,4 @@ export function readStoredTransactions(bytes: Uint8Array | null): StoredTransact
     participants: decodeValue(readSized(r)) as Participant[],
   }));
   return { intents, records };
-}
-
-function readSized(r: Reader): Uint8Array {
-  const length = readLength(r, 1);
-  r.at += length;
-  return r.bytes.subarray(r.at - length, r.at);
 }

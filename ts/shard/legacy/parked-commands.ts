@@ -7,6 +7,8 @@ import {
   Refusal,
 } from "../../replica/machine/machine.ts";
 
+type RequestId = Pick<CommandOrigin, "node" | "incarnation" | "request">;
+
 /** Milliseconds that a command waits in a shard for its range to arrive. */
 export const PARKED_TIME_MS_MAX = 2_000;
 /** Commands that a shard holds while it waits for a range to arrive. */
@@ -99,7 +101,8 @@ export function originOf({ node, incarnation, request, hash }: CommandOrigin): C
   return { node, incarnation, request, hash };
 }
 
-function nameOf({ node, incarnation, request }: CommandOrigin): string {
+/** The name of a request, for use as a `Map` key. */
+export function nameOf({ node, incarnation, request }: RequestId): string {
   return `${node}/${incarnation}/${request}`;
 }
 

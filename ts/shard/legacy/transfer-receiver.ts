@@ -12,7 +12,7 @@ import { isFinal } from "../../replica/machine/sessions.ts";
 import { readEntry } from "../protocol/entry-codec.ts";
 import type { Certificate, ExpectCommand, ShardCommand } from "../protocol/requests.ts";
 import { isRange } from "../protocol/status.ts";
-import { originOf, outOfOrderRefusal, type ParkedCommand } from "./parked-commands.ts";
+import { nameOf, originOf, outOfOrderRefusal, type ParkedCommand } from "./parked-commands.ts";
 import type { ShardState } from "./state.ts";
 import type { Receiving } from "./status.ts";
 import { Tally } from "./tally.ts";
@@ -130,18 +130,6 @@ function difference({ tally }: Receiving, certificate: Certificate): string | nu
   }
   if (tally.low === frozen.low && tally.high === frozen.high) return null;
   return `its ${tally.count} entries are not those that the sender froze`;
-}
-
-function nameOf({
-  node,
-  incarnation,
-  request,
-}: {
-  node: number;
-  incarnation: number;
-  request: number;
-}) {
-  return `${node}/${incarnation}/${request}`;
 }
 
 function stale(): Refusal {

@@ -1,5 +1,5 @@
 /** The entry point of `npx raft-kv`, which manages a cluster through any node's admin server. */
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { VERSION } from "../../base/version.ts";
 import { connectionOf, readArguments, withSecretTls } from "./arguments.ts";
@@ -52,7 +52,7 @@ function find(name: string): CliCommand {
 }
 
 function report(error: unknown, json: boolean): ExitCode {
-  const text = error instanceof Error ? error.message : String(error);
+  const text = messageOf(error);
   // A usage error can quote a misplaced URL with its password.
   const message = error instanceof UsageError ? text.replace(/:\/\/.*@/s, "://***@") : text;
   if (json && !(error instanceof UsageError)) {

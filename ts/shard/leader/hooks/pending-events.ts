@@ -7,11 +7,11 @@ import {
   Reader,
   readKey,
 } from "../../../base/codec/index.ts";
-import { readLength, readVarint } from "../../../base/codec/reader.ts";
+import { readVarint } from "../../../base/codec/reader.ts";
 import { TAG } from "../../../base/codec/tags.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import type { EntryWriter, ValueChunk } from "../../format/entry.ts";
-import { readAmount, readLong } from "../../format/fields.ts";
+import { readAmount, readLong, readSized } from "../../format/fields.ts";
 import { decodeStoredValue } from "../../module/alarms.ts";
 import type { HookCall, ShardObserver } from "../../module/observer.ts";
 import { ChunkedValue } from "../cache/chunked-value.ts";
@@ -108,9 +108,9 @@ export class HookEventPage {
     const { reader: r } = this;
     while (r.at < r.bytes.length) {
       const index = readLong(r);
-      const key = readKey(new Reader(part(r)));
+      const key = readKey(new Reader(readSized(r)));
       const skips = isWanted?.(key) === false;
-      const encoded = part(r);
+      const encoded = readSized(r);
       const hasEnded = encoded.length === 0;
       const isAlarm = encoded[0] === TAG.alarms;
       const argument =
@@ -120,13 +120,13 @@ export class HookEventPage {
       if (readVarint(r) === 1) {
         // Skip the outcome kind: failed commands have no events.
         readVarint(r);
-        const result = part(r);
+        const result = readSized(r);
         if (!skips) ret = decodeValue(result);
       }
       const [before, sizeBefore, left, sizeAfter] =
         r.bytes[r.at] === CHUNK_PATCH
           ? this.follow(key)
-          : [...readSized(r, skips), ...readSized(r, skips)];
+          : [...readValueAndSize(r, skips), ...readValueAndSize(r, skips)];
       yield { index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
     }
   }
@@ -137,11 +137,11 @@ export class HookEventPage {
     r.at++;
     if (readVarint(r) === 1) {
       const size = readAmount(r);
-      views.set(identity, new ChunkedValue(readChunks(part(r)), size, () => []));
+      views.set(identity, new ChunkedValue(readChunks(readSized(r)), size, () => []));
     }
     const view = views.get(identity) as ChunkedValue;
     const sizeBefore = view.size;
-    view.follow(readChunks(part(r)));
+    view.follow(readChunks(readSized(r)));
     view.size = readAmount(r);
     return [view.root, sizeBefore, view.root, view.size];
   }
@@ -152,22 +152,16 @@ function readChunks(bytes: Uint8Array): ValueChunk[] {
   const chunks: ValueChunk[] = [];
   while (r.at < bytes.length) {
     const twice = readLong(r);
-    chunks.push([Math.floor(twice / 2), twice % 2 === 0 ? null : part(r)]);
+    chunks.push([Math.floor(twice / 2), twice % 2 === 0 ? null : readSized(r)]);
   }
   return chunks;
 }
 
-function readSized(r: Reader, skips: boolean): [value: unknown, size: number] {
+function readValueAndSize(r: Reader, skips: boolean): [value: unknown, size: number] {
   if (readVarint(r) === 0) return [undefined, 0];
   const size = readAmount(r);
-  const value = part(r);
+  const value = readSized(r);
   return [skips ? undefined : decodeStoredValue(value), size];
-}
-
-function part(r: Reader): Uint8Array {
-  const length = readLength(r, 1);
-  r.at += length;
-  return r.bytes.subarray(r.at - length, r.at);
 }
 
 /** Tracks the log index up to which hook events are delivered, and replicates it promptly. */

@@ -1,5 +1,6 @@
 /** `raft-kv demo`: the README example with a live view of its shards. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { type CliCommand, EXIT } from "../command.ts";
 import { count, rangeBar } from "../format.ts";
 import type { Line, Screen } from "../screen.ts";
@@ -92,10 +93,6 @@ async function waitForShards(wanted: number, chart: ShardChart, getShards: () =>
     if (performance.now() > end) throw new Error(`timed out waiting for ${wanted} shards`);
     await sleep(POLL_MS);
   }
-}
-
-function sleep(milliseconds: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, milliseconds));
 }
 
 /** Draws the shards' hash ranges: in place on a terminal, otherwise whenever the shards change. */
