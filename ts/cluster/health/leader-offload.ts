@@ -1,6 +1,7 @@
 /** Moves leadership away from nodes that stall or restart repeatedly. */
 
-import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Caller, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { ControlPorts } from "../control-ports.ts";
 import { type FleetState, groupsOfNode } from "../placement/state.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
@@ -52,11 +53,8 @@ const RESTARTS =
   "restarts repeatedly, so other nodes lead where possible until it has run for a minute: check why its process exits";
 
 /** Dependencies of `LeaderOffload`. */
-export interface LeaderOffloadPorts {
-  readonly node: number;
-  readonly calls: Pick<NodeRpc, "call" | "handle">;
-  /** The local view of the fleet's state. */
-  fleet(): FleetState;
+export interface LeaderOffloadPorts
+  extends Pick<ControlPorts, "node" | "calls" | "fleet" | "elapsed" | "schedule"> {
   /** Called when a locally led group may have a better leader. */
   changed(): void;
   /** Called when a peer first agrees to relieve this node. */
@@ -65,10 +63,6 @@ export interface LeaderOffloadPorts {
   served(): number;
   /** Total time that the event loop has not spent waiting, in milliseconds. */
   busy(): number;
-  /** Monotonic time in milliseconds. */
-  elapsed(): number;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
 }
 
 /** A scheduled sample of the event loop's lag, with the totals at the time of scheduling. */

@@ -1,6 +1,7 @@
 /** Failure detection, and the control loop of the fleet's leader. */
 
 import { DEPARTED_NODES, OPTION_TIME_MAX_MS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
+import type { ControlPorts } from "../control-ports.ts";
 import {
   type BalancingCommand,
   balancingRound,
@@ -46,12 +47,8 @@ export type MonitorCommand =
   | BalancingCommand;
 
 /** Dependencies of `NodeMonitor`. */
-export interface MonitorPorts {
-  readonly node: number;
-  /** The local view of the fleet's state. */
-  fleet(): FleetState;
-  /** Whether this node leads the fleet and has applied all entries of earlier terms. */
-  leadsFleet(): boolean;
+export interface MonitorPorts
+  extends Pick<ControlPorts, "node" | "fleet" | "leadsFleet" | "elapsed" | "schedule"> {
   /**
    * Proposes a fleet command and resolves once it is applied locally. Commands sent in one
    * event-loop turn share a log entry.
@@ -61,10 +58,6 @@ export interface MonitorPorts {
   arriving(): number;
   /** Unix time in milliseconds. */
   now(): number;
-  /** Monotonic time in milliseconds. */
-  elapsed(): number;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
 }
 
 /** Timing options, in milliseconds. */

@@ -1,7 +1,8 @@
 /** Detects partial network partitions. */
 import { SYSTEM_VOTERS_MAX } from "../../base/limits.ts";
-import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
-import { FLEET_GROUP, type FleetState } from "../placement/state.ts";
+import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { ControlPorts } from "../control-ports.ts";
+import { FLEET_GROUP } from "../placement/state.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** Interval for checking whether peers can reach a node that this one cannot. */
@@ -18,20 +19,13 @@ export const PARTITION_TTL_MS = 5_000;
 const CALL = "cuts.look";
 
 /** Dependencies of `PartitionDetector`. */
-export interface PartitionPorts {
-  readonly node: number;
-  readonly calls: Pick<NodeRpc, "call" | "handle">;
-  /** The local view of the fleet's state. */
-  fleet(): FleetState;
-  leadsFleet(): boolean;
-  /** Whether this node can reach a peer. */
-  reachable(node: number): boolean;
+export interface PartitionPorts
+  extends Pick<
+    ControlPorts,
+    "node" | "calls" | "fleet" | "leadsFleet" | "reachable" | "elapsed" | "schedule"
+  > {
   /** Called when a node is newly found to be partitioned. */
   found(node: number): void;
-  /** Monotonic time in milliseconds. */
-  elapsed(): number;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
 }
 
 /**

@@ -1,9 +1,9 @@
 /** Cleans up orphan replicas. */
 
-import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { ControlPorts } from "../control-ports.ts";
 import { type FleetGroup, isPartOf } from "../placement/group.ts";
-import { type FleetState, groupById } from "../placement/state.ts";
+import { groupById } from "../placement/state.ts";
 import type { Cancel } from "./reconciler.ts";
 
 /** Interval between scans for orphaned replicas. One found twice is reported to its leader. */
@@ -17,20 +17,13 @@ const ORPHANS_PER_SCAN = 16;
 const CALL = "stray";
 
 /** Dependencies of `OrphanCleaner`. */
-export interface OrphanPorts {
-  readonly node: number;
-  readonly calls: Pick<NodeRpc, "call" | "handle">;
+export interface OrphanPorts
+  extends Pick<ControlPorts, "node" | "calls" | "fleet" | "leads" | "schedule"> {
   readonly engine: Pick<NativeEngine, "groupStatus" | "addLearner">;
-  /** The local view of the fleet's state. */
-  fleet(): FleetState;
   /** The groups with a local replica. */
   stored(): Iterable<number>;
-  /** Whether this node leads the group. */
-  leads(group: number): boolean;
   /** Called when a locally led group has a member outside its target. */
   orphanAdded(group: number): void;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
 }
 
 /**

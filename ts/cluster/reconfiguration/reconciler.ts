@@ -2,6 +2,7 @@
 
 import { Backoff } from "../../base/flow/backoff.ts";
 import type { GroupStatus, NativeEngine } from "../../replica/addon/engine.ts";
+import type { ControlPorts } from "../control-ports.ts";
 import type { FleetGroup } from "../placement/group.ts";
 import type { GroupChange } from "../placement/group-index.ts";
 import { type FleetState, groupById, isReachable } from "../placement/state.ts";
@@ -32,15 +33,9 @@ export type MembershipEngine = Pick<
 >;
 
 /** Dependencies of `MembershipReconciler`. */
-export interface MembershipPorts {
-  readonly node: number;
+export interface MembershipPorts
+  extends Pick<ControlPorts, "node" | "fleet" | "leads" | "reachable" | "schedule"> {
   readonly engine: MembershipEngine;
-  /** The local view of the fleet's state. */
-  fleet(): FleetState;
-  /** Whether this node leads the group, with or without its module. */
-  leads(group: number): boolean;
-  /** Whether this node can reach a peer. */
-  reachable(node: number): boolean;
   /** Whether a node is at one end of a partial partition. */
   isCut(node: number): boolean;
   /** See `LeaderOffload.relieves`. */
@@ -49,8 +44,6 @@ export interface MembershipPorts {
   confirmMembers(group: number, version: number, members: readonly number[]): Promise<void>;
   /** Asks the fleet to abandon this version of the target and keep these voters. */
   keepMembers(group: number, version: number, members: readonly number[]): Promise<void>;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
   /** Reports a step that fails repeatedly. */
   warn(message: string, cause: unknown): void;
   /** Receives the group's status each time a step is planned. */

@@ -2,11 +2,12 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
 import { SNAPSHOT_PIECE_BYTES_MAX } from "../../base/limits.ts";
-import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import type { Difference } from "../../replica/host/consistency-checks.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import type { Rebuildable } from "../../replica/host/unbound.ts";
 import type { SnapshotWriter, StateCopy } from "../../replica/machine/machine.ts";
+import type { ControlPorts } from "../control-ports.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 
 /** States that a node sends concurrently to rebuild replicas. */
@@ -31,10 +32,7 @@ const CALL = {
 const TRANSFER_ATTEMPTS = 2;
 
 /** Dependencies of `ReplicaRebuilder`. */
-export interface RebuildPorts {
-  /** This node's id. */
-  readonly node: number;
-  readonly calls: Pick<NodeRpc, "call" | "handle">;
+export interface RebuildPorts extends Pick<ControlPorts, "node" | "calls" | "schedule"> {
   /** This node's replica of a group. */
   replica(group: number): Replica | undefined;
   /** The leader of a group that is open here without its module, or 0 if unknown. */
@@ -51,8 +49,6 @@ export interface RebuildPorts {
   peerDiverged(replica: Replica, node: number, difference: Difference): void;
   /** Called when a peer has rebuilt its replica from this one. */
   rebuilt(replica: Replica): void;
-  /** Starts a one-shot timer; `delay` is in milliseconds. */
-  schedule(delay: number, callback: () => void): Cancel;
   warn(message: string, cause: unknown): void;
 }
 

@@ -4,6 +4,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { ARRIVAL_MS_MAX, FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
+import type { ControlPorts } from "../../cluster/control-ports.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import { GroupOptionOverrides } from "../../cluster/groups/option-overrides.ts";
 import { LeaderOffload } from "../../cluster/health/leader-offload.ts";
@@ -70,10 +71,18 @@ export class ClusterController {
     const leads = (group: number) =>
       core.host.replica(group)?.leading ??
       (core.host.unbound.led.has(group) && core.groups.unbound(group) !== undefined);
-    const fleet = () => core.fleet;
     const node = core.nodeId;
     const elapsed = () => performance.now();
-    const common = { node, fleet, leads, schedule, elapsed, calls: core.calls };
+    const common: ControlPorts = {
+      node,
+      calls: core.calls,
+      fleet: () => core.fleet,
+      leads,
+      leadsFleet: () => leads(FLEET_GROUP),
+      reachable: (other) => this.monitor.isReachable(other),
+      elapsed,
+      schedule,
+    };
     this.startupGrace = new StartupGrace(node, () => core.cluster.seedCount, elapsed);
     this.optionOverrides = new GroupOptionOverrides(core.engine, core.settings.durability);
     const confirmations = new TargetConfirmations((targets) =>
@@ -82,7 +91,6 @@ export class ClusterController {
     this.membership = new MembershipReconciler({
       ...common,
       engine: core.engine,
-      reachable: (other) => this.monitor.isReachable(other),
       isCut: (other) => this.isCut(other),
       relieves: (transferee, other) => this.leaderOffload.relieves(transferee, other),
       confirmMembers: (group, version, members) =>
@@ -96,7 +104,6 @@ export class ClusterController {
     this.monitor = new NodeMonitor(
       {
         ...common,
-        leadsFleet: () => leads(FLEET_GROUP),
         send: (command) => core.fleetCommand(command),
         arriving: () => this.startupGrace.remaining,
         now: () => Date.now(),
@@ -105,8 +112,6 @@ export class ClusterController {
     );
     this.partitions = new PartitionDetector({
       ...common,
-      leadsFleet: () => leads(FLEET_GROUP),
-      reachable: (other) => this.monitor.isReachable(other),
       found: (other) => {
         core.log("warn", `${core.nameOf(other)} is partitioned from some of the other nodes`);
         this.membership.fleetChanged();

@@ -3,7 +3,7 @@ import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { isClientNode } from "../../base/limits.ts";
-import type { KeyHash, NativeEngine } from "../../replica/addon/engine-types.ts";
+import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { ReplicaContext } from "../../replica/machine/context.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
 import { isFinal } from "../../replica/machine/sessions.ts";
@@ -27,19 +27,12 @@ import { unreadableRefusal } from "../protocol/refusals.ts";
 import type { ShardCommand, ShardReply } from "../protocol/requests.ts";
 import type { CachedKey } from "./cache/cached-key.ts";
 import type { CommittedKey } from "./cache/committed.ts";
-import type { CacheEvictor, KeyCache } from "./cache/key-cache.ts";
+import type { KeyCache } from "./cache/key-cache.ts";
 import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts";
-import {
-  type Call,
-  type Callers,
-  encodedKey,
-  parkedArgument,
-  readArgument,
-  type SendResults,
-} from "./intake/calls.ts";
+import { type Call, encodedKey, parkedArgument, readArgument } from "./intake/calls.ts";
 import { Intake, OpenTickets } from "./intake/intake.ts";
 import { acknowledgeBelow, type Sender, Senders } from "./intake/senders.ts";
-import type { LocalSpool, TransactionPeers } from "./node-context.ts";
+import type { NodeContext } from "./node-context.ts";
 import { beingMoved } from "./read/reads.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";
 import { ShardClock } from "./shard-clock.ts";
@@ -48,26 +41,14 @@ import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
-import type { ProposalLimiter } from "./write/proposals.ts";
 
 /** The dependencies of `Leadership`. */
-export interface LeadershipContext {
-  readonly engine: NativeEngine;
+export interface LeadershipContext
+  extends Omit<NodeContext, "notifyChanged" | "notifyOfEntry" | "decodeLimiter"> {
   readonly group: number;
-  /** This node's id and incarnation. */
-  readonly node: number;
-  readonly incarnation: number;
-  readonly callers: Callers;
-  readonly sendResults: SendResults;
   readonly shard: HostedShard & { load: number; readonly heldSince: number | null };
   readonly keys: KeyCache;
-  readonly heap: CacheEvictor;
-  readonly limiter: ProposalLimiter;
-  /** Whether other nodes have replicas. */
-  readonly hasOthers: () => boolean;
-  readonly spool: LocalSpool;
   readonly subscriptions: Subscriptions;
-  readonly transactionPeers: TransactionPeers;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
   readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
   /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
@@ -87,8 +68,6 @@ export interface LeadershipContext {
   gaveUp(): void;
   /** Reports that an abandoned entry was applied after all, so its hook events are pending. */
   missed(): void;
-  /** Reports an unexpected error. */
-  failed(error: unknown): void;
 }
 
 /**
