@@ -15,8 +15,12 @@ import { MOVE_BYTES_MAX, MOVE_KEYS_MAX } from "./moves.ts";
 /** The polling interval doubles from the first bound to the second. */
 const POLL_MS_MIN = 2;
 const POLL_MS_MAX = 1_000;
-/** Behind a backlog, jobs are collected for this time, because each move holds up the workers. */
-const BACKLOG_BATCH_MS = 100;
+/**
+ * Each move holds up the workers. Behind a backlog, a poll therefore first collects jobs for a
+ * multiple of the time that the last one took, from this minimum up to `POLL_MS_MAX`.
+ */
+const COLLECTING_MS_MIN = 100;
+const COLLECTING_FACTOR = 10;
 /** How long a producer polls after preparing a job. Its transaction may still be retrying. */
 const EXPECTING_MS = 10_000;
 
@@ -28,6 +32,7 @@ export class Inbox {
   private sequence = 0;
   /** The time in the latest key that a caller has waited for. */
   private wantedUntil = 0;
+  private collectingMs = COLLECTING_MS_MIN;
   private isWatching = false;
   private expectsUntil = 0;
   private interval = POLL_MS_MAX;
@@ -80,7 +85,7 @@ export class Inbox {
       const isSlow = this.interval === POLL_MS_MAX;
       if (await this.isReady(isSlow)) {
         if (isSlow) await this.archive.recover();
-        await this.drain(BACKLOG_BATCH_MS);
+        await this.drain(true);
       }
     } catch (error) {
       if (error instanceof RaftKVError && TERMINAL_CODES.has(error.code)) {
@@ -103,18 +108,21 @@ export class Inbox {
   }
 
   /** Moves the jobs that were committed before this call, unless a restore is in progress. */
-  async drain(backlogDelay = 0): Promise<void> {
+  async drain(isPoll = false): Promise<void> {
     const { archive, connection } = this;
     const range = { prefix: ["inbox"], reverse: true, limit: 1 };
     let last: InboxKey | undefined;
     for await ({ key: last } of this.connection.scan<InboxKey>(range)) break;
     if (last === undefined) return;
-    const view = backlogDelay > 0 ? await connection.view({ view: "archive" }) : undefined;
-    if (view?.hasArchivedWaiting) await sleep(backlogDelay);
+    const view = isPoll ? await connection.view({ view: "archive" }) : undefined;
+    if (view?.hasArchivedWaiting) await sleep(this.collectingMs);
+    const since = performance.now();
     // Jobs move in key order, so each move brings this one closer, and it is the last to go.
     while ((await connection.query("summary", last)) !== undefined) {
       this.wantedUntil = Math.max(this.wantedUntil, last[1]);
       const step = await archive.turns.run(this.moveFirst);
+      const pause = COLLECTING_FACTOR * (performance.now() - since);
+      this.collectingMs = Math.min(POLL_MS_MAX, Math.max(COLLECTING_MS_MIN, pause));
       if (step === "idle" || (step === "outdated" && (await archive.isRestoring()))) return;
     }
   }
