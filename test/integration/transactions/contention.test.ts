@@ -76,6 +76,25 @@ it("atomic operations on a hot key share attempts, and each gets its own result"
   expect(await vault.query("sold", "balance")).toBe(200);
 });
 
+it("members' transfers among ten hot accounts share attempts", async () => {
+  const { cluster, bank } = await startBank(3);
+  for (const key of KEYS) await bank.command(key, { add: 1_000 });
+  const sent = cluster.nodes.map(record);
+  const work = times(96, async (caller) => {
+    const { kv } = cluster.nodes[caller % 3]!;
+    for (let round = 0; round < 10; round++) {
+      const at = caller + 3 * round;
+      await kv
+        .atomic()
+        .command("bank", KEYS[at % 10]!, { add: -1 })
+        .command("bank", KEYS[(at + 1 + (caller % 7)) % 10]!, { add: 1 })
+        .commit(PATIENT);
+    }
+  });
+  await Promise.all(work);
+  for (const count of sent) expect(count("decide")).toBeLessThan(320 / 8);
+});
+
 it("a failing operation leaves no trace in its batch, and the others still share", async () => {
   const { node, kv, bank } = await startBank(1);
   const maps: ValuePerKey<Map<number, string>, string, number[], number, null, number[]> = {

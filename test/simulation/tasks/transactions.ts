@@ -65,7 +65,7 @@ export class TransactionTasks {
     const transfer = this.task("transfer", 100, (site) => this.transfer(site));
     return [
       ...[transfer, transfer, transfer, transfer],
-      this.task("burst", 700, (site) => this.burst(site)),
+      this.task("burst", 1_500, (site) => this.burst(site)),
       this.task("repeated transfer", 300, (site) => this.repeat(site)),
       { ...this.task("declined", 500, (site) => this.decline(site)), codes: ["COMMAND_FAILED"] },
       this.task("audit", 100, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),

@@ -2,15 +2,20 @@
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { bytesOf, type PlannedKey } from "./plan.ts";
+import { TimeLimit } from "./time-limit.ts";
 
-/** The longest wait for a batch in flight, which may be stuck on a shard that others do not need. */
-const WAIT_MS_MAX = 500;
+/**
+ * A batch without a reply for this long may be stuck on a shard that the next does not need. One that
+ * is merely slow must be waited for, or ever smaller batches would make each other slower.
+ */
+const STUCK_MS = 1_000;
 /** The size of arguments and drafts at which a batch is full. */
 export const BATCH_BYTES_MAX: number = 512 * 1024;
 
 /** A transaction that waits for a batch. */
 export interface Batched {
   readonly keys: readonly PlannedKey[];
+  readonly contender: { readonly limit: TimeLimit };
   /** Whether its caller has stopped waiting. */
   readonly isWithdrawn: boolean;
   /** The size limit of a batch that starts with it. */
@@ -19,8 +24,10 @@ export interface Batched {
 
 /** A batch in flight, and the transactions that wait for it. */
 interface Lane<T> {
-  readonly slots: readonly number[];
-  waiting: T[];
+  readonly number: number;
+  readonly slots: number[];
+  readonly limit: TimeLimit;
+  readonly waiting: T[];
   timer: NodeJS.Timeout | undefined;
 }
 
@@ -30,30 +37,33 @@ interface Lane<T> {
  * do overlap queue at the leaders.
  */
 export class KeyBatcher<T extends Batched> {
-  private readonly run: (batch: T[]) => Promise<readonly T[]>;
+  private readonly run: (batch: T[], limit: TimeLimit) => Promise<readonly T[]>;
   private readonly lanes = new Map<number, Lane<T>>();
-  /** Those that have changed lanes, which each may do once. */
-  private readonly moved = new WeakSet<T>();
+  private opened = 0;
 
   /** `run` never rejects. It resolves to the transactions that it had no time for. */
-  constructor(run: (batch: T[]) => Promise<readonly T[]>) {
+  constructor(run: (batch: T[], limit: TimeLimit) => Promise<readonly T[]>) {
     this.run = run;
   }
 
   isBusy(keys: readonly PlannedKey[]): boolean {
-    return this.laneOf(keys) !== undefined;
+    return keys.some((key) => this.lanes.has(slotOf(key)));
   }
 
   /** Adds a transaction to the next batch on its keys, which starts at once if they are idle. */
   add(member: T): void {
-    const lane = this.laneOf(member.keys);
+    const lane = this.join(member.keys);
     if (lane === undefined) this.start([member]);
     else this.follow(lane, [member]);
   }
 
   /** Marks idle keys as busy until `work` has settled. */
-  async occupy<Result>(keys: readonly PlannedKey[], work: Promise<Result>): Promise<Result> {
-    const lane = this.open(keys);
+  async occupy<Result>(
+    keys: readonly PlannedKey[],
+    limit: TimeLimit,
+    work: Promise<Result>,
+  ): Promise<Result> {
+    const lane = this.open(keys, limit);
     try {
       return await work;
     } finally {
@@ -61,16 +71,34 @@ export class KeyBatcher<T extends Batched> {
     }
   }
 
-  private laneOf(keys: readonly PlannedKey[]): Lane<T> | undefined {
-    for (const key of keys) {
-      const lane = this.lanes.get(slotOf(key));
-      if (lane !== undefined) return lane;
+  /**
+   * Merges the keys' lanes into the oldest, so that nobody waits longer. Lanes that stayed apart
+   * would compete for the same keys, with smaller batches each.
+   */
+  private join(keys: readonly PlannedKey[]): Lane<T> | undefined {
+    const found = new Set(keys.flatMap((key) => this.lanes.get(slotOf(key)) ?? []));
+    const [oldest, ...others] = [...found].sort((a, b) => a.number - b.number);
+    if (oldest === undefined) return undefined;
+    for (const lane of others) {
+      clearTimeout(lane.timer);
+      for (const slot of lane.slots.splice(0)) {
+        if (this.lanes.get(slot) !== lane) continue;
+        this.lanes.set(slot, oldest);
+        oldest.slots.push(slot);
+      }
+      this.follow(oldest, lane.waiting.splice(0));
     }
-    return undefined;
+    return oldest;
   }
 
-  private open(keys: readonly PlannedKey[]): Lane<T> {
-    const lane = { slots: keys.map(slotOf), waiting: [], timer: undefined };
+  private open(keys: readonly PlannedKey[], limit: TimeLimit): Lane<T> {
+    const lane = {
+      number: this.opened++,
+      slots: keys.map(slotOf),
+      limit,
+      waiting: [],
+      timer: undefined,
+    };
     for (const slot of lane.slots) if (!this.lanes.has(slot)) this.lanes.set(slot, lane);
     return lane;
   }
@@ -82,7 +110,13 @@ export class KeyBatcher<T extends Batched> {
 
   private follow(lane: Lane<T>, members: readonly T[]): void {
     for (const member of members) lane.waiting.push(member);
-    if (members.length > 0) lane.timer ??= setTimeout(() => this.advance(lane), WAIT_MS_MAX);
+    if (members.length > 0) lane.timer ??= setTimeout(() => this.checkProgress(lane), STUCK_MS);
+  }
+
+  private checkProgress(lane: Lane<T>): void {
+    const leftMs = STUCK_MS - lane.limit.idleMs;
+    if (leftMs <= 0) this.advance(lane);
+    else lane.timer = setTimeout(() => this.checkProgress(lane), Math.ceil(leftMs));
   }
 
   /** The callers that were just answered may have further transactions for the next batch. */
@@ -93,16 +127,7 @@ export class KeyBatcher<T extends Batched> {
 
   private advance(lane: Lane<T>, unfinished: readonly T[] = []): void {
     this.close(lane);
-    const next = [...unfinished];
-    for (const member of lane.waiting.splice(0)) {
-      // Lanes that share keys would otherwise stay apart, with smaller batches each.
-      const other = this.moved.has(member) ? undefined : this.laneOf(member.keys);
-      if (other === undefined) next.push(member);
-      else {
-        this.moved.add(member);
-        this.follow(other, [member]);
-      }
-    }
+    const next = [...unfinished, ...lane.waiting.splice(0)];
     this.start(next.filter(({ isWithdrawn }) => !isWithdrawn));
   }
 
@@ -118,9 +143,13 @@ export class KeyBatcher<T extends Batched> {
       return at > 0 && isFull;
     });
     const batch = end < 0 ? [...members] : members.slice(0, end);
-    const lane = this.open(batch.flatMap((member) => member.keys));
+    const limit = TimeLimit.shared(batch.map(({ contender }) => contender.limit));
+    const lane = this.open(
+      batch.flatMap((member) => member.keys),
+      limit,
+    );
     this.follow(lane, members.slice(batch.length));
-    void this.run(batch).then((unfinished) => this.finish(lane, batch.length, unfinished));
+    void this.run(batch, limit).then((unfinished) => this.finish(lane, batch.length, unfinished));
   }
 }
 

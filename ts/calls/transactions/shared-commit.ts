@@ -5,7 +5,7 @@ import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
 import { type Commit, Plan, type PlannedKey } from "./plan.ts";
 import type { Reservation } from "./reservation.ts";
-import { TimeLimit } from "./time-limit.ts";
+import type { TimeLimit } from "./time-limit.ts";
 
 /** Shared attempts that a transaction loses through no fault of its own before it goes alone. */
 const SETBACKS_MAX = 3;
@@ -200,8 +200,8 @@ function append({ operations }: PlannedKey, part: Part): void {
 /** Routes a node's commits: alone on idle keys, and in batches on busy ones. */
 export class CommitBatches {
   private readonly committer: Committer;
-  private readonly batcher = new KeyBatcher<Share>(async (shares) => {
-    await this.run(shares);
+  private readonly batcher = new KeyBatcher<Share>(async (shares, limit) => {
+    await this.run(shares, limit);
     return [];
   });
 
@@ -215,7 +215,7 @@ export class CommitBatches {
     contender.limit.check();
     if (contender.isAlone) return this.attemptAlone(commit, contender);
     if (!batcher.isBusy(commit.keys))
-      return batcher.occupy(commit.keys, this.attemptAlone(commit, contender));
+      return batcher.occupy(commit.keys, contender.limit, this.attemptAlone(commit, contender));
     const share = new Share(commit, contender);
     batcher.add(share);
     return share.outcome;
@@ -228,9 +228,8 @@ export class CommitBatches {
     return typeof turn === "string" ? turn : committer.attempt(commit, limit, turn);
   }
 
-  private async run(shares: readonly Share[]): Promise<void> {
+  private async run(shares: readonly Share[], limit: TimeLimit): Promise<void> {
     const { committer } = this;
-    const limit = TimeLimit.shared(shares.map(({ contender }) => contender.limit));
     let shared = merge(shares);
     if (shared.shares.length === 0) return;
     let turn: Reservation | AttemptFailure | undefined;

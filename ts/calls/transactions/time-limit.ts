@@ -16,12 +16,14 @@ export class TimeLimit {
   private readonly until: number;
   private readonly signal: AbortSignal | undefined;
   private lastFailure: AttemptFailure | undefined;
+  private waitingSince: number;
   /** The limits that this one stands for. */
   private members: readonly TimeLimit[] = [];
 
   constructor(clock: { now(): number }, timeoutMs: number, signal: AbortSignal | undefined) {
     this.clock = clock;
-    this.until = clock.now() + timeoutMs;
+    this.waitingSince = clock.now();
+    this.until = this.waitingSince + timeoutMs;
     this.signal = signal;
   }
 
@@ -31,6 +33,11 @@ export class TimeLimit {
     const limit = new TimeLimit((members[0] as TimeLimit).clock, leftMs, undefined);
     limit.members = members;
     return limit;
+  }
+
+  /** How long the latest wait has lasted. */
+  get idleMs(): number {
+    return this.clock.now() - this.waitingSince;
   }
 
   private get leftMs(): number {
@@ -48,7 +55,9 @@ export class TimeLimit {
     outcome: Outcome | (() => Outcome) = "not applied",
     target: CallTarget = {},
   ): Promise<T> {
-    const value = await within(promise, Math.max(1, this.leftMs), this.signal, this.clock);
+    this.waitingSince = this.clock.now();
+    const leftMs = Math.max(1, this.until - this.waitingSince);
+    const value = await within(promise, leftMs, this.signal, this.clock);
     if (value !== ENDED) return value;
     throw this.error(typeof outcome === "function" ? outcome() : outcome, target);
   }

@@ -83,7 +83,7 @@ export class Seat implements Batched {
  */
 export class Turns {
   private readonly committer: Committer;
-  private readonly batcher = new KeyBatcher<Seat>((seats) => this.run(seats));
+  private readonly batcher = new KeyBatcher<Seat>((seats, limit) => this.run(seats, limit));
 
   constructor(committer: Committer) {
     this.committer = committer;
@@ -101,7 +101,7 @@ export class Turns {
       onAdmitted = resolve;
     });
     const seat = new Seat(keys, contender, onAdmitted);
-    if (contender.isAlone) void this.run([seat]);
+    if (contender.isAlone) void this.run([seat], TimeLimit.shared([contender.limit]));
     else this.batcher.add(seat);
     await contender.limit.wait(admitted).catch((error: unknown) => {
       seat.leave();
@@ -111,8 +111,7 @@ export class Turns {
   }
 
   /** Returns the seats that have to wait for the next turn. */
-  private async run(seats: readonly Seat[]): Promise<readonly Seat[]> {
-    const limit = TimeLimit.shared(seats.map(({ contender }) => contender.limit));
+  private async run(seats: readonly Seat[], limit: TimeLimit): Promise<readonly Seat[]> {
     const plan = Plan.of(seats.flatMap((seat) => seat.keys));
     const reservation = await this.committer.reserve(plan.keys, limit).catch(() => undefined);
     if (typeof reservation !== "object") {
