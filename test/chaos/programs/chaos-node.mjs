@@ -23,6 +23,11 @@ let nextId = 0;
 /** The keyspace that is a plain store instead of running `module`, if any. */
 let storeName;
 
+/** The share of reads that are listings, and of writes that a listing overlaps. */
+const LISTED = 0.2;
+/** About as long as a slow commit. */
+const COMMIT_MS = 8;
+
 /** A register or a counter; "ballast" makes the log grow and is not kept. */
 const module = {
   command: (previous, _size, _key, command, context) => {
@@ -64,8 +69,18 @@ class Failure {
   }
 }
 
+function query(keyspace, key, callOptions) {
+  return node.kv.query(keyspace, key, "get", callOptions);
+}
+
+/** Reads a key through a listing, which the checker takes for a query. */
+async function list(keyspace, key, callOptions) {
+  const bounds = { start: key, end: `${key}\0`, query: "get" };
+  return (await node.kv.list(keyspace, { ...bounds, ...callOptions })).entries[0]?.value;
+}
+
 /** Makes one call and records it in the history. */
-async function perform(keyspace, key, action, callOptions) {
+async function perform(keyspace, key, action, callOptions, read = query) {
   const id = nextId++;
   const isQuery = action.name === "get";
   const kind = callOptions.consistency === "stale" ? "stale" : "call";
@@ -76,7 +91,7 @@ async function perform(keyspace, key, action, callOptions) {
     write("call", nextId++, now(), `${keyspace}/${key}`, { name: "set", value: null });
   try {
     const result = isQuery
-      ? ((await node.kv.query(keyspace, key, "get", callOptions)) ?? initial(key))
+      ? ((await read(keyspace, key, callOptions)) ?? initial(key))
       : await node.kv.command(keyspace, key, commandOf(keyspace, action), callOptions);
     write("ok", id, now(), result);
     return result;
@@ -188,11 +203,25 @@ class Work {
         action.ttl = Math.ceil(Math.random() * this.settings.ttl);
       const isStale = action.name === "get" && Math.random() < 0.3;
       const consistency = isStale ? { consistency: "stale" } : {};
-      const result = await perform(keyspace, key, action, { ...callOptions, ...consistency });
+      const read = isStale || Math.random() >= LISTED ? query : list;
+      const calling = perform(keyspace, key, action, { ...callOptions, ...consistency }, read);
+      if (action.name !== "get" && Math.random() < LISTED)
+        await this.readDuringWrite(keyspace, key);
+      const result = await calling;
       if (!isCounter && action.name !== "set" && !(result instanceof Failure))
         seen.set(key, result);
       await new Promise((resolve) => setTimeout(resolve, Math.random() * pause));
     }
+  }
+
+  /** A listing reads the engine, which applies the write while this event loop is blocked. */
+  async readDuringWrite(keyspace, key) {
+    const get = (read) => perform(keyspace, key, { name: "get" }, this.settings.callOptions, read);
+    await new Promise(setImmediate);
+    await get(query);
+    hold(Math.random() * COMMIT_MS);
+    await get(list);
+    await get(query);
   }
 
   count() {
@@ -270,8 +299,8 @@ serve(node, {
     // An earlier release rejects the option.
     const own = localReads && build === undefined ? { localReads } : {};
     for (const [name, policy] of keyspaces) {
-      if (name === storeName) await openStore({ kv: node.kv, name, policy });
-      else await node.kv.openKeyspace(name, module, null, policy, own);
+      if (name === storeName) await openStore({ kv: node.kv, name, policy, ordered: true });
+      else await node.kv.openKeyspace(name, module, null, policy, { ...own, ordered: true });
     }
   },
   useStore: (name) => {

@@ -53,6 +53,10 @@ const FORMS = {
       return results;
     }, options),
   plain: async (kv, [step], options) => [await runStep(kv, step, options)],
+  listing: async (kv, [[key]], options) => {
+    const bounds = { start: key, end: `${key}\0`, query: "value" };
+    return [(await kv.list(place(key)[0], { ...bounds, ...options })).entries[0]?.value];
+  },
 };
 
 function runStep(on, [key, command], ...options) {
@@ -131,9 +135,10 @@ export class TransactionWork {
 
   appendAndRead(kv, via) {
     const { epoch } = this;
-    const form = Object.keys(FORMS)[below(3)];
-    const isReadOnly = below(4) === 0;
-    const steps = Array.from({ length: form === "plain" ? 1 : 2 + below(3) }, () => {
+    const form = Object.keys(FORMS)[below(4)];
+    const isReadOnly = form === "listing" || below(4) === 0;
+    const hasOneKey = form === "plain" || form === "listing";
+    const steps = Array.from({ length: hasOneKey ? 1 : 2 + below(3) }, () => {
       const key = listsOf(epoch)[below(LISTS_PER_EPOCH)];
       return isReadOnly || below(3) === 0 ? { key } : { key, append: `<${this.nextId()}>` };
     });
