@@ -4,12 +4,13 @@
  * ```
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
  *                       [--faults "kill,leave"] [--against FOLDER]
- *                       [--local-reads | --transactions | --disasters]
+ *                       [--local-reads | --transactions | --queue | --disasters]
  * ```
  *
  * With `--against`, nodes start on an earlier checkout's build and are upgraded as they restart.
  * With `--local-reads`, followers answer frequent reads under leases.
  * With `--transactions`, the load is transactions, whose histories Porcupine judges. It needs Go.
+ * With `--queue`, workers run behind a backlog while transactions add jobs.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -26,19 +27,31 @@ const { values } = parseArgs({
     against: { type: "string" },
     "local-reads": { type: "boolean" },
     transactions: { type: "boolean" },
+    queue: { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
 
 await script(async () => {
-  const unused = ["seconds", "nodes", "faults", "against", "local-reads", "transactions"].find(
-    (name) => name in values,
-  );
+  const unused = [
+    "seconds",
+    "nodes",
+    "faults",
+    "against",
+    "local-reads",
+    "transactions",
+    "queue",
+  ].find((name) => name in values);
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
   if (values.transactions && (values["local-reads"] || values.against !== undefined))
     throw new ScriptError("--transactions cannot be combined with --local-reads or --against");
+  if (
+    values.queue &&
+    (values.transactions || values["local-reads"] || values.against !== undefined)
+  )
+    throw new ScriptError("--queue cannot be combined with another load or --against");
   await build();
   const first = Number(values.seed);
   for (let seed = first; seed < first + Number(values.rounds); seed++) {
@@ -66,5 +79,6 @@ function chaos(seed) {
 function testName() {
   if (values.disasters) return "disasters";
   if (values.transactions) return "transactions.long";
+  if (values.queue) return "queue.long";
   return values["local-reads"] ? "local-reads" : "chaos";
 }

@@ -48,6 +48,7 @@ const RUNS = [
     "chaos with transactions",
     () => node("chaos.mjs", "--transactions", "--seed", seed, "--rounds", rounds),
   ],
+  ["chaos with a queue", () => node("chaos.mjs", "--queue", "--seed", seed, "--rounds", rounds)],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],
   ["the journal on Windows", () => node("test-windows.mjs")],

@@ -9,6 +9,7 @@ import {
   REPLACING_MS_MAX,
   victimOf,
 } from "./nemesis.ts";
+import { checkProgress, type ProbeResult, slowestProbe } from "./progress.ts";
 import type { ChaosNode } from "./support/chaos-node.ts";
 
 /** The documented bound on failover time. */
@@ -21,14 +22,6 @@ const STARTING_MS_MAX = 30_000;
 const PRELUDE_MS_MAX = 3_000;
 const GAPS_MS_MAX = [5, 100, 1_000, 3_000] as const;
 const KEYS = { counters: 8, keyspaces: ["moving", "still"] };
-
-/** A node's slowest probe and its duration. */
-interface ProbeResult {
-  readonly name: string;
-  readonly milliseconds: number;
-  /** How many of those milliseconds the process itself was stalled. */
-  readonly stalled: number;
-}
 
 class Minority {
   readonly events: string[] = [];
@@ -61,22 +54,19 @@ class Minority {
     else await this.restore(this.away);
   }
 
-  /** Waits until every group has accepted a command from each unaffected node. */
+  /**
+   * Waits until every group has accepted a command from each unaffected node, whose callers
+   * must then all get ahead.
+   */
   async outage(): Promise<Outage> {
     const nodes = this.scene.nodes.filter(
       (node) => node !== this.away && !this.restarted.has(node),
     );
-    const services = await Promise.all(
-      nodes.map(async (node) => {
-        const service = await node.call<ProbeResult>("untilServed", KEYS, WATCHED_MS);
-        return { ...service, name: `${service.name} at node ${node.index}` };
-      }),
+    const { name, milliseconds } = await slowestProbe(nodes, (node) =>
+      node.call<ProbeResult>("untilServed", KEYS, WATCHED_MS),
     );
-    const slowest = services.reduce((a, b) => (a.milliseconds > b.milliseconds ? a : b));
-    // A stall on any node may have delayed the slowest probe.
-    const stalled = services.reduce((sum, service) => sum + service.stalled, 0);
-    const milliseconds = Math.max(0, Math.round(slowest.milliseconds - stalled));
-    const what = `${this.events.join(", ")}: ${slowest.name} served after ${milliseconds} ms`;
+    const what = `${this.events.join(", ")}: ${name} served after ${milliseconds} ms`;
+    await checkProgress(nodes, `after ${what}`);
     return { milliseconds, what };
   }
 

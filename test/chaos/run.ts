@@ -21,8 +21,10 @@ import {
   type Outage,
   withTimeout,
 } from "./nemesis.ts";
+import { checkProgress } from "./progress.ts";
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
+import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-histories.ts";
 import { Testbed } from "./support/testbed.ts";
 import {
   checkTransactions,
@@ -43,6 +45,8 @@ export interface Settings {
   readonly localReads?: boolean;
   /** Adds transactions to a lighter single-key load. Also turns `localReads` on, and finishes the round. */
   readonly transactions?: boolean;
+  /** Adds a queue with a backlog to a lighter single-key load, and finishes the round. */
+  readonly queue?: boolean;
   say(line: string): void;
 }
 
@@ -153,6 +157,7 @@ class Run implements ChaosCluster {
     if (this.settings.localReads && EARLIER === undefined && !this.totalReads().byEngine)
       wrong.push("no forwarded read was answered by a leader's engine");
     if (this.settings.transactions) wrong.push(...(await this.finishTransactions()));
+    if (this.settings.queue) wrong.push(...(await this.finishQueue()));
     return [...unread, ...wrong, ...this.checkRecorded()];
   }
 
@@ -239,12 +244,25 @@ class Run implements ChaosCluster {
   }
 
   private async work(node: ChaosNode): Promise<void> {
-    const { nodes, localReads, transactions } = this.settings;
+    const { nodes, localReads, transactions, queue } = this.settings;
     const isServing = node.index < nodes;
     const reads = isServing ? READ_HEAVY_WORK : FORWARDING_WORK;
-    const mix = { ...(localReads && reads), ...(transactions && LIGHT_WORK) };
+    const mix = { ...(localReads && reads), ...((transactions || queue) && LIGHT_WORK) };
     await node.call("work", { ...WORK, ...mix, callOptions: CALL_OPTIONS });
     if (transactions) await node.call("transact", this.transactionFiles()[node.index], !isServing);
+    if (queue && isServing) await node.call("useQueue", this.queueFiles()[node.index]);
+  }
+
+  private queueFiles(): string[] {
+    return this.testbed.nodeEnvs.map(({ history }) => queueFile(history));
+  }
+
+  /** Runs the remaining jobs, and checks that none was lost. */
+  private async finishQueue(): Promise<string[]> {
+    const left = await this.nodes[0]?.call<number>("drainQueue", RECOVERY_MS_MAX);
+    const history = readQueueHistory(this.queueFiles());
+    this.settings.say(`jobs: ${history.added.size} added, ${history.ran.size} ran`);
+    return left === 0 ? checkQueueHistory(history) : [`${left} jobs are left`];
   }
 
   private transactionFiles(): string[] {
@@ -314,8 +332,9 @@ class Run implements ChaosCluster {
       return why === undefined;
     });
     const start = performance.now();
+    const finishesRound = this.hasLocalReads || this.settings.queue === true;
     let left: Fault[] = [];
-    while (performance.now() - start < seconds * 1000 || (this.hasLocalReads && left.length > 0)) {
+    while (performance.now() - start < seconds * 1000 || (finishesRound && left.length > 0)) {
       await this.waitForLocalReads();
       if (left.length === 0) left = this.shuffled(possible);
       const first = left.pop() as Fault;
@@ -345,8 +364,10 @@ class Run implements ChaosCluster {
     }
     await sleep(LASTS.least + this.random() * (LASTS.most - LASTS.least));
     for (const fault of begun) await fault.end();
-    await this.waitForRecovery(begun.map(({ what }) => what).join("; "));
-    return begun.map(({ what }) => what);
+    const whats = begun.map(({ what }) => what);
+    await this.waitForRecovery(whats.join("; "));
+    await checkProgress(this.nodes, `after: ${whats.join("; ")}`);
+    return whats;
   }
 
   /** Waits until every node can read each kind of key and all agree on placement. */

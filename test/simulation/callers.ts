@@ -1,8 +1,9 @@
 /** The clients on every node, which send random commands and queries. */
 import type { CallOptions } from "../../ts/index.ts";
 import type { Calls, IdKeyspace } from "./calls.ts";
+import type { ProgressChecker } from "./invariants/progress.ts";
 import type { RunOptions } from "./summary.ts";
-import type { Owner, VirtualTime } from "./virtual-time.ts";
+import { isAwake, type Owner, type VirtualTime } from "./virtual-time.ts";
 import type { AlarmWorkload } from "./workloads/alarms.ts";
 import type { BulkWorkload } from "./workloads/bulk.ts";
 import type { ClientNode, RandomWorkload } from "./workloads/random.ts";
@@ -21,6 +22,7 @@ export interface CallingNode extends ClientNode {
 interface CallerContext {
   readonly time: VirtualTime;
   readonly calls: Calls;
+  readonly progress: ProgressChecker;
   readonly ttlWorkload: TtlWorkload;
   readonly alarms: AlarmWorkload;
   readonly bulkWorkload: BulkWorkload;
@@ -50,6 +52,8 @@ export class Callers {
       this.world;
     const isNative = this.world.options.isNative ?? false;
     const { owner } = node;
+    const isBusy = () => this.isRunning && isAwake(owner) && node.keyspace !== undefined;
+    const wrote = this.world.progress.track({ name: `a writer at ${node.process}`, isBusy });
     while (this.isRunning) {
       const { keyspace, process } = node;
       await time.pause(owner, time.between(1, 60));
@@ -62,7 +66,7 @@ export class Callers {
       const key = time.pick(keys)!;
       if (time.chance(0.3)) await calls.query(keyspace, key);
       else {
-        const sent: Promise<void>[] = [];
+        const sent: Promise<boolean>[] = [];
         for (let left = time.pick([1, 1, 2, 4])!; left > 0; left--) {
           const options = this.options(owner);
           // Commands of one tick share a log entry, whatever the outcome for each key.
@@ -71,7 +75,7 @@ export class Callers {
           sent.push(calls.command(keyspace, process, other, options, { isNative, fails }));
           if (time.chance(0.3)) await time.pause(owner, time.between(0, 5));
         }
-        await Promise.all(sent);
+        if ((await Promise.all(sent)).includes(true)) wrote();
         if (time.chance(0.3)) this.askElsewhere(key);
         this.repeatElsewhere();
       }

@@ -77,14 +77,14 @@ export class Calls {
     this.time = time;
   }
 
-  /** Sends a command; resolves once its outcome is known. */
+  /** Sends a command. Resolves to whether it was acknowledged. */
   async command(
     keyspace: IdKeyspace,
     process: string,
     key: string,
     options?: CallOptions,
     way: { readonly isNative?: boolean | undefined; readonly fails?: boolean | undefined } = {},
-  ): Promise<void> {
+  ): Promise<boolean> {
     const begun = this.time.now;
     const { isNative = false, fails = false } = way;
     const id = `${process}#${this.all.length}${fails ? FAILING : ""}`;
@@ -113,6 +113,7 @@ export class Calls {
     if (call.outcome !== "not applied") this.mayRepeat(call);
     this.slowest = Math.max(this.slowest, this.time.now - begun);
     if (this.time.now - begun > SLOW_MS) this.slow(call);
+    return call.outcome === "acknowledged";
   }
 
   /** Repeats a command and checks that it returns the first result. */

@@ -4,10 +4,12 @@
  *
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
  * "kept" (native shards), "run" (legacy shards), "turnover" (nodes join and leave in waves),
- * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries) or
- * "transactions" (native shards, with transactions as the only background task).
+ * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
+ * "transactions" (native shards, with transactions as the only background task) or "backlog" (a busy
+ * queue and a hot key, whose load continues after the faults).
  */
 import { afterAll, expect, test } from "vitest";
+import { STALL_MS_MAX } from "./invariants/progress.ts";
 import { simulate } from "./simulation.ts";
 import { simulateChurn } from "./turnover/churn.ts";
 import { simulateEviction } from "./turnover/eviction.ts";
@@ -48,6 +50,25 @@ test.each(isWanted("transactions") ? seeds : [])(
     const { tasks } = await simulate(seed, { duration, isNative: true, tasks: ["transactions"] });
     expect(tasks.get("final read: done")).toBe(1);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, transactions`, tasks);
+  },
+);
+
+/** The load outlasts the faults by more than a stall may take, which makes this mode slow. */
+const BACKLOG = {
+  isNative: true,
+  tasks: ["backlog"],
+  calm: STALL_MS_MAX + 1_000,
+  callersPerNode: 1,
+  losesMessages: false,
+} as const;
+
+test.each(isWanted("backlog") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count : 1) : [])(
+  "all invariants hold for seed %i, mode backlog",
+  async (seed) => {
+    const { tasks, stall } = await simulate(seed, { duration, ...BACKLOG });
+    expect(tasks.get("order (backlog): done")).toBeGreaterThan(0);
+    if (process.env.RAFT_KV_SUMMARY !== undefined)
+      console.log(`seed ${seed}, backlog`, { stall, tasks });
   },
 );
 

@@ -20,6 +20,7 @@ import { checkBoundedTime } from "./invariants/bounded-time.ts";
 import { Effects } from "./invariants/exactly-once.ts";
 import { HookChecker } from "./invariants/hooks.ts";
 import { checkOneOwner } from "./invariants/one-owner.ts";
+import { ProgressChecker } from "./invariants/progress.ts";
 import { mutatingModule } from "./mutating-module.ts";
 import { Oracle } from "./oracle.ts";
 import {
@@ -83,8 +84,8 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
   const { duration = DURATION, isNative } = options;
-  const isTransactions = options.tasks?.join() === "transactions";
-  const way = isTransactions ? "transactions" : isNative ? "kept" : "run";
+  const only = ["transactions", "backlog"].find((kind) => kind === options.tasks?.join());
+  const way = only ?? (isNative ? "kept" : "run");
   const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
   try {
     return await runIn(simulation.world, again, () => simulation.run());
@@ -107,6 +108,7 @@ class Simulation {
   private readonly effects = new Effects((error) => this.time.fail(error));
   private readonly oracle: Oracle;
   private readonly served = new AvailabilityChecker();
+  private readonly progress = new ProgressChecker();
   private readonly ttlWorkload: TtlWorkload;
   private readonly alarms: AlarmWorkload;
   private readonly bulkWorkload: BulkWorkload;
@@ -124,6 +126,7 @@ class Simulation {
   private starting = 0;
   private named = 0;
   private hasLost = false;
+  private hasFaults = true;
   private leaving: SimulatedNode | undefined;
   private readonly copies: boolean;
 
@@ -142,9 +145,11 @@ class Simulation {
       this.world.trace(`slow: ${id} on ${key}, ${outcome}, begun at`, begun);
     this.keys = Array.from({ length: 30 }, (_, at) => `key-${at}`);
     const { time, calls, ttlWorkload, alarms, bulkWorkload, randomWorkload, nodes, keys } = this;
+    const { progress } = this;
     this.callers = new Callers({
       time,
       calls,
+      progress,
       ttlWorkload,
       alarms,
       bulkWorkload,
@@ -164,7 +169,7 @@ class Simulation {
     const { world, oracle } = this;
     const { shown } = randomWorkload;
     const restart = (owner: Owner) => this.restart(owner);
-    const run = { world, oracle, calls, shown, nodes, keys, options, restart };
+    const run = { world, oracle, calls, progress, shown, nodes, keys, options, restart };
     this.tasks = new BackgroundTasks(run, seed);
     const told = new HookChecker(time, (key) => histories.of(key), time.chance(0.5));
     this.told = options.isNative && this.time.chance(0.5) ? told : null;
@@ -187,15 +192,17 @@ class Simulation {
     this.watchTime();
     this.watchGroups();
     await time.run(this.options.duration ?? DURATION);
+    this.endFaults();
+    if (this.options.calm !== undefined) await time.run(this.options.calm);
     await this.quiesce();
     await checkFinalState(this.record());
     const { hash } = this.world;
     const { slowest, failures, queries, all } = this.calls;
     const { moves, crashes, replaced } = this;
     const { steps } = time;
-    const outage = this.served.longest;
+    const longest = { outage: this.served.longest, stall: this.progress.longest };
     const counted = { commands: all.length, queries, moves, crashes, replaced };
-    return { hash, steps, ...counted, slowest, outage, failures, tasks: this.tasks.outcomes };
+    return { hash, steps, ...counted, slowest, ...longest, failures, tasks: this.tasks.outcomes };
   }
 
   // Nodes
@@ -320,10 +327,16 @@ class Simulation {
   private scheduleFault(): void {
     const { time } = this;
     time.schedule(undefined, time.between(50, 900), () => {
-      if (!this.callers.isRunning) return;
+      if (!this.hasFaults) return;
       this.faults[Math.floor(time.random() * this.faults.length)]?.();
       this.scheduleFault();
     });
+  }
+
+  private endFaults(): void {
+    this.hasFaults = false;
+    this.network(0, 0);
+    this.world.chaos.slow = 0;
   }
 
   private readonly faults: readonly (() => void)[] = [
@@ -336,7 +349,7 @@ class Simulation {
     () => this.someGroup()?.depose(true),
     () => this.snapshot(),
     () => this.snapshot(),
-    () => this.network(0.05, 0.05),
+    () => this.network(this.options.losesMessages === false ? 0 : 0.05, 0.05),
     () => this.network(0, 0),
     () => {
       this.world.chaos.slow = this.time.pick([0, 0.05, 0.3])!;
@@ -363,7 +376,7 @@ class Simulation {
   /** Sometimes injects a second fault just after a restart, when the cluster is most exposed. */
   private injectSecondFault(): void {
     const { time } = this;
-    if (!this.callers.isRunning || time.chance(0.5)) return;
+    if (!this.hasFaults || time.chance(0.5)) return;
     const strike = time.pick([() => this.haltSome(), () => this.crashSome()]);
     time.schedule(undefined, time.between(0, time.pick([5, 100, 1_000]) ?? 0), () => strike?.());
   }
@@ -463,7 +476,7 @@ class Simulation {
     if (shards.length > 0) checkOneOwner(shards);
     const machine = shards.find((shard) => shard.group === group.id);
     if (machine === undefined || !STEPS.includes(machine.statusName)) return;
-    if (!this.callers.isRunning || !this.time.chance(0.08)) return;
+    if (!this.hasFaults || !this.time.chance(0.08)) return;
     this.time.schedule(undefined, this.time.pick([0, 1, 10])!, () => this.crashSome());
   }
 
@@ -479,6 +492,7 @@ class Simulation {
       const groups = [...this.world.groups.values()];
       const wanted = groups.filter(({ id }) => this.oracle.isWanted(id));
       this.served.poll(wanted, this.time.now, (id) => this.tasks.mayLackCode(id));
+      this.progress.poll(wanted, this.world.chaos.lost > 0, this.time.now);
       this.watchGroups();
     });
   }
@@ -515,13 +529,11 @@ class Simulation {
     };
   }
 
-  /** Stops load and faults, then waits for nodes, calls and workflows to settle. */
+  /** Stops the load, then waits for nodes, calls and workflows to settle. */
   private async quiesce(): Promise<void> {
     this.callers.isRunning = false;
     this.tasks.stop();
     this.randomWorkload.isQuiet = true;
-    this.network(0, 0);
-    this.world.chaos.slow = 0;
     await this.time.until(
       "rest of the nodes",
       () => this.starting === 0 && this.nodes.every(({ keyspace }) => keyspace !== undefined),

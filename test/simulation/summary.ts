@@ -13,11 +13,15 @@ export type TaskKind =
   | "workers"
   | "parts"
   | "transactions"
-  | "listings";
+  | "listings"
+  | "backlog";
 
 export interface RunOptions {
   /** Milliseconds of virtual time with clients and faults. */
   readonly duration?: number;
+  /** Further milliseconds with clients but no new faults. */
+  readonly calm?: number;
+  readonly losesMessages?: boolean;
   readonly keepsOrder?: boolean;
   readonly callersPerNode?: number;
   /** Whether to use native rather than legacy shards. */
@@ -39,6 +43,8 @@ export interface Summary {
   readonly slowest: number;
   /** The longest outage with a live majority, in milliseconds. */
   readonly outage: number;
+  /** The longest time in which a caller or worker of a healthy cluster completed nothing. */
+  readonly stall: number;
   readonly failures: ReadonlyMap<string, number>;
   /** Counts by task and outcome. */
   readonly tasks: ReadonlyMap<string, number>;

@@ -193,3 +193,8 @@ export class VirtualTime {
     });
   }
 }
+
+/** Whether a process is running and not paused. */
+export function isAwake({ alive, held }: Owner): boolean {
+  return alive && held === undefined;
+}

@@ -9,6 +9,8 @@
 import { openSync, writeSync } from "node:fs";
 import { argument, hold } from "../../integration/process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../integration/process/programs/serving.mjs";
+import { trackProgress, untilProgress } from "./progress.mjs";
+import { QueueWork } from "./queue-work.mjs";
 import { untilServed } from "./service.mjs";
 import { TRANSACTION_COMMANDS, TransactionWork } from "./transaction-work.mjs";
 
@@ -191,6 +193,7 @@ class Work {
     const { registers, counters, keyspaces, pause, callOptions } = this.settings;
     /** The last value that this client saw in each register. */
     const seen = new Map();
+    const progress = trackProgress("a caller of single keys");
     while (this.running) {
       const keyspace = keyspaces[Math.floor(Math.random() * keyspaces.length)];
       const at = Math.floor(Math.random() * (registers + counters));
@@ -208,10 +211,12 @@ class Work {
       if (action.name !== "get" && Math.random() < LISTED)
         await this.readDuringWrite(keyspace, key);
       const result = await calling;
+      if (action.name !== "get" && !(result instanceof Failure)) progress.completed();
       if (!isCounter && action.name !== "set" && !(result instanceof Failure))
         seen.set(key, result);
       await new Promise((resolve) => setTimeout(resolve, Math.random() * pause));
     }
+    progress.end();
   }
 
   /** A listing reads the engine, which applies the write while this event loop is blocked. */
@@ -284,6 +289,7 @@ function commandsOfAll({ counters, keyspaces }) {
 let work;
 let transactions;
 let client;
+let jobs;
 
 serve(node, {
   activate: async (zone) => {
@@ -316,7 +322,15 @@ serve(node, {
     transactions.start((client ?? node).kv, isClient ? "client" : "member");
   },
   finishTransactions: (epochs) => transactions.finish(node.kv, epochs),
-  stopWork: () => Promise.all([work?.stop(), transactions?.stop()]),
+  useQueue: async (file) => {
+    const { openQueue } = await import("raft-kv/parts");
+    const { kv } = node;
+    jobs = new QueueWork(file, kv, await openQueue("jobs", { kv, lease: 2_000 }), "still");
+    jobs.start();
+  },
+  drainQueue: (limit) => jobs.drain(limit),
+  stopWork: () => Promise.all([work?.stop(), transactions?.stop(), jobs?.stop()]),
+  untilProgress,
   /** Reads every key and returns the failures. */
   sweep: ({ registers, counters, keyspaces }, callOptions) => {
     const keys = keysOf({ registers, counters });

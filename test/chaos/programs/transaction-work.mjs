@@ -6,6 +6,7 @@
  */
 import { openSync, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { trackProgress } from "./progress.mjs";
 
 const KEYSPACES = ["moving", "still"];
 const ACCOUNTS = 8;
@@ -80,18 +81,22 @@ export class TransactionWork {
 
   /** `via` labels the calls as those of a member or a client. */
   start(kv, via) {
-    const repeat = async (pauseMs, work) => {
+    const repeat = async (name, pauseMs, work) => {
+      const progress = trackProgress(`the ${via} that ${name}`);
       while (this.isRunning) {
-        await work();
+        if (await work()) progress.completed();
         await sleep(Math.random() * pauseMs);
       }
+      progress.end();
     };
     this.isRunning = true;
     this.loops.push(
-      repeat(250, () => this.appendAndRead(kv, via)),
-      repeat(250, () => this.appendAndRead(kv, via)),
-      repeat(300, () => (below(4) === 0 ? this.audit(kv, via, CALL) : this.transfer(kv, via))),
-      ...(via === "member" ? [repeat(10, () => this.pollLists(kv))] : []),
+      repeat("appends", 250, () => this.appendAndRead(kv, via)),
+      repeat("appends", 250, () => this.appendAndRead(kv, via)),
+      repeat("transfers", 300, () =>
+        below(4) === 0 ? this.audit(kv, via, CALL) : this.transfer(kv, via),
+      ),
+      ...(via === "member" ? [repeat("polls", 10, () => this.pollLists(kv))] : []),
     );
   }
 
@@ -121,15 +126,18 @@ export class TransactionWork {
     writeSync(this.file, `${JSON.stringify(record)}\n`);
   }
 
+  /** Resolves to whether the call succeeded. */
   async record(request, call) {
     const id = this.nextId();
     this.write("call", id, this.now(), request);
     try {
       const result = await call();
       this.write("ok", id, this.now(), result);
+      return true;
     } catch (error) {
       if (error.code === undefined) throw error;
       this.write(error.outcome === "unknown" ? "unknown" : "failed", id, this.now(), error.code);
+      return false;
     }
   }
 
@@ -156,12 +164,12 @@ export class TransactionWork {
   }
 
   /** A follower gets a read lease only if its reads outnumber the writes. */
-  pollLists(kv) {
+  async pollLists(kv) {
     const { epoch } = this;
     const polls = listsOf(epoch).flatMap((key, at) =>
       Array.from({ length: POLLS_PER_LIST }, () => this.poll(kv, epoch, key, at)),
     );
-    return Promise.all(polls);
+    return (await Promise.all(polls)).includes(true);
   }
 
   /** Of a run of equal results, only the first and the last can be too early or too late. */
@@ -171,11 +179,11 @@ export class TransactionWork {
       (found) => found ?? "",
       () => undefined,
     );
-    if (list === undefined) return;
+    if (list === undefined) return false;
     const read = { epoch, key, list, call, end: this.now() };
     const last = this.lastPolls[at];
     this.lastPolls[at] = read;
-    if (last?.key === key && last.list === list) return;
+    if (last?.key === key && last.list === list) return true;
     for (const it of last === undefined || last.isRecorded ? [read] : [last, read]) {
       const id = this.nextId();
       const request = { via: "member", form: "poll", epoch: it.epoch, steps: [{ key: it.key }] };
@@ -183,6 +191,7 @@ export class TransactionWork {
       this.write("ok", id, it.end, [it.list]);
       it.isRecorded = true;
     }
+    return true;
   }
 
   /** The interactive form computes the balances itself, so a lost update changes the total. */

@@ -4,8 +4,10 @@ import type { Calls, Ids } from "../calls.ts";
 import { BackupChecker } from "../invariants/backup.ts";
 import type { ObservationChecker } from "../invariants/committed-reads.ts";
 import { findConvergenceProblem } from "../invariants/convergence.ts";
+import type { ProgressChecker } from "../invariants/progress.ts";
 import { Registrations } from "../invariants/registrations.ts";
 import type { Oracle } from "../oracle.ts";
+import { BacklogTasks } from "../parts/backlog.ts";
 import { CacheTasks } from "../parts/cache.ts";
 import { LockTasks } from "../parts/locks.ts";
 import type { Part } from "../parts/part.ts";
@@ -33,6 +35,7 @@ interface TaskContext {
   readonly world: World;
   readonly oracle: Oracle;
   readonly calls: Calls;
+  readonly progress: ProgressChecker;
   readonly shown: ObservationChecker;
   readonly nodes: readonly AnyNode[];
   readonly keys: readonly string[];
@@ -53,6 +56,7 @@ export class BackgroundTasks {
   private readonly jobs: ScheduleTasks;
   private readonly parts: readonly Part<unknown>[];
   private readonly transactions: TransactionTasks;
+  private readonly backlog: BacklogTasks;
   private readonly workers: Workers;
   private readonly kinds: readonly TaskKind[];
   private readonly chosen: readonly Task[];
@@ -60,7 +64,7 @@ export class BackgroundTasks {
   constructor(run: TaskContext, seed: number) {
     const { world, oracle, calls, shown, nodes, keys, options } = run;
     const isNative = options.isNative ?? false;
-    const tasks = new TaskRunner(world, nodes, seed);
+    const tasks = new TaskRunner(world, nodes, run.progress, seed);
     const present = () => oracle.directory?.keyspaces.get(TRANSIENT_KEYSPACE)?.number ?? -1;
     this.run = run;
     this.tasks = tasks;
@@ -83,6 +87,7 @@ export class BackgroundTasks {
     const parts = isNative ? [LockTasks, QueueTasks, CacheTasks, PresenceTasks] : [];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
     this.transactions = new TransactionTasks(world, tasks);
+    this.backlog = new BacklogTasks(world.time, tasks);
     const kinds: Record<TaskKind, Task[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -96,8 +101,11 @@ export class BackgroundTasks {
       parts: this.parts.flatMap((part) => part.all()),
       transactions: isNative ? this.transactions.all() : [],
       listings: isNative ? new ListingTasks(tasks, calls, keys).all() : [],
+      backlog: this.backlog.all(),
     };
-    const drawn = (Object.keys(kinds) as TaskKind[]).filter(() => tasks.chance.chance(CHOSEN));
+    // The backlog is expensive, and has a mode of its own.
+    const drawable = (Object.keys(kinds) as TaskKind[]).filter((kind) => kind !== "backlog");
+    const drawn = drawable.filter(() => tasks.chance.chance(CHOSEN));
     this.kinds = options.tasks ?? drawn;
     this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
     this.workers.areFew = this.chosen.includes(this.workers.late);
@@ -108,7 +116,9 @@ export class BackgroundTasks {
     const found = this.run.oracle.fleet?.groups.byId(group);
     const passes =
       found?.name === TRANSIENT_GROUP || found?.settings.keyspace === TRANSIENT_KEYSPACE;
-    const isPart = this.parts.some(({ name }) => name === found?.settings.keyspace);
+    const isPart = [...this.parts, this.backlog].some(({ name }) =>
+      `${found?.settings.keyspace}`.startsWith(name),
+    );
     return isPart || (passes && this.workers.areFew);
   }
 
@@ -163,6 +173,7 @@ export class BackgroundTasks {
     await this.jobs.finish();
     if (this.hasTransactions) await this.transactions.finish();
     if (this.kinds.includes("parts")) for (const part of this.parts) await part.finish();
+    if (this.kinds.includes("backlog")) await this.backlog.finish();
     if (this.kinds.includes("removals")) await this.tasks.succeed(this.passing.use);
     if (this.kinds.includes("groups")) await this.tasks.succeed(this.group.use);
     const problem = () => findConvergenceProblem(world, oracle.fleet!, oracle.directory!);

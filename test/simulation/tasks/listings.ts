@@ -23,7 +23,7 @@ export class ListingTasks {
 
   all(): Task[] {
     return [
-      { name: "list pages", pause: 300, work: (site) => this.listPages(site) },
+      { name: "list pages", pause: 300, mustProgress: true, work: (site) => this.listPages(site) },
       { name: "list a key that changes", pause: 50, work: (site) => this.listWritten(site) },
     ];
   }

@@ -5,7 +5,8 @@ import type { RaftFleetFunctions } from "../../../ts/node/api/raft-fleet.ts";
 import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import type { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
 import type { IdKeyspace } from "../calls.ts";
-import { type Owner, VirtualTime } from "../virtual-time.ts";
+import type { ProgressChecker } from "../invariants/progress.ts";
+import { isAwake, type Owner, VirtualTime } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 
 /** The product's longest timeout is a minute, and the node may also be paused. */
@@ -43,6 +44,8 @@ export interface Task {
   readonly pause: number;
   /** Allowed error codes, in addition to retryable ones. */
   readonly codes?: readonly string[];
+  /** Whether it must succeed every few seconds in a healthy cluster. */
+  readonly mustProgress?: boolean;
   work(site: TaskProcess): Promise<unknown>;
 }
 
@@ -62,7 +65,10 @@ export class TaskRunner {
   private readonly world: World;
   readonly nodes: readonly AnyNode[];
 
-  constructor(world: World, nodes: readonly AnyNode[], seed: number) {
+  readonly progress: ProgressChecker;
+
+  constructor(world: World, nodes: readonly AnyNode[], progress: ProgressChecker, seed: number) {
+    this.progress = progress;
     this.world = world;
     this.nodes = nodes;
     this.chance = new VirtualTime(seed ^ 0x55555555);
@@ -75,10 +81,17 @@ export class TaskRunner {
 
   /** Runs a task repeatedly, one run at a time. */
   async repeat(task: Task): Promise<void> {
+    let owner: Owner | undefined;
+    const work = (site: TaskProcess) => {
+      ({ owner } = site);
+      return task.work(site);
+    };
+    const isBusy = () => this.isRunning && owner !== undefined && isAwake(owner);
+    const completed = task.mustProgress ? this.progress.track({ name: task.name, isBusy }) : null;
     for (;;) {
       await this.world.time.pause(undefined, this.chance.between(0, task.pause));
       if (!this.isRunning) return;
-      await this.once(task);
+      if (await this.once({ ...task, work })) completed?.();
     }
   }
 

@@ -62,14 +62,18 @@ export class TransactionTasks {
   }
 
   all(): Task[] {
-    const transfer = this.task("transfer", 100, (site) => this.transfer(site));
+    const steady = (name: string, pause: number, run: Task["work"]): Task => ({
+      ...this.task(name, pause, run),
+      mustProgress: true,
+    });
+    const transfer = steady("transfer", 100, (site) => this.transfer(site));
     return [
       ...[transfer, transfer, transfer, transfer],
       this.task("burst", 1_500, (site) => this.burst(site)),
       this.task("repeated transfer", 300, (site) => this.repeat(site)),
       { ...this.task("declined", 500, (site) => this.decline(site)), codes: ["COMMAND_FAILED"] },
-      this.task("audit", 100, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),
-      this.task("plain read", 30, (site) => this.read(site, this.someAccounts(1))),
+      steady("audit", 100, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),
+      steady("plain read", 30, (site) => this.read(site, this.someAccounts(1))),
       this.task("ledger backup", 1_000, (site) => this.backUp(site)),
       this.task("ledger resharding", 2_000, (site) => this.reshard(site)),
     ];
