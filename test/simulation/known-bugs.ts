@@ -368,6 +368,13 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
 
 const TASK_BUGS: readonly KnownBug[] = [
   {
+    name: "a query misses a write that a listing has shown",
+    inject: () => patch(Replica.prototype, "expose", () => () => undefined),
+    violation: /a query of key-\d+ missed/,
+    tasks: ["listings"],
+    seed: 6,
+  },
+  {
     name: "a backup omits the keys of a range",
     inject: () => patch(BackupScans.prototype, "next", () => async () => null),
     violation: /a backup lacks/,
