@@ -167,10 +167,14 @@ export class RouteServer {
     this.subscribers.clear();
   }
 
-  /** Changes whenever a member or keyspace is added or removed, or a member's address changes. */
+  /** Changes whenever a member or keyspace is added or removed, or a member's address or level changes. */
   private currentOutline(): string {
     const { directory } = this.keyspaces;
-    const members = Array.from(this.core.fleet.nodes.values(), ({ id, address }) => [id, address]);
+    const members = Array.from(this.core.fleet.nodes.values(), (it) => [
+      it.id,
+      it.address,
+      it.featureLevel,
+    ]);
     return [directory?.nextKeyspace, directory?.keyspaces.size, members].join();
   }
 }

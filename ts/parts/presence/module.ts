@@ -20,7 +20,7 @@ export interface Heartbeat {
   readonly lease: number;
   /** The visits, oldest record first. */
   readonly statements: readonly VisitRecord[];
-  /** Whether every member of the cluster renews a room's TTL. */
+  /** Whether every member renews a room's TTL, which a downgrade ends. Base-level senders omit it. */
   readonly allowsTtl?: boolean;
 }
 
@@ -82,7 +82,7 @@ export const presenceModule: ValuePerKey<Room, string, Heartbeat, null, null, Me
     const hasTtl = context.endsAt !== undefined;
     const isDue = hasTtl && silent <= context.now;
     const visits = isDue ? removeSilent(room, context.now) : size + heard.length - known.size;
-    return storeRoom(room, visits, hasTtl || allowsTtl === true, context);
+    return storeRoom(room, visits, allowsTtl ?? hasTtl, context);
   },
   alarm: (room, _size, _name, _alarm, context) =>
     storeRoom(room, removeSilent(room, context.now), false, context),
