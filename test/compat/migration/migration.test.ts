@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { setLegacyShards } from "../../integration/node/support/legacy-shards.ts";
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
@@ -70,7 +71,7 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   expect(await again.kv.query("counts", 0, null)).toBeUndefined();
 });
 
-it.each([3, 4, 5, 6, 7])(
+it.each([3, 4, 5, 6, 7, 8])(
   "a format %i directory with native shards opens intact",
   async (format) => {
     const node = await open(storedDirectory(format));
@@ -81,7 +82,7 @@ it.each([3, 4, 5, 6, 7])(
   },
 );
 
-it.each([5, 6, 7])(
+it.each([5, 6, 7, 8])(
   "a format %i directory with an incremental snapshot opens intact",
   async (format) => {
     const { kv } = await open(storedDirectory(format));
@@ -116,6 +117,13 @@ it("a format 7 directory keeps its ordered keys, and completes its committed tra
     const { entries } = await keyspace!.list({ start: "g", query: null });
     expect(entries).toEqual(keys.map((key) => ({ key, value })));
   }
+});
+
+it("a format 8 directory keeps its packed jobs", async () => {
+  const { kv } = await open(storedDirectory(8));
+  const { jobs } = await (await openQueue("jobs", { kv })).list("waiting");
+  const data = { at: new Date(0) };
+  expect(jobs).toMatchObject(["first", "second", "third"].map((id) => ({ id, data })));
 });
 
 it("migration loses no command when the source and target leaders are killed under load", async () => {

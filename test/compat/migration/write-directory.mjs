@@ -8,11 +8,13 @@
  * - `format-5.json.gz` adds an incremental snapshot.
  * - `format-6.json.gz` adds a client's session, in snapshots and in the log.
  * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
+ * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { gzipSync } from "node:zlib";
 import { COUNT, contents, LARGE, LAYERED, sum, values } from "./program.mjs";
@@ -51,6 +53,11 @@ async function fill(dataDir) {
     const shards = await node.kv.shards("values");
     if (shards.length === 4 && shards.every(({ state }) => state === "serving")) break;
   }
+  const { openQueue } = await import(new URL("parts.mjs", pathToFileURL(resolve(release))).href);
+  const queue = await openQueue("jobs", { kv: node.kv });
+  for (const id of ["first", "second"]) await queue.add({ at: new Date(0) }, { id });
+  while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "8") await sleep(50);
+  await queue.add({ at: new Date(0) }, { id: "third" });
   await leaveTransactions(node, files);
 }
 
