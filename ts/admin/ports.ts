@@ -66,6 +66,8 @@ export interface AdminPorts {
   storageFailure(): RaftKVError | undefined;
   /** The local copy of the fleet state. */
   fleet(): FleetState;
+  /** False only if no transaction has begun before this call. */
+  mayHaveTransactions(): Promise<boolean>;
   /** The local copy of the directory state. @throws `NOT_ACTIVE` before `RaftKV.init` */
   directory(): DirectoryState;
   /** Whether `RaftKV.init` was called on this node. */

@@ -2,7 +2,6 @@
 import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, it, vi } from "vitest";
-import { CutCoordinator } from "../../../ts/admin/backup/cut-coordinator.ts";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
@@ -33,13 +32,13 @@ it("a restarted node does not reuse another backup's scan ID", async () => {
   const dataDir = scratchDirectory();
   const before = await openNode({ dataDir });
   await fill(before, "first");
-  const { reading } = await sourceOf(before).open({ name: "first" }, 0, true);
+  const { reading } = await sourceOf(before).open({ name: "first" }, 0);
   await before.close();
 
   const after = await openNode({ dataDir });
   await fill(after, "second");
   const source = sourceOf(after);
-  const other = await source.open({ name: "second" }, 0, true);
+  const other = await source.open({ name: "second" }, 0);
   await expectCode(() => source.next(reading), "NO_LEADER");
   await source.close(reading);
   expect(await source.next(other.reading)).toMatchObject({ count: KEYS.length });
@@ -80,11 +79,6 @@ it("a restore loses no key to a handoff that the leader abandoned", async () => 
   expect((await collect(counters.keys())).length).toBe(KEYS.length);
 });
 
-async function replaceKeyspace({ kv }: RaftKVNode): Promise<void> {
-  await kv.deregisterKeyspace("kv");
-  await kv.openKeyspace("kv", counterModule, null, POLICY);
-}
-
 /** Removes and re-registers the keyspace before the method's second call. */
 function replaceBeforeSecond<T extends object>(node: RaftKVNode, of: T, method: keyof T & string) {
   const methods = of as Record<string, (...given: unknown[]) => Promise<unknown>>;
@@ -96,7 +90,10 @@ function replaceBeforeSecond<T extends object>(node: RaftKVNode, of: T, method: 
       first = original.apply(this, given);
       return first;
     }
-    replaced ??= first.then(() => replaceKeyspace(node));
+    replaced ??= first.then(async () => {
+      await node.kv.deregisterKeyspace("kv");
+      await node.kv.openKeyspace("kv", counterModule, null, POLICY);
+    });
     await replaced;
     return original.apply(this, given);
   });
@@ -120,14 +117,7 @@ describe.each(["the API", "the admin server"])("through %s", (way) => {
 
   it("a backup fails if its keyspace is removed and registered again", async () => {
     const { node, directory, backup } = await twoShards();
-    const { take } = CutCoordinator.prototype;
-    using _ = vi.spyOn(CutCoordinator.prototype, "take").mockImplementation(async function (
-      this: CutCoordinator,
-      keyspaces,
-    ) {
-      await replaceKeyspace(node);
-      return take.call(this, keyspaces);
-    });
+    using _ = replaceBeforeSecond(node, ClusterSource.prototype, "open");
     const { message } = await expectCode(backup, "NO_SUCH_KEYSPACE");
     expect(message).toContain("kv was removed during the backup");
     expect(readdirSync(dirname(directory))).toEqual([]);

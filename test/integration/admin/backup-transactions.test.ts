@@ -283,14 +283,17 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   expect([losses, readdirSync(dirname(failing))]).toEqual([CUT_ATTEMPTS, []]);
 });
 
-test("a backup starts over with a cut if an older server has enabled transactions meanwhile", async () => {
+test("a backup pauses nothing until transactions are enabled, and then starts over", async () => {
   const node = await openBank(await openNode(ADMIN));
-  await save(node);
-  const remote = remoteOf(node.fleet);
-  const cluster = { ...(await remote.describe()), needsCut: false };
-  using _ = vi.spyOn(remote, "describe").mockResolvedValue(cluster);
+  using steps = vi.spyOn(CutParticipant.prototype, "run");
+  await node.fleet.admin.backup(backupPath());
+  expect(steps).not.toHaveBeenCalled();
+
   const directory = backupPath();
-  await saveBackup(remote, directory);
+  {
+    using _ = beforeEachRead((_reading, count) => (count === 0 ? save(node) : undefined));
+    await saveBackup(remoteOf(node.fleet), directory);
+  }
   expect(await restoredTransfers(directory)).toEqual(each(1));
 });
 

@@ -60,8 +60,7 @@ describe("admin operations over HTTP", () => {
     const few = { ...odd, policy: { maxShards: 1 }, replicas: 0 };
     expect(await code("/v1/restore/begin", { keyspaces: [few] })).toBe("INVALID_ARGUMENT");
     expect(await node.kv.listKeyspaces()).toEqual(["kv"]);
-    const scan = { keyspace: "kv", from: 5, allowsPartial: true };
-    const { json } = await post(node, "/v1/backup/open", scan);
+    const { json } = await post(node, "/v1/backup/open", { keyspace: "kv", from: 5 });
     expect(json()).toMatchObject({ shard: "kv_0", start: 5, end: 2 ** 27 });
   });
 

@@ -108,7 +108,7 @@ test("bounded batches return the same chunks as the single reads of older releas
   for (let key = 0; key < 200; key++) await values.command(key, { set: "x".repeat(20_000) });
   const remote = remoteOf(fleet);
   const answers = async (pieces?: number) => {
-    const { reading } = await remote.open({ name: "kv" }, 0, true);
+    const { reading } = await remote.open({ name: "kv" }, 0);
     const all: Buffer[] = [];
     for (;;) {
       const next = await remote.next(reading, pieces);

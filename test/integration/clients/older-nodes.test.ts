@@ -32,10 +32,13 @@ async function joinAsOlder(seed: string): Promise<RaftKVNode> {
   return node;
 }
 
-it("members enable transactions when they start", async () => {
+it("the base level is enabled at its first use, also by a client", async () => {
   const { member, seeds } = await startMembers(1);
-  for (const caller of [member, await newClient(seeds)])
-    expect(gatewayCoreOf(caller).fleet.transactionsEnabled).toBe(true);
+  const { features } = gatewayCoreOf(await newClient(seeds));
+  expect(coreOf(member).features.isEnabled()).toBe(false);
+  await features.require();
+  expect(features.isEnabled()).toBe(true);
+  expect(gatewayCoreOf(await newClient(seeds)).features.isEnabled()).toBe(true);
 });
 
 it("members and clients cannot enable a level while an older node is in the cluster", async () => {

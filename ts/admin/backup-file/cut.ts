@@ -33,9 +33,10 @@ export interface CutSelection {
 class PinLost extends Error {}
 
 /**
- * Calls `read` with a source that holds no partial transaction. That is a cut: all shards, pinned
- * while no transaction is in flight between them. Only an older server that has not enabled
- * transactions is read directly. `read` runs again if a pin is lost or if it enables them meanwhile.
+ * Calls `read` with a source that holds no partial transaction. Until the cluster has enabled
+ * transactions that is `source` itself. Afterwards it is a cut: all shards, pinned while no
+ * transaction is in flight between them. `read` runs again if a pin is lost or if transactions are
+ * enabled meanwhile.
  *
  * @throws `BACKUP_FAILED` if every attempt was interrupted.
  */

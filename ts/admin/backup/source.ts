@@ -44,17 +44,20 @@ export class ClusterSource implements BackupSource {
       return { ...describeKeyspace({ ...settings, name, policy, replicas }), number, shards };
     });
     const { clusterId } = ports.fleet();
-    return { clusterName: ports.clusterName, clusterId, keyspaces, needsCut: true };
+    const needsCut = await ports.mayHaveTransactions();
+    return { clusterName: ports.clusterName, clusterId, keyspaces, needsCut };
   }
 
   async open(keyspace: Registration, from: number, allowsPartial = false): Promise<OpenedRange> {
     if (!Number.isInteger(from) || from < 0 || from >= HASH_END) {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is not a valid hash`);
     }
-    if (allowsPartial) return this.openWithRetries(keyspace, from);
-    findRegistered(this.ports, keyspace, "backup");
+    const range = await this.openWithRetries(keyspace, from);
+    // Checked after the range is pinned, so it cannot hold part of a transaction.
+    if (allowsPartial || !(await this.ports.mayHaveTransactions())) return range;
+    await this.close(range.reading).catch(() => undefined);
     const message =
-      "a backup of one shard at a time could split a transaction: use the raft-kv CLI of the nodes' release";
+      "this cluster has enabled transactions, which a backup of one shard at a time could split: use the raft-kv CLI of the nodes' release";
     throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
   }
 

@@ -470,8 +470,6 @@ export class ClusterMember {
       await core.fleetCommand({ type: "foundCluster", clusterId, founder: core.nodeId });
     }
     await core.fleetCommand({ type: "joinNode", now: Date.now(), node: this.description() });
-    // Refused while the fleet lists a node at level 0. `ClusterFeatures` covers that case.
-    if (!core.fleet.transactionsEnabled) await core.fleetRequest({ type: "enableTransactions" });
     await this.discovery.registered();
   }
 

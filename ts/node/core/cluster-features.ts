@@ -20,6 +20,8 @@ const ENABLE_CALL = "enableTransactions";
 export interface ClusterFeaturesPorts {
   /** Reads the fleet's nodes linearizably. Only members may. */
   latestNodes(): Promise<readonly FleetNode[]>;
+  /** Reads linearizably whether any level is enabled. Only members may. */
+  latestSwitch(): Promise<unknown>;
   isReachable(node: number): boolean;
   /** Reports that this node's copy of the fleet may be stale. */
   missed(): void;
@@ -31,8 +33,8 @@ export interface ClusterFeaturesPorts {
  * - A message that an older member would reject or ignore needs `isSupported`.
  * - Anything that an older member would misread in a log or snapshot needs `isEnabled`, after
  *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
- * - Members enable the base level, and with it transactions, when they start. A client may still
- *   meet a cluster of base-level members that has not.
+ * - The base level waits for its first use too. Until then a backup needs no cut, so it survives a
+ *   failover without starting over, and a CLI that takes no cut can make one.
  * - Clients announce no level. Members must keep serving those of the base level.
  */
 export class ClusterFeatures {
@@ -70,6 +72,20 @@ export class ClusterFeatures {
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
   isEnabled(level: number = BASE_FEATURE_LEVEL): boolean {
     return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;
+  }
+
+  /**
+   * False only if transactions were still off when this was called. If the fleet is unavailable,
+   * they count as enabled. Only members may call this.
+   */
+  async mayBeEnabled(): Promise<boolean> {
+    if (this.isEnabled()) return true;
+    try {
+      return (await this.ports.latestSwitch()) === true;
+    } catch {
+      this.core.checkOpen();
+      return true;
+    }
   }
 
   /**

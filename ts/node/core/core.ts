@@ -267,6 +267,7 @@ export class Core implements NodeContext, HostListener {
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
     this.features = new ClusterFeatures(this, {
       latestNodes: () => this.latestNodes(),
+      latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.feed?.missed(),
     });

@@ -109,6 +109,10 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.fleet;
   }
 
+  mayHaveTransactions(): Promise<boolean> {
+    return this.core.features.mayBeEnabled();
+  }
+
   directory(): DirectoryState {
     const state = this.keyspaces.directory;
     if (state !== undefined) return state;

@@ -38,6 +38,7 @@ it("indexes an existing keyspace while it is written, and shows the progress", a
   const node = await openNode({ ...QUICK, dataDir, durability: "buffered" });
   const map = await node.kv.openKeyspace("map", mapModule, null, ONE_SHARD);
   await fill(map, range(0, 6_000));
+  expect(coreOf(node).features.isEnabled()).toBe(false);
 
   const steps = holdIndexSteps();
   const events: IndexProgress[] = [];
@@ -172,6 +173,7 @@ it("a restore creates an ordered keyspace, and leaves an existing one as it is",
     code: "RESTORE_CONFLICT",
   });
   await expect(existing.list()).rejects.toMatchObject({ code: "NOT_ORDERED" });
+  expect(coreOf(used).features.isEnabled()).toBe(false);
 });
 
 it("a client can order a built-in keyspace", async () => {

@@ -1,7 +1,7 @@
 /** Calls that are interrupted by another operation or a signal. */
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
-import { CutCoordinator } from "../../../../ts/admin/backup/cut-coordinator.ts";
+import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
@@ -58,7 +58,7 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
   await eventually("the others to serve", () =>
     kv.openKeyspace("other", counterModule, null, ONE_SHARD).catch(() => undefined),
   );
-  using cutting = vi.spyOn(CutCoordinator.prototype, "take");
+  using opening = vi.spyOn(ClusterSource.prototype, "open");
   using placing = vi.spyOn(ClusterTarget.prototype, "place");
   const ending = new AbortController();
   const { signal } = ending;
@@ -66,7 +66,7 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
     fleet.admin.backup(join(folder, "second"), { signal }),
     fleet.admin.restore(join(folder, "first"), { signal, overwrite: true }),
   ]);
-  await eventually("both to wait", () => [cutting, placing].every((it) => it.mock.lastCall));
+  await eventually("both to wait", () => [opening, placing].every((it) => it.mock.lastCall));
   ending.abort();
   expect(await ends).toMatchObject([
     { reason: { code: "ABORTED" } },
