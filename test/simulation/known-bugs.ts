@@ -3,7 +3,7 @@ import { BackupScans } from "../../ts/admin/backup/scans.ts";
 import { Coordinator } from "../../ts/calls/transactions/coordinator.ts";
 import { PlannedKey } from "../../ts/calls/transactions/plan.ts";
 import { type FeedPorts, Watch } from "../../ts/calls/watch/watch.ts";
-import { LocalCalls } from "../../ts/calls/write/client.ts";
+import { LocalCalls } from "../../ts/calls/write/commands.ts";
 import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
 import { Lanes } from "../../ts/calls/write/lanes.ts";
 import { RetryBatcher } from "../../ts/calls/write/retries.ts";

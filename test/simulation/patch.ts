@@ -5,7 +5,7 @@ import { LIGHT_VALUE_BYTES_MAX } from "../../ts/base/limits.ts";
 import type { CallSettings } from "../../ts/calls/call.ts";
 import { QueueDelayLimit } from "../../ts/calls/load-shedding.ts";
 import { SlowQueries } from "../../ts/calls/read/slow-queries.ts";
-import { Client } from "../../ts/calls/write/client.ts";
+import { CommandSender } from "../../ts/calls/write/commands.ts";
 import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
 import { CloseDelays } from "../../ts/node/close-delays.ts";
 import type { CachedKey } from "../../ts/shard/leader/cache/cached-key.ts";
@@ -104,11 +104,11 @@ export function slowCommands(): () => void {
     patch(SlowQueries.prototype, "isTurnSpent", byChance),
     patch(SlowQueries.prototype, "ran", () => () => true),
     patchGetter(TicketResults.prototype, "areMany", byChance()),
-    patch(Client.prototype, "addFast", cancelSoon),
+    patch(CommandSender.prototype, "addFast", cancelSoon),
   ]);
 }
 
-interface CancellingClient extends Pick<Client, "sent" | "clock"> {
+interface CancellingClient extends Pick<CommandSender, "sent" | "clock"> {
   readonly cancellations: { add(state: SlowRequest): void; flush(now: number): void };
   slow(request: number): SlowRequest | undefined;
 }

@@ -5,7 +5,7 @@ import { within } from "../base/flow/deadline.ts";
 import { ADMIN_CALL_MS } from "../base/limits.ts";
 import { nearestName } from "../base/suggestions.ts";
 import { emptyReport } from "../cluster/directory/commands.ts";
-import type { KeyspaceEntry, ShardEntry } from "../cluster/directory/state.ts";
+import type { DirectoryShard, KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import type { Registration } from "./backup-file/ports.ts";
@@ -99,7 +99,7 @@ export function findRegistered(
 }
 
 /** @throws `NO_SUCH_SHARD`, `NOT_ACTIVE` */
-export function findShard(ports: AdminPorts, name: string): ShardEntry {
+export function findShard(ports: AdminPorts, name: string): DirectoryShard {
   const shards = [...ports.directory().keyspaces.values()].flatMap((keyspace) => keyspace.shards);
   const shard = shards.find((known) => known.name === name);
   if (shard !== undefined) return shard;

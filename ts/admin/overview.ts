@@ -3,7 +3,11 @@
 import { TOP_SHARDS_MAX } from "../base/limits.ts";
 import { loadRatio } from "../base/policy.ts";
 import { VERSION } from "../base/version.ts";
-import { type DirectoryState, HASH_SPACE, type ShardEntry } from "../cluster/directory/state.ts";
+import {
+  type DirectoryShard,
+  type DirectoryState,
+  HASH_SPACE,
+} from "../cluster/directory/state.ts";
 import { isTransfer } from "../cluster/directory/workflow.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
@@ -166,7 +170,7 @@ function hookCallsIn(reports: ReportsByNode): Record<string, number> {
 /** A shard without a leader counts as complete: it is reported as a problem already. */
 function indexProgress(directory: DirectoryState, reports: ReportsByNode): Record<string, number> {
   const leaders = leadersOf(reports);
-  const missingHashes = ({ group, start, end }: ShardEntry) => {
+  const missingHashes = ({ group, start, end }: DirectoryShard) => {
     const report = reports.get(leaders.get(group) ?? 0);
     const below = report === undefined ? end : (report.indexedBelow.get(group) ?? 0);
     return Math.max(0, end - Math.max(start, below));

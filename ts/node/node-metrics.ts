@@ -7,8 +7,8 @@ import { takeLoopDelay } from "../base/metrics/loop-delay.ts";
 import { VERSION } from "../base/version.ts";
 import {
   DIRECTORY_NAME,
+  type DirectoryShard,
   type DirectoryState,
-  type ShardEntry,
 } from "../cluster/directory/state.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import { FLEET_GROUP } from "../cluster/placement/state.ts";
@@ -282,7 +282,7 @@ function deployment(out: Exposition, core: Core, keyspaces: LocalKeyspaces): voi
 
 function directory(out: Exposition, { keyspaces, workflows }: DirectoryState, each: boolean): void {
   const all = [...keyspaces.values()];
-  const of = (value: (shards: readonly ShardEntry[]) => number): Sample[] =>
+  const of = (value: (shards: readonly DirectoryShard[]) => number): Sample[] =>
     all.map(({ name, shards }) => [{ keyspace: name }, value(shards)]);
   out.gauge(
     "shards",
@@ -290,7 +290,7 @@ function directory(out: Exposition, { keyspaces, workflows }: DirectoryState, ea
     of((shards) => shards.length),
   );
   for (const field of ["keys", "size", "load"] as const) {
-    const values = (shards: readonly ShardEntry[]) =>
+    const values = (shards: readonly DirectoryShard[]) =>
       shards.map(({ statistics }) => statistics?.[field] ?? 0);
     const what = field === "load" ? "load per statistics interval" : field;
     out.gauge(

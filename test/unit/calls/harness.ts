@@ -1,7 +1,7 @@
 /** A client over an engine that only records submissions. */
 import { afterEach, beforeEach } from "vitest";
 import { RaftKVError } from "../../../ts/base/errors.ts";
-import { Client } from "../../../ts/calls/write/client.ts";
+import { CommandSender } from "../../../ts/calls/write/commands.ts";
 import type { NativeEngine } from "../../../ts/replica/addon/engine.ts";
 import { FLAG_RETRY, RECORD } from "../../../ts/replica/addon/frames.ts";
 
@@ -25,8 +25,8 @@ export let withdrawn: {
 export let groups: Map<number, number>;
 /** Groups that a substitute leads in place of the client's node. */
 export let ledInPlace: number[];
-export let client: Client;
-export let openClient: () => Client;
+export let client: CommandSender;
+export let openClient: () => CommandSender;
 
 /** A key's hash is the last byte of its encoding. */
 const hashOf = (key: Uint8Array) => key[key.length - 1] as number;
@@ -61,7 +61,7 @@ function open(): void {
     findGroup: (keyspace: number) => groups.get(keyspace) ?? null,
   };
   openClient = () =>
-    new Client(engine as unknown as NativeEngine, {
+    new CommandSender(engine as unknown as NativeEngine, {
       target: () => ({}),
       storageError: () => undefined,
       ledInPlace: () => ledInPlace,

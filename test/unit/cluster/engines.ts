@@ -2,7 +2,7 @@
 
 import { Reads } from "../../../ts/calls/read/reads.ts";
 import { NodeRpc } from "../../../ts/calls/rpc/node-rpc.ts";
-import { Client } from "../../../ts/calls/write/client.ts";
+import { CommandSender } from "../../../ts/calls/write/commands.ts";
 import {
   type MemberAddress,
   type NativeEngine,
@@ -25,7 +25,7 @@ export class EngineNode implements HostListener {
   readonly host: Host;
   readonly calls: NodeRpc;
   readonly reads: Reads;
-  readonly client: Client;
+  readonly client: CommandSender;
   address = "";
   /** The number of replies to each request. */
   readonly answers = new Map<number, number>();
@@ -48,7 +48,7 @@ export class EngineNode implements HostListener {
       missed: () => undefined,
       checkOpen: () => undefined,
     });
-    this.client = new Client(engine, {
+    this.client = new CommandSender(engine, {
       target: (route) => ({ group: String(route) }),
       storageError: () => undefined,
       missed: () => undefined,

@@ -9,7 +9,7 @@ import {
   CUT_PAUSE_MS,
   HASH_END,
 } from "../../base/limits.ts";
-import { parseShardName, type ShardEntry } from "../../cluster/directory/state.ts";
+import { type DirectoryShard, parseShardName } from "../../cluster/directory/state.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import type { Cut, CutHandle, CutKeyspace, CutSource } from "../backup-file/ports.ts";
 import { findRegistered } from "../lookup.ts";
@@ -22,7 +22,7 @@ import type { PinRequest } from "./scans.ts";
 const RELEASE_WAIT_MS = 1_000;
 
 /** A shard, with the range that the directory assigns to it. */
-interface ListedShard extends Pick<ShardEntry, "name" | "group" | "start" | "end"> {
+interface ListedShard extends Pick<DirectoryShard, "name" | "group" | "start" | "end"> {
   readonly keyspace: string;
 }
 

@@ -6,12 +6,16 @@
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { ADMIN_CALL_MS } from "../../base/limits.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
-import { keyspaceOfShardName, type ShardEntry, shardName } from "../../cluster/directory/state.ts";
+import {
+  type DirectoryShard,
+  keyspaceOfShardName,
+  shardName,
+} from "../../cluster/directory/state.ts";
 import { CATCH_UP } from "../../cluster/placement/commands.ts";
 import { shardRead } from "../../shard/protocol/requests.ts";
 import type { AdminPorts } from "../ports.ts";
 
-interface RangeMismatch extends ShardEntry {
+interface RangeMismatch extends DirectoryShard {
   readonly how: string;
 }
 
@@ -34,11 +38,11 @@ async function findMismatches(
   ports: AdminPorts,
   leaders: ReadonlyMap<number, number>,
 ): Promise<RangeMismatch[]> {
-  const check = async (shard: ShardEntry) => {
+  const check = async (shard: DirectoryShard) => {
     const how = await difference(ports, shard, leaders.has(shard.group));
     return how === null ? [] : [{ ...shard, how }];
   };
-  const checkAll = async (shards: readonly ShardEntry[]) =>
+  const checkAll = async (shards: readonly DirectoryShard[]) =>
     (await Promise.all(shards.map(check))).flat();
   const suspects = await checkAll(unlockedShards(ports));
   if (suspects.length === 0) return [];
@@ -50,14 +54,14 @@ async function findMismatches(
   return left.filter(({ token, changedAt }) => changes.get(token) === changedAt);
 }
 
-function unlockedShards(ports: AdminPorts): ShardEntry[] {
+function unlockedShards(ports: AdminPorts): DirectoryShard[] {
   const keyspaces = [...ports.directory().keyspaces.values()];
   return keyspaces.flatMap(({ shards }) => shards.filter(({ lock }) => lock === null));
 }
 
 async function difference(
   ports: AdminPorts,
-  shard: ShardEntry,
+  shard: DirectoryShard,
   isLed: boolean,
 ): Promise<string | null> {
   const group = ports.fleet().groups.get(shard.name);

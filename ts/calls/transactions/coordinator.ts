@@ -14,7 +14,7 @@ import type {
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
 import { type CallTarget, callError, commandError, queryError, withOutcome } from "../call.ts";
-import type { Client } from "../write/client.ts";
+import type { CommandSender } from "../write/commands.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
 import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
 import { Reservation } from "./reservation.ts";
@@ -26,7 +26,7 @@ import { Turns } from "./turns.ts";
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
   readonly engine: NativeEngine;
-  readonly client: Client;
+  readonly client: CommandSender;
   readonly router: TransactionRouter;
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
@@ -49,7 +49,7 @@ export class Coordinator implements Committer {
   readonly commits: CommitBatches = new CommitBatches(this);
   readonly turns: Turns = new Turns(this);
   readonly engine: NativeEngine;
-  readonly client: Client;
+  readonly client: CommandSender;
   private readonly context: CoordinatorContext;
   private readonly router: TransactionRouter;
 
@@ -367,7 +367,12 @@ class Attempt {
   /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
   mayCommit = false;
 
-  constructor(client: Client, homeKey: PlannedKey, commit: Commit, turn: Reservation | undefined) {
+  constructor(
+    client: CommandSender,
+    homeKey: PlannedKey,
+    commit: Commit,
+    turn: Reservation | undefined,
+  ) {
     this.home = [homeKey.route, homeKey.hash, client.stamps.now()];
     this.request = client.reserve();
     this.turn = turn;

@@ -4,7 +4,7 @@ import type { RaftKVError } from "../../base/errors.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import type { TransactionPeers } from "../../shard/leader/node-context.ts";
+import type { TransactionPeers } from "../../shard/leader/shard-context.ts";
 import { LoadedValues } from "../../shard/leader/transactions/loaded-values.ts";
 import {
   DONE,

@@ -54,7 +54,7 @@ export const WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
  */
 export const REQUEST_WINDOW_MAX = 5_000_000;
 
-/** Components shared with the `Client`. */
+/** Components shared with the `CommandSender`. */
 interface Shared {
   readonly requests: Requests<SlowRequest>;
   readonly lanes: Lanes;

@@ -5,10 +5,10 @@
 import { MIGRATION_RETRY_MS } from "../../base/limits.ts";
 import { loadRatio } from "../../base/policy.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   type KeyspaceEntry,
   needsMigration,
-  type ShardEntry,
 } from "./state.ts";
 import { isPublished } from "./workflow.ts";
 
@@ -19,7 +19,7 @@ const CANDIDATES_OF_A_KIND = 5;
 export interface SplitCandidate {
   readonly kind: "split";
   readonly keyspace: KeyspaceEntry;
-  readonly shard: ShardEntry;
+  readonly shard: DirectoryShard;
   readonly ratio: number;
   /** The end of its cooldown, in Unix milliseconds. */
   readonly eligibleAt: number;
@@ -30,8 +30,8 @@ export interface MergeCandidate {
   readonly kind: "merge";
   readonly keyspace: KeyspaceEntry;
   /** The lower one, which receives. */
-  readonly receiver: ShardEntry;
-  readonly sender: ShardEntry;
+  readonly receiver: DirectoryShard;
+  readonly sender: DirectoryShard;
   readonly ratio: number;
   readonly eligibleAt: number;
 }
@@ -40,7 +40,7 @@ export interface MergeCandidate {
 export interface MigrationCandidate {
   readonly kind: "convert";
   readonly keyspace: KeyspaceEntry;
-  readonly shard: ShardEntry;
+  readonly shard: DirectoryShard;
   readonly eligibleAt: number;
 }
 
@@ -124,14 +124,14 @@ export function eligible<C extends { readonly eligibleAt: number }>(
  */
 function canSkipCooldown(
   { policy }: KeyspaceEntry,
-  { changedBy, statistics }: ShardEntry,
+  { changedBy, statistics }: DirectoryShard,
 ): boolean {
   if (changedBy !== "split" || statistics === null) return false;
   return loadRatio(policy, { ...statistics, load: 0 }) > 1;
 }
 
 /** A pending migration comes first. */
-function canMerge(keyspace: KeyspaceEntry, shard: ShardEntry): boolean {
+function canMerge(keyspace: KeyspaceEntry, shard: DirectoryShard): boolean {
   return shard.lock === null && !needsMigration(keyspace, shard);
 }
 

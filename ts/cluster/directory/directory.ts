@@ -22,10 +22,10 @@ import { startWorkflows } from "./plan.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   emptyDirectory,
   type KeyspaceEntry,
-  type ShardEntry,
   withKeyspace,
 } from "./state.ts";
 import { isPublished, isTransfer, type Workflow, workflowToken } from "./workflow.ts";
@@ -195,6 +195,6 @@ function report(state: DirectoryState, { now, shards }: Report): Outcome {
 }
 
 /** Statistics from before or during a transfer must not be attributed to the new range. */
-function matchesShard({ group, start, end }: ReportedShard, shard: ShardEntry): boolean {
+function matchesShard({ group, start, end }: ReportedShard, shard: DirectoryShard): boolean {
   return group === shard.group && start === shard.start && end === shard.end;
 }

@@ -17,11 +17,11 @@ import {
 } from "./candidates.ts";
 import type { Plan, WorkflowLease } from "./commands.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   HASH_SPACE,
   type KeyspaceEntry,
   needsMigration,
-  type ShardEntry,
   shardName,
   successorName,
   withKeyspace,
@@ -112,12 +112,12 @@ export function nextPresplit(
   state: DirectoryState,
   now: number,
   ineligiblePeriod: number,
-): ShardEntry | null {
+): DirectoryShard | null {
   if (runningTransfers(state) >= TRANSFERS_AT_ONCE) return null;
-  const isInCooldown = ({ changedBy, changedAt }: ShardEntry) =>
+  const isInCooldown = ({ changedBy, changedAt }: DirectoryShard) =>
     changedBy === "attempt" && changedAt <= now && now < changedAt + ineligiblePeriod;
-  const isBusy = ({ lock }: ShardEntry) => lock !== null && state.workflows.has(lock);
-  const width = ({ start, end }: ShardEntry) => end - start;
+  const isBusy = ({ lock }: DirectoryShard) => lock !== null && state.workflows.has(lock);
+  const width = ({ start, end }: DirectoryShard) => end - start;
   for (const keyspace of state.keyspaces.values()) {
     const { shards, policy } = keyspace;
     // The cheap check avoids scanning all workflows.
@@ -154,7 +154,7 @@ function commonOf(state: DirectoryState, { node, now, lockPeriod }: WorkflowLeas
 }
 
 /** The format and storage mode of a new receiver. */
-function receiverStorage({ settings }: KeyspaceEntry, { isToConvert }: ShardEntry) {
+function receiverStorage({ settings }: KeyspaceEntry, { isToConvert }: DirectoryShard) {
   return {
     ...(isToConvert === true && { isForKept: true as const }),
     ...(isInMemory(settings) && { inMemory: true as const }),

@@ -5,9 +5,9 @@
 import { isInMemory } from "../../base/durability.ts";
 import type { Advance, Claim, Fail } from "./commands.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   HASH_SPACE,
-  type ShardEntry,
   shardName,
   withKeyspace,
   withoutWorkflow,
@@ -69,7 +69,7 @@ function applyStep(
     const group = receiver.group ?? 0;
     const added = { ...receiver, group, start, end, ...changed, ...storageModeOf(workflow) };
     return withShards(state, workflow.keyspace, (shards) =>
-      shards.flatMap((shard): ShardEntry[] =>
+      shards.flatMap((shard): DirectoryShard[] =>
         shard.name === sender.name ? [{ ...shard, end: start, ...changed }, added] : [shard],
       ),
     );
@@ -100,14 +100,14 @@ function applyStep(
 /** The storage mode of the shard that a workflow creates. */
 function storageModeOf({
   inMemory,
-}: RegisterWorkflow | TransferWorkflow): Pick<ShardEntry, "inMemory"> {
+}: RegisterWorkflow | TransferWorkflow): Pick<DirectoryShard, "inMemory"> {
   return inMemory === true ? { inMemory } : {};
 }
 
 /** Removes a finished workflow and unlocks its shards. */
 function completeWorkflow(state: DirectoryState, workflow: Workflow, now: number): DirectoryState {
   const changedBy = workflow.step === "abort" ? { changedBy: "attempt" as const } : {};
-  const free = (shard: ShardEntry): ShardEntry =>
+  const free = (shard: DirectoryShard): DirectoryShard =>
     shard.lock === workflow.id ? { ...shard, lock: null, changedAt: now, ...changedBy } : shard;
   const unlocked = withShards(state, workflow.keyspace, (shards) => shards.map(free));
   return withoutWorkflow(unlocked, workflow.id);

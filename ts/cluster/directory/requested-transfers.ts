@@ -4,10 +4,10 @@ import { pendingShards, remainingShards } from "./candidates.ts";
 import type { DirectoryErrorCode, MergeShard, SplitShard } from "./commands.ts";
 import { runningTransfers, startMerge, startSplit } from "./plan.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   type KeyspaceEntry,
   needsMigration,
-  type ShardEntry,
 } from "./state.ts";
 import type { Workflow } from "./workflow.ts";
 
@@ -47,7 +47,7 @@ export function startRequestedTransfer(
   return { code: "NO_SUCH_SHARD", message: `there is no shard ${command.shard}` };
 }
 
-function busyReason(state: DirectoryState, { name, lock }: ShardEntry): NotStarted | null {
+function busyReason(state: DirectoryState, { name, lock }: DirectoryShard): NotStarted | null {
   if (lock !== null) {
     const kind = state.workflows.get(lock)?.kind ?? "workflow";
     return {
@@ -63,8 +63,8 @@ function busyReason(state: DirectoryState, { name, lock }: ShardEntry): NotStart
 function split(
   state: DirectoryState,
   keyspace: KeyspaceEntry,
-  shard: ShardEntry,
-  start: (candidate: { keyspace: KeyspaceEntry; shard: ShardEntry }) => DirectoryState,
+  shard: DirectoryShard,
+  start: (candidate: { keyspace: KeyspaceEntry; shard: DirectoryShard }) => DirectoryState,
 ): DirectoryState | NotStarted {
   const { maxShards } = keyspace.policy;
   if (pendingShards(state, keyspace) >= maxShards) {
@@ -84,11 +84,11 @@ function merge(
   at: number,
   start: (candidate: {
     keyspace: KeyspaceEntry;
-    receiver: ShardEntry;
-    sender: ShardEntry;
+    receiver: DirectoryShard;
+    sender: DirectoryShard;
   }) => DirectoryState,
 ): DirectoryState | NotStarted {
-  const [receiver, sender] = [keyspace.shards[at - 1], keyspace.shards[at] as ShardEntry];
+  const [receiver, sender] = [keyspace.shards[at - 1], keyspace.shards[at] as DirectoryShard];
   if (receiver === undefined) {
     const message = `shard ${sender.name} is the first of its keyspace: no shard on its left to merge into`;
     return { code: "MERGE_IMPOSSIBLE", message };

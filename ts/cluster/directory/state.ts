@@ -26,7 +26,7 @@ export interface ShardStatistics {
 }
 
 /** A shard as the directory knows it. */
-export interface ShardEntry {
+export interface DirectoryShard {
   /** `<keyspace>_<start>`. Each migration adds or removes the suffix `b`. */
   readonly name: string;
   /** First hash value of its range. */
@@ -93,7 +93,7 @@ export interface KeyspaceEntry {
   /** Identifies the request that registered it, so that it may be repeated. */
   readonly token: string;
   /** In ascending order of range; empty until the first group exists. */
-  readonly shards: readonly ShardEntry[];
+  readonly shards: readonly DirectoryShard[];
 }
 
 /** The whole state of the directory. Never changed in place. */
@@ -128,7 +128,7 @@ export function successorName(shard: string): string {
 }
 
 /** Whether a shard must migrate to another format or storage mode. */
-export function needsMigration({ settings }: KeyspaceEntry, shard: ShardEntry): boolean {
+export function needsMigration({ settings }: KeyspaceEntry, shard: DirectoryShard): boolean {
   if (shard.isToConvert === true) return true;
   return settings.isKept === true && (shard.inMemory === true) !== isInMemory(settings);
 }
@@ -182,7 +182,7 @@ export function withoutWorkflow(state: DirectoryState, id: number): DirectorySta
 export function withShards(
   state: DirectoryState,
   keyspace: string,
-  change: (shards: readonly ShardEntry[]) => readonly ShardEntry[],
+  change: (shards: readonly DirectoryShard[]) => readonly DirectoryShard[],
 ): DirectoryState {
   const entry = state.keyspaces.get(keyspace);
   if (!entry) return state;

@@ -3,7 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { COMPARISON_COMMAND_MS } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
-import type { Client } from "../../calls/write/client.ts";
+import type { CommandSender } from "../../calls/write/commands.ts";
 import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
 import type { HostCommand } from "../../replica/host/consistency-checks.ts";
 import type { Difference, PeerState } from "../../replica/host/host.ts";
@@ -30,13 +30,13 @@ const ONE_ATTEMPT = { ...OWN_CALL, timeout: COMPARISON_COMMAND_MS, retry: 0 };
  */
 export class ReplicaRepair {
   private readonly core: NodeContext;
-  private readonly client: Client;
+  private readonly client: CommandSender;
   private readonly groups: LocalGroups;
   private readonly checker: ConsistencyChecker;
   private readonly arbiter: ChecksumArbiter;
   private readonly rebuilder: ReplicaRebuilder;
 
-  constructor(core: NodeContext, client: Client, groups: LocalGroups) {
+  constructor(core: NodeContext, client: CommandSender, groups: LocalGroups) {
     this.core = core;
     this.client = client;
     this.groups = groups;

@@ -13,7 +13,7 @@
 import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import type { MergeShard, Plan, SplitShard, WorkflowLease } from "../directory/commands.ts";
 import { enableNativeShards, nextPresplit, startWorkflows } from "../directory/plan.ts";
-import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../directory/state.ts";
+import type { DirectoryShard, DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import { isTransfer, type TransferWorkflow } from "../directory/workflow.ts";
 
 /** A dummy lock that excludes a shard from the candidates. */
@@ -43,7 +43,7 @@ export function admitTransfers(
   const mayBeLast = (name: string) =>
     isStalled ? transfers.every(({ keyspace }) => keyspace !== name) : coverage(name) === "all";
   const mayStart = (name: string) => coverage(name) !== "none" && (free > 1 || mayBeLast(name));
-  const marked = (shard: ShardEntry) =>
+  const marked = (shard: DirectoryShard) =>
     isDown(shard.group) ? { ...shard, lock: NO_WORKFLOW } : shard;
   const keyspaces = new Map<string, KeyspaceEntry>();
   for (const [name, keyspace] of state.keyspaces) {

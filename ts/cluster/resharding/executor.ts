@@ -4,7 +4,7 @@ import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { GROUP_WAIT_MS_MAX, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import { nextPresplit, nextStartAt } from "../directory/plan.ts";
-import type { ShardEntry } from "../directory/state.ts";
+import type { DirectoryShard } from "../directory/state.ts";
 import { isTransfer, type Workflow } from "../directory/workflow.ts";
 import { admitTransfers } from "./admission.ts";
 import { TransferCapacity } from "./capacity.ts";
@@ -170,7 +170,7 @@ export class WorkflowExecutor {
   }
 
   /** The shard to split for its keyspace's `minShards`. */
-  private presplitCandidate(): ShardEntry | null {
+  private presplitCandidate(): DirectoryShard | null {
     return nextPresplit(this.ports.directory(), this.ports.now(), this.ineligiblePeriod);
   }
 

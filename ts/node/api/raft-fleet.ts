@@ -73,7 +73,7 @@ import { adminFunctions, type NodeLifecycle } from "../lifecycle.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
-import { createNodeContext } from "../wiring/node-context.ts";
+import { createNodeContext } from "../wiring/shard-context.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 
 /** A running admin server. */

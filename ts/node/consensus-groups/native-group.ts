@@ -19,8 +19,8 @@ import {
   type SessionId,
 } from "../../replica/machine/native-machine.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import type { NodeContext } from "../../shard/leader/node-context.ts";
 import { runTracked } from "../../shard/leader/read/reads.ts";
+import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { ShardObserver } from "../../shard/module/observer.ts";
@@ -34,7 +34,7 @@ export interface NativeGroupOptions<State, Arg, Ret, QArg, QRet> {
   readonly group: number;
   readonly module: DataModule<State, Arg, Ret, QArg, QRet>;
   readonly hook: DataHook<State, Arg, Ret, QArg, QRet> | undefined;
-  readonly place: NodeContext;
+  readonly place: ShardContext;
   readonly hookFailed: (error: unknown) => void;
 }
 

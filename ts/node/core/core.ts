@@ -22,7 +22,7 @@ import { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { Spool } from "../../calls/rpc/spool.ts";
 import { Coordinator } from "../../calls/transactions/coordinator.ts";
 import { TransactionRouter } from "../../calls/transactions/router.ts";
-import { Client } from "../../calls/write/client.ts";
+import { CommandSender } from "../../calls/write/commands.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
 import { isApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
@@ -104,7 +104,7 @@ export class Core implements NodeContext, HostListener {
   readonly events: RaftKVEventEmitter;
   readonly engine: NativeEngine;
   readonly host: Host;
-  readonly client: Client;
+  readonly client: CommandSender;
   /** RPC to and from other nodes. */
   readonly calls: NodeRpc;
   /** Reads from local and remote leaders. */
@@ -183,7 +183,7 @@ export class Core implements NodeContext, HostListener {
       missed: () => this.feed?.missed(),
       isRuined: (group: number) => isBeyondRepair(this, group),
     };
-    this.client = new Client(engine, {
+    this.client = new CommandSender(engine, {
       ledInPlace: () => this.controller.ledInPlace(),
       ...known,
       withdraw: registerCancellationRpc(this.host, this.calls, identity, members),
@@ -488,7 +488,7 @@ export class Core implements NodeContext, HostListener {
     }
   }
 
-  settled(request: number, result: Parameters<Client["settled"]>[1]): void {
+  settled(request: number, result: Parameters<CommandSender["settled"]>[1]): void {
     this.client.settled(request, result);
   }
 

@@ -2,14 +2,14 @@
 
 import { memoryUsage } from "../../base/metrics/process-memory.ts";
 import { VERSION } from "../../base/version.ts";
-import type { Client } from "../../calls/write/client.ts";
+import type { CommandSender } from "../../calls/write/commands.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
 import type { NodeLog } from "../../config/logging/node-log.ts";
 
 /** The sources of the dump. */
 export interface DumpSources extends Pick<NodeContext, "settings" | "engine"> {
-  readonly client: Client;
+  readonly client: CommandSender;
   readonly nodeLog: NodeLog;
   readonly groups: LocalGroups;
 }

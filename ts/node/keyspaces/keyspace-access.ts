@@ -8,10 +8,10 @@ import { SplitMergePolicy } from "../../base/policy.ts";
 import { describeInput } from "../../base/validation.ts";
 import type { CallSettings } from "../../calls/call.ts";
 import {
+  type DirectoryShard,
   type DirectoryState,
   type KeyspaceEntry,
   keyspaceOfShardName,
-  type ShardEntry,
   wasShardName,
 } from "../../cluster/directory/state.ts";
 import type { ListPlan } from "../../config/options/list-options.ts";
@@ -24,7 +24,7 @@ import type { LocalKeyspaces } from "./local-keyspaces.ts";
 /** A shard with its keyspace. */
 interface PlacedShard {
   readonly keyspace: KeyspaceEntry;
-  readonly shard: ShardEntry;
+  readonly shard: DirectoryShard;
 }
 
 /** Lists keyspaces, shards and keys, and runs bulk commands, using the local directory state. */

@@ -26,9 +26,9 @@ import {
 import {
   type BuiltInId,
   DIRECTORY_NAME,
+  type DirectoryShard,
   type KeyspaceLabels,
   keyspaceOfShardName,
-  type ShardEntry,
 } from "../../cluster/directory/state.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { WorkflowExecutor } from "../../cluster/resharding/executor.ts";
@@ -297,7 +297,7 @@ export class KeyspaceService extends KeyspaceAccess {
   }
 
   private information(
-    shard: ShardEntry,
+    shard: DirectoryShard,
     leader: number,
     status: SurveyedShard | undefined,
   ): ShardInformation {

@@ -8,10 +8,10 @@ import type { DirectoryReplies } from "../../cluster/directory/commands.ts";
 import { directoryModule } from "../../cluster/directory/directory.ts";
 import {
   DIRECTORY_NAME,
+  type DirectoryShard,
   type DirectoryState,
   HASH_SPACE,
   type KeyspaceEntry,
-  type ShardEntry,
 } from "../../cluster/directory/state.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
 import { isBoundAnywhere } from "../../cluster/placement/state.ts";
@@ -31,7 +31,7 @@ import { type HostedShard, isShard } from "../../shard/protocol/hosted-shard.ts"
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspacesPort } from "../core/ports.ts";
-import { createNodeContext, heapOf } from "../wiring/node-context.ts";
+import { createNodeContext, heapOf } from "../wiring/shard-context.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
@@ -521,12 +521,12 @@ export class LocalKeyspaces implements KeyspacesPort {
 }
 
 /** The group that owns a hash. `shards` must be in range order. */
-function ownerOf(shards: readonly ShardEntry[], hash: number): number | undefined {
+function ownerOf(shards: readonly DirectoryShard[], hash: number): number | undefined {
   let low = 0;
   let high = shards.length;
   while (high - low > 1) {
     const middle = (low + high) >> 1;
-    if ((shards[middle] as ShardEntry).start <= hash) low = middle;
+    if ((shards[middle] as DirectoryShard).start <= hash) low = middle;
     else high = middle;
   }
   return shards[low]?.group;

@@ -10,7 +10,11 @@ import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { callError, OWN_CALL } from "../../calls/call.ts";
 import { ReadAttempts } from "../../calls/read/remote-reads.ts";
-import type { DirectoryState, KeyspaceEntry, ShardEntry } from "../../cluster/directory/state.ts";
+import type {
+  DirectoryShard,
+  DirectoryState,
+  KeyspaceEntry,
+} from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
 import { isLost } from "../../cluster/placement/lost-nodes.ts";
 import { groupById, isDrainedWithoutSuccessor } from "../../cluster/placement/state.ts";
@@ -81,7 +85,7 @@ function noLeaderError({ fleet, nodeId }: Core, keyspace: string): RaftKVError {
 
 function leaderlessWarning(
   { name, shards }: KeyspaceEntry,
-  unresponsive: ShardEntry[],
+  unresponsive: DirectoryShard[],
 ): RaftKVError {
   const shard = unresponsive[0]?.name;
   const message =

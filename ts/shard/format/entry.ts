@@ -495,10 +495,10 @@ export function noLeader(): RaftKVError {
 /** The command must run again on the key's current value. */
 export const RUN_AGAIN: unique symbol = Symbol("run again");
 /** The command is parked until its key arrives by transfer. */
-export const PARKED: unique symbol = Symbol("parked");
+export const AWAITS_TRANSFER: unique symbol = Symbol("parked");
 
 /** The state machine's answer to a command that it did not accept. */
-export type Answer = Result | typeof RUN_AGAIN | typeof PARKED;
+export type Answer = Result | typeof RUN_AGAIN | typeof AWAITS_TRANSFER;
 
 /**
  * The outcome of a section other than plain acceptance: an answer for each command, a reply, or the
@@ -616,7 +616,7 @@ export function readAnswer(r: Reader): Answer {
     case 5:
       return notYet();
     case 6:
-      return PARKED;
+      return AWAITS_TRANSFER;
     case 8:
       return badStampRefusal(readLong(r));
     default:

@@ -9,10 +9,10 @@ import { EncodedResult, Refusal, type Result } from "../../replica/machine/machi
 import { isFinal } from "../../replica/machine/sessions.ts";
 import {
   type Answer,
+  AWAITS_TRANSFER,
   isDiscarded,
   isStep,
   noLeader,
-  PARKED,
   type Released,
   RUN_AGAIN,
   readApplyResult,
@@ -32,10 +32,10 @@ import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts"
 import { type Call, encodedKey, parkedArgument, readArgument } from "./intake/calls.ts";
 import { Intake, OpenTickets } from "./intake/intake.ts";
 import { acknowledgeBelow, type Sender, Senders } from "./intake/senders.ts";
-import type { NodeContext } from "./node-context.ts";
 import { beingMoved } from "./read/reads.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";
 import { ShardClock } from "./shard-clock.ts";
+import type { ShardContext } from "./shard-context.ts";
 import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
@@ -44,7 +44,7 @@ import { KeyQueues } from "./write/key-queues.ts";
 
 /** The dependencies of `Leadership`. */
 export interface LeadershipContext
-  extends Omit<NodeContext, "notifyChanged" | "notifyOfEntry" | "decodeLimiter"> {
+  extends Omit<ShardContext, "notifyChanged" | "notifyOfEntry" | "decodeLimiter"> {
   readonly group: number;
   readonly shard: HostedShard & { load: number; readonly heldSince: number | null };
   readonly keys: KeyCache;
@@ -551,7 +551,7 @@ export class Leadership {
 
   private answered(call: Call, answer: Answer): void {
     if (answer === RUN_AGAIN) this.dispatch(call);
-    else if (answer === PARKED) this.parked.add(call);
+    else if (answer === AWAITS_TRANSFER) this.parked.add(call);
     else this.settled(call, answer);
   }
 

@@ -44,7 +44,6 @@ import { type CacheEvictor, KeyCache } from "./cache/key-cache.ts";
 import { IndexBuilder } from "./index-builder.ts";
 import type { Call, Callers } from "./intake/calls.ts";
 import { Leadership } from "./leadership.ts";
-import type { NodeContext } from "./node-context.ts";
 import { KeyLookup } from "./read/key-lookup.ts";
 import { ABSENT } from "./read/listing.ts";
 import { KeyspaceFollowers, LocalReads } from "./read/local-reads.ts";
@@ -56,6 +55,7 @@ import {
   runTracked,
 } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
+import type { ShardContext } from "./shard-context.ts";
 import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
 import type { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { BackupReader } from "./transfer/backup-reader.ts";
@@ -73,7 +73,7 @@ export interface NativeShardOptions {
   readonly index: KeyIndex;
   /** Shared by the keyspace's shards on this node. A consensus group has no local reads. */
   readonly followers?: KeyspaceFollowers;
-  readonly place: NodeContext;
+  readonly place: ShardContext;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */

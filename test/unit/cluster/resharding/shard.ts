@@ -14,9 +14,9 @@ import {
 import {
   type Answer,
   type ApplyResult,
+  AWAITS_TRANSFER,
   type EntrySession,
   EntryWriter,
-  PARKED as PARKED_ANSWER,
   RUN_AGAIN,
   readApplyResult,
   type StepCommand,
@@ -166,7 +166,7 @@ export class NativeTestShard implements TestShard {
   send(attempt: Attempt): Answered {
     const answer = this.owns(attempt.key) ? this.run(attempt) : this.logUnexecuted(attempt);
     if (answer === RUN_AGAIN) throw new Error("the only command in flight is to run again");
-    if (answer !== PARKED_ANSWER) return answer;
+    if (answer !== AWAITS_TRANSFER) return answer;
     this.parked.set(attempt.request, attempt);
     return PARKED;
   }

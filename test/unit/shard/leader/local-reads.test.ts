@@ -8,9 +8,9 @@ import {
 } from "../../../../ts/replica/addon/read-lease.ts";
 import { CacheEvictor } from "../../../../ts/shard/leader/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
-import type { NodeContext } from "../../../../ts/shard/leader/node-context.ts";
 import { DecodeLimiter } from "../../../../ts/shard/leader/read/key-lookup.ts";
 import { KeyspaceFollowers } from "../../../../ts/shard/leader/read/local-reads.ts";
+import type { ShardContext } from "../../../../ts/shard/leader/shard-context.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
 import { ProposalLimiter } from "../../../../ts/shard/leader/write/proposals.ts";
 import { sleep } from "../../../integration/node/support/waiting.ts";
@@ -82,7 +82,7 @@ function createShard() {
     decodeLimiter: new DecodeLimiter(),
     hasOthers: () => true,
     failed: (error: unknown) => expect.unreachable(String(error)),
-  } as unknown as NodeContext;
+  } as unknown as ShardContext;
   const followers = new KeyspaceFollowers();
   const module = { command: expect.unreachable, query: (value: unknown) => [value, 1] } as never;
   const options = { keyspace: "kv", group: 1, module, index: new Map(), followers, place };

@@ -1,7 +1,7 @@
 /** After a handoff or loss of leadership, cached keys are evicted gradually and never served. */
 import { afterEach, expect, it, vi } from "vitest";
 import { TRANSFER_CHUNK_BYTES } from "../../../../ts/base/limits.ts";
-import { LocalCalls } from "../../../../ts/calls/write/client.ts";
+import { LocalCalls } from "../../../../ts/calls/write/commands.ts";
 import { CopyWindow } from "../../../../ts/cluster/resharding/copy-window.ts";
 import type { StepCommand } from "../../../../ts/shard/format/entry.ts";
 import { KeyCache } from "../../../../ts/shard/leader/cache/key-cache.ts";

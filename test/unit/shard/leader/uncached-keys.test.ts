@@ -2,7 +2,7 @@
  * A local command on an uncached key uses the fast path unless that key has a forwarded command.
  */
 import { afterEach, expect, it, vi } from "vitest";
-import { ForwardedKeys, LocalCalls } from "../../../../ts/calls/write/client.ts";
+import { ForwardedKeys, LocalCalls } from "../../../../ts/calls/write/commands.ts";
 import { DIRECTORY_NAME } from "../../../../ts/cluster/directory/state.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { coreOf, replicaOf } from "../../../integration/node/support/internals.ts";

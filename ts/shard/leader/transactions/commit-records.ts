@@ -5,7 +5,7 @@ import {
   attemptName,
   type Participant,
 } from "../../protocol/transaction-messages.ts";
-import type { TransactionPeers } from "../node-context.ts";
+import type { TransactionPeers } from "../shard-context.ts";
 
 /** The approximate size of a record's participant. */
 const PARTICIPANT_BYTES = 32;

@@ -6,7 +6,7 @@ import {
   type Participant,
 } from "../../protocol/transaction-messages.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
-import type { TransactionPeers } from "../node-context.ts";
+import type { TransactionPeers } from "../shard-context.ts";
 import type { KeyHold } from "./key-locks.ts";
 import type { StagedKey } from "./staged-key.ts";
 

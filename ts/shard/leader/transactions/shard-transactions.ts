@@ -37,7 +37,7 @@ import {
 } from "../../protocol/transaction-messages.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { KeyCache } from "../cache/key-cache.ts";
-import type { TransactionPeers } from "../node-context.ts";
+import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import { CommitRecords } from "./commit-records.ts";
 import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.ts";

@@ -11,7 +11,7 @@ import type {
   ChunkReply,
   SpooledKeys,
 } from "../../protocol/requests.ts";
-import type { LocalSpool } from "../node-context.ts";
+import type { LocalSpool } from "../shard-context.ts";
 
 const HEAD_BYTES = 16;
 

@@ -20,8 +20,8 @@ import { type HashRange, isRange } from "../../protocol/status.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { KeyCache } from "../cache/key-cache.ts";
 import type { Call } from "../intake/calls.ts";
-import type { LocalSpool } from "../node-context.ts";
 import { beingMoved } from "../read/reads.ts";
+import type { LocalSpool } from "../shard-context.ts";
 import type { KeyQueues } from "./key-queues.ts";
 
 /** Keys that a bulk command processes per log entry. */

@@ -12,12 +12,12 @@ import { Refusal, type Result } from "../../../replica/machine/machine.ts";
 import { isFinal } from "../../../replica/machine/sessions.ts";
 import {
   type Answer,
+  AWAITS_TRANSFER,
   answersIn,
   type Effect,
   EntryWriter,
   FENCE_EFFECT,
   notYet,
-  PARKED,
   RUN_AGAIN,
 } from "../../format/entry.ts";
 import { nextDueTime } from "../../module/alarms.ts";
@@ -98,8 +98,8 @@ const NO_CALLS: readonly Call[] = [];
  * their results, so followers apply entries without running application code.
  *
  * The write path:
- * 1. **Submit.** `Client` numbers the command. If this node leads the shard, `LocalCalls` passes it
- *    directly to `NativeShard`; otherwise the engine forwards it to the leader's `Intake`.
+ * 1. **Submit.** The caller numbers the command. If this node leads the shard, `LocalCalls` passes
+ *    it directly to `NativeShard`; otherwise the engine forwards it to the leader's `Intake`.
  *    `Leadership` checks that the shard owns the key and calls `take`.
  * 2. **Admit.** The command queues on its `CachedKey` unless the key is ready (`KeyState`). A new
  *    batch needs capacity from `Admission` and the committed value from the cache or the engine. A
@@ -659,7 +659,7 @@ function settleRefused(
   for (const [at, call] of callsWithCaller(key.batch).entries()) {
     const before = turned.get(call.sender);
     const answer = answers[at] === RUN_AGAIN ? (before ?? RUN_AGAIN) : answers[at];
-    if (answer === RUN_AGAIN || answer === PARKED) {
+    if (answer === RUN_AGAIN || answer === AWAITS_TRANSFER) {
       again.push(call);
       continue;
     }

@@ -7,13 +7,13 @@ import { sendResults } from "../../calls/rpc/large-calls.ts";
 import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
-import type { NodeContext } from "../../shard/leader/node-context.ts";
 import { DecodeLimiter } from "../../shard/leader/read/key-lookup.ts";
+import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { ProposalLimiter } from "../../shard/leader/write/proposals.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */
-export function createNodeContext(core: Core, group: string, keyspace?: string): NodeContext {
+export function createNodeContext(core: Core, group: string, keyspace?: string): ShardContext {
   const { engine, client } = core;
   const { node, incarnation } = engine.identity();
   const failed = (error: unknown) => {

@@ -32,7 +32,7 @@ export interface TransactionPeers {
 }
 
 /** A native shard's dependencies on its node. */
-export interface NodeContext {
+export interface ShardContext {
   /** Whether the group has replicas on other nodes. */
   hasOthers(): boolean;
   readonly engine: NativeEngine;

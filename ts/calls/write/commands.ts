@@ -86,7 +86,7 @@ const capture = (resolve: Resolve) => {
  * - While a command waits for a retry, this node's later commands on the same key wait too. Calls
  *   therefore take effect in call order even if they are not awaited.
  */
-export class Client {
+export class CommandSender {
   readonly metrics = new CallMetrics();
   /** Runs while any command is in flight. */
   readonly clock = new CallClock(TIME_LIMIT_CHECK_MS, (now) => this.checkTimeLimits(now));
@@ -357,7 +357,7 @@ export class Client {
   }
 
   /** Orders future calls after the in-flight requests of `former` on the same key. */
-  follow(former: Client): void {
+  follow(former: CommandSender): void {
     former.flush();
     const all = former.pending.all();
     this.lanes.follow(all, former.requests.next, (before) => this.retryPolicy.advance(before));
