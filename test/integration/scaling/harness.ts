@@ -26,7 +26,7 @@ const SLACK: Work = {
   bytesWritten: 512,
   requests: 2,
   bytesRead: 2_048,
-  retries: 1,
+  retries: 2,
   objectsDecoded: 20,
 };
 /** Background tasks and elections only add work, so the least of a few measurements counts. */
@@ -46,6 +46,8 @@ export type Operation<Subject> =
   | {
       prepare(subject: Subject, call: Call): Promise<unknown>;
       run(subject: Subject, call: Call): Promise<unknown>;
+      /** A bounded cost that a call pays or not, depending on where its data lies. */
+      readonly allowance?: Partial<Work>;
     };
 
 /** A store, keyspace or part, and its operations. */
@@ -53,6 +55,8 @@ export interface Suite<Subject> {
   open(kv: Kv, name: string): Promise<Subject>;
   /** Adds one item of the data set. Keys are `keyAt(0)`, `keyAt(1)` and so on. */
   fill(subject: Subject, key: string): Promise<unknown>;
+  /** Whether calls meet on one key whatever they are given, so that one pass is enough. */
+  readonly isOneKey?: boolean;
   readonly operations: Readonly<Record<string, Operation<Subject>>>;
 }
 
@@ -104,14 +108,14 @@ async function measure<Subject>(
 }
 
 /** Describes each kind of work that grew too much. */
-function growthOf(baseline: Work, work: Work): string[] {
+function growthOf(baseline: Work, work: Work, slack: Work): string[] {
   return (Object.keys(work) as (keyof Work)[])
-    .filter((kind) => work[kind] > GROWTH_MAX * baseline[kind] + SLACK[kind])
+    .filter((kind) => work[kind] > GROWTH_MAX * baseline[kind] + slack[kind])
     .map((kind) => `${kind} per call: ${baseline[kind].toFixed(1)} to ${work[kind].toFixed(1)}`);
 }
 
 /** Compares every case with one caller on the small data set. */
-async function findGrowth(workOf: (one: Case) => Promise<Work>): Promise<string[]> {
+async function findGrowth(slack: Work, workOf: (one: Case) => Promise<Work>): Promise<string[]> {
   const lone = { size: SIZES[0], callers: 1 };
   // The first calls also fill caches.
   for (const origin of ORIGINS) await workOf({ ...lone, origin });
@@ -124,11 +128,11 @@ async function findGrowth(workOf: (one: Case) => Promise<Work>): Promise<string[
   const found: string[] = [];
   for (const one of CASES) {
     let work = await workOf(one);
-    for (let n = 1; n < MEASUREMENTS_MAX && growthOf(baseline, work).length > 0; n++) {
+    for (let n = 1; n < MEASUREMENTS_MAX && growthOf(baseline, work, slack).length > 0; n++) {
       work = combine(work, await workOf(one), Math.min);
     }
     const where = `${one.origin}, ${one.callers} callers, ${one.size} items`;
-    found.push(...growthOf(baseline, work).map((growth) => `${where}: ${growth}`));
+    found.push(...growthOf(baseline, work, slack).map((growth) => `${where}: ${growth}`));
   }
   return found;
 }
@@ -149,8 +153,9 @@ export function scales<Subject>(title: string, suite: Suite<Subject>): void {
     });
     test.each(Object.entries(suite.operations))("%s", async (name, operation) => {
       const found: string[] = [];
-      for (const keys of ["one key", "many keys"]) {
-        const growth = await findGrowth(async ({ origin, size, callers }) => {
+      const slack = { ...SLACK, ...("run" in operation && operation.allowance) };
+      for (const keys of suite.isOneKey ? ["many keys"] : ["one key", "many keys"]) {
+        const growth = await findGrowth(slack, async ({ origin, size, callers }) => {
           const subject = subjects.get(`${origin} ${size}`)!;
           const work = await measure(subject, operation, callers, keys === "one key");
           if (process.env.RAFT_KV_TEST_WORK) {

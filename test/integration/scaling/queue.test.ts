@@ -1,0 +1,72 @@
+/** The work per call of the queue. All callers meet on its head, whatever their keys. */
+import { openStore } from "../../../ts/index.ts";
+import { openQueue, UnrecoverableError } from "../../../ts/parts/index.ts";
+import { scales, useCluster } from "./harness.ts";
+
+useCluster();
+
+const HOUR = 3_600_000;
+const DATA = { name: "Ada", since: new Date(0), photo: Buffer.alloc(32) };
+
+scales("queue with a backlog", {
+  open: async (kv, name) => ({
+    kv,
+    queue: await openQueue(name, { kv }),
+    store: await openStore({ kv, name: `${name}-orders` }),
+  }),
+  fill: ({ queue }, id) => Promise.all([queue.add(DATA, { id }), queue.add(DATA, { delay: HOUR })]),
+  isOneKey: true,
+  operations: {
+    get: ({ queue }, { key }) => queue.get(key),
+    counts: ({ queue }) => queue.counts(),
+    status: ({ queue }) => queue.status(),
+    list: ({ queue }) => queue.list("waiting", { limit: 3 }),
+    dead: ({ queue }) => queue.dead(3),
+    "pause and resume": ({ queue }) => queue.pause().then(() => queue.resume()),
+    "add with a taken ID": ({ queue }, { key }) => queue.add(DATA, { id: key }),
+    add: ({ queue }) => queue.add(DATA),
+    "add with a new ID": ({ queue }, { id }) => queue.add(DATA, { id }),
+    "add with a delay": ({ queue }) => queue.add(DATA, { delay: HOUR }),
+    addMany: ({ queue }) => queue.addMany([{ data: DATA }, { data: DATA }]),
+    "add in a transaction": ({ kv, queue, store }, { key }) =>
+      store
+        .atomic(kv.atomic().command(...queue.addCommand(DATA)))
+        .increment(key)
+        .commit(),
+    remove: {
+      prepare: ({ queue }, { id }) => queue.add(DATA, { id, delay: HOUR }),
+      run: ({ queue }, { id }) => queue.remove(id),
+      // An archived job is removed from its segment, which holds at most 200 jobs.
+      allowance: { bytesRead: 64 * 1024, bytesWritten: 64 * 1024, objectsDecoded: 4_000 },
+    },
+  },
+});
+
+scales("queue with workers", {
+  async open(kv, name) {
+    const queue = await openQueue<typeof DATA | "fail">(name, { kv });
+    queue.work(
+      async ({ data, updateProgress }) => {
+        if (data === "fail") throw new UnrecoverableError("on purpose");
+        await updateProgress(50);
+        return data;
+      },
+      { concurrency: 10 },
+    );
+    return queue;
+  },
+  fill: (queue, id) => queue.add(DATA, { id, delay: HOUR }),
+  isOneKey: true,
+  operations: {
+    "add, process and waitForResult": (queue, { id }) =>
+      queue.add(DATA, { id, keepResult: HOUR }).then(() => queue.waitForResult(id)),
+    retry: {
+      prepare: (queue, { id }) =>
+        queue
+          .add("fail", { id, keepResult: HOUR })
+          .then(() => queue.waitForResult(id))
+          .catch(() => undefined),
+      run: (queue, { id }) => queue.retry(id),
+    },
+  },
+});

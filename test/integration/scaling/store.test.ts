@@ -1,0 +1,85 @@
+/** The work per call of the store, keyspaces, transactions and watches. */
+import { openStore, type Store, type ValuePerKey } from "../../../ts/index.ts";
+import { type Kv, keyAt, scales, useCluster } from "./harness.ts";
+
+useCluster();
+
+const HOUR = 3_600_000;
+const VALUE = { name: "Ada", since: new Date(0), photo: Buffer.alloc(32) };
+const open = (kv: Kv, name: string): Promise<Store> => openStore({ kv, name, ordered: true });
+
+/** Watches a key until a change that this call makes to it arrives. */
+async function watchOnce(store: Store, key: string, change: () => Promise<unknown>): Promise<void> {
+  for await (const { isPresent } of store.watch({ keys: [key], present: true })) {
+    if (!isPresent) return;
+    await change();
+  }
+}
+
+scales("store", {
+  open,
+  fill: (store, key) => store.set(key, VALUE),
+  operations: {
+    get: (store, { key }) => store.get(key),
+    getMany: (store, { key }) => store.getMany([key, keyAt(1), keyAt(2)]),
+    set: (store, { key }) => store.set(key, VALUE),
+    "set with a TTL": (store, { key }) => store.set(key, VALUE, { ttl: HOUR }),
+    "set with an idempotency key": (store, { key, id }) => store.set(key, VALUE, { id }),
+    setIfAbsent: (store, { key }) => store.setIfAbsent(key, VALUE),
+    compareAndSet: (store, { key }) => store.compareAndSet(key, VALUE, VALUE),
+    increment: (store, { key }) => store.increment(["count", key]),
+    ttl: (store, { key }) => store.ttl(key),
+    expire: (store, { key }) => store.expire(key, HOUR),
+    delete: {
+      prepare: (store, { key }) => store.set(["deleted", key], VALUE),
+      run: (store, { key }) => store.delete(["deleted", key]),
+    },
+    list: (store, { key }) => store.list({ start: key, limit: 5 }),
+    entries: (store, { key }) => store.entries({ start: key, limit: 5 }).next(),
+    watch: (store, { key, id }) => watchOnce(store, key, () => store.set(key, id)),
+  },
+});
+
+scales("transactions", {
+  open,
+  fill: (store, key) => store.set(key, 0),
+  operations: {
+    atomic: (store, { key }) => store.atomic().increment(key).set(["log", key], VALUE).commit(),
+    "atomic with an idempotency key": (store, { key, id }) =>
+      store.atomic().increment(key).set(["log", key], VALUE).commit({ id }),
+    "atomic that only reads": (store, { key }) => store.atomic().get(key).get(keyAt(1)).commit(),
+    "transaction that only reads": (store, { key }) =>
+      store.transaction((tx) => tx.getMany([key, keyAt(1)])),
+    "transaction that reads and writes": (store, { key }) =>
+      store.transaction(async (tx) => tx.set(key, (await tx.get<number>(key))! + 1), {
+        timeout: 120_000,
+      }),
+  },
+});
+
+type Members = Map<string, { readonly at: number }>;
+
+/** A large Map under the first key, of which a call touches one entry. */
+const groups: ValuePerKey<Members, string, string, number, string, number | undefined> = {
+  command(members = new Map(), _size, _key, member) {
+    const at = (members.get(member)?.at ?? 0) + 1;
+    return [at, 1, members.set(member, { at }), members.size];
+  },
+  query: (members, _size, _key, member) => [members.get(member)?.at, 1],
+};
+
+scales("keyspace", {
+  open: (kv, name) => kv.openKeyspace(name, groups, null, { maxShards: 1 }),
+  fill: (keyspace, key) =>
+    Promise.all([keyspace.command(keyAt(0), key), keyspace.command(key, "first")]),
+  operations: {
+    command: (keyspace, { key }) => keyspace.command(key, "first"),
+    query: (keyspace, { key }) => keyspace.query(key, "first"),
+    "stale query": (keyspace, { key }) => keyspace.query(key, "first", { consistency: "stale" }),
+    async waitFor(keyspace, { key, id }) {
+      const waiting = keyspace.waitFor(key, id, (at) => at !== undefined);
+      await Promise.all([waiting, keyspace.command(key, id)]);
+    },
+    shards: (keyspace) => keyspace.shards(),
+  },
+});
