@@ -12,6 +12,7 @@ import { isTransfer } from "../cluster/directory/workflow.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
+import { majority } from "../cluster/placement/targets.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
 import { type DeploymentFindings, deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";
@@ -68,8 +69,8 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
 }
 
 /**
- * Returns a function that collects the status cheaply enough to be called every second. It takes
- * the nodes' word for which groups they lead, so that idle groups stay idle.
+ * Returns a function that collects the status cheaply enough to be called every second. While
+ * most of a group's voters report, it takes the leader's word, so that idle groups stay idle.
  */
 export function overviewPoller(ports: AdminPorts): () => Promise<Overview> {
   let last: { readonly inspection: Promise<Inspection>; readonly at: number } | undefined;
@@ -257,7 +258,30 @@ async function survey(ports: AdminPorts, isPassive = false): Promise<Survey> {
   const answering = [...reports].flatMap(([node, report]) => (report === undefined ? [] : [node]));
   const fleetGroups = ports.fleet().groups.values();
   const memberships = await membershipsOf(ports.reports, fleetGroups, answering);
-  return { fleetGroups, reports, memberships };
+  const found = { fleetGroups, reports, memberships };
+  return isPassive ? { ...found, reports: await withoutIsolatedLeaders(ports, found) } : found;
+}
+
+/**
+ * An idle leader does not notice that its followers are gone. Where most voters did not report,
+ * a leader therefore counts only if a quorum confirms it.
+ */
+async function withoutIsolatedLeaders(ports: AdminPorts, found: Survey): Promise<ReportsByNode> {
+  const { reports, memberships } = found;
+  const isInDoubt = (group: number) => {
+    const voters = memberships.get(group)?.voters ?? [];
+    return voters.filter((node) => reports.get(node)).length < majority(voters.length);
+  };
+  const claimants = [...reports.keys()].filter((node) => reports.get(node)?.leads.some(isInDoubt));
+  const doubted = [...leadersOf(reports).keys()].filter(isInDoubt);
+  const quorums = await ports.reports.quorumsOf(claimants, doubted);
+  const checked = new Map(reports);
+  for (const [node, report] of reports) {
+    if (report === undefined) continue;
+    const stands = (group: number) => !isInDoubt(group) || quorums.get(group)?.leader === node;
+    checked.set(node, { ...report, leads: report.leads.filter(stands) });
+  }
+  return checked;
 }
 
 function nodeViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Survey): NodeView[] {
