@@ -4,6 +4,7 @@ import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts"
 import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { createNode, openStore, type RaftKVNode } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
@@ -67,6 +68,16 @@ it("an application starts during a rolling upgrade, and only option changes wait
     code: "INVALID_ARGUMENT",
     message: expect.stringContaining("(0.2.0). Finish the upgrade first"),
   });
+});
+
+it("a queue stores JSON with repeated references as JSON while an older node remains", async () => {
+  const { member, seeds } = await startMembers(1);
+  await joinAsOlder(seeds[0]!);
+  const queue = await openQueue<object[]>("jobs", { kv: member.kv });
+  const { id } = await queue.add(Array(2).fill({ x: 1 }));
+  const { data } = (await queue.get(id))!;
+  expect(data).toEqual([{ x: 1 }, { x: 1 }]);
+  expect(data[0]).not.toBe(data[1]);
 });
 
 it("a client enables a feature level, and a node below it is then refused", async () => {

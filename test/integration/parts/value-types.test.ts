@@ -1,7 +1,7 @@
 /** Every supported value type passes through the parts that store application data. */
 import { expect, it } from "vitest";
 import { openCache, openPresence, openQueue, openSessions } from "../../../ts/parts/index.ts";
-import { newJob, toRecord } from "../../../ts/parts/queue/job.ts";
+import { newJob, readRecord, toRecord } from "../../../ts/parts/queue/job.ts";
 import { chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { settle } from "./idle-queue.ts";
@@ -65,6 +65,30 @@ it("a queue takes more of them than its head holds, as data, progress and result
     expectAll(await Promise.all(round.map((id) => queue.waitForResult(id))));
     expectAll(round.map((id) => progress.get(id)));
   }
+});
+
+it("a queue keeps repeated references in plain JSON, and counts them once", async () => {
+  const { kv } = await openNode();
+  const queue = await openQueue<object[]>("jobs", { kv, lease: HOUR });
+  const repeated: object[] = Array(400).fill({ text: "x".repeat(5_000) });
+  const { id } = await queue.add(repeated, { keepResult: HOUR });
+  const [other] = await queue.addMany([{ data: repeated }]);
+  const seen: unknown[] = [(await queue.get(other!.id))?.data];
+  await using _ = queue.work(async (job) => {
+    if (job.id !== id) return;
+    await job.updateProgress(Array(2).fill({ step: 1 }));
+    seen.push(job.data, (await queue.get(id))?.progress);
+    return job.data;
+  });
+  seen.push(await queue.waitForResult(id));
+  expect(seen.map((values) => new Set(values as object[]).size)).toEqual([1, 1, 1, 1]);
+});
+
+it("a repeated reference does not cause the refusal of data that JSON can store", () => {
+  const item = {};
+  expect(toRecord("data", [item, item, `€${"x".repeat(600_000)}`])).toBeTypeOf("string");
+  const proxy = new Proxy(item, {});
+  expect(readRecord(toRecord("data", [proxy, proxy])).data).toEqual([{}, {}]);
 });
 
 it.each([

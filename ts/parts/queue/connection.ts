@@ -7,6 +7,7 @@ import {
 } from "../../node/core-api.ts";
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
+import type { CanPack } from "./job.ts";
 import type { QueueCommand, QueueQuery } from "./module.ts";
 import { PACKING_LEVEL } from "./packing.ts";
 
@@ -39,6 +40,7 @@ const PACKING_RETRY_MS = 1_000;
 /** Typed access to the head and the other keys of a queue. */
 export class QueueConnection {
   readonly keyspace: QueueKeyspace;
+  readonly canPack: CanPack = () => this.keyspace.supportsFeatureLevel(PACKING_LEVEL);
   private readonly kv: Transactor;
   private packing: Promise<void> | undefined;
   private packAfter = 0;

@@ -52,8 +52,8 @@ interface Settings {
 
 /**
  * A job's stored data and settings. JSON-compatible data is stored as a string, which is cheaper
- * for commands than an object. Other data, such as dates and Maps, is stored unchanged,
- * except in the head (`packing.ts`).
+ * for commands than an object. Other data, such as dates, Maps and repeated references, is stored
+ * unchanged, except in the head (`packing.ts`).
  */
 export type JobRecord = string | RichRecord;
 
@@ -90,9 +90,15 @@ const ERROR_LENGTH_MAX = 1_000;
 const WRAPPING_DEPTH = 12;
 const OPTIONS = ["id", "delay", "priority", "attempts", "backoff", "keepResult"];
 
+/**
+ * Whether every member can pack records. Until then a repeated reference could block the head, so
+ * data that is otherwise JSON is stored as JSON.
+ */
+export type CanPack = () => boolean;
+
 /** Validates and encodes a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
-export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
-  if (options === undefined) return defaultJob(toRecord("data", data));
+export function newJob(data: unknown, options: JobOptions | undefined, canPack?: CanPack): NewJob {
+  if (options === undefined) return defaultJob(toRecord("data", data, canPack));
   checkOptions(options, OPTIONS);
   const { id, priority = 0, attempts, backoff, keepResult } = options;
   const delay = checkDuration("delay", options.delay ?? 0, 0);
@@ -107,7 +113,7 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
     ...(keepResult !== undefined && { keepResult: checkDuration("keepResult", keepResult) }),
   };
   const isDefault = Object.keys(settings).length === 0;
-  const record = toRecord("data", data, isDefault ? NO_SETTINGS : settings);
+  const record = toRecord("data", data, canPack, isDefault ? NO_SETTINGS : settings);
   if (id === undefined && delay === 0 && priority === 0) return defaultJob(record);
   return [record, id ?? null, delay, priority];
 }
@@ -129,9 +135,10 @@ const RECORD_BYTES_MAX = { data: JOB_BYTES_MAX, result: JOB_BYTES_MAX, progress:
 export function toRecord(
   what: keyof typeof RECORD_BYTES_MAX,
   value: unknown,
+  canPack?: CanPack,
   settings: Settings = NO_SETTINGS,
 ): JobRecord {
-  const record = encodeRecord(value, settings);
+  const record = encodeRecord(value, settings, RECORD_BYTES_MAX[what], canPack);
   const bytes = bytesOf(record);
   if (bytes <= RECORD_BYTES_MAX[what]) return record;
   throw optionError(
@@ -139,12 +146,27 @@ export function toRecord(
   );
 }
 
-function encodeRecord(data: unknown, settings: Settings): JobRecord {
+function encodeRecord(
+  data: unknown,
+  settings: Settings,
+  bytesMax: number,
+  canPack: CanPack | undefined,
+): JobRecord {
   try {
-    if (data === undefined || isJson(data, { left: JSON_PARTS_MAX })) return jsonOf(data, settings);
+    const walk: JsonWalk = { parts: 0, nested: undefined, hasRepeats: false };
+    if (data === undefined || isJson(data, walk)) {
+      if (!walk.hasRepeats || canPack?.() === false) return jsonOf(data, settings);
+      const record = richRecordOf(data, settings);
+      // Text that is mostly ASCII can take half the space as JSON.
+      return record.bytes <= bytesMax ? record : jsonOf(data, settings);
+    }
   } catch {
     // The data is cyclic or unreadable. In the latter case copying it reports the error.
   }
+  return richRecordOf(data, settings);
+}
+
+function richRecordOf(data: unknown, settings: Settings): RichRecord {
   const copy = copyWithMargin(data);
   return { data: copy, settings, bytes: estimateBytes(copy) };
 }
@@ -247,9 +269,17 @@ function isError(thrown: unknown): thrown is Error {
   return types.isNativeError(thrown) || thrown instanceof Error;
 }
 
-/** Whether a value survives a JSON round trip, ignoring `undefined` properties. */
-function isJson(value: unknown, parts: { left: number }): boolean {
-  if (--parts.left < 0) return false;
+/** What `isJson` has visited. */
+interface JsonWalk {
+  parts: number;
+  /** The objects below the root. Flat data allocates no set. */
+  nested: Set<object> | undefined;
+  hasRepeats: boolean;
+}
+
+/** Whether a value survives a JSON round trip, apart from `undefined` properties and identity. */
+function isJson(value: unknown, walk: JsonWalk): boolean {
+  if (++walk.parts > JSON_PARTS_MAX) return false;
   switch (typeof value) {
     case "string":
     case "boolean":
@@ -262,8 +292,12 @@ function isJson(value: unknown, parts: { left: number }): boolean {
       return false;
   }
   if (value === null) return true;
+  if (walk.parts > 1 && !walk.hasRepeats) {
+    walk.nested ??= new Set();
+    walk.hasRepeats = walk.nested.size === walk.nested.add(value).size;
+  }
   if (Array.isArray(value)) {
-    for (const each of value) if (!isJson(each, parts)) return false;
+    for (const each of value) if (!isJson(each, walk)) return false;
     return true;
   }
   if (!isPlainObject(value) || typeof value.toJSON === "function") return false;
@@ -272,7 +306,7 @@ function isJson(value: unknown, parts: { left: number }): boolean {
     copyValue(value);
   for (const name in value) {
     const each = value[name];
-    if (each !== undefined && !isJson(each, parts)) return false;
+    if (each !== undefined && !isJson(each, walk)) return false;
   }
   return true;
 }

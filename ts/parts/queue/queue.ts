@@ -157,7 +157,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       count: 2,
       remedy: "Jobs have no name: put it in the data.",
     });
-    const job = newJob(data, options);
+    const job = newJob(data, options, this.store.canPack);
     const [record] = unpackJob(job);
     const number = await new Promise<number>((resolve, reject) => {
       if (this.adding.length === 0) this.flushSoon();
@@ -189,7 +189,8 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       if (!isPlainObject(job)) throw invalidOption(what, job, "an object, such as { data: 1 }");
       const { data, ...options } = job;
       try {
-        return newJob(data, Object.keys(options).length === 0 ? undefined : options);
+        const given = Object.keys(options).length === 0 ? undefined : options;
+        return newJob(data, given, this.store.canPack);
       } catch (error) {
         if (!(error instanceof RaftKVError) || error.code !== "INVALID_OPTION") throw error;
         throw optionError(`${what}: ${error.message}`);
@@ -275,6 +276,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     const { store, workers, lease } = this;
     const ports = {
       lease,
+      canPack: store.canPack,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       flushAdds: () => this.flush(),
       untilWork: (signal: AbortSignal) => store.untilWork(signal),

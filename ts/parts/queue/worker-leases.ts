@@ -1,7 +1,7 @@
 /** A worker's leases, and the job objects passed to its handler. */
 import { RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
-import { type JobRecord, readRecord, toRecord } from "./job.ts";
+import { readRecord } from "./job.ts";
 import type { LeasedJob } from "./transitions.ts";
 
 /** The job passed to a handler. */
@@ -29,8 +29,8 @@ export interface Job<Data = unknown> {
   readonly updateProgress: (progress: unknown) => Promise<void>;
 }
 
-/** Stores a job's progress. Never rejects. */
-export type ProgressReporter = (job: number, held: JobLease, progress: JobRecord) => Promise<void>;
+/** Stores a job's progress. Rejects only if the value cannot be stored. */
+export type ProgressReporter = (job: number, held: JobLease, progress: unknown) => Promise<void>;
 
 /** Checks for renewal and expiry per lease period. */
 const CHECKS_PER_LEASE = 8;
@@ -185,8 +185,7 @@ export class ActiveJob<Data> implements Job<Data> {
 
   /** A getter, so that handlers can destructure it. */
   get updateProgress(): (progress: unknown) => Promise<void> {
-    return async (progress) =>
-      this.#report(this.#number, this.#held, toRecord("progress", progress));
+    return (progress) => this.#report(this.#number, this.#held, progress);
   }
 
   /** Created lazily: most handlers never use it, and it costs more than the rest of the job. */

@@ -2,7 +2,14 @@
 import { AsyncResource } from "node:async_hooks";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 import { TERMINAL_CODES } from "./connection.ts";
-import { bytesOf, describeFailure, retryDelay, toRecord, UnrecoverableError } from "./job.ts";
+import {
+  bytesOf,
+  type CanPack,
+  describeFailure,
+  retryDelay,
+  toRecord,
+  UnrecoverableError,
+} from "./job.ts";
 import type { JobOutcomes, QueueCommand, WorkResult } from "./module.ts";
 import type { Completion, LeasedJob } from "./transitions.ts";
 import {
@@ -23,6 +30,7 @@ export type JobHandler<Data> = (job: Job<Data>) => unknown;
 export interface WorkerPorts {
   /** The lease duration in milliseconds. */
   readonly lease: number;
+  readonly canPack: CanPack;
   command<Answer>(command: QueueCommand): Promise<Answer>;
   /** Sends the adds that this process has batched. */
   flushAdds(): void;
@@ -85,7 +93,8 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
   /** Stops delaying the node's `close()`. */
   private readonly done: (() => void) | undefined;
   private isNodeClosing = false;
-  private readonly report: ProgressReporter = async (job, held, progress) => {
+  private readonly report: ProgressReporter = async (job, held, value) => {
+    const progress = toRecord("progress", value, this.ports.canPack);
     const requestedAt = performance.now();
     const { lease } = this.ports;
     const command = { type: "progress", job, token: held.token, progress, lease } as const;
@@ -255,7 +264,7 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
     let failure: { readonly thrown: unknown } | undefined;
     let kept: Completion[3];
     try {
-      kept = keptResult(job, await handler(job));
+      kept = keptResult(job, await handler(job), this.ports.canPack);
     } catch (thrown) {
       failure = { thrown };
     }
@@ -403,10 +412,10 @@ export class QueueWorker<Data = unknown> implements AsyncDisposable {
 }
 
 /** Encodes a result that is to be kept. Another attempt would not make a bad one storable. */
-function keptResult(job: ActiveJob<unknown>, result: unknown): Completion[3] {
+function keptResult(job: ActiveJob<unknown>, result: unknown, canPack: CanPack): Completion[3] {
   const duration = ActiveJob.keepResult(job);
   try {
-    return duration === undefined ? undefined : [duration, toRecord("result", result)];
+    return duration === undefined ? undefined : [duration, toRecord("result", result, canPack)];
   } catch (error) {
     throw new UnrecoverableError(`The result cannot be stored. ${(error as Error).message}`);
   }
