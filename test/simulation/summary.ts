@@ -14,6 +14,7 @@ export type TaskKind =
   | "parts"
   | "transactions"
   | "listings"
+  | "pauses"
   | "backlog";
 
 export interface RunOptions {

@@ -21,6 +21,7 @@ import { ListingTasks } from "./listings.ts";
 import { Operator } from "./operator.ts";
 import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
+import { staleLeaderTask } from "./stale-leaders.ts";
 import { TransactionTasks } from "./transactions.ts";
 import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
@@ -101,11 +102,13 @@ export class BackgroundTasks {
       parts: this.parts.flatMap((part) => part.all()),
       transactions: isNative ? this.transactions.all() : [],
       listings: isNative ? new ListingTasks(tasks, calls, keys).all() : [],
+      pauses: [staleLeaderTask(world, calls, keys)],
       backlog: this.backlog.all(),
     };
-    // The backlog is expensive, and has a mode of its own.
-    const drawable = (Object.keys(kinds) as TaskKind[]).filter((kind) => kind !== "backlog");
-    const drawn = drawable.filter(() => tasks.chance.chance(CHOSEN));
+    // The backlog is expensive, and has a mode of its own. Pauses slow down every other task.
+    const drawn = (Object.keys(kinds) as TaskKind[]).filter((kind) =>
+      kind === "pauses" ? seed % 4 === 1 : kind !== "backlog" && tasks.chance.chance(CHOSEN),
+    );
     this.kinds = options.tasks ?? drawn;
     this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
     this.workers.areFew = this.chosen.includes(this.workers.late);
