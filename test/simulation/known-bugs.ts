@@ -284,6 +284,13 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     tasks: ["listings"],
     seed: 3,
   },
+  {
+    name: "a leader's lease is always valid",
+    inject: () => patch(Leases.prototype, "holds", () => () => true),
+    violation: /missed .*, which was acknowledged/,
+    tasks: ["pauses"],
+    seed: 5,
+  },
 ];
 
 /** Mechanisms of command logs, on which a legacy shard depends until it has migrated. */
