@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (66014b412b304d75) by `npm run build`. Private.
+// Generated from crates/addon/src (30b03c98db4bee5d) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -31,7 +31,7 @@ pub type OnEvents<'env> = Function<'env, EventArguments, UnknownReturnValue>;
 /// Weak, so it does not keep the process alive by itself.
 type Wake = ThreadsafeFunction<(), UnknownReturnValue, EventArguments, Status, false, true, 0>;
 
-/// Whole events, to be copied into a JavaScript buffer. External buffers measured no faster than
+/// Whole events, to be copied into a JavaScript buffer. External buffers are no faster than
 /// copies and cause GC stalls. The copy starts its own ArrayBuffer and its length is a multiple of
 /// 4, so it can be viewed as an `Int32Array`.
 pub struct EventBytes {

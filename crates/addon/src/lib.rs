@@ -32,9 +32,8 @@ mod teardown;
 mod tracked;
 mod version;
 
-/// The system allocator retains most of the memory freed when keys are evicted to disk. Tuning
-/// mimalloc did not pay: huge pages were no faster and used 25% more memory, and a 20 ms purge
-/// delay saved only 20 of 650 MiB.
+/// The system allocator retains most of the memory freed when keys are evicted to disk. Huge pages
+/// stay off, because they use more memory and are no faster.
 #[global_allocator]
 static MEMORY: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -11,9 +11,9 @@ use crate::writing::Writer;
 
 /// Commits the pending batch on the calling thread. Does not keep the journal open.
 ///
-/// This saves two thread switches for a caller that would otherwise wait idly. On openraft's thread
-/// it cuts a single client's latency by 9-25%. The caller blocks for the disk write, so it must not
-/// be the event loop, and the journal does not offer large batches or those following a slow write.
+/// This saves two thread switches for a caller that would otherwise wait idly. The caller blocks
+/// for the disk write, so it must not be the event loop, and the journal does not offer large
+/// batches or those following a slow write.
 #[derive(Clone)]
 pub struct InlineWriter {
     writer: Weak<Mutex<Writer>>,

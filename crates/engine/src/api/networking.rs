@@ -57,8 +57,8 @@ impl Engine {
         shared.learn_address(node, address);
         if let Some(nodes) = shared.nodes.get().filter(|_| node != shared.identity.node) {
             nodes.watch(node);
-            // While this thread syncs, it serves no peer. In a cluster of three, leaving syncs to
-            // the journal's thread gives 10-16% more throughput.
+            // While this thread syncs, it serves no peer. In a cluster it is therefore faster to
+            // leave syncs to the journal's thread.
             if !matches!(shared.options.location, Location::Memory) {
                 shared.journal.disable_inline_syncs();
             }

@@ -2,7 +2,7 @@
 //!
 //! Appends are queued in order and pipelined once the first is acknowledged. Responses renew the
 //! lease from the time the request was *sent*. All followers are sent entries eagerly: favouring
-//! one gains 5-30% throughput but exposes callers to its every pause.
+//! one gains throughput but exposes callers to its every pause.
 //!
 //! An acknowledgement is withheld from openraft until all holders of read leases have the entry
 //! (`read_grants.rs`). To openraft, that is just a slow network.

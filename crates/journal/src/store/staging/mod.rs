@@ -37,10 +37,10 @@ pub(crate) struct StagingSize {
 /// A log store with a staging log in front of it.
 ///
 /// Overwriting blocks of a fixed-size file takes one write and one `fdatasync`, whereas sled waits
-/// for the device twice (median 0.165 ms against 0.265 ms). The batches are later *drained* into
-/// the log store in order, half a file at a time. That avoids waking sled's seven threads on every
-/// commit and gains 10-30% throughput. Draining can run concurrently with the writer. Large batches
-/// bypass the file, after all queued batches have been drained.
+/// for the device twice. The batches are later *drained* into the log store in order, half a file
+/// at a time. That avoids waking sled's seven threads on every commit. Draining can run
+/// concurrently with the writer. Large batches bypass the file, after all queued batches have been
+/// drained.
 ///
 /// Invariants:
 ///
