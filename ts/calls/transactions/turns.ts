@@ -11,7 +11,7 @@ import { TimeLimit } from "./time-limit.ts";
 const TURN_MS_MAX = 2_000;
 /** A turn starts this many callbacks at once, and further ones for a short time as those finish. */
 const RUNNING_MAX = 16;
-const ADMISSION_MS = 100;
+const ADMISSION_MS = 500;
 const SEATS_MAX = 64;
 
 /** A seat's view of its turn. */
