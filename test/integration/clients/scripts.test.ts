@@ -34,6 +34,18 @@ it("a script exits silently after close, or after its last call if it is unrefer
   });
 });
 
+it("an unreferenced script stays alive while a queue call waits for another process", async () => {
+  const run = await scriptRunner();
+  const script = withClient(`const { openQueue } = await import("raft-kv/parts");
+    const queue = await openQueue("jobs", { kv: client.kv });
+    await queue.add(1);
+    const turn = { process: "crashed", duration: 1000 };
+    await client.kv.command("jobs", "queue", { type: "expire", turn });
+    client.unref();
+    console.log(String(await queue.removeDead()));`);
+  expect(await run(script)).toMatchObject({ code: 0, output: "0\n", errors: "" });
+});
+
 it("worker threads are independent clients, even if one is terminated during calls", async () => {
   const run = await scriptRunner();
   const busy = withClient(`for (let calls = 0; ; calls++) {

@@ -109,8 +109,3 @@ export class QueueConnection {
     }
   }
 }
-
-/** Waits without keeping the process alive. */
-export function sleep(milliseconds: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, milliseconds).unref());
-}

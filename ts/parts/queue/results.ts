@@ -1,10 +1,10 @@
 /** Waiting for a job's result. */
 
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
+import { pause } from "../../base/flow/deadline.ts";
 import { optionError } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { HEAD_KEY } from "./archive/keys.ts";
-import { sleep } from "./connection.ts";
 import type { EndedJobs } from "./ended-jobs.ts";
 import type { HeadView } from "./head-queries.ts";
 import { type JobRecord, readRecord } from "./job.ts";
@@ -107,7 +107,7 @@ export class ResultWaiters {
       const query = { view: "ended", after, dead: 0 } as const;
       const hasNews = (view: unknown) => endedIn(view)?.ids?.length !== 0;
       const ended = endedIn(await keyspace.waitFor(HEAD_KEY, query, hasNews, { signal }));
-      if (ended === undefined) await sleep(BLIND_POLL_MS);
+      if (ended === undefined) await pause(BLIND_POLL_MS, signal);
       after = ended?.position ?? null;
       this.wake(ended?.ids ?? this.waiting.keys());
     }

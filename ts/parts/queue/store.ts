@@ -1,11 +1,12 @@
 /** A process's access to a queue. */
+import { pause } from "../../base/flow/deadline.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { AddBuffer } from "./add-buffer.ts";
 import { Archive, hasArchive, type Step } from "./archive/archive.ts";
 import { Inbox } from "./archive/inbox.ts";
 import { HEAD_KEY, RESTORE_KEY } from "./archive/keys.ts";
 import { JobLookup, type Located } from "./archive/lookup.ts";
-import { QueueConnection, type QueueKeyspace, sleep, type Transactor } from "./connection.ts";
+import { QueueConnection, type QueueKeyspace, type Transactor } from "./connection.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import { type NewJob, unpackJob } from "./job.ts";
 import type { AddResult, Assignment, IdCheck } from "./module.ts";
@@ -195,7 +196,7 @@ export class QueueStore extends QueueConnection {
     if (!hasArchive(view)) return false;
     this.idsVersion = view.idsVersion;
     if (!view.lacksRoom) return true;
-    await sleep(FULL_POLL_MS);
+    await pause(FULL_POLL_MS);
     // The ids of the jobs behind a missing page may fill the head for good.
     return view.page === undefined || (await this.archive.pages.nextStep(view.page)) !== null;
   }

@@ -1,6 +1,7 @@
 /** Moves jobs between a queue's head and its archive. */
+import { pause } from "../../../base/flow/deadline.ts";
 import { RaftKVError } from "../../../node/core-api.ts";
-import { type QueueConnection, sleep } from "../connection.ts";
+import type { QueueConnection } from "../connection.ts";
 import type { HeadView } from "../head-queries.ts";
 import { heapItem } from "../heap.ts";
 import { PageMigration } from "../legacy/migration.ts";
@@ -232,7 +233,7 @@ export class Archive {
     const { failing } = this;
     const since = failing && now - failing.last < FAILING_MS_MAX / 6 ? failing.since : now;
     this.failing = { since, last: now };
-    await sleep(Math.min(BACKOFF_MS_MAX, (now - since) / 4));
+    await pause(Math.min(BACKOFF_MS_MAX, (now - since) / 4));
     if (now - since < FAILING_MS_MAX) return;
     const keyspace = this.connection.keyspace.name;
     const message = `The archive of the queue ${keyspace} is busy or being restored. Retry later. ${RESTORE_ADVICE}`;

@@ -3,9 +3,11 @@
  * one that touched the head would conflict with every worker. A process then moves the jobs to the
  * head in batches: the producer right after the commit, or a worker if the producer has died.
  */
+
 import { randomUUID } from "node:crypto";
+import { pause } from "../../../base/flow/deadline.ts";
 import { RaftKVError } from "../../../node/core-api.ts";
-import { type QueueConnection, sleep, TERMINAL_CODES } from "../connection.ts";
+import { type QueueConnection, TERMINAL_CODES } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { bytesOf, type JobOptions, newJob, unpackJob } from "../job.ts";
 import { type Archive, hasArchive, type Step } from "./archive.ts";
@@ -115,14 +117,14 @@ export class Inbox {
     for await ({ key: last } of this.connection.scan<InboxKey>(range)) break;
     if (last === undefined) return;
     const view = isPoll ? await connection.view({ view: "archive" }) : undefined;
-    if (view?.hasArchivedWaiting) await sleep(this.collectingMs);
+    if (view?.hasArchivedWaiting) await pause(this.collectingMs, undefined, true);
     const since = performance.now();
     // Jobs move in key order, so each move brings this one closer, and it is the last to go.
     while ((await connection.query("summary", last)) !== undefined) {
       this.wantedUntil = Math.max(this.wantedUntil, last[1]);
       const step = await archive.turns.run(this.moveFirst);
-      const pause = COLLECTING_FACTOR * (performance.now() - since);
-      this.collectingMs = Math.min(POLL_MS_MAX, Math.max(COLLECTING_MS_MIN, pause));
+      const collectingMs = COLLECTING_FACTOR * (performance.now() - since);
+      this.collectingMs = Math.min(POLL_MS_MAX, Math.max(COLLECTING_MS_MIN, collectingMs));
       if (step === "idle" || (step === "outdated" && (await archive.isRestoring()))) return;
     }
   }

@@ -70,8 +70,7 @@ export class Turns {
     for (;;) {
       // A base-level leader and a head without an archive answer `null`.
       if (!(await this.request(this.duration))) return;
-      const options = { interval: waitOf, ref: false };
-      const view = await connection.keyspace.waitFor(HEAD_KEY, query, isOver, options);
+      const view = await connection.keyspace.waitFor(HEAD_KEY, query, isOver, { interval: waitOf });
       if (waitOf(view) !== ASK_AGAIN) return;
       this.allowFor(this.duration);
     }
