@@ -363,7 +363,7 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
     name: "a commit record is forgotten before all participants acknowledge",
     inject: () => patch(CommitRecords.prototype, "resolve", forgetAtOnce),
     violation: /missed t\d+|holds half of|in place of t\d+/,
-    seed: 4,
+    seed: 8,
   },
   {
     name: "a backup does not pause transactions",
