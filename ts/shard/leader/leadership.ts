@@ -226,6 +226,14 @@ export class Leadership {
     return committed;
   }
 
+  /** The keys that only seem expired at `now`. No further key is renewed at an earlier time. */
+  renewals(now: number): CachedKey[] {
+    if (!this.scanner.mayBeDue(now)) return [];
+    // Commands otherwise see the time at which their turn began.
+    this.clock.now();
+    return this.queues.busy().filter((key) => key.isBeingRenewed(now));
+  }
+
   /** Schedules an expiry scan. */
   scheduleExpiryScan(): void {
     this.scanner.expect(0);

@@ -545,6 +545,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return isOver ? undefined : expiryPending();
   }
 
+  renewals(now: number): readonly CachedKey[] {
+    return this.leaderInfo === null ? [] : this.leadership.renewals(now);
+  }
+
   ownedEntries(from: number): BackupReader | Refusal {
     const refusal = this.outside(from);
     if (refusal !== null) return refusal;

@@ -1,5 +1,5 @@
 /** Once any read path has shown a write, every read that starts later shows it too. */
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { afterAll, beforeAll, expect, it, vi } from "vitest";
 import { openStore, type Store, type ValuePerKey } from "../../../../ts/index.ts";
 import type { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import {
@@ -7,7 +7,7 @@ import {
   type TestCluster,
   type TestNode,
 } from "../../../../ts/tools/testing/index.ts";
-import { replicaOf } from "../support/internals.ts";
+import { coreOf, replicaOf } from "../support/internals.ts";
 import { rolesOf } from "../support/local-reads.ts";
 import { collect } from "../support/waiting.ts";
 
@@ -146,4 +146,38 @@ it.each([false, true])("a hook's query sees its command, untilDone: %s", async (
   await done;
   await expect.poll(() => found).toBeDefined();
   expect(await found?.query).toBe(1);
+});
+
+type Renewal = (store: Store, key: string) => Promise<unknown>;
+
+const RENEWALS: Record<string, Renewal> = {
+  "a new TTL": (store, key) => store.expire(key, HOUR_MS),
+  "a rewrite": (store, key) => store.set(key, 2),
+  "a transaction": (store, key) => store.atomic().set(key, 2).commit(),
+};
+
+it.each(Object.keys(RENEWALS))("no scan misses a key while %s is in flight", async (name) => {
+  const key = `key ${++written}`;
+  const store = storeOn("leader");
+  await store.set(key, 1, { ttl: 60_000 });
+  const { engine } = coreOf(nodes.leader);
+  const held: Parameters<typeof engine.propose>[] = [];
+  using proposals = vi
+    .spyOn(engine, "propose")
+    .mockImplementation((group, number, bytes, length) => {
+      held.push([group, number, Buffer.from(bytes.subarray(0, length)), length]);
+    });
+  const done = (RENEWALS[name] as Renewal)(store, key);
+  await expect.poll(() => held.length, { timeout: 10_000 }).toBeGreaterThan(0);
+  cluster.advanceTime(60_000);
+  const scans = ROLES.flatMap((role) =>
+    [PATHS.list, PATHS.keys].map((shows) => (shows as Path)(storeOn(role), key)),
+  );
+  // A scan of other keys need not wait.
+  await storeOn("follower").list({ prefix: "old" });
+  proposals.mockRestore();
+  for (const proposal of held) engine.propose(...proposal);
+  await done;
+  expect(await store.get(key)).toBeDefined();
+  expect(await Promise.all(scans)).toEqual([true, true, true, true]);
 });

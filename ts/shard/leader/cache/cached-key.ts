@@ -181,6 +181,12 @@ export class CachedKey extends KeyWithExtras {
     return this.endsAfter !== 0 && this.endsAfter <= now;
   }
 
+  /** Whether the committed TTL has run out, but an earlier command or query is about to replace it. */
+  isBeingRenewed(now: number): boolean {
+    if (this.ends === 0 || this.ends > now || this.isExpiring) return false;
+    return this.ttlExtension !== null || !this.isExpired(now);
+  }
+
   /** Whether an expiry or alarm must precede the next command. */
   isDue(now: number): boolean {
     return this.isExpired(now) || (this.alarmsAfter !== null && this.dueAlarm(now) !== null);

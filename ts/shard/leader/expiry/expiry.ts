@@ -96,6 +96,11 @@ export class ExpiryScanner {
     if (!this.isPolling && (this.areAlarms || this.timer === undefined)) this.wait();
   }
 
+  /** Whether any stored key may be due. */
+  mayBeDue(now: number): boolean {
+    return this.isPolling || this.next <= now;
+  }
+
   /** Starts scanning when this node becomes leader. */
   start(): void {
     this.isStarted = true;

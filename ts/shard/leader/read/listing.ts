@@ -83,11 +83,12 @@ export function readList(
   shard: ListedShard,
   engine: Engine,
   read: ListRead,
+  now: number,
   waits: boolean,
 ): MaybePromise<ListReply | IndexedReply | Refusal> {
   const { start, end, reverse, limit } = read;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
-  const { group, now } = shard;
+  const { group } = shard;
   const reading = engine.listShard(group, start, end, lower, upper, reverse, limit, now, waits);
   return andThen(reading, (page) => {
     if (page !== null) return replyOf(shard, engine, page, read);

@@ -13,6 +13,7 @@ import {
   writeKey,
 } from "../../../base/codec/index.ts";
 import { previewOf } from "../../../base/codec/preview.ts";
+import { pause } from "../../../base/flow/deadline.ts";
 import { FEED_BATCH_BYTES } from "../../../base/limits.ts";
 import {
   type NativeEngine,
@@ -56,6 +57,10 @@ const writer = new Writer(256);
 const SCANS: ReadonlySet<ShardRead["type"]> = new Set(["keys", "list", "present", "statistics"]);
 /** The offset of the resume index in the engine's change feed reply. */
 const NEXT_ENTRY_AT = 1;
+/** How often a scan checks whether the renewals that it waits for have been committed. */
+const RENEWAL_POLL_MS = 2;
+/** After this many checks, the scan goes back to its sender. */
+const RENEWAL_POLLS_MAX = 50;
 
 /** The keys that transactions may be changing; see `KeyLocks`. */
 export interface LockedKeys {
@@ -93,6 +98,8 @@ export interface ReadShard extends HostedShard, ListedShard {
    * uncommitted.
    */
   unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined;
+  /** The keys whose TTL has run out at `now`, while this leader has a renewal in flight. */
+  renewals(now: number): readonly CachedKey[];
 }
 
 type Engine = Pick<
@@ -146,22 +153,22 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
     case "keys":
       return (
         shard.outside(read.from) ??
-        afterLocks(
+        afterWrites(
           shard,
           ({ hash }) => hash >= read.from,
           waits,
-          () => readKeys(shard, engine, read.from, read.limit, waits),
+          (now) => readKeys(shard, engine, read.from, read.limit, now, waits),
         )
       );
     case "list":
       return (
         checkListRead(read) ??
         shard.outside(read.start) ??
-        afterLocks(
+        afterWrites(
           shard,
           (key) => isListed(key, read),
           waits,
-          () => readList(shard, engine, read, waits),
+          (now) => readList(shard, engine, read, now, waits),
         )
       );
     case "indexed":
@@ -184,10 +191,43 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
 }
 
 /**
+ * Runs a scan once no write in flight can bring back a key that it would omit as expired. The scan
+ * keeps the time of its arrival, so later renewals cannot delay it.
+ */
+function afterWrites<T>(
+  shard: ReadShard,
+  isRelevant: (key: CachedKey) => boolean,
+  waits: boolean,
+  scan: (now: number) => MaybePromise<T>,
+): MaybePromise<T | Refusal> {
+  const { now } = shard;
+  const proceed = () => afterLocks(shard, isRelevant, waits, () => scan(now));
+  const keys = shard.renewals(now).filter(isRelevant);
+  if (keys.length === 0) return proceed();
+  if (waits) return expiryPending();
+  return areSettled(shard, keys, now).then<T | Refusal>((it) => (it ? proceed() : expiryPending()));
+}
+
+/** Waits for renewals to be committed or refused. Returns `false` if their outcome is unknown. */
+async function areSettled(
+  shard: ReadShard,
+  keys: readonly CachedKey[],
+  now: number,
+): Promise<boolean> {
+  for (let left = RENEWAL_POLLS_MAX; left > 0; left--) {
+    await pause(RENEWAL_POLL_MS);
+    // The keys are gone if this node has stepped down or their range has moved.
+    if (!keys.every((key) => shard.has(key))) return false;
+    if (!keys.some((key) => key.isBeingRenewed(now))) return true;
+  }
+  return false;
+}
+
+/**
  * Runs a scan once the relevant keys that are locked now have been released. Later locks belong to
  * transactions that had not committed when the scan arrived.
  */
-export function afterLocks<T>(
+function afterLocks<T>(
   { transactions: { locks } }: Pick<ReadShard, "transactions">,
   isRelevant: (key: CachedKey) => boolean,
   waits: boolean,
@@ -300,9 +340,10 @@ function readKeys(
   engine: Pick<NativeEngine, "shardKeys">,
   from: number,
   limit: number,
+  now: number,
   waits: boolean,
 ): MaybePromise<KeysReply | Refusal> {
-  const read = engine.shardKeys(shard.group, from, Math.max(1, limit), shard.now, waits);
+  const read = engine.shardKeys(shard.group, from, Math.max(1, limit), now, waits);
   return andThen(read, (page) => (page === null ? beingMoved() : keysOf(page, shard.range.end)));
 }
 
