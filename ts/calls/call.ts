@@ -35,6 +35,8 @@ export interface CallSettings {
   readonly isOwn?: true;
   /** Marks a query that waited in `SlowQueries`. Later queues admit it and pause its timeout. */
   readonly hasWaited?: true;
+  /** Internal: what is left of the total timeout, if the call has waited before its first attempt. */
+  readonly leftMs?: number;
 }
 
 /** Routes a keyless command to the shard that owns a hash. */
@@ -90,8 +92,14 @@ export const OWN_CALL: CallSettings = { ...DEFAULT_CALL, isOwn: true };
 export const STARTING_CALL: CallSettings = { ...OWN_CALL, retry: 20 };
 
 /** A call's total timeout over all attempts, in milliseconds. */
-export function totalTimeoutMs({ timeout, retry, retryInterval }: CallSettings): number {
-  return timeout + retry * (retryInterval + timeout);
+export function totalTimeoutMs({ timeout, retry, retryInterval, leftMs }: CallSettings): number {
+  return leftMs ?? timeout + retry * (retryInterval + timeout);
+}
+
+/** The settings for the rest of a call that has already taken `spentMs`. */
+export function remainderOf(call: CallSettings, spentMs: number): CallSettings {
+  const leftMs = Math.max(1, Math.ceil(totalTimeoutMs(call) - spentMs));
+  return { ...call, timeout: Math.min(call.timeout, leftMs), leftMs };
 }
 
 /** The total timeout with the default settings. */

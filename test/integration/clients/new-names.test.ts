@@ -2,7 +2,9 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, it, vi } from "vitest";
 import { createNode, type RaftKVNode } from "../../../ts/index.ts";
+import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { ROUTES_CHANGED_CALL } from "../../../ts/node/client/route-server.ts";
+import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
@@ -136,4 +138,52 @@ it("reports a missing name also without a quorum", async () => {
   await callMissing({ retry: 0 });
   const signal = AbortSignal.abort();
   await expectCode(() => member.kv.query("absent", "a", "get", { signal }), "ABORTED");
+});
+
+it("counts the lookup against the call's timeout", async () => {
+  const { nodes, member } = await startMembers(3);
+  await Promise.all(nodes.map(bind));
+  await create(member);
+  const { kv, fleet } = member;
+  const core = coreOf(member);
+  cutOff(member, nodes.slice(1));
+  const brief = { timeout: 50, retry: 0 };
+  const reads = () => [kv.query("new", "a", "get", brief), fleet.query("sum", "get", brief)];
+  await expect
+    .poll(() => Promise.any(reads()).catch(() => "none"), { timeout: 20_000 })
+    .toBe("none");
+
+  const group = core.group.bind(core);
+  const unknown = [
+    vi.spyOn(core.keyspaces as LocalKeyspaces, "isRegistered").mockReturnValue(false),
+    vi
+      .spyOn(core, "group")
+      .mockImplementation((name) => (name === "sum" ? undefined : group(name))),
+  ];
+  // A handle remembers its keyspace.
+  const handle = new Keyspace<string, "add", number, "get", number>(
+    "new",
+    Reflect.get(kv, "endpoint"),
+  );
+  const timeout = 600_000;
+  const options = { timeout, retry: 0 };
+  const pending = new Set<string>();
+  for (const [name, call] of Object.entries({
+    command: handle.command("a", "add", options),
+    query: handle.query("a", "get", options),
+    list: handle.list(options),
+    atomic: kv.atomic().command(handle, "a", "add").commit({ timeout }),
+    "group command": fleet.command("sum", "add", options),
+    "group query": fleet.query("sum", "get", options),
+  })) {
+    pending.add(name);
+    call.catch((error) => error.action === "fix" || pending.delete(name));
+  }
+  await expect.poll(() => core.lookups.waiting).toBe(pending.size);
+  const { clock } = core.reads;
+  const now = clock.now.bind(clock);
+  vi.spyOn(clock, "now").mockImplementation(() => now() + timeout - 100);
+  for (const spy of unknown) spy.mockRestore();
+  core.lookups.metadataChanged();
+  await expect.poll(() => [...pending], { timeout: 10_000 }).toEqual([]);
 });

@@ -36,7 +36,7 @@ import type { LookupLimit } from "../core/lookups.ts";
 import type { MergedPage } from "../keyspaces/listing.ts";
 import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
-import { keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
+import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
@@ -169,7 +169,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private sendLater(key: K, arg: Command, call: CallSettings): Promise<Ret> {
     const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Command];
-    return this.afterLookup(call, () => this.send(ownKey, argument, call, true));
+    return this.afterLookup(call, (rest) => this.send(ownKey, argument, rest, true));
   }
 
   private sendQuery(
@@ -185,7 +185,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private queryLater(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
     const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Query];
-    return this.afterLookup(call, () => this.sendQuery(ownKey, argument, call, this.find()));
+    return this.afterLookup(call, (rest) => this.sendQuery(ownKey, argument, rest, this.find()));
   }
 
   private trace(key: unknown, argument: unknown): CallTrace {
@@ -274,9 +274,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private async readPage(plan: ListPlan): Promise<MergedPage> {
     const service = await this.endpoint.access();
-    const { checks } = await this.findWithShards(plan.call);
+    const gateway = this.initializedGateway();
+    const lookup = routesLookup(gateway, this.name);
+    const call = await continueAfter(gateway.core, lookup, plan.call, (rest) => rest);
+    const { checks } = this.find();
     if (plan.query !== undefined) checks?.queries.check(plan.query);
-    return service.list(this.name, plan);
+    return service.list(this.name, { ...plan, call });
   }
 
   /**
@@ -414,9 +417,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     return gateway.core.lookups.after(routesLookup(gateway, this.name), limit, proceed);
   }
 
-  private afterLookup<T>(call: CallSettings, proceed: () => Promise<T>): Promise<T> {
+  private afterLookup<T>(
+    call: CallSettings,
+    proceed: (rest: CallSettings) => Promise<T>,
+  ): Promise<T> {
     const gateway = this.initializedGateway();
-    return gateway.core.lookups.after(keyspaceLookup(gateway, this.name), limitOf(call), proceed);
+    return continueAfter(gateway.core, keyspaceLookup(gateway, this.name), call, proceed);
   }
 
   private findWithShards(call: CallSettings): Promise<LocalKeyspace> {

@@ -68,7 +68,12 @@ import {
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
 import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
-import { allGroupsLookup, BRIEF_LOOKUP, groupLookup, limitOf } from "../keyspaces/name-lookups.ts";
+import {
+  allGroupsLookup,
+  BRIEF_LOOKUP,
+  continueAfter,
+  groupLookup,
+} from "../keyspaces/name-lookups.ts";
 import { adminFunctions, type NodeLifecycle } from "../lifecycle.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
@@ -103,11 +108,11 @@ function afterLookup<T>(
   core: Core,
   name: string,
   call: CallSettings,
-  proceed: () => T | Promise<T>,
+  proceed: (rest: CallSettings) => T | Promise<T>,
 ): T | Promise<T> {
   checkGroupName(name);
-  if (core.group(name) !== undefined) return proceed();
-  return core.lookups.after(groupLookup(core, name), limitOf(call), proceed);
+  if (core.group(name) !== undefined) return proceed(call);
+  return continueAfter(core, groupLookup(core, name), call, proceed);
 }
 
 /**
@@ -400,7 +405,7 @@ export class RaftFleetFunctions {
       // Copy before the first await, since the caller may mutate the argument.
       const argument = isPrimitive(arg) ? arg : copyValue(arg);
       const core = await this.gatewayAfterYield();
-      return afterLookup(core, group, call, () => this.submit(core, group, argument, call));
+      return afterLookup(core, group, call, (rest) => this.submit(core, group, argument, rest));
     } catch (error) {
       return this.endpoint.refuseCommand(error);
     }
@@ -446,9 +451,10 @@ export class RaftFleetFunctions {
     const request = encodeValue(arg);
     const core = await this.gatewayAfterYield();
     if (call.signal?.aborted) throw callError("ABORTED", "not applied", { group });
-    const found = await afterLookup(core, group, call, () => findGroup(core, group));
+    const rest = await afterLookup(core, group, call, (it) => it);
+    const found = findGroup(core, group);
     if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
-    const result = await readGroup(core, found, request, call);
+    const result = await readGroup(core, found, request, rest);
     if (result instanceof Refusal) throw queryError(result, { group });
     return resultValue(result);
   }

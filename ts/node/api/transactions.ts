@@ -108,11 +108,18 @@ export class AtomicOperation<Results extends unknown[] = []> {
       if (this.invalid !== undefined) throw this.invalid.error;
       const { host } = this;
       const calls = [...this.calls];
-      const run = () => new AtomicRun(host, settings, calls.map(planned)).run();
+      const run = (timeout: number) =>
+        new AtomicRun(host, { ...settings, timeout }, calls.map(planned)).run();
       const lookups = calls
         .filter(isLate)
         .map(({ handle }) => handle.afterShardLookup(settings, () => {}));
-      const result = lookups.length === 0 ? run() : Promise.all(lookups).then(run);
+      const runLater = async () => {
+        const { clock } = host.endpoint.gateway().core.reads;
+        const until = clock.now() + settings.timeout;
+        await Promise.all(lookups);
+        return run(until - clock.now());
+      };
+      const result = lookups.length === 0 ? run(settings.timeout) : runLater();
       return host.endpoint.delays.follow(result) as Promise<Results>;
     } catch (error) {
       return refuse(error);

@@ -2,7 +2,7 @@
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
-import { type CallSettings, OWN_CALL, totalTimeoutMs } from "../../calls/call.ts";
+import { type CallSettings, OWN_CALL, remainderOf, totalTimeoutMs } from "../../calls/call.ts";
 import type { DirectoryQuery } from "../../cluster/directory/commands.ts";
 import { DIRECTORY_NAME } from "../../cluster/directory/state.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
@@ -19,6 +19,19 @@ export const BRIEF_LOOKUP: LookupLimit = { timeout: 1_000 };
 /** A lookup may take as long as its call. */
 export function limitOf(call: CallSettings): LookupLimit {
   return { timeout: totalTimeoutMs(call), signal: call.signal };
+}
+
+/** Runs `proceed` after a lookup, with the settings for the time that the call has left. */
+export function continueAfter<T>(
+  { lookups, reads: { clock } }: Core,
+  lookup: Lookup,
+  call: CallSettings,
+  proceed: (rest: CallSettings) => T | PromiseLike<T>,
+): Promise<T> {
+  const since = lookup.isKnown() ? undefined : clock.now();
+  return lookups.after(lookup, limitOf(call), () =>
+    proceed(since === undefined ? call : remainderOf(call, clock.now() - since)),
+  );
 }
 
 /** Finds a keyspace. A client must also know that some member runs its module. */
