@@ -11,7 +11,7 @@ import type { TestNode } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { gatewayCoreOf } from "../node/support/internals.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
-import { collect } from "../node/support/waiting.ts";
+import { collect, eventually } from "../node/support/waiting.ts";
 import { openBank, PATIENT, stall, startBank, waitUntilUnlocked } from "./bank.ts";
 
 failOnUnhandledErrors();
@@ -94,6 +94,30 @@ it("members' transfers among ten hot accounts share attempts", async () => {
   await Promise.all(work);
   for (const count of sent) expect(count("decide")).toBeLessThan(320 / 8);
 });
+
+it.each<TransactionReply>([{ type: "elsewhere", leader: 0 }, retryFor("moved")])(
+  "a batch that loses a shard ($type) still shares attempts, and those without it go ahead",
+  async (refusal) => {
+    const { node, kv, bank, vault } = await startBank(1);
+    let [isDown, refusals] = [true, 0];
+    intercept(node, async (request, send) => {
+      const isForVault = "keys" in request && request.keys.some(([key]) => key === "fees");
+      if (!isDown || !isForVault) return send(request);
+      refusals++;
+      return refusal;
+    });
+    const sent = record(node);
+    const sale = () => kv.atomic().command(bank, "sold", { add: 1 });
+    const withFee = times(100, () => sale().command(vault, "fees", { add: 1 }).commit(PATIENT));
+    await Promise.all(times(100, () => sale().commit(PATIENT)));
+    await eventually("repeated refusals", () => refusals > 8 || undefined);
+    isDown = false;
+    await Promise.all(withFee);
+    expect(await bank.query("sold", "balance")).toBe(200);
+    expect(await vault.query("fees", "balance")).toBe(100);
+    expect(sent("decide")).toBeLessThan(40);
+  },
+);
 
 it("a failing operation leaves no trace in its batch, and the others still share", async () => {
   const { node, kv, bank } = await startBank(1);

@@ -212,6 +212,7 @@ export class Coordinator implements Committer {
       const group = this.router.ownerOf(key.route, key.hash);
       if (group === null) {
         this.checkCallable([key]);
+        key.failedGroup = -1;
         return null;
       }
       const last = shards.at(-1);
@@ -325,6 +326,13 @@ export class Coordinator implements Committer {
 
   /** Classifies the reply to a request that had no effect. @throws If a retry cannot help. */
   private failureOf(reply: TransactionReply, keys: readonly PlannedKey[]): AttemptFailure {
+    const failure = this.classify(reply, keys);
+    if (failure === "moved" || failure === "unavailable")
+      for (const key of keys) key.failedGroup = this.router.ownerOf(key.route, key.hash) ?? -1;
+    return failure;
+  }
+
+  private classify(reply: TransactionReply, keys: readonly PlannedKey[]): AttemptFailure {
     switch (reply.type) {
       case "failed": {
         const refusal = unpackAnswer(reply.answer) as Refusal;

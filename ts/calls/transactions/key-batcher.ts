@@ -12,10 +12,18 @@ const STUCK_MS = 1_000;
 /** The size of arguments and drafts at which a batch is full. */
 export const BATCH_BYTES_MAX: number = 512 * 1024;
 
+/** Who waits. Only transactions of the same cohort meet, and most are in the empty one. */
+interface Owner {
+  readonly limit: TimeLimit;
+  readonly cohort: string;
+}
+
+type Slot = number | string;
+
 /** A transaction that waits for a batch. */
 export interface Batched {
   readonly keys: readonly PlannedKey[];
-  readonly contender: { readonly limit: TimeLimit };
+  readonly contender: Owner;
   /** Whether its caller has stopped waiting. */
   readonly isWithdrawn: boolean;
   /** The size limit of a batch that starts with it. */
@@ -25,7 +33,7 @@ export interface Batched {
 /** A batch in flight, and the transactions that wait for it. */
 interface Lane<T> {
   readonly number: number;
-  readonly slots: number[];
+  readonly slots: Slot[];
   readonly limit: TimeLimit;
   readonly waiting: T[];
   timer: NodeJS.Timeout | undefined;
@@ -38,7 +46,7 @@ interface Lane<T> {
  */
 export class KeyBatcher<T extends Batched> {
   private readonly run: (batch: T[], limit: TimeLimit) => Promise<readonly T[]>;
-  private readonly lanes = new Map<number, Lane<T>>();
+  private readonly lanes = new Map<Slot, Lane<T>>();
   private opened = 0;
 
   /** `run` never rejects. It resolves to the transactions that it had no time for. */
@@ -46,13 +54,13 @@ export class KeyBatcher<T extends Batched> {
     this.run = run;
   }
 
-  isBusy(keys: readonly PlannedKey[]): boolean {
-    return keys.some((key) => this.lanes.has(slotOf(key)));
+  isBusy(keys: readonly PlannedKey[], cohort = ""): boolean {
+    return keys.some((key) => this.lanes.has(slotOf(key, cohort)));
   }
 
   /** Adds a transaction to the next batch on its keys, which starts at once if they are idle. */
   add(member: T): void {
-    const lane = this.join(member.keys);
+    const lane = this.join(member);
     if (lane === undefined) this.start([member]);
     else this.follow(lane, [member]);
   }
@@ -60,10 +68,10 @@ export class KeyBatcher<T extends Batched> {
   /** Marks idle keys as busy until `work` has settled. */
   async occupy<Result>(
     keys: readonly PlannedKey[],
-    limit: TimeLimit,
+    owner: Owner,
     work: Promise<Result>,
   ): Promise<Result> {
-    const lane = this.open(keys, limit);
+    const lane = this.open(keys, owner);
     try {
       return await work;
     } finally {
@@ -75,8 +83,8 @@ export class KeyBatcher<T extends Batched> {
    * Merges the keys' lanes into the oldest, so that nobody waits longer. Lanes that stayed apart
    * would compete for the same keys, with smaller batches each.
    */
-  private join(keys: readonly PlannedKey[]): Lane<T> | undefined {
-    const found = new Set(keys.flatMap((key) => this.lanes.get(slotOf(key)) ?? []));
+  private join({ keys, contender: { cohort } }: T): Lane<T> | undefined {
+    const found = new Set(keys.flatMap((key) => this.lanes.get(slotOf(key, cohort)) ?? []));
     const [oldest, ...others] = [...found].sort((a, b) => a.number - b.number);
     if (oldest === undefined) return undefined;
     for (const lane of others) {
@@ -91,10 +99,10 @@ export class KeyBatcher<T extends Batched> {
     return oldest;
   }
 
-  private open(keys: readonly PlannedKey[], limit: TimeLimit): Lane<T> {
+  private open(keys: readonly PlannedKey[], { limit, cohort }: Owner): Lane<T> {
     const lane = {
       number: this.opened++,
-      slots: keys.map(slotOf),
+      slots: keys.map((key) => slotOf(key, cohort)),
       limit,
       waiting: [],
       timer: undefined,
@@ -146,7 +154,7 @@ export class KeyBatcher<T extends Batched> {
     const limit = TimeLimit.shared(batch.map(({ contender }) => contender.limit));
     const lane = this.open(
       batch.flatMap((member) => member.keys),
-      limit,
+      { limit, cohort: first.contender.cohort },
     );
     this.follow(lane, members.slice(batch.length));
     void this.run(batch, limit).then((unfinished) => this.finish(lane, batch.length, unfinished));
@@ -154,6 +162,7 @@ export class KeyBatcher<T extends Batched> {
 }
 
 /** Keys that collide merely share a batch. */
-function slotOf({ route, hash }: PlannedKey): number {
-  return (hash ^ route) & 0x3fff_ffff;
+function slotOf({ route, hash }: PlannedKey, cohort: string): Slot {
+  const slot = (hash ^ route) & 0x3fff_ffff;
+  return cohort === "" ? slot : `${cohort} ${slot}`;
 }

@@ -26,6 +26,9 @@ export class Contender {
   hasShared = false;
   /** Shrinks when a shard finds a batch too much work. */
   batchMax: number = TRANSACTION_KEYS_MAX;
+  /** Names the groups that have failed its shared attempts, and which of them it needs. */
+  cohort = "";
+  private readonly needs = new Map<number, boolean>();
   private setbacks = 0;
 
   constructor(limit: TimeLimit) {
@@ -40,6 +43,15 @@ export class Contender {
   /** Counts a lost shared attempt. A suspect may have caused that. */
   setBack(isSuspect = false): void {
     this.setbacks += isSuspect ? SETBACKS_MAX : 1;
+  }
+
+  /**
+   * From now on it shares attempts only with transactions that the groups' failure affects alike.
+   * A group that it does not need therefore costs it one attempt.
+   */
+  joinCohort(failed: ReadonlySet<number>, needed: readonly (number | undefined)[]): void {
+    for (const group of failed) this.needs.set(group, needed.includes(group));
+    this.cohort = [...this.needs].sort(([a], [b]) => a - b).join();
   }
 }
 
@@ -155,8 +167,11 @@ export class SharedCommit implements Commit {
   settle(failure: AttemptFailure | null): void {
     if (failure === null) this.distribute();
     if (failure === null || !this.isShared) for (const share of this.shares) share.settle(failure);
-    else if (failure === "outdated") this.regroup("locked", false);
-    else this.regroup(failure, failure === "locked" || failure === "overloaded");
+    else if (failure === "moved" || failure === "unavailable") this.divide(failure);
+    // Without reads, nothing can be outdated: recovery has aborted the attempt.
+    else if (failure === "outdated")
+      this.regroup("locked", !this.keys.some(({ read }) => read !== undefined));
+    else this.regroup(failure, true);
   }
 
   /** An error may be due to transactions that do not commit, so it must recur alone to count. */
@@ -164,6 +179,18 @@ export class SharedCommit implements Commit {
     const isUnknown = error instanceof RaftKVError && error.outcome === "unknown";
     if (isUnknown || !this.isShared) for (const share of this.shares) share.fail(error);
     else this.regroup("locked", false);
+  }
+
+  /** Lets all shares try again after a shard's failure, which is no transaction's fault. */
+  private divide(failure: AttemptFailure): void {
+    const failed = new Set(this.keys.flatMap(({ failedGroup }) => failedGroup ?? []));
+    for (const share of this.shares) {
+      const needed = share.keys.map((key) => this.find(key)?.failedGroup);
+      share.mayCommit = false;
+      if (failed.size === 0) share.contender.setBack();
+      share.contender.joinCohort(failed, needed);
+      share.settle(failure);
+    }
   }
 
   /** Lets all shares try again. Unless the leaders named the culprits, all of them are suspects. */
@@ -214,8 +241,8 @@ export class CommitBatches {
     const { batcher } = this;
     contender.limit.check();
     if (contender.isAlone) return this.attemptAlone(commit, contender);
-    if (!batcher.isBusy(commit.keys))
-      return batcher.occupy(commit.keys, contender.limit, this.attemptAlone(commit, contender));
+    if (!batcher.isBusy(commit.keys, contender.cohort))
+      return batcher.occupy(commit.keys, contender, this.attemptAlone(commit, contender));
     const share = new Share(commit, contender);
     batcher.add(share);
     return share.outcome;

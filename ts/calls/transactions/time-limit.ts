@@ -96,7 +96,7 @@ export class TimeLimit {
 export function conflict(): RaftKVError {
   const message =
     "other writes kept changing or locking the transaction's keys, and it was not applied. " +
-    "Retry it, raise its timeout, or shorten its callback";
+    "Retry it, raise its timeout, or run fewer transactions on these keys at once";
   return new RaftKVError("CONFLICT", message, { outcome: "not applied" });
 }
 
