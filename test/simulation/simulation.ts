@@ -108,7 +108,7 @@ class Simulation {
   private readonly effects = new Effects((error) => this.time.fail(error));
   private readonly oracle: Oracle;
   private readonly served = new AvailabilityChecker();
-  private readonly progress = new ProgressChecker();
+  private readonly progress: ProgressChecker;
   private readonly ttlWorkload: TtlWorkload;
   private readonly alarms: AlarmWorkload;
   private readonly bulkWorkload: BulkWorkload;
@@ -135,6 +135,7 @@ class Simulation {
     this.options = options;
     this.time = new VirtualTime(seed);
     this.world = new World(this.time);
+    this.progress = new ProgressChecker(this.time);
     this.world.chaos.keepsOrder = options.keepsOrder ?? true;
     this.calls = new Calls(this.time);
     this.randomWorkload = new RandomWorkload(this.time, seed);
@@ -492,7 +493,7 @@ class Simulation {
       const groups = [...this.world.groups.values()];
       const wanted = groups.filter(({ id }) => this.oracle.isWanted(id));
       this.served.poll(wanted, this.time.now, (id) => this.tasks.mayLackCode(id));
-      this.progress.poll(wanted, this.world.chaos.lost > 0, this.time.now);
+      this.progress.poll(wanted, this.world.chaos.lost > 0);
       this.watchGroups();
     });
   }

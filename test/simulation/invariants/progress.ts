@@ -20,23 +20,27 @@ export class ProgressChecker {
   /** The longest such stall, in milliseconds. */
   longest = 0;
   private readonly stalledSince = new Map<Participant, number>();
-  private now = 0;
+  private readonly clock: { readonly now: number };
   private excusedUntil = 0;
+
+  constructor(clock: { readonly now: number }) {
+    this.clock = clock;
+  }
 
   /** Adds a participant. Returns the function that it calls after each success. */
   track(participant: Participant): () => void {
-    const completed = () => void this.stalledSince.set(participant, this.now);
+    const completed = () => void this.stalledSince.set(participant, this.clock.now);
     completed();
     return completed;
   }
 
-  poll(groups: readonly SimulatedGroup[], losesMessages: boolean, now: number): void {
+  poll(groups: readonly SimulatedGroup[], losesMessages: boolean): void {
+    const { now } = this.clock;
     // The caller of a lost RPC waits for the reply until its call times out.
     if (losesMessages) this.excusedUntil = now + DEFAULT_CALL_MS;
     const isHealthy =
       now >= this.excusedUntil &&
       groups.every((it) => it.majoritySince <= now && it.boundVoters.length > 0);
-    this.now = now;
     for (const [participant, since] of this.stalledSince) {
       if (!isHealthy || !participant.isBusy()) {
         this.stalledSince.set(participant, now);
