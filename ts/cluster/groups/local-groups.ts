@@ -35,6 +35,8 @@ export interface GroupsContext {
   fleet(): FleetState;
   /** Whether the node listens for peers. If so, it also opens groups whose module is not bound. */
   readonly hasPeers: boolean;
+  /** False as soon as the connection to a node is lost. */
+  readonly isReachable: (node: number) => boolean;
   /** Reports to the fleet that the local replica has been deleted. */
   confirmRemoved(group: FleetGroup): Promise<void>;
   /** Called after a replica is attached and before it opens. */
@@ -96,7 +98,9 @@ export class LocalGroups {
     this.context = context;
     this.remote = new RemoteGroups(engine, node);
     this.tombstones = new TombstoneCompactor(engine);
-    this.fallbackCreator = new FallbackCreator(node, (id) => this.reconcileById(id));
+    this.fallbackCreator = new FallbackCreator(node, context.isReachable, (id) =>
+      this.reconcileById(id),
+    );
     for (const { group, descriptor } of engine.storedGroups())
       this.storeDescriptor(group, descriptor);
   }
@@ -219,6 +223,11 @@ export class LocalGroups {
   /** Wakes callers that are waiting for the group's leader. */
   leaderChanged(replica: Replica): void {
     if (replica.isServed) this.awaitingLeader.resolve(replica.group);
+  }
+
+  /** Takes over the creation of groups that were waiting for a peer that is now unreachable. */
+  peerLost(): void {
+    this.fallbackCreator.peerLost();
   }
 
   /** Handles a leader adding this node. The engine has opened a replica without its module. */

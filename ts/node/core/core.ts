@@ -204,6 +204,7 @@ export class Core implements NodeContext, HostListener {
     this.groups = new LocalGroups(engine, this.host, this.nodeId, {
       fleet: () => this.fleet,
       hasPeers: settings.listen !== undefined,
+      isReachable: (node) => this.controller.isReachable(node),
       confirmRemoved: async ({ id }) => {
         await this.fleetCommand({ type: "confirmRemoved", group: id, node: this.nodeId });
       },
@@ -518,7 +519,10 @@ export class Core implements NodeContext, HostListener {
     this.controller.peerChanged(node, state);
     this.replicaRepair.peerChanged(state);
     this.cluster.invitations.update();
-    if (state === "down") this.cluster.addresses.scheduleCleanup();
+    if (state === "down") {
+      this.cluster.addresses.scheduleCleanup();
+      this.groups.peerLost();
+    }
     if (state !== "up") this.reads.waits.wakeAll();
     this.feed?.missed();
   }

@@ -1,0 +1,62 @@
+/** A new group's first member initializes it, so its death must not hold up the other voters. */
+import { expect, test } from "vitest";
+import { sumModule } from "../integration/node/support/placement.ts";
+import { Calls } from "./calls.ts";
+import { runIn } from "./harness.ts";
+import { simulateTurns } from "./patch.ts";
+import { Instance, type Service } from "./turnover/instance.ts";
+import { VirtualTime } from "./virtual-time.ts";
+import { World } from "./world.ts";
+
+/** Enough for every node to be the first member of one. */
+const GROUPS = ["a", "b", "c", "d", "e", "f"];
+
+test.each(["before", "after"])(
+  "a new group does not wait for a creator whose connection is lost %s it is added",
+  async (when) => {
+    const time = new VirtualTime(1);
+    const world = new World(time);
+    const service: Service = {
+      world,
+      calls: new Calls(time),
+      keys: [],
+      replicas: 3,
+      isBusy: false,
+      options: () => ({ seeds: ["a:1"], nodeProbationPeriod: 0 }),
+    };
+    const nodes = ["a", "b", "c"].map((name) => new Instance(service, name));
+    const [caller, dead] = nodes as [Instance, Instance];
+    const core = () => caller.lifecycle!.core();
+    const groups = () => GROUPS.map((name) => core().group(name));
+
+    const realTurns = simulateTurns(time, false);
+    await runIn(world, "npx vitest run test/simulation/dead-creator.test.ts", async () => {
+      for (const node of nodes) node.start();
+      await time.until("a cluster", () => nodes.every(({ fleet }) => fleet !== undefined));
+      for (const { owner, fleet } of nodes) {
+        for (const name of GROUPS)
+          void time.as(owner, () => fleet!.bindGroupModule(name, sumModule));
+      }
+      await time.run(10_000);
+      // A paused process keeps its connections for a second.
+      if (when === "after") world.pause(world.engine(dead.id)!, 60_000);
+      else {
+        dead.kill();
+        await time.until("a lost connection", () => !core().controller.isReachable(dead.id));
+      }
+
+      for (const name of GROUPS) {
+        const add = () => caller.fleet!.addConsensusGroup(name, 3, { module: sumModule });
+        void time.as(caller.owner, add).catch((error) => time.fail(error));
+      }
+      await time.until("the groups", () => groups().every((group) => group !== undefined));
+      expect(groups().map((group) => group!.members[0])).toContain(dead.id);
+      expect(core().controller.isReachable(dead.id)).toBe(when === "after");
+      await time.until("a lost connection", () => !core().controller.isReachable(dead.id));
+
+      // Virtual time: this allows for an election, but not for another voter's turn.
+      await time.run(1_000);
+      expect(groups().filter((group) => !group!.created)).toEqual([]);
+    }).finally(realTurns);
+  },
+);
