@@ -1,7 +1,9 @@
-/** A new group's first member initializes it, so its death must not hold up the other voters. */
-import { expect, test } from "vitest";
+/** The death of the node that creates a group or keyspace must not hold up the others. */
+import { expect, test, vi } from "vitest";
+import { TRANSACTION_IDS_KEYSPACE } from "../../ts/calls/transactions/ids.ts";
+import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { sumModule } from "../integration/node/support/placement.ts";
-import { Calls } from "./calls.ts";
+import { Calls, KEYSPACE } from "./calls.ts";
 import { runIn } from "./harness.ts";
 import { simulateTurns } from "./patch.ts";
 import { Instance, type Service } from "./turnover/instance.ts";
@@ -11,26 +13,33 @@ import { World } from "./world.ts";
 /** Enough for every node to be the first member of one. */
 const GROUPS = ["a", "b", "c", "d", "e", "f"];
 
+const AGAIN = "npx vitest run test/simulation/dead-creator.test.ts";
+
+function threeNodes() {
+  const time = new VirtualTime(1);
+  const world = new World(time);
+  const service: Service = {
+    world,
+    calls: new Calls(time),
+    keys: [],
+    replicas: 3,
+    isBusy: false,
+    options: () => ({ seeds: ["a:1"], nodeProbationPeriod: 0 }),
+  };
+  const nodes = ["a", "b", "c"].map((name) => new Instance(service, name));
+  return { time, world, nodes };
+}
+
 test.each(["before", "after"])(
   "a new group does not wait for a creator whose connection is lost %s it is added",
   async (when) => {
-    const time = new VirtualTime(1);
-    const world = new World(time);
-    const service: Service = {
-      world,
-      calls: new Calls(time),
-      keys: [],
-      replicas: 3,
-      isBusy: false,
-      options: () => ({ seeds: ["a:1"], nodeProbationPeriod: 0 }),
-    };
-    const nodes = ["a", "b", "c"].map((name) => new Instance(service, name));
+    const { time, world, nodes } = threeNodes();
     const [caller, dead] = nodes as [Instance, Instance];
     const core = () => caller.lifecycle!.core();
     const groups = () => GROUPS.map((name) => core().group(name));
 
     const realTurns = simulateTurns(time, false);
-    await runIn(world, "npx vitest run test/simulation/dead-creator.test.ts", async () => {
+    await runIn(world, AGAIN, async () => {
       for (const node of nodes) node.start();
       await time.until("a cluster", () => nodes.every(({ fleet }) => fleet !== undefined));
       for (const { owner, fleet } of nodes) {
@@ -60,3 +69,33 @@ test.each(["before", "after"])(
     }).finally(realTurns);
   },
 );
+
+test("the keyspace of transaction ids is completed after its registration was cut short", async () => {
+  const { time, world, nodes } = threeNodes();
+  const [caller] = nodes as [Instance];
+  const entry = () =>
+    caller.lifecycle!.keyspaces().directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE);
+  const start = () => {
+    for (const node of nodes) node.start();
+    return time.until("a cluster", () => nodes.every(({ fleet }) => fleet !== undefined));
+  };
+
+  const realTurns = simulateTurns(time, false);
+  await runIn(world, AGAIN, async () => {
+    await start();
+    await time.run(10_000);
+    // The crash comes before the fleet has the shard's group.
+    for (const { lifecycle } of nodes)
+      vi.spyOn(lifecycle!.core().controller, "waitUntilPlaceable").mockReturnValue(
+        new Promise(() => undefined),
+      );
+    const operation = new RaftKVFunctions(caller.lifecycle!).atomic().query(KEYSPACE, "key", "all");
+    void time.as(caller.owner, () => operation.commit({ id: "first" }));
+    await time.until("the registration", () => entry() !== undefined);
+    expect(entry()!.shards).toEqual([]);
+    for (const node of nodes) node.kill();
+
+    await start();
+    await time.until("the first shard", () => (entry()?.shards.length ?? 0) > 0);
+  }).finally(realTurns);
+});

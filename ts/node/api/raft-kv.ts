@@ -18,6 +18,7 @@ import {
   transactionIdsModule,
 } from "../../calls/transactions/ids.ts";
 import { InteractiveRun } from "../../calls/transactions/run.ts";
+import type { BuiltInId } from "../../cluster/directory/state.ts";
 import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import { reportHookFailure } from "../../config/logging/hook-failures.ts";
 import {
@@ -85,12 +86,15 @@ export class RaftKVFunctions {
     this.endpoint = endpoint;
     this.transactions = new NodeTransactionHost(endpoint, {
       keyspace: (name) => this.keyspace(name),
-      openIds: () =>
-        this.openKeyspace(
+      openIds: (hosted) =>
+        this.open(
+          "open",
           TRANSACTION_IDS_KEYSPACE,
           transactionIdsModule,
           null,
           TRANSACTION_IDS_POLICY,
+          undefined,
+          hosted,
         ),
     });
   }
@@ -553,6 +557,7 @@ export class RaftKVFunctions {
     hook: unknown,
     policy: Policy,
     raftOptions: RaftOptions | undefined,
+    hosted?: BuiltInId,
   ): Promise<void> {
     const access = await this.endpoint.access();
     checkKeyspaceName(name);
@@ -567,7 +572,7 @@ export class RaftKVFunctions {
     if (this.hasOtherKind(name, module)) await access.syncIfRemoved(name);
     if (mode === "open") {
       await this.bind(name, module, hook, raftOptions);
-      return access.registerIfMissing(name, fields, raftOptions);
+      return access.registerIfMissing(name, fields, raftOptions, hosted);
     }
     // Registering an existing keyspace fails, and must not replace its running module.
     await this.bind(name, module, hook, raftOptions, "stays");

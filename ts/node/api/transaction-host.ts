@@ -8,6 +8,7 @@ import {
   transactionIdsModule,
 } from "../../calls/transactions/ids.ts";
 import { IDS_RANK, type PlannedKeyspace } from "../../calls/transactions/plan.ts";
+import type { BuiltInId } from "../../cluster/directory/state.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
 import type { Keyspace, NodeOrClient } from "./keyspace.ts";
@@ -16,7 +17,8 @@ import type { TransactionHost } from "./transactions.ts";
 /** The parts of `RaftKV` that transactions use. */
 export interface KeyspaceOpener {
   keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown>;
-  openIds(): Promise<unknown>;
+  /** If this creates the keyspace, all members bind `hosted`. */
+  openIds(hosted: BuiltInId | undefined): Promise<unknown>;
 }
 
 /** Follows the node's lifecycle, and opens the keyspace of idempotency keys on demand. */
@@ -65,14 +67,16 @@ export class NodeTransactionHost implements TransactionHost {
   /** Every member must host the module, or a coordinator's death could block its own recovery. */
   private async open(): Promise<void> {
     const { endpoint } = this;
-    const isHosted = () =>
-      endpoint.gateway().keyspaces.directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE)?.settings
-        .isHosted === true;
+    const isHosted = () => {
+      const entry = endpoint.gateway().keyspaces.directory?.keyspaces.get(TRANSACTION_IDS_KEYSPACE);
+      return entry?.settings.isHosted === true && entry.shards.length > 0;
+    };
     try {
       if (isHosted() && !endpoint.isClient) return;
-      await this.opener.openIds();
       const builtIn = builtInIdOf(transactionIdsModule);
-      if (endpoint.isClient || builtIn === undefined) return;
+      await this.opener.openIds(builtIn);
+      if (endpoint.isClient || builtIn === undefined || isHosted()) return;
+      // Older releases register the keyspace first and label it afterwards.
       await (await endpoint.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
     } catch (error) {
       this.ids = undefined;
