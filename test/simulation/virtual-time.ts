@@ -1,5 +1,7 @@
 /** Deterministic timers, clocks and randomness. */
 
+import crypto from "node:crypto";
+import { syncBuiltinESMExports } from "node:module";
 import { pick, seeded } from "../integration/node/support/random.ts";
 import { Timers } from "../unit/cluster/timers.ts";
 
@@ -40,7 +42,7 @@ const REAL = {
 };
 
 /**
- * While installed, replaces the global timers, clocks and `Math.random`.
+ * While installed, replaces the global timers, clocks, `Math.random` and `randomUUID`.
  *
  * A timer belongs to the simulated process that set it, and never fires after that process crashes.
  * Microtasks are drained between timers.
@@ -54,11 +56,14 @@ export class VirtualTime {
   steps = 0;
   /** Why the run has to end. */
   failure: unknown;
+  /** A separate sequence, so that ids do not consume that of the faults. */
+  private readonly idRandom: () => number;
   private readonly timers = new Timers();
   current: Owner | undefined;
 
   constructor(seed: number) {
     this.random = seeded(Math.imul(seed, 0x9e3779b1));
+    this.idRandom = seeded(Math.imul(seed, 0x85ebca6b));
   }
 
   between(least: number, most: number): number {
@@ -168,6 +173,9 @@ export class VirtualTime {
     performance.eventLoopUtilization = () => ({ idle: 0, active: this.now, utilization: 1 });
     performance.now = () => this.now;
     mathematics.random = () => this.random();
+    const { randomUUID } = crypto;
+    crypto.randomUUID = () => this.uuid();
+    syncBuiltinESMExports();
     dates.now = () => this.wallTime(this.current);
     return () => {
       Object.assign(globalThis, REAL);
@@ -175,7 +183,14 @@ export class VirtualTime {
       performance.now = before.now;
       mathematics.random = before.random;
       dates.now = before.date;
+      crypto.randomUUID = randomUUID;
+      syncBuiltinESMExports();
     };
+  }
+
+  private uuid(): crypto.UUID {
+    const digit = () => Math.floor(this.idRandom() * 16).toString(16);
+    return "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replace(/x/g, digit) as crypto.UUID;
   }
 
   private set(repeat: boolean, delay: number, callback: () => void): Handle {
