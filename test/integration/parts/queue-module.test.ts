@@ -234,3 +234,22 @@ it("does not plan to evict a result that has expired", () => {
   queue.now += HOUR;
   expect(queue.query({ view: "task", dead: 0 })).toMatchObject({ segments: [{ first: 2 }] });
 });
+
+it.each([
+  ["extend", "perform", { evicted: [] }, false],
+  ["do not extend", "only add jobs beside", { added: [] }, true],
+])("moves %s the assignment of a task that they %s", (_extend, _perform, move, isReassigned) => {
+  const queue = new QueueHarness();
+  const asksForTask = () => queue.work({ want: 0 }).hasTask;
+  queue.send({ type: "create archive" });
+  for (let job = 0; job < 4; job++) queue.add("x".repeat(900_000));
+  queue.now += HOUR;
+  expect([asksForTask(), asksForTask()]).toEqual([true, false]);
+  for (let moves = 0; moves < 2; moves++) {
+    queue.now += 400;
+    const { version } = queue.query({ view: "archive", dead: 0 }) as { version: number };
+    queue.send({ type: "move", from: version, to: version + 1, ...move });
+  }
+  queue.now += 400;
+  expect(asksForTask()).toBe(isReassigned);
+});

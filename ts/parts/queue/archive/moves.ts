@@ -86,7 +86,7 @@ const SEGMENT_BYTES = 64 * 1024;
 const SEGMENT_IDS_MAX = 200;
 /** Results that expire within this time stay in the head, or their expiry would spoil the move. */
 const EXPIRING_MS = 1_000;
-/** If a process has made no move in this time, its task is reassigned. */
+/** A task that no move has worked on for this time is reassigned. */
 const ASSIGNMENT_MS = 1_000;
 
 /** Returns the version of the next move. */
@@ -215,6 +215,7 @@ function afterFirst(state: QueueState, jobs: readonly number[], bytesMax: number
 export function applyMove(state: QueueState, move: Move, now: number): void {
   const { archive } = state;
   if (archive?.version !== move.from) throw new Error(OUTDATED);
+  const isMaintenance = performs(move, nextTask(state, now));
   archive.version = move.to;
   Object.assign(archive, move.summary);
   for (const extent of move.evicted ?? []) evict(state, archive, extent);
@@ -227,9 +228,17 @@ export function applyMove(state: QueueState, move: Move, now: number): void {
   state.deadNext = Math.max(state.deadNext, move.atLeast?.deadNext ?? 0);
   for (const id of move.removed ?? []) logEnded(state, id);
   if (endsUnnamedJobs(move)) logGap(state, now);
-  // The author of a move continues with the next task, unless it was merely editing a job.
-  const isAssigned = archive.assignedUntil > now && nextTask(state, now) !== null;
-  archive.assignedUntil = isAssigned ? now + ASSIGNMENT_MS : 0;
+  // Whoever performs a task continues with the next. Other moves must not extend the assignment,
+  // because the assigned process may have died.
+  if (nextTask(state, now) === null) archive.assignedUntil = 0;
+  else if (isMaintenance && archive.assignedUntil > now)
+    archive.assignedUntil = now + ASSIGNMENT_MS;
+}
+
+function performs({ evicted, floors, summary }: Move, task: Task | null): boolean {
+  if (task === "evict") return evicted !== undefined;
+  if (task === "migrate") return summary?.hasPages !== undefined;
+  return task !== null && floors?.[task] !== undefined;
 }
 
 /** Whether a move ends a restore, or is a base-level process's removal of a pending job. */
