@@ -197,6 +197,56 @@ it("interactive transactions on a hot key take turns and commit together", async
   expect(sent("decide")).toBeLessThan(30);
 });
 
+it("a transaction that leaves a turn does not undo those before it", async () => {
+  const { node, kv, bank } = await startBank(1);
+  const runs = times(40, () => 0);
+  const controllers = runs.map(() => new AbortController());
+  const inTurn: number[] = [];
+  let runsBefore: number[] | undefined;
+  const sell = (at: number) =>
+    kv.transaction(
+      async (tx) => {
+        runs[at]!++;
+        await tx.command(bank, "sold", { add: 1 });
+        if (runs[at] === 1 || inTurn.push(at) !== 20) return;
+        // The previous callback has returned, and waits for the turn's commit.
+        runsBefore = inTurn.slice(10, 18).map((it) => runs[it]!);
+        controllers[inTurn[18]!]!.abort();
+      },
+      { ...PATIENT, signal: controllers[at]!.signal },
+    );
+  const sent = record(node);
+  const outcomes = await Promise.allSettled(times(40, sell));
+  const sold = outcomes.filter(({ status }) => status === "fulfilled").length;
+  expect(await bank.query("sold", "balance")).toBe(sold);
+  expect(inTurn.slice(10, 18).map((it) => runs[it])).toEqual(runsBefore);
+  expect(sent("decide")).toBeLessThan(15);
+});
+
+it("a turn outlasts a leader's move, so that no callback runs in vain", async () => {
+  const { node, kv, bank } = await startBank(1);
+  let [refusals, runs] = [1, 0];
+  intercept(node, async (request, send) =>
+    request.type === "reserve" && refusals-- > 0 ? retryFor("moved") : send(request),
+  );
+  await kv.transaction(async (tx) => {
+    runs++;
+    await tx.command(bank, "a", { add: 1 });
+    if (refusals >= 0) await bank.command("a", { add: 10 });
+  }, PATIENT);
+  expect(runs).toBe(3);
+});
+
+it("a callback that has waited for a key in vain runs next in a turn", async () => {
+  const { node, kv, bank } = await startBank(1);
+  intercept(node, async (request, send) =>
+    request.type === "dryRun" && request.turn === undefined ? retryFor("locked") : send(request),
+  );
+  let runs = 0;
+  await kv.transaction((tx) => tx.command(bank, "a", { add: ++runs }), PATIENT);
+  expect(await bank.query("a", "balance")).toBe(2);
+});
+
 it("a transaction beside busy writers commits in its third run", async () => {
   const { cluster, node, bank, vault } = await startBank(2);
   let [isDone, hits, runs] = [false, 0, 0];

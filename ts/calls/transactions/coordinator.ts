@@ -191,10 +191,10 @@ export class Coordinator implements Committer {
     }
   }
 
-  /** Counts a failed attempt and waits before the next. @throws If the time is over. */
-  backOff(failure: AttemptFailure, limit: TimeLimit): Promise<void> {
+  /** Counts a failed attempt and waits, unless the next will queue. @throws If the time is over. */
+  backOff(failure: AttemptFailure, limit: TimeLimit, willQueue = false): Promise<void> {
     this.metrics.retries[failure]++;
-    return limit.backOff(failure);
+    return limit.backOff(willQueue ? "locked" : failure);
   }
 
   /** A number that no attempt of this node has. */

@@ -40,8 +40,8 @@ interface Lane<T> {
 }
 
 /**
- * While a key has work in flight, later transactions on it wait, and then form the next batch in
- * arrival order. A transaction on idle keys waits for nothing. This only saves work: batches that
+ * While a key has work in flight, later transactions on it wait, and then form the next batch,
+ * oldest first. A transaction on idle keys waits for nothing. This only saves work: batches that
  * do overlap queue at the leaders.
  */
 export class KeyBatcher<T extends Batched> {
@@ -58,11 +58,13 @@ export class KeyBatcher<T extends Batched> {
     return keys.some((key) => this.lanes.has(slotOf(key, cohort)));
   }
 
-  /** Adds a transaction to the next batch on its keys, which starts at once if they are idle. */
+  /** Adds a transaction to the next batch on its keys. On idle keys, that starts soon. */
   add(member: T): void {
-    const lane = this.join(member);
-    if (lane === undefined) this.start([member]);
-    else this.follow(lane, [member]);
+    const busy = this.join(member);
+    const lane = busy ?? this.open(member.keys, member.contender);
+    this.follow(lane, [member]);
+    // Losers arrive together, and would wait for a whole batch behind the first of them.
+    if (busy === undefined) scheduler.atTurnEnd(() => this.advance(lane));
   }
 
   /** Marks idle keys as busy until `work` has settled. */
@@ -135,8 +137,7 @@ export class KeyBatcher<T extends Batched> {
 
   private advance(lane: Lane<T>, unfinished: readonly T[] = []): void {
     this.close(lane);
-    const next = [...unfinished, ...lane.waiting.splice(0)];
-    this.start(next.filter(({ isWithdrawn }) => !isWithdrawn));
+    this.start(inServingOrder([...unfinished, ...lane.waiting.splice(0)]));
   }
 
   /** Runs as many as fit one transaction's limits. The rest follow them. */
@@ -159,6 +160,18 @@ export class KeyBatcher<T extends Batched> {
     this.follow(lane, members.slice(batch.length));
     void this.run(batch, limit).then((unfinished) => this.finish(lane, batch.length, unfinished));
   }
+}
+
+/**
+ * Those that still wait, oldest first, so that a loser does not wait through the whole queue again.
+ * Those about to time out go last: under overload, they would make every batch fail.
+ */
+export function inServingOrder<T extends Batched>(members: readonly T[]): T[] {
+  const waiting = members.filter(({ isWithdrawn }) => !isWithdrawn);
+  waiting.sort((a, b) => a.contender.limit.since - b.contender.limit.since);
+  const [first, last]: [T[], T[]] = [[], []];
+  for (const member of waiting) (member.contender.limit.isEnding ? last : first).push(member);
+  return [...first, ...last];
 }
 
 /** Keys that collide merely share a batch. */

@@ -90,10 +90,11 @@ abstract class TransactionRun {
    * Repeats a commit until it succeeds, or returns `false` if a read is outdated. Contention costs a
    * bounded number of attempts, since later ones are alone and have reserved their keys.
    */
-  protected async commit(commit: Commit): Promise<boolean> {
+  protected async commit(commit: Commit, isDoomed?: () => boolean): Promise<boolean> {
     const hasReads = commit.keys.some(({ read }) => read !== undefined);
     const contender = new Contender(this.limit);
     for (;;) {
+      if (isDoomed?.()) return false;
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.commits.attempt(commit, contender);
       this.hasShared ||= contender.hasShared;
@@ -182,6 +183,8 @@ export class CallbackRun {
   readonly plan: Plan = new Plan();
   /** Whether a key has changed between two calls on it, or stayed locked. */
   isOutdated = false;
+  /** Whether a key stayed locked before it was even read. */
+  wasBlocked = false;
   readonly seat: Seat | undefined;
   private readonly ports: TransactionPorts;
   private readonly limit: TimeLimit;
@@ -299,6 +302,7 @@ export class CallbackRun {
     const answer = await ports.coordinator().dryRun(key, operations, limit, seat?.reservation);
     if (answer !== null) return answer;
     this.isOutdated = true;
+    this.wasBlocked ||= key.read === undefined;
     throw conflict();
   }
 }
@@ -312,6 +316,7 @@ export class InteractiveRun extends TransactionRun {
   private readonly contender = new Contender(this.limit);
   private known = new Plan();
   private losses = 0;
+  private takesTurns = false;
   /** Whether deferred commands are tried before the commit, because one has failed there. */
   private triesDeferred = false;
 
@@ -332,7 +337,7 @@ export class InteractiveRun extends TransactionRun {
     for (;;) {
       const earlier = this.idKey && (await this.findEarlier());
       if (earlier !== undefined) return earlier.result;
-      const seat = this.losses === 0 ? undefined : await this.takeTurn();
+      const seat = this.takesTurns ? await this.takeTurn() : undefined;
       const run = new CallbackRun(this.ports, this.limit, this.known, seat);
       const outcome = await this.limit.wait(this.settle(run)).catch((error: unknown) => {
         seat?.leave();
@@ -349,26 +354,27 @@ export class InteractiveRun extends TransactionRun {
       } finally {
         seat?.leave();
       }
-      this.recordLoss(run.plan);
-      await this.ports.coordinator().backOff("outdated", this.limit);
+      this.recordLoss(run);
+      const isFirstTurn = this.takesTurns && seat === undefined;
+      await this.ports.coordinator().backOff("outdated", this.limit, isFirstTurn);
     }
   }
 
-  private takeTurn(): Promise<Seat> | undefined {
+  private takeTurn(): Promise<Seat> {
     const { turns } = this.ports.coordinator();
     const { known, idKey } = this;
-    // Among this node's transactions, another race would have as many losers.
-    const isCrowded = this.hasShared || turns.isBusy(known.keys);
-    if (this.losses < LOSSES_BEFORE_TURN && !isCrowded) return undefined;
     return turns.enter(idKey ? [...known.keys, idKey] : [...known.keys], this.contender);
   }
 
-  private recordLoss({ keys }: Plan): void {
+  private recordLoss({ plan: { keys }, wasBlocked }: CallbackRun): void {
     this.losses++;
     const added = keys.filter((key) => this.known.find(key) === undefined);
     const fits = this.known.keys.length + added.length <= TRANSACTION_KEYS_MAX;
     if (!fits) this.known = new Plan();
     for (const key of fits ? added : keys) this.known.add(key.blank());
+    // In a crowd, another race would have as many losers.
+    const isCrowded = wasBlocked || this.hasShared || this.ports.coordinator().turns.isBusy(keys);
+    this.takesTurns ||= isCrowded || this.losses >= LOSSES_BEFORE_TURN;
   }
 
   private async settle(run: CallbackRun): Promise<PromiseSettledResult<unknown>> {
@@ -431,7 +437,8 @@ export class InteractiveRun extends TransactionRun {
     const isSingle = keys.length === 1 && !keys[0]?.read?.isSliding && !this.triesDeferred;
     if (isReadOnly && isSingle) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
-    if (!isReadOnly || keys.some(({ read }) => !read?.exists)) return this.commit(commit);
+    if (!isReadOnly || keys.some(({ read }) => !read?.exists))
+      return this.commit(commit, () => this.wouldFollowTurn(keys));
     for (;;) {
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.validate(keys, this.limit);
@@ -439,6 +446,12 @@ export class InteractiveRun extends TransactionRun {
         return failure === null;
       await coordinator.backOff(failure, this.limit);
     }
+  }
+
+  /** Whether a first run's commit would wait for a turn of this node, only to be outdated by it. */
+  private wouldFollowTurn(keys: readonly PlannedKey[]): boolean {
+    const readKeys = keys.filter(({ read }) => read !== undefined);
+    return this.losses === 0 && this.ports.coordinator().turns.isBusy(readKeys);
   }
 }
 

@@ -136,6 +136,11 @@ export class SharedCommit implements Commit {
     }
   }
 
+  /** Drops the shares whose callers have left. Those that built on them become outdated. */
+  withoutWithdrawn(): SharedCommit {
+    return this.shares.some(({ isWithdrawn }) => isWithdrawn) ? merge(this.shares) : this;
+  }
+
   recordIds(): void {
     this.distribute();
     for (const { commit } of this.shares) commit.recordIds?.();
@@ -257,7 +262,7 @@ export class CommitBatches {
 
   private async run(shares: readonly Share[], limit: TimeLimit): Promise<void> {
     const { committer } = this;
-    let shared = merge(shares);
+    const shared = merge(shares);
     if (shared.shares.length === 0) return;
     let turn: Reservation | AttemptFailure | undefined;
     try {
@@ -269,8 +274,7 @@ export class CommitBatches {
       return shared.fail(error);
     }
     if (typeof turn === "string") return shared.settle(turn);
-    if (shared.shares.some(({ isWithdrawn }) => isWithdrawn)) shared = merge(shared.shares);
-    await shared.run(committer, limit, turn);
+    await shared.withoutWithdrawn().run(committer, limit, turn);
     turn?.release();
   }
 }

@@ -7,11 +7,14 @@ import { type CallTarget, callError, type Outcome, overloadError } from "../call
 import type { AttemptFailure } from "./metrics.ts";
 
 const BACKOFF = new Backoff(2, 100);
+/** A transaction with less time left may not outlast the wait for a turn and the turn itself. */
+const ENDING_MS = 2_500;
 
 /** Bounds a transaction in time, and explains why it ran out. */
 export class TimeLimit {
   /** The number of failed attempts. */
   retries = 0;
+  readonly since: number;
   private readonly clock: { now(): number };
   private readonly until: number;
   private readonly signal: AbortSignal | undefined;
@@ -22,7 +25,7 @@ export class TimeLimit {
 
   constructor(clock: { now(): number }, timeoutMs: number, signal: AbortSignal | undefined) {
     this.clock = clock;
-    this.waitingSince = clock.now();
+    this.since = this.waitingSince = clock.now();
     this.until = this.waitingSince + timeoutMs;
     this.signal = signal;
   }
@@ -38,6 +41,11 @@ export class TimeLimit {
   /** How long the latest wait has lasted. */
   get idleMs(): number {
     return this.clock.now() - this.waitingSince;
+  }
+
+  /** Whether the time is nearly over. That applies to its last quarter at most. */
+  get isEnding(): boolean {
+    return this.leftMs < Math.min(ENDING_MS, (this.until - this.since) / 4);
   }
 
   private get leftMs(): number {

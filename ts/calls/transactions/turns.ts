@@ -1,11 +1,12 @@
 /** Runs interactive transactions that keep losing on reserved keys, where they cannot lose again. */
 import { within } from "../../base/flow/deadline.ts";
-import { BATCH_BYTES_MAX, type Batched, KeyBatcher } from "./key-batcher.ts";
+import { BATCH_BYTES_MAX, type Batched, inServingOrder, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
 import { bytesOf, type Commit, Plan, type PlannedKey } from "./plan.ts";
 import type { Reservation } from "./reservation.ts";
 import { type Committer, type Contender, Share, SharedCommit } from "./shared-commit.ts";
 import { TimeLimit } from "./time-limit.ts";
+import { TurnLocks } from "./turn-locks.ts";
 
 /** The longest that the callbacks of a turn keep other writers from its keys. */
 const TURN_MS_MAX = 2_000;
@@ -13,12 +14,14 @@ const TURN_MS_MAX = 2_000;
 const RUNNING_MAX = 16;
 const ADMISSION_MS = 500;
 const SEATS_MAX = 64;
+/** How long a turn waits for a shard that some of its seats may not need. */
+const SHARD_WAIT_MS = 300;
 
 /** A seat's view of its turn. */
 interface Turn {
   readonly reservation: Reservation;
   readonly shared: SharedCommit;
-  /** Resolves once the earlier seats that are known to use the key have left. */
+  /** Resolves once no other seat is known to be using the key. */
   predecessors(key: PlannedKey): Promise<unknown> | undefined;
 }
 
@@ -78,7 +81,7 @@ export class Seat implements Batched {
 
 /**
  * A turn reserves the keys of a batch of transactions and runs their callbacks. On a key that they
- * share, each waits for those before it and continues from their draft. They then commit in one
+ * share, one runs at a time and continues from the draft of the last. They then commit in one
  * attempt, which validates their reads as usual.
  */
 export class Turns {
@@ -113,7 +116,7 @@ export class Turns {
   /** Returns the seats that have to wait for the next turn. */
   private async run(seats: readonly Seat[], limit: TimeLimit): Promise<readonly Seat[]> {
     const plan = Plan.of(seats.flatMap((seat) => seat.keys));
-    const reservation = await this.committer.reserve(plan.keys, limit).catch(() => undefined);
+    const reservation = await this.reserve(plan.keys, limit).catch(() => undefined);
     if (typeof reservation !== "object") {
       // Each meets the obstacle in an ordinary run, if it still concerns its keys.
       for (const seat of seats) void seat.admit(undefined);
@@ -121,29 +124,52 @@ export class Turns {
     }
     const shared = new SharedCommit();
     const rest = await runCallbacks(seats, plan, { reservation, shared });
-    await shared.run(this.committer, limit, reservation);
+    await shared.withoutWithdrawn().run(this.committer, limit, reservation);
     reservation.release();
     return rest;
   }
+
+  /** Outlasts a leader's move, after which the seats would otherwise all race each other. */
+  private async reserve(
+    keys: readonly PlannedKey[],
+    limit: TimeLimit,
+  ): Promise<Reservation | AttemptFailure> {
+    let until: number | undefined;
+    for (;;) {
+      const result = await this.committer.reserve(keys, limit);
+      if (result !== "moved" && result !== "unavailable") return result;
+      until ??= performance.now() + SHARD_WAIT_MS;
+      if (performance.now() >= until) return result;
+      await limit.backOff(result);
+    }
+  }
 }
 
-/** Returns the seats that were not admitted. The first waits for no other, so it always has time. */
+/** Returns the seats that were not admitted. The first has its keys at once, so it always has time. */
 async function runCallbacks(
   seats: readonly Seat[],
   plan: Plan,
   turn: Omit<Turn, "predecessors">,
 ): Promise<readonly Seat[]> {
-  const rest = seats.filter(({ isWithdrawn }) => !isWithdrawn);
+  const rest = inServingOrder(seats);
   const running = new Set<Seat>();
-  const users = new Map<PlannedKey | undefined, Promise<unknown>>();
+  const locks = new TurnLocks<Seat>();
+  const users = new Map<PlannedKey | undefined, number>();
+  for (const key of rest.flatMap((seat) => seat.keys.map((it) => plan.find(it))))
+    users.set(key, (users.get(key) ?? 0) + 1);
   const admit = async (seat: Seat) => {
-    const keys = seat.keys.map((key) => plan.find(key));
-    const earlier = new Map(keys.map((key) => [key, users.get(key)]));
-    const left = seat.admit({ ...turn, predecessors: (key) => earlier.get(plan.find(key)) });
-    for (const key of keys) users.set(key, earlier.get(key)?.then(() => left) ?? left);
+    const keys = new Set(seat.keys.map((key) => plan.find(key) as PlannedKey));
+    const acquired = locks.acquire(seat, [...keys]);
+    const predecessors = (used: PlannedKey) => {
+      const key = plan.find(used);
+      if (key === undefined) return undefined;
+      if (keys.has(key)) return users.get(key) === 1 ? undefined : acquired;
+      return acquired.then(() => (seat.isWithdrawn ? undefined : locks.acquireFurther(seat, key)));
+    };
     running.add(seat);
-    await left;
+    await seat.admit({ ...turn, predecessors });
     running.delete(seat);
+    locks.release(seat);
   };
   const until = performance.now() + ADMISSION_MS;
   const admitWhileOpen = async () => {

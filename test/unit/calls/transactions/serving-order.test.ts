@@ -1,0 +1,52 @@
+/** The order in which contending transactions get their keys. */
+import { expect, it } from "vitest";
+import { inServingOrder } from "../../../../ts/calls/transactions/key-batcher.ts";
+import { PlannedKey } from "../../../../ts/calls/transactions/plan.ts";
+import { Contender } from "../../../../ts/calls/transactions/shared-commit.ts";
+import { TimeLimit } from "../../../../ts/calls/transactions/time-limit.ts";
+import { TurnLocks } from "../../../../ts/calls/transactions/turn-locks.ts";
+
+const keyOf = (name: string) => new PlannedKey({ name: "bank", number: 1, rank: 0 }, name, 0, 1);
+const [a, b, c] = [keyOf("a"), keyOf("b"), keyOf("c")];
+
+it("the oldest transactions go first, unless they are about to time out", () => {
+  let now = 0;
+  const member = (name: string, since: number, timeoutMs: number) => {
+    now = since;
+    const contender = new Contender(new TimeLimit({ now: () => now }, timeoutMs, undefined));
+    return { name, contender, keys: [], batchMax: 1, isWithdrawn: name === "gone" };
+  };
+  const members = [
+    member("ending", 0, 10_000),
+    member("young", 8_995, 10_000),
+    member("brief", 8_990, 100),
+    member("gone", 5_000, 10_000),
+    member("old", 3_000, 10_000),
+  ];
+  now = 9_000;
+  const order = inServingOrder(members).map(({ name }) => name);
+  expect(order).toEqual(["old", "brief", "young", "ending"]);
+});
+
+it("a callback on free keys passes one that waits", async () => {
+  const locks = new TurnLocks<number>();
+  const granted: number[] = [];
+  const requests = [[a], [a, b], [b, c]].map((keys, at) =>
+    locks.acquire(at, keys).then(() => granted.push(at)),
+  );
+  await requests[2];
+  locks.release(0);
+  await Promise.resolve();
+  expect(granted).toEqual([0, 2]);
+  locks.release(2);
+  await requests[1];
+});
+
+it("of two callbacks that want each other's key, only one waits", async () => {
+  const locks = new TurnLocks<number>();
+  await Promise.all([locks.acquire(0, [a]), locks.acquire(1, [b])]);
+  const waiting = locks.acquireFurther(0, b);
+  expect([waiting, locks.acquireFurther(1, a)]).toEqual([expect.any(Promise), undefined]);
+  locks.release(1);
+  await waiting;
+});
