@@ -1,4 +1,7 @@
 /** Finds and lists jobs, whether they are in the head or in the archive. */
+
+import { copyValue } from "../../../base/codec/value.ts";
+import { scheduler } from "../../../base/flow/scheduler.ts";
 import type { KeyRange, QueueConnection } from "../connection.ts";
 import { LIST_BYTES_MAX } from "../dead-letters.ts";
 import { COUNTED_MAX, type HeadView, readyAt, type ViewRequest } from "../head-queries.ts";
@@ -30,6 +33,8 @@ export class JobLookup {
   private readonly connection: QueueConnection;
   private readonly archive: Archive;
   private readonly upgrade: () => Promise<void>;
+  /** The segment reads that start at the end of this event-loop turn. */
+  private readonly wanted = new Map<string, Promise<Segment | undefined>>();
 
   /** `upgrade` gives the queue an archive, or rejects with `UPGRADE_REQUIRED`. */
   constructor(connection: QueueConnection, archive: Archive, upgrade: () => Promise<void>) {
@@ -99,7 +104,7 @@ export class JobLookup {
     // A job that was loaded between the two reads was in neither.
     const { version } = (await this.connection.view({ view: "archive" })) ?? view;
     if (version !== view.version) sources.push(read(await this.connection.view(request)));
-    return merge(sources, limit);
+    return copyValue(merge(sources, limit));
   }
 
   private async listArchived(state: JobState, after: string, limit: number): Promise<Listed> {
@@ -110,7 +115,7 @@ export class JobLookup {
     let keys: SegmentKey[] = [];
     let [bytes, unread] = [0, 0];
     const read = async () => {
-      for (const segment of await this.archive.read(keys)) {
+      for (const segment of await this.readShared(keys)) {
         const all = segment?.records.map((_, at) => slice(segment, at, at + 1)) ?? [];
         jobs.push(...all.filter((one) => itemOf(one) > after));
       }
@@ -136,6 +141,25 @@ export class JobLookup {
     return { jobs, hasMore: false };
   }
 
+  /**
+   * Reads segments once for all callers of an event-loop turn, which must not modify them. A segment
+   * holds up to 200 jobs, and a page or a status usually needs only its first.
+   */
+  private readShared(keys: readonly SegmentKey[]): Promise<(Segment | undefined)[]> {
+    const read = async (name: string, key: SegmentKey) => {
+      await scheduler.turnEnd();
+      this.wanted.delete(name);
+      return (await this.archive.read([key]))[0];
+    };
+    const reads = keys.map((key) => {
+      const name = key.join();
+      const shared = this.wanted.get(name) ?? read(name, key);
+      this.wanted.set(name, shared);
+      return shared;
+    });
+    return Promise.all(reads);
+  }
+
   /** Counts the archived jobs that are due. */
   async countDue({ now }: HeadView): Promise<number> {
     const range = { start: ["delayed"], end: ["delayed", now + 1], limit: 1_000 };
@@ -156,7 +180,7 @@ export class JobLookup {
       keys.push(key);
       rank = key[1] + 1;
     }
-    const times = [...view.segments, ...(await this.archive.read(keys))].map(
+    const times = [...view.segments, ...(await this.readShared(keys))].map(
       (job) => job && readyAt(job),
     );
     if (view.hasDueJobs) times.push((await this.firstKey({ prefix: ["delayed"] }))?.[1]);
