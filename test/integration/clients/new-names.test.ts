@@ -82,7 +82,12 @@ it("on a member whose replicas lag", async () => {
   const [lagging, others] = [nodes[3] as RaftKVNode, nodes.slice(0, 3)];
   const [handle] = await Promise.all([bind(lagging), ...others.map(bind)]);
   // The others must not depend on it.
-  await member.fleet.admin.drain(coreOf(lagging).nodeName, { wait: true });
+  const { nodeName } = coreOf(lagging);
+  await member.fleet.admin.drain(nodeName, { wait: true });
+  const leaders = async () => (await member.fleet.admin.groups()).map(({ leader }) => leader);
+  await expect
+    .poll(leaders)
+    .toSatisfy((all: unknown[]) => all.every((it) => it && it !== nodeName));
   // Holds the metadata back without a partition, whose elections would outlast the brief lookups.
   const { host } = coreOf(lagging);
   const held: Parameters<typeof host.receive>[] = [];
