@@ -15,7 +15,7 @@ import { untilServed } from "./service.mjs";
 import { TRANSACTION_COMMANDS, TransactionWork } from "./transaction-work.mjs";
 
 const options = JSON.parse(argument(0));
-const { history, build, clockShift } = JSON.parse(argument(1));
+const { history, build, isMixed, clockShift } = JSON.parse(argument(1));
 const { connect, createNode, openStore } = await import(
   build === undefined ? "raft-kv" : `${build}/dist/index.mjs`
 );
@@ -25,8 +25,11 @@ let nextId = 0;
 /** The keyspace that is a plain store instead of running `module`, if any. */
 let storeName;
 
-/** The share of reads that are listings, and of writes that a listing overlaps. */
-const LISTED = 0.2;
+/**
+ * The share of reads that are listings, and of writes that a listing overlaps. A leader of 0.2.0
+ * lets a listing run ahead of its queries, so a run with older nodes has none.
+ */
+const LISTED = isMixed ? 0 : 0.2;
 /** About as long as a slow commit. */
 const COMMIT_MS = 8;
 

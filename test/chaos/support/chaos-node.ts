@@ -52,7 +52,8 @@ export class ChaosNode extends ProcessNode {
   protected override launch(options: string): Running {
     const { history, wrapper, environment } = this.nodeEnv;
     const build = this.starts++ < 2 * this.index ? EARLIER : undefined;
-    const own = JSON.stringify({ history, build, clockShift: this.clockShift });
+    const isMixed = EARLIER !== undefined;
+    const own = JSON.stringify({ history, build, isMixed, clockShift: this.clockShift });
     const program = [process.execPath, PROGRAM, options, own];
     const [command, ...args] = [...wrapper, ...shiftedBy(this.clockShift), ...program];
     const spoken = { ...environment, RAFT_KV_TEST_LOG: "1" };
