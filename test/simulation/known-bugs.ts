@@ -231,7 +231,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     inject: () => patch(RetryBatcher.prototype, "add", renumbered()),
     violation:
       /took effect 2 times|is not settled|overtook|was reported as not applied|but is unavailable/,
-    seed: 2,
+    seed: 4,
   },
   {
     name: "a retry is applied again instead of being deduplicated",
