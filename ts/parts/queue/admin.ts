@@ -1,4 +1,5 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
+import { pause } from "../../base/flow/deadline.ts";
 import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
 import { clearDeadJobs, JobEditor } from "./edits.ts";
@@ -155,7 +156,7 @@ export class QueueAdmin<Data = unknown> {
     await this.store.command({ type: "pause", isPaused: true });
     // A worker learns of the pause from its next command, but starts no job that it has held longer.
     const counts = await this.store.query<QueueCounts>("counts");
-    if (counts?.active) await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    if (counts?.active) await pause(PAUSE_MS);
   }
 
   /** Resumes a paused queue for all processes. */
