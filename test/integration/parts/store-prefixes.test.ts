@@ -8,7 +8,7 @@ import type { KeyCache } from "../../../ts/shard/leader/cache/key-cache.ts";
 import { ExpiryScanner } from "../../../ts/shard/leader/expiry/expiry.ts";
 import { Leadership } from "../../../ts/shard/leader/leadership.ts";
 import type { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
-import { CLEARED_KEYS_PER_ENTRY } from "../../../ts/shard/leader/write/bulk-operations.ts";
+import { CLEARED_KEYS_PER_ENTRY } from "../../../ts/shard/leader/write/bulk-clear.ts";
 import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { newClient, startMembers } from "../clients/members.ts";
 import { FOUR_SHARDS, fill, openOrdered, range } from "../node/listing/support.ts";

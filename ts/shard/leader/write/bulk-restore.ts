@@ -1,0 +1,50 @@
+/** One step of a restore or an import: writes a batch of backup entries. */
+import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
+import { Refusal } from "../../../replica/machine/machine.ts";
+import type { EntryImage } from "../../protocol/entry-codec.ts";
+import { MALFORMED_ENTRY, type PlaceCommand, planRestore } from "../../protocol/restore.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import type { Call } from "../intake/calls.ts";
+import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
+
+/** Returns `false` if it must run again after the work that it has just started. */
+export function place(context: BulkOperationsContext, call: Call, command: PlaceCommand): boolean {
+  const { queues, keys, settled, range } = context;
+  const now = context.now();
+  const ended = new Set<CachedKey>();
+  const find = (image: EntryImage) => {
+    const key = queues.values.refresh(keys.ofImage(image));
+    if (key.isExpired(now)) ended.add(key);
+    const { value, size, ends, alarms } = key;
+    // Many small backup entries may each load a large existing value.
+    if (key.bytes > LIGHT_VALUE_BYTES_MAX) key.unload();
+    return { value, size, ends, alarms };
+  };
+  const plan = planRestore(command, range(), now, find, context.module());
+  if (plan === null) {
+    settled(call, new Refusal("REJECTED", MALFORMED_ENTRY));
+    return true;
+  }
+  if (ended.size > 0) {
+    for (const key of ended) queues.expire(key);
+    queues.flush();
+    return false;
+  }
+  const images = new Map(plan.taken.map((image) => [keys.ofImage(image), image]));
+  const result = resultOf(plan.reply);
+  applyBulk(
+    context,
+    [...images.keys()],
+    call,
+    () => result,
+    (key, perKeyCall) => {
+      const { value, size, ends, alarms } = images.get(key) as EntryImage;
+      key.add(perKeyCall);
+      key.set(value, size);
+      key.isFresh = true;
+      key.endsAfter = ends;
+      key.alarmsAfter = alarms;
+    },
+  );
+  return true;
+}
