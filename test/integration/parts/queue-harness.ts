@@ -1,7 +1,7 @@
 /** A queue without a cluster, on a clock that tests set. */
 import type { DeadRecord } from "../../../ts/parts/queue/dead-letters.ts";
 import type { QueueCounts } from "../../../ts/parts/queue/head-queries.ts";
-import { type JobOptions, newJob, readRecord } from "../../../ts/parts/queue/job.ts";
+import { type JobOptions, newJob } from "../../../ts/parts/queue/job.ts";
 import {
   type AddResult,
   type QueueCommand,
@@ -9,6 +9,7 @@ import {
   queueModule,
   type WorkResult,
 } from "../../../ts/parts/queue/module.ts";
+import { readRecord } from "../../../ts/parts/queue/record.ts";
 import { entryNumber, KIND, type QueueState } from "../../../ts/parts/queue/state.ts";
 
 export const START = Date.UTC(2030, 0, 1);

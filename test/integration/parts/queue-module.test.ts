@@ -1,7 +1,8 @@
 /** The rules of a queue, on a clock that the tests set. */
 import { expect, it } from "vitest";
-import { newJob, readRecord } from "../../../ts/parts/queue/job.ts";
+import { newJob } from "../../../ts/parts/queue/job.ts";
 import { type AddResult, type QueueCommand, queueModule } from "../../../ts/parts/queue/module.ts";
+import { readRecord } from "../../../ts/parts/queue/record.ts";
 import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 import { LEASE, NO_OUTCOMES, QueueHarness, START, type TestJob } from "./queue-harness.ts";
 

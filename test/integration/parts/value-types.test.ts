@@ -1,7 +1,8 @@
 /** Every supported value type passes through the parts that store application data. */
 import { expect, it } from "vitest";
 import { openCache, openPresence, openQueue, openSessions } from "../../../ts/parts/index.ts";
-import { newJob, readRecord, toRecord } from "../../../ts/parts/queue/job.ts";
+import { newJob } from "../../../ts/parts/queue/job.ts";
+import { readRecord, toRecord } from "../../../ts/parts/queue/record.ts";
 import { chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { settle } from "./idle-queue.ts";

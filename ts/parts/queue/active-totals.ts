@@ -5,7 +5,7 @@
  * changes the last token or the active count, so those two fields reveal outdated totals.
  */
 
-import type { JobRecord } from "./job.ts";
+import type { JobRecord } from "./record.ts";
 import {
   type ActiveTotals,
   entryKey,

@@ -5,8 +5,8 @@ import { CONTROL_LEVEL, type QueueKeyspace, type Transactor } from "./connection
 import { type Drained, Drainer } from "./drain.ts";
 import { clearDeadJobs, JobEditor } from "./edits.ts";
 import type { QueueCounts, QueueTotals } from "./head-queries.ts";
-import { type Failure, type JobRecord, readRecord } from "./job.ts";
 import { checkLimits, type LimitChanges } from "./limits.ts";
+import { type Failure, type JobRecord, readRecord } from "./record.ts";
 import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
 import type { QueueLimits } from "./state.ts";
 import { QueueStore } from "./store.ts";

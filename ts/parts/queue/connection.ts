@@ -8,7 +8,6 @@ import {
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
 import {
-  type CanPack,
   type DefaultJobOptions,
   type JobOptions,
   type NewJob,
@@ -17,6 +16,7 @@ import {
 } from "./job.ts";
 import type { QueueCommand, QueueQuery } from "./module.ts";
 import { PACKING_LEVEL } from "./packing.ts";
+import type { CanPack } from "./record.ts";
 
 /** A queue's keyspace. */
 export type QueueKeyspace = Keyspace<QueueKey, QueueCommand, unknown, QueueQuery, unknown>;

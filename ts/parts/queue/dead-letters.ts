@@ -1,7 +1,7 @@
 /** Dead letters: jobs that failed permanently and stay until they are retried or removed. */
 
 import { logEnded } from "./ended-jobs.ts";
-import { bytesOf, customIdOf, type JobRecord, unpackRecord } from "./job.ts";
+import { bytesOf, customIdOf, type JobRecord, unpackRecord } from "./record.ts";
 import { entryKey, KIND, noteOf, type QueueState, recordOf } from "./state.ts";
 
 /** A dead job as returned by a query. `at` is the time of its last failure. */

@@ -4,8 +4,8 @@ import { turnWait } from "./archive/turn-order.ts";
 import { LIST_BYTES_MAX } from "./dead-letters.ts";
 import { type CancelledJobs, cancelledSince, type EndedJobs, endedSince } from "./ended-jobs.ts";
 import { countUpTo, rankOf } from "./heap.ts";
-import { type JobRecord, readRecord } from "./job.ts";
 import { pageNames } from "./legacy/pages.ts";
+import { type JobRecord, readRecord } from "./record.ts";
 import {
   asOf,
   describe,

@@ -25,7 +25,7 @@ import { listDead } from "./dead-letters.ts";
 import { logEnded, withEndedLog } from "./ended-jobs.ts";
 import { countsOf, type ViewRequest, viewOf } from "./head-queries.ts";
 import { heapPeek, rankOf } from "./heap.ts";
-import { type JobRecord, type NewJob, unpackJob } from "./job.ts";
+import { type NewJob, unpackJob } from "./job.ts";
 import {
   PAGE_PREFIX,
   type PageCommand,
@@ -39,6 +39,7 @@ import {
 import { type LimitChanges, leaseWithinLimits, limitWait, setLimits, UNNAMED } from "./limits.ts";
 import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
+import type { JobRecord } from "./record.ts";
 import { emptyQueue, KIND, pad, type QueueState, rowsOf, tokenOf } from "./state.ts";
 import {
   add,

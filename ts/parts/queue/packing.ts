@@ -5,7 +5,7 @@
  * The head therefore packs records that are not JSON into strings, and unpacks those that leave it.
  * A leader below `PACKING_LEVEL` could not read them, so a process first enables that level.
  */
-import { bytesOf, type JobRecord, packRecord } from "./job.ts";
+import { bytesOf, type JobRecord, packRecord } from "./record.ts";
 import type { QueueState } from "./state.ts";
 
 /** The feature level that packing needs. */

@@ -23,8 +23,6 @@ import {
 import { JobCancelledError, JobTimeoutError, UnrecoverableError } from "./errors.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import {
-  type Backoff,
-  bytesOf,
   bytesOfAll,
   checkDefaults,
   type DefaultJobOptions,
@@ -35,6 +33,7 @@ import {
 } from "./job.ts";
 import type { LimitChanges } from "./limits.ts";
 import { type QueueCommand, queueModule, type WorkResult } from "./module.ts";
+import { type Backoff, bytesOf } from "./record.ts";
 import { JobFailedError, ResultWaiters } from "./results.ts";
 import type { JobState } from "./segment.ts";
 import type { QueueLimits } from "./state.ts";

@@ -7,7 +7,7 @@ import { RaftKVError } from "../../node/core-api.ts";
 import { HEAD_KEY } from "./archive/keys.ts";
 import type { EndedJobs } from "./ended-jobs.ts";
 import type { HeadView } from "./head-queries.ts";
-import { type JobRecord, readRecord } from "./job.ts";
+import { type JobRecord, readRecord } from "./record.ts";
 import type { QueueStore } from "./store.ts";
 
 /** The rejection of `Queue.waitForResult` for a job that failed permanently. */

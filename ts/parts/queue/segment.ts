@@ -1,7 +1,8 @@
 /** The form in which jobs leave the head: for the archive, or as the answer to a query. */
 import { deadJobs, graveOf } from "./dead-letters.ts";
 import { heapFind, heapItem, heapItems, jobOf, rankOf } from "./heap.ts";
-import { bytesOf, type JobRecord, PRIORITY_MAX, unpackRecord } from "./job.ts";
+import { PRIORITY_MAX } from "./job.ts";
+import { bytesOf, type JobRecord, unpackRecord } from "./record.ts";
 import {
   entryKey,
   type JobNote,

@@ -3,7 +3,7 @@
  * needed soon move to the archive (`archive/`). Field names and `KIND` values are part of the data
  * format.
  */
-import { bytesOf, type JobRecord } from "./job.ts";
+import { bytesOf, type JobRecord } from "./record.ts";
 
 /** The tables that share `QueueState.entries`, each indexed by job number or position. */
 export const KIND = {

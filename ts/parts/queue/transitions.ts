@@ -11,27 +11,23 @@ import { addDead, deadJobs, removeDead } from "./dead-letters.ts";
 import { logCancelled, logEnded, logGap } from "./ended-jobs.ts";
 import { describeFailure, JobCancelledError, JobTimeoutError } from "./errors.ts";
 import { heapFind, heapInsert, heapItem, heapPeek, heapRemove, jobOf, rankOf } from "./heap.ts";
+import { isNumericId, type NewJob, PRIORITY_MAX, retryDelay, unpackJob } from "./job.ts";
+import { firstPaged } from "./legacy/pages.ts";
+import { storeRecord } from "./packing.ts";
+import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
 import {
   bytesOf,
   customIdOf,
   DONE_MS,
   type Failure,
-  isNumericId,
   type JobRecord,
   keepIdOf,
-  type NewJob,
-  PRIORITY_MAX,
   packRecord,
   readRecord,
-  retryDelay,
   stamp,
-  unpackJob,
   unpackRecord,
   withFailure,
-} from "./job.ts";
-import { firstPaged } from "./legacy/pages.ts";
-import { storeRecord } from "./packing.ts";
-import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
+} from "./record.ts";
 import {
   entryKey,
   idBytes,

@@ -2,7 +2,7 @@
 import { checkDuration, optionError } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
-import { readRecord, type Settings } from "./job.ts";
+import { readRecord, type Settings } from "./record.ts";
 import type { LeasedJob } from "./transitions.ts";
 
 /** The job passed to a handler. */

@@ -13,8 +13,9 @@ import {
   JobTimeoutError,
   UnrecoverableError,
 } from "./errors.ts";
-import { bytesOf, type CanPack, retryDelay, toRecord } from "./job.ts";
+import { retryDelay } from "./job.ts";
 import type { QueueCommand, WorkResult } from "./module.ts";
+import { bytesOf, type CanPack, toRecord } from "./record.ts";
 import type { Completion, LeasedJob } from "./transitions.ts";
 import { type FailureLog, type QueueWorkerEvents, WorkerEvents } from "./worker-events.ts";
 import { type Job, type JobLease, type JobPorts, JobRun, WorkerLeases } from "./worker-leases.ts";

@@ -4,8 +4,8 @@ import { RaftKVError } from "../../../node/core-api.ts";
 import type { QueueConnection } from "../connection.ts";
 import type { HeadView } from "../head-queries.ts";
 import { heapItem } from "../heap.ts";
-import { DONE_MS } from "../job.ts";
 import { PageMigration } from "../legacy/migration.ts";
+import { DONE_MS } from "../record.ts";
 import type { Segment } from "../segment.ts";
 import {
   type Archived,

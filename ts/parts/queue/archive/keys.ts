@@ -15,16 +15,8 @@
  */
 import type { CommandContext } from "../../../node/core-api.ts";
 import { unknownRequest } from "../../unknown-request.ts";
-import {
-  bytesOfAll,
-  customIdOf,
-  type JobRecord,
-  keepIdOf,
-  type NewJob,
-  PRIORITY_MAX,
-  readRecord,
-  unpackJob,
-} from "../job.ts";
+import { bytesOfAll, type NewJob, PRIORITY_MAX, unpackJob } from "../job.ts";
+import { customIdOf, type JobRecord, keepIdOf, readRecord } from "../record.ts";
 import { type JobState, type Segment, segmentBytes } from "../segment.ts";
 
 export const HEAD_KEY = "queue";

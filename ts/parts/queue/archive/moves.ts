@@ -7,7 +7,8 @@
 import { inactiveBytes } from "../active-totals.ts";
 import { logEnded, logGap } from "../ended-jobs.ts";
 import { heapInsert, rankOf } from "../heap.ts";
-import { customIdOf, DONE_MS, type JobRecord, keepIdOf, PRIORITY_MAX } from "../job.ts";
+import { PRIORITY_MAX } from "../job.ts";
+import { customIdOf, DONE_MS, type JobRecord, keepIdOf } from "../record.ts";
 import { asOf, describe, itemOf, jobsIn, type Segment, segmentBytes } from "../segment.ts";
 import {
   type ArchiveState,

@@ -4,8 +4,9 @@
  */
 import { unknownRequest } from "../../unknown-request.ts";
 import { heapItem } from "../heap.ts";
-import { type JobRecord, PRIORITY_MAX } from "../job.ts";
+import { PRIORITY_MAX } from "../job.ts";
 import { storeRecord } from "../packing.ts";
+import type { JobRecord } from "../record.ts";
 import { entryKey, entryNumber, idBytes, KIND, type QueueState, storedBytes } from "../state.ts";
 
 /** A page's jobs, in number order. */
