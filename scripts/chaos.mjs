@@ -7,7 +7,7 @@
  *                       [--local-reads | --client-reads | --transactions | --queue | --disasters]
  * ```
  *
- * With `--against`, nodes start on an earlier checkout's build and are upgraded as they restart.
+ * With `--against`, processes start on an earlier checkout's build and are upgraded one by one.
  * With `--local-reads`, followers answer frequent reads under leases.
  * With `--client-reads`, a client and the processes of a shared node do, with one and three voters.
  * With `--transactions`, the load is transactions, whose histories Porcupine judges. It needs Go.
@@ -36,30 +36,12 @@ const { values } = parseArgs({
 });
 
 await script(async () => {
-  const unused = [
-    "seconds",
-    "nodes",
-    "faults",
-    "against",
-    "local-reads",
-    "client-reads",
-    "transactions",
-    "queue",
-  ].find((name) => name in values);
+  const loads = ["local-reads", "client-reads", "transactions", "queue"];
+  const unused = ["seconds", "nodes", "faults", "against", ...loads].find((name) => name in values);
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
-  if (values.transactions && (values["local-reads"] || values.against !== undefined))
-    throw new ScriptError("--transactions cannot be combined with --local-reads or --against");
-  if (
-    values.queue &&
-    (values.transactions || values["local-reads"] || values.against !== undefined)
-  )
-    throw new ScriptError("--queue cannot be combined with another load or --against");
-  if (
-    values["client-reads"] &&
-    ["local-reads", "transactions", "queue", "against"].some((name) => name in values)
-  )
-    throw new ScriptError("--client-reads cannot be combined with another load or --against");
+  const chosen = loads.filter((name) => name in values).map((name) => `--${name}`);
+  if (chosen.length > 1) throw new ScriptError(`${chosen.join(" and ")} cannot be combined`);
   await build();
   const first = Number(values.seed);
   for (let seed = first; seed < first + Number(values.rounds); seed++) {

@@ -5,6 +5,7 @@
  * - both simulations, with `--seeds` seeds
  * - power cuts, lost writes and kills, one per 20 seeds
  * - `--rounds` one-minute chaos runs, and a soak test of `--minutes`
+ * - rolling upgrades from the previous release under each chaos load, one per 20 rounds
  * - tests with large downloads: other platforms, bundlers, Next.js and installing from a git URL
  * - a rehearsal of the release
  */
@@ -24,6 +25,7 @@ const { values } = parseArgs({
 const { seed, seeds, rounds, minutes } = values;
 const SIMULATION = ["run", "--release", "--locked", "-p", "raft-kv-simulation", "--", "--all"];
 const cuts = String(Math.ceil(Number(seeds) / 20));
+const upgrades = String(Math.ceil(Number(rounds) / 20));
 const CUTS = {
   RAFT_KV_TEST_POWER_CUTS: cuts,
   RAFT_KV_TEST_LOSSES: cuts,
@@ -49,6 +51,7 @@ const RUNS = [
     () => node("chaos.mjs", "--transactions", "--seed", seed, "--rounds", rounds),
   ],
   ["chaos with a queue", () => node("chaos.mjs", "--queue", "--seed", seed, "--rounds", rounds)],
+  ["rolling upgrades", () => node("test-upgrade.mjs", "--seed", seed, "--rounds", upgrades)],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],
   ["the journal on Windows", () => node("test-windows.mjs")],

@@ -3,7 +3,6 @@ import { eventually, sleep } from "../integration/node/support/waiting.ts";
 import type { GroupInfo } from "../integration/process/support/cluster.ts";
 import { scratchDirectory } from "../integration/process/support/programs.ts";
 import { type ChaosCluster, type Fault, isFullyReplicated, REPLACING_MS_MAX } from "./nemesis.ts";
-import { EARLIER } from "./support/chaos-node.ts";
 
 /** Long enough for a round of balancing. */
 const LIFETIME_MS = 1_500;
@@ -20,7 +19,6 @@ export const churn: Fault = {
   name: "churn",
   isExclusive: true,
   movesReplicas: true,
-  missing: () => (EARLIER === undefined ? undefined : "older nodes disable safe placement"),
   begin: async (scene) => {
     const whole = () =>
       eventually("full replication", () => isFullyReplicated(scene), REPLACING_MS_MAX);

@@ -6,6 +6,7 @@
  */
 import { afterEach, expect, it } from "vitest";
 import { endHolderRuns, runHolderChaos } from "./holders.ts";
+import { EARLIER } from "./support/chaos-node.ts";
 
 const { RAFT_KV_TEST_SEED, RAFT_KV_CHAOS_NODES, RAFT_KV_CHAOS_SECONDS } = process.env;
 const SEED = Number(RAFT_KV_TEST_SEED ?? 97_000);
@@ -20,7 +21,8 @@ it.each(RAFT_KV_CHAOS_NODES === undefined ? LAYOUTS : [Number(RAFT_KV_CHAOS_NODE
   async (nodes) => {
     const faults = process.env.RAFT_KV_CHAOS_FAULTS;
     const only = faults === undefined ? "" : ` --faults "${faults}"`;
-    const repeat = `repeat with: npm run test:chaos -- --client-reads --seconds ${SECONDS} --seed ${SEED} --nodes ${nodes}${only}`;
+    const against = EARLIER === undefined ? "" : ` --against ${EARLIER}`;
+    const repeat = `repeat with: npm run test:chaos -- --client-reads --seconds ${SECONDS} --seed ${SEED} --nodes ${nodes}${only}${against}`;
     console.log(repeat);
     const settings = { seed: SEED, seconds: SECONDS, nodes, only: faults?.split(",") };
     expect(await runHolderChaos({ ...settings, say: console.log }), repeat).toEqual([]);

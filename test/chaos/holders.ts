@@ -9,6 +9,7 @@ import { type ActiveFault, withTimeout } from "./nemesis.ts";
 import type { Settings } from "./run.ts";
 import { ChaosNode } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
+import { Rollout } from "./support/rollout.ts";
 import { Testbed } from "./support/testbed.ts";
 
 const SHARED_PROCESSES = 3;
@@ -153,7 +154,14 @@ class HolderRun {
   private async injectFaults(): Promise<void> {
     const { seconds, only, say } = this.settings;
     const names = Object.keys(this.faults).filter((name) => only?.includes(name) ?? true);
+    const rollout = new Rollout(this.processes, {
+      random: this.random,
+      say,
+      restart: (node) => this.restart(node),
+    });
     const start = performance.now();
+    const progress = () => (performance.now() - start) / (seconds * 1000);
+    let isUpgrading = false;
     do {
       const order = names.map((name) => ({ name, at: this.random() }));
       for (const { name } of order.sort((a, b) => a.at - b.at)) {
@@ -166,8 +174,10 @@ class HolderRun {
         await sleep(LASTS.least + this.random() * (LASTS.most - LASTS.least));
         await fault.end();
         say(`${((performance.now() - start) / 1000).toFixed(0).padStart(4)} s  ${fault.what}`);
+        isUpgrading = await rollout.advance(progress());
       }
-    } while (performance.now() - start < seconds * 1000);
+    } while (progress() < 1 || isUpgrading);
+    await rollout.confirm(await this.sharedMember());
   }
 
   /** Waits until the client and the shared processes but the member read each keyspace locally. */
@@ -220,6 +230,10 @@ class HolderRun {
 
   private async kill(node: ChaosNode): Promise<ActiveFault> {
     await node.kill();
+    return { what: `killed ${this.nameOf(node)}`, end: () => this.restart(node) };
+  }
+
+  private async restart(node: ChaosNode): Promise<void> {
     const restart = async () => {
       await node.kill();
       // Starting fails while no member answers.
@@ -228,8 +242,7 @@ class HolderRun {
         (error) => void this.settings.say(`${this.nameOf(node)} is started again: ${error}`),
       );
     };
-    const end = async () => void (await eventually("a restart", restart, RECOVERY_MS_MAX));
-    return { what: `killed ${this.nameOf(node)}`, end };
+    await eventually("a restart", restart, RECOVERY_MS_MAX);
   }
 
   private freeze(node: ChaosNode): ActiveFault {

@@ -22,9 +22,10 @@ import {
   withTimeout,
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
-import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
+import { ChaosNode } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-histories.ts";
+import { Rollout } from "./support/rollout.ts";
 import { Testbed } from "./support/testbed.ts";
 import {
   checkTransactions,
@@ -68,8 +69,7 @@ const OPTIONS = {
   shardIneligiblePeriodAfterSplitOrMerge: 100,
   replicaCheckInterval: 500,
   nodePurgeFailureTimeWindow: 10_000,
-  // Older releases reject the option.
-  ...(EARLIER === undefined && { nodeProbationPeriod: 0 }),
+  nodeProbationPeriod: 0,
 };
 /** How long a fault lasts, in milliseconds. */
 const LASTS = { least: 300, most: 3_000 };
@@ -154,7 +154,7 @@ class Run implements ChaosCluster {
     await this.waitForLocalReads();
     const unread = await this.quiesce();
     const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
-    if (this.settings.localReads && EARLIER === undefined && !this.totalReads().byEngine)
+    if (this.settings.localReads && !this.totalReads().byEngine)
       wrong.push("no forwarded read was answered by a leader's engine");
     if (this.settings.transactions) wrong.push(...(await this.finishTransactions()));
     if (this.settings.queue) wrong.push(...(await this.finishQueue()));
@@ -163,6 +163,8 @@ class Run implements ChaosCluster {
 
   async restart(node: ChaosNode): Promise<void> {
     const end = performance.now() + RECOVERY_MS_MAX;
+    // While the last old member is away, the others may enable a feature level that excludes it.
+    if (this.nodes.every((it) => it === node || it.build === undefined)) node.build = undefined;
     for (;;) {
       await node.kill();
       try {
@@ -187,6 +189,7 @@ class Run implements ChaosCluster {
     const zone = "abc"[Math.floor(this.random() * 3)] as string;
     const nodeEnv = this.testbed.nodeEnvs[index]!;
     this.instance = new ChaosNode(index, zone, nodeEnv, { seeds, ...OPTIONS, ...options });
+    this.instance.build = undefined;
     await this.instance.activate();
     await this.chooseModules(this.instance);
     await this.instance.call("open", this.policies(), this.hasLocalReads);
@@ -240,7 +243,7 @@ class Run implements ChaosCluster {
 
   /** With `localReads`, the keyspace that splits is the plain store, which has them by default. */
   private async chooseModules(node: ChaosNode): Promise<void> {
-    if (this.settings.localReads && EARLIER === undefined) await node.call("useStore", "moving");
+    if (this.settings.localReads) await node.call("useStore", "moving");
   }
 
   private async work(node: ChaosNode): Promise<void> {
@@ -285,8 +288,8 @@ class Run implements ChaosCluster {
   private async waitForLocalReads(): Promise<void> {
     if (!this.hasLocalReads) return;
     await this.countFollowerReads();
-    // A leader of an earlier release grants no leases, and transactions leave them intermittent.
-    if (EARLIER !== undefined || (this.settings.transactions && this.totalReads().local)) return;
+    // Transactions leave leases intermittent.
+    if (this.settings.transactions && this.totalReads().local) return;
     const before = KEYS.keyspaces.map((keyspace) => this.totalReads(keyspace).local ?? 0);
     const haveGrown = async () => {
       await sleep(LOCAL_READS_POLL_MS);
@@ -331,10 +334,17 @@ class Run implements ChaosCluster {
       if (why !== undefined) say(`skipped: ${fault.name}: ${why}`);
       return why === undefined;
     });
+    const rollout = new Rollout(this.nodes, {
+      random: this.random,
+      say,
+      restart: (node) => this.restart(node).then(() => this.checkRecovery("an upgrade")),
+    });
     const start = performance.now();
+    const progress = () => (performance.now() - start) / (seconds * 1000);
     const finishesRound = this.hasLocalReads || this.settings.queue === true;
     let left: Fault[] = [];
-    while (performance.now() - start < seconds * 1000 || (finishesRound && left.length > 0)) {
+    let isUpgrading = false;
+    while (progress() < 1 || isUpgrading || (finishesRound && left.length > 0)) {
       await this.waitForLocalReads();
       if (left.length === 0) left = this.shuffled(possible);
       const first = left.pop() as Fault;
@@ -351,7 +361,9 @@ class Run implements ChaosCluster {
       say(`${at.padStart(4)} s  ${whats.join("; ")}`);
       const wrong = this.nodes.flatMap((node) => node.faults);
       if (wrong.length > 0) throw new Error(wrong.join("\n"));
+      isUpgrading = await rollout.advance(progress());
     }
+    await rollout.confirm(this.nodes[0]!);
   }
 
   private async injectAndHeal(faults: readonly Fault[]): Promise<string[]> {
@@ -365,9 +377,13 @@ class Run implements ChaosCluster {
     await sleep(LASTS.least + this.random() * (LASTS.most - LASTS.least));
     for (const fault of begun) await fault.end();
     const whats = begun.map(({ what }) => what);
-    await this.waitForRecovery(whats.join("; "));
-    await checkProgress(this.nodes, `after: ${whats.join("; ")}`);
+    await this.checkRecovery(whats.join("; "));
     return whats;
+  }
+
+  private async checkRecovery(after: string): Promise<void> {
+    await this.waitForRecovery(after);
+    await checkProgress(this.nodes, `after: ${after}`);
   }
 
   /** Waits until every node can read each kind of key and all agree on placement. */

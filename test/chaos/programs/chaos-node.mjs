@@ -15,10 +15,9 @@ import { untilServed } from "./service.mjs";
 import { TRANSACTION_COMMANDS, TransactionWork } from "./transaction-work.mjs";
 
 const { isClient, ...options } = JSON.parse(argument(0));
-const { history, build, isMixed, clockShift } = JSON.parse(argument(1));
-const { connect, createNode, openStore } = await import(
-  build === undefined ? "raft-kv" : `${build}/dist/index.mjs`
-);
+const { history, build, clockShift } = JSON.parse(argument(1));
+const load = (name, file) => import(build === undefined ? name : `${build}/dist/${file}`);
+const { connect, createNode, openStore } = await load("raft-kv", "index.mjs");
 const node = isClient
   ? await connect({ seeds: options.seeds, localReads: true, logger: loggerOf() })
   : createNode({ ...options, logger: loggerOf() });
@@ -27,11 +26,8 @@ let nextId = 0;
 /** The keyspace that is a plain store instead of running `module`, if any. */
 let storeName;
 
-/**
- * The share of reads that are listings, and of writes that a listing overlaps. A leader of 0.2.0
- * lets a listing run ahead of its queries, so a run with older nodes has none.
- */
-const LISTED = isMixed ? 0 : 0.2;
+/** The share of reads that are listings, and of writes that a listing overlaps. */
+const LISTED = 0.2;
 /** About as long as a slow commit. */
 const COMMIT_MS = 8;
 
@@ -305,6 +301,10 @@ let transactions;
 let client;
 let jobs;
 
+function stopWork() {
+  return Promise.all([work?.stop(), transactions?.stop(), jobs?.stop()]);
+}
+
 serve(node, {
   activate: async (zone) => {
     if (isClient) return "client";
@@ -317,8 +317,7 @@ serve(node, {
     return node.fleet.nodeName();
   },
   open: async (keyspaces, localReads) => {
-    // An earlier release rejects the option.
-    const own = localReads && build === undefined ? { localReads } : {};
+    const own = localReads ? { localReads } : {};
     for (const [name, policy] of keyspaces) {
       if (name === storeName) await openStore({ kv: node.kv, name, policy, ordered: true });
       else await node.kv.openKeyspace(name, module, null, policy, { ...own, ordered: true });
@@ -338,13 +337,13 @@ serve(node, {
   },
   finishTransactions: (epochs) => transactions.finish(node.kv, epochs),
   useQueue: async (file) => {
-    const { openQueue } = await import("raft-kv/parts");
+    const { openQueue } = await load("raft-kv/parts", "parts.mjs");
     const { kv } = node;
     jobs = new QueueWork(file, kv, await openQueue("jobs", { kv, lease: 2_000 }), "still");
     jobs.start();
   },
   drainQueue: (limit) => jobs.drain(limit),
-  stopWork: () => Promise.all([work?.stop(), transactions?.stop(), jobs?.stop()]),
+  stopWork,
   untilProgress,
   /** Reads every key and returns the failures. */
   sweep: ({ registers, counters, keyspaces }, callOptions) => {
@@ -362,9 +361,11 @@ serve(node, {
     await memberCore().engine.transferLeader(group, to);
   },
   close: async () => {
-    await work.stop();
+    await stopWork();
+    await client?.close();
     await node.close();
   },
+  versions: async () => (await node.fleet.admin.nodes()).map(({ version }) => version),
   memberId: () => memberCore().nodeId,
   /** Closes the connections that this process's calls use to those members, and refuses new ones. */
   cutOff: (members) => gateway().core.engine.cutOff(members, members),

@@ -9,7 +9,7 @@ const PROGRAM = fileURLToPath(new URL("../programs/chaos-node.mjs", import.meta.
 /** How much of a node's stderr a failure report includes. */
 const SHOWN_CHARACTERS = 2_000;
 
-/** A built checkout of an earlier release. Node N runs it for its first 2N starts. */
+/** A built checkout of an earlier release. Processes run it until a `Rollout` upgrades them. */
 export const EARLIER: string | undefined = process.env.RAFT_KV_CHAOS_AGAINST;
 
 /** A node's address, files and process environment. */
@@ -34,9 +34,10 @@ export class ChaosNode extends ProcessNode {
   readonly faults: string[] = [];
   /** Whether the node has emitted `nodePurged`. */
   hasSeenPurge = false;
+  /** The checkout that the next process runs, unless it is this one. */
+  build: string | undefined = EARLIER;
   private readonly nodeEnv: NodeEnvironment;
   private pid: number | undefined;
-  private starts = 0;
 
   constructor(index: number, zone: string, nodeEnv: NodeEnvironment, options: ProcessOptions) {
     super(nodeEnv.address, zone, options, nodeEnv.directory);
@@ -51,9 +52,7 @@ export class ChaosNode extends ProcessNode {
 
   protected override launch(options: string): Running {
     const { history, wrapper, environment } = this.nodeEnv;
-    const build = this.starts++ < 2 * this.index ? EARLIER : undefined;
-    const isMixed = EARLIER !== undefined;
-    const own = JSON.stringify({ history, build, isMixed, clockShift: this.clockShift });
+    const own = JSON.stringify({ history, build: this.build, clockShift: this.clockShift });
     const program = [process.execPath, PROGRAM, options, own];
     const [command, ...args] = [...wrapper, ...shiftedBy(this.clockShift), ...program];
     const spoken = { ...environment, RAFT_KV_TEST_LOG: "1" };
