@@ -75,7 +75,7 @@ export interface Report {
 export interface Plan extends WorkflowLease {
   readonly type: "plan";
   readonly ineligiblePeriod: number;
-  /** All nodes support native shards, so legacy shards should migrate. */
+  /** Whether legacy shards migrate. Only old logs lack it. */
   readonly keepsShards?: boolean;
 }
 
@@ -88,6 +88,12 @@ export interface SplitShard extends WorkflowLease {
 /** Starts the merge of one shard into its left neighbour, whatever their statistics are. */
 export interface MergeShard extends WorkflowLease {
   readonly type: "merge";
+  readonly shard: string;
+}
+
+/** Starts the migration of one shard, whatever else runs. Needs feature level 4. */
+export interface ConvertShard extends WorkflowLease {
+  readonly type: "convert";
   readonly shard: string;
 }
 
@@ -131,6 +137,7 @@ export type DirectoryCommand =
   | Plan
   | SplitShard
   | MergeShard
+  | ConvertShard
   | Advance
   | Fail
   | Claim;
@@ -168,6 +175,7 @@ export interface DirectoryReplies {
   /** The workflow that was started. */
   split: { readonly ok: true; readonly workflow: Workflow } | DirectoryError;
   merge: { readonly ok: true; readonly workflow: Workflow } | DirectoryError;
+  convert: { readonly ok: true };
   /** The workflow as it is now; `null` when it is over. */
   advance: { readonly ok: true; readonly workflow: Workflow | null };
   fail: { readonly ok: true; readonly workflow: Workflow | null };

@@ -18,7 +18,7 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
-import { startWorkflows } from "./plan.ts";
+import { startConversion, startWorkflows } from "./plan.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
 import {
@@ -78,6 +78,8 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
       if ("code" in started) return refuse(state, started.code, started.message);
       return [{ ok: true, workflow: started.workflow }, started.state];
     }
+    case "convert":
+      return [{ ok: true }, startConversion(state, command)];
     case "advance":
     case "fail": {
       const next = command.type === "advance" ? advance(state, command) : fail(state, command);

@@ -15,7 +15,7 @@ import {
   type SplitCandidate,
   splitCandidates,
 } from "./candidates.ts";
-import type { Plan, WorkflowLease } from "./commands.ts";
+import type { ConvertShard, Plan, WorkflowLease } from "./commands.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -56,6 +56,13 @@ function idleLegacyKeyspaces({ keyspaces, workflows }: DirectoryState): Keyspace
   );
 }
 
+/** Starts a shard's migration, unless it needs none or is busy. */
+export function startConversion(before: DirectoryState, command: ConvertShard): DirectoryState {
+  const state = enableNativeShards(before);
+  const candidate = migrationCandidates(state).find(({ shard }) => shard.name === command.shard);
+  return candidate === undefined ? state : startMigration(state, candidate, command);
+}
+
 /** Starts the workflows that are due. Returns their ids and the new state. */
 export function startWorkflows(
   state: DirectoryState,
@@ -92,12 +99,7 @@ function startFirst(
  * The earliest time, possibly past, at which a `plan` command would have an effect, or `null` if
  * the state must change first.
  */
-export function nextStartAt(
-  state: DirectoryState,
-  ineligiblePeriod: number,
-  keepsShards = false,
-): number | null {
-  if (keepsShards && idleLegacyKeyspaces(state).length > 0) return 0;
+export function nextStartAt(state: DirectoryState, ineligiblePeriod: number): number | null {
   if (runningTransfers(state) >= TRANSFERS_AT_ONCE) return null;
   const times = [
     ...migrationCandidates(state),

@@ -140,6 +140,11 @@ export function successorName(shard: string): string {
   return shard.endsWith("b") ? shard.slice(0, -1) : `${shard}b`;
 }
 
+/** Whether 0.1.0 created a shard. Its log holds commands, and it converts before it serves. */
+export function isLegacyShard({ settings }: KeyspaceEntry, shard: DirectoryShard): boolean {
+  return settings.isKept !== true || shard.isToConvert === true;
+}
+
 /** Whether a shard must migrate to another format or storage mode. */
 export function needsMigration({ settings }: KeyspaceEntry, shard: DirectoryShard): boolean {
   if (shard.isToConvert === true) return true;

@@ -6,8 +6,9 @@ import { GROUP_WAIT_MS_MAX, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import { nextPresplit, nextStartAt } from "../directory/plan.ts";
 import type { DirectoryShard } from "../directory/state.ts";
 import { isTransfer, type Workflow } from "../directory/workflow.ts";
-import { admitTransfers } from "./admission.ts";
+import { admitTransfers, type ClusterConditions } from "./admission.ts";
 import { TransferCapacity } from "./capacity.ts";
+import { dueConversions, hasLegacyShards } from "./conversions.ts";
 import { TransferPauses } from "./pauses.ts";
 import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
 import { WorkflowSteps } from "./steps.ts";
@@ -119,9 +120,9 @@ export class WorkflowExecutor {
     this.cancelPlan = NOTHING_TO_CANCEL;
     const { ports, ineligiblePeriod } = this;
     const startAt =
-      this.presplitCandidate() !== null
+      this.presplitCandidate() !== null || hasLegacyShards(ports.directory())
         ? 0
-        : nextStartAt(ports.directory(), ineligiblePeriod, ports.keepsShards());
+        : nextStartAt(ports.directory(), ineligiblePeriod);
     if (startAt === null) return;
     // A pause between plans, so that a plan that starts nothing can't turn into a busy loop.
     const pause = this.lastPlanAt + PLAN_PAUSE_MS - ports.elapsed();
@@ -132,13 +133,16 @@ export class WorkflowExecutor {
 
   private async plan(): Promise<void> {
     const { ports, ineligiblePeriod } = this;
-    const keepsShards = ports.keepsShards();
-    const plan = { type: "plan", ineligiblePeriod, keepsShards, ...this.lease() } as const;
-    const starts = admitTransfers(ports.directory(), plan, {
+    const conditions: ClusterConditions = {
       coverage: (keyspace) => ports.coverage(keyspace),
       isDown: (group) => ports.isDown(group),
       isStalled: this.isStalled(),
-    });
+    };
+    const conversions = dueConversions(ports.directory(), ports.now(), conditions);
+    if (conversions.length > 0 && (await this.convert(conversions))) return this.wake();
+    if (!this.running) return;
+    const plan = { type: "plan", ineligiblePeriod, keepsShards: true, ...this.lease() } as const;
+    const starts = admitTransfers(ports.directory(), plan, conditions);
     if (starts.length === 0) {
       this.cancelPlan = ports.schedule(PLAN_AGAIN_MS, () => this.planWhenDue());
       return;
@@ -153,6 +157,19 @@ export class WorkflowExecutor {
     if (starts[0] !== plan && reply?.ok) this.lastPlanAt = Number.NEGATIVE_INFINITY;
     this.planning = false;
     this.wake();
+  }
+
+  /** Returns false while a member runs 0.4.0, in which case `plan` starts the conversions. */
+  private async convert(shards: readonly DirectoryShard[]): Promise<boolean> {
+    const { ports } = this;
+    this.planning = true;
+    const isEnabled = await ports.enableConvert();
+    const start = ({ name }: DirectoryShard) =>
+      ports.command({ type: "convert", shard: name, ...this.lease() });
+    if (isEnabled) await Promise.allSettled(shards.map(start));
+    this.lastPlanAt = ports.elapsed();
+    this.planning = false;
+    return isEnabled;
   }
 
   /** Whether long-running transfers occupy all slots but the last. */

@@ -43,8 +43,8 @@ export interface WorkflowPorts extends Clock {
   term(): number;
   /** The directory as this node, its leader, has applied it. */
   directory(): DirectoryState;
-  /** Whether all nodes support native shards. */
-  keepsShards(): boolean;
+  /** Enables the directory's `convert` command. Returns false while a member runs 0.4.0. */
+  enableConvert(): Promise<boolean>;
   /** How many reachable nodes can serve a keyspace. */
   coverage(keyspace: string): KeyspaceCoverage;
   /** Whether a group's quorum is unreachable or its local replica is unreadable. */

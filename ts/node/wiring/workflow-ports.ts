@@ -24,6 +24,7 @@ import {
 } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import type { KeyspaceCoverage } from "../../cluster/resharding/admission.ts";
+import { CONVERT_LEVEL } from "../../cluster/resharding/conversions.ts";
 import type {
   Cancel,
   CreateGroup,
@@ -110,6 +111,12 @@ export class NodeWorkflowPorts implements WorkflowPorts {
 
   keepsShards(): boolean {
     return useNativeShards();
+  }
+
+  async enableConvert(): Promise<boolean> {
+    const { features } = this.core;
+    if (features.isSupported(CONVERT_LEVEL)) await features.require(CONVERT_LEVEL).catch(() => {});
+    return features.isEnabled(CONVERT_LEVEL);
   }
 
   coverage(keyspace: string): KeyspaceCoverage {

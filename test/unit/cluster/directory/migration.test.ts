@@ -1,9 +1,14 @@
-/** Planning the migration of legacy shards, once every node supports native shards. */
+/** Planning the migration of legacy shards. */
 import { expect, test } from "vitest";
 import { MIGRATION_RETRY_MS, TRANSFERS_AT_ONCE } from "../../../../ts/base/limits.ts";
 import { nextStartAt } from "../../../../ts/cluster/directory/plan.ts";
 import { HASH_SPACE, wasShardName } from "../../../../ts/cluster/directory/state.ts";
 import type { MigrationWorkflow } from "../../../../ts/cluster/directory/workflow.ts";
+import {
+  CONVERSION_RETRY_MS,
+  dueConversions,
+  hasLegacyShards,
+} from "../../../../ts/cluster/resharding/conversions.ts";
 import { Directory, INELIGIBLE_MS } from "./model.ts";
 
 const HALF = `kv_${HASH_SPACE / 2}`;
@@ -23,7 +28,7 @@ function isKept(directory: Directory, keyspace = "kv"): boolean {
 test("migration replaces each shard with a native one that can be split and merged", () => {
   const directory = withTwoShards();
   expect(directory.plan()).toEqual([]);
-  expect(nextStartAt(directory.state, INELIGIBLE_MS, true)).toBe(0);
+  expect(hasLegacyShards(directory.state)).toBe(true);
   const migrations = directory.plan(true) as MigrationWorkflow[];
   expect(
     migrations.map(({ kind, sender, receiver }) => [kind, sender.name, receiver.name]),
@@ -42,7 +47,8 @@ test("migration replaces each shard with a native one that can be split and merg
   expect(directory.names("kv")).toEqual(["kv_0b", `${HALF}b`]);
   expect(wasShardName(directory.state, "kv_0")).toBe(true);
   expect(directory.plan(true)).toEqual([]);
-  expect(nextStartAt(directory.state, INELIGIBLE_MS, true)).toBeNull();
+  expect(hasLegacyShards(directory.state)).toBe(false);
+  expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
 
   const merge = directory.send({ type: "merge", shard: `${HALF}b` });
   directory.finish(merge.ok ? merge.workflow.id : 0);
@@ -90,7 +96,48 @@ test("the number of concurrent migrations is limited", () => {
   for (const name of names) directory.open(name);
   const migrations = directory.plan(true);
   expect(migrations).toHaveLength(TRANSFERS_AT_ONCE);
-  expect(nextStartAt(directory.state, INELIGIBLE_MS, true)).toBeNull();
+  expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
   directory.finish(migrations[0]!.id);
   expect(directory.plan(true)).toHaveLength(1);
+});
+
+/** Starts the conversions that are due while only one keyspace is open, and names their shards. */
+function convert(directory: Directory, opened = "kv"): string[] {
+  const due = dueConversions(directory.state, directory.now, {
+    coverage: (keyspace) => (keyspace === opened ? "all" : "none"),
+    isDown: () => false,
+  });
+  for (const { name } of due) directory.send({ type: "convert", shard: name });
+  return due.map(({ name }) => name);
+}
+
+test("an opened keyspace converts although unopened ones hold all transfer slots", () => {
+  const directory = new Directory();
+  for (let at = 0; at < TRANSFERS_AT_ONCE; at++) directory.open(`k${at}`);
+  for (const name of ["kv", "unopened"]) directory.open(name);
+  expect(directory.plan(true).map(({ keyspace }) => keyspace)).not.toContain("kv");
+  expect(convert(directory)).toEqual(["kv_0"]);
+  const started = directory.running().slice(TRANSFERS_AT_ONCE);
+  expect(started).toMatchObject([{ kind: "convert", keyspace: "kv", isForKept: true }]);
+  directory.send({ type: "convert", shard: "kv_0" });
+  expect(directory.running()).toHaveLength(TRANSFERS_AT_ONCE + 1);
+  directory.finish(started[0]!.id);
+  expect(directory.names("kv")).toEqual(["kv_0b"]);
+  expect(convert(directory)).toEqual([]);
+});
+
+test("a conversion waits for a split of 0.1.0, and only briefly after it was aborted", () => {
+  const directory = new Directory();
+  directory.open("kv");
+  const split = directory.send({ type: "split", shard: "kv_0" });
+  expect(convert(directory)).toEqual([]);
+  directory.finish(split.ok ? split.workflow.id : 0);
+  expect(convert(directory)).toEqual(["kv_0", HALF]);
+  const { id } = directory.running()[0]!;
+  directory.send({ type: "fail", workflow: id, step: "createGroup", reason: "test" });
+  directory.finish(id);
+  expect(convert(directory)).toEqual([]);
+  directory.now += CONVERSION_RETRY_MS;
+  expect(convert(directory)).toEqual(["kv_0"]);
+  expect(directory.running()).toHaveLength(2);
 });

@@ -1,5 +1,6 @@
 /** Shard migration under client load and executor crashes. */
 import { afterEach, expect, test } from "vitest";
+import { MIGRATION_RETRY_MS } from "../../../../ts/base/limits.ts";
 import { KEYSPACE, NativeTestShard } from "./shard.ts";
 import { Simulation } from "./simulation.ts";
 
@@ -9,8 +10,13 @@ let simulation: Simulation;
 afterEach(() => simulation.stop());
 
 /** Migrates two shards under load and checks that every acknowledged write survives. */
-async function migrate(seed: number, fault: Simulation["fault"] = () => null): Promise<void> {
+async function migrate(
+  seed: number,
+  fault: Simulation["fault"] = () => null,
+  hasConvert = true,
+): Promise<void> {
   simulation = new Simulation(seed);
+  simulation.hasConvert = hasConvert;
   simulation.keepsShards = false;
   simulation.lead();
   simulation.reporter.start();
@@ -32,14 +38,19 @@ async function migrate(seed: number, fault: Simulation["fault"] = () => null): P
   for (const { group } of simulation.groups.values()) expect(group).toBeInstanceOf(NativeTestShard);
 }
 
-test("migration loses and duplicates nothing under load", async () => {
-  await migrate(1);
-  const migrations = simulation.events.filter(({ type }) => type === "convert");
-  expect(migrations).toMatchObject([
-    { pauseMs: expect.any(Number) },
-    { pauseMs: expect.any(Number) },
-  ]);
-});
+// Members that run 0.4.0 still send commands to legacy shards.
+test.each(["convert", "plan"])(
+  "migration by %s loses and duplicates nothing under load",
+  async (command) => {
+    await migrate(1, undefined, command === "convert");
+    expect(simulation.calls.includes("directory convert")).toBe(command === "convert");
+    const migrations = simulation.events.filter(({ type }) => type === "convert");
+    expect(migrations).toMatchObject([
+      { pauseMs: expect.any(Number) },
+      { pauseMs: expect.any(Number) },
+    ]);
+  },
+);
 
 test("migration resumes after an executor crash at any call", async () => {
   await migrate(2);
@@ -53,9 +64,10 @@ test("migration resumes after an executor crash at any call", async () => {
   }
 });
 
-test("a shard keeps serving if its replacement gets no leader, and migrates later", async () => {
+test("a migration whose new shard gets no leader is aborted, and soon starts again", async () => {
   const lost: Simulation["fault"] = (_call, name) =>
     name === "createGroup" && simulation.events.length < 2 ? "request lost" : null;
   await migrate(3, lost);
+  expect(simulation.time).toBeLessThan(MIGRATION_RETRY_MS / 4);
   expect(simulation.events.filter(({ type }) => type === "warning").length).toBeGreaterThan(0);
 });

@@ -88,8 +88,10 @@ export class Simulation {
   /** Names of the calls that the executor made. */
   readonly calls: string[] = [];
   fault: (call: number, name: string) => Fault = () => null;
-  /** Whether new keyspaces get native shards, and legacy ones migrate. */
+  /** If false, the directory gets the commands of 0.1.0: shards are legacy and do not migrate. */
   keepsShards = true;
+  /** False while a member runs 0.4.0. */
+  hasConvert = true;
   executor: WorkflowExecutor | null = null;
   reporter: StatisticsReporter;
   failure: unknown = null;
@@ -351,11 +353,14 @@ export class Simulation {
       elapsed: () => this.time,
       schedule: (delay, callback) => this.schedule(delay, callback),
       directory: () => this.directoryState(),
-      keepsShards: () => this.keepsShards,
+      enableConvert: async () => this.keepsShards && this.hasConvert,
       coverage: () => "all",
       isDown: () => false,
-      command: (command) =>
-        this.call(`directory ${command.type}`, () => this.tellDirectory(command)),
+      command: (command) => {
+        const { keepsShards } = this;
+        const logged = command.type === "plan" ? { ...command, keepsShards } : command;
+        return this.call(`directory ${command.type}`, () => this.tellDirectory(logged));
+      },
       createGroup: (request) => this.call("createGroup", () => this.createGroup(request)),
       removeGroup: (group) => this.call("removeGroup", () => this.removeGroup(group)),
       shardCommand: (group, command) => this.call(command.type, () => this.tell(group, command)),
